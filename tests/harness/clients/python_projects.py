@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from trimast.jobs.environments.archives import Archive
 from trimast.jobs.environments.wheels import write_wheel
 from trimast.process.uv import find_uv
 
@@ -73,6 +74,10 @@ def enter_project(directory: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 def run_uv(*arguments: str | Path) -> None:
     subprocess.run([find_uv(), "--quiet", *arguments, "--python", sys.executable], check=True)
+
+
+def read_tar(archive: Archive) -> bytes:
+    return b"".join(archive.tar.read())
 
 
 def unpack(archive: bytes) -> dict[str, bytes]:

@@ -4,14 +4,16 @@ import json
 import os
 import sys
 import time
+import weakref
+from collections.abc import Iterator
 from contextlib import suppress
-from hashlib import sha256
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import BinaryIO, Final, NamedTuple
 
 from trimast.jobs.client_cache import locate_cache_entry
 from trimast.jobs.environments.inputs import Fingerprint, Request, list_declarations
 from trimast.model.version import VERSION
+from trimast.net.uploads import CHUNK_BYTES, ContentChanged, Upload
 
 LIFETIME_S: Final = 24 * 3600
 """The time after which requirements without a lock file get newer versions."""
@@ -22,7 +24,7 @@ class Archive(NamedTuple):
     """A resolved environment.
 
     Attributes:
-        data: The tar file from which agents build it.
+        tar: The file from which agents build it.
         python: The version of Python, or a range.
         import_paths: The directories with the project's own packages, relative to the project.
         generated_files: A tar file with what their builds add to the project, or b"".
@@ -32,8 +34,7 @@ class Archive(NamedTuple):
         files, warnings: See `Contents`.
     """
 
-    data: bytes
-    digest: str
+    tar: Upload
     python: str
     import_paths: list[str]
     generated_files: bytes
@@ -44,6 +45,10 @@ class Archive(NamedTuple):
     is_locked: bool
     files: list[str] | None
     warnings: list[str]
+
+    @property
+    def digest(self) -> str:
+        return self.tar.sha256
 
     def list_declarations(self) -> set[str]:
         return list_declarations(self.fingerprints)
@@ -87,18 +92,25 @@ def obtain_archive(request: Request) -> Archive:
     return archive
 
 
+def discard_archive(archive: Archive) -> None:
+    """Remove a damaged archive from the cache, so that the next submission resolves it again."""
+    for path, cached in list(_in_use.items()):
+        if cached.digest == archive.digest:
+            _in_use.pop(path, None)
+            with suppress(OSError):
+                path.unlink()
+
+
 def _resolve(request: Request) -> Archive:
     from trimast.jobs.environments.resolution import resolve  # It is slow to import.
 
     contents = resolve(request)
-    data = contents.pack()
     expires_at_s = None
     may_improve = contents.was_offline or not contents.is_locked
     if may_improve and not request.keeps_versions:
         expires_at_s = time.time() + LIFETIME_S
     return Archive(
-        data=data,
-        digest=sha256(data).hexdigest(),
+        tar=Upload.from_bytes(contents.pack()),
         python=contents.python,
         import_paths=contents.import_paths,
         generated_files=contents.pack_generated_files(),
@@ -121,24 +133,48 @@ def _choose_path(request: Request) -> Path:
     return locate_cache_entry("environments", key)
 
 
+class _RestOfFile:
+    """The unread part of an open file, which stays readable if another process evicts the file."""
+
+    def __init__(self, file: BinaryIO) -> None:
+        self._descriptor = os.dup(file.fileno())
+        weakref.finalize(self, os.close, self._descriptor)
+        self._offset = file.tell()
+        self.size_bytes: Final = os.fstat(self._descriptor).st_size - self._offset
+
+    def read(self) -> Iterator[bytes]:
+        """Yield its chunks. Raises ContentChanged."""
+        try:
+            for position in range(0, self.size_bytes, CHUNK_BYTES):
+                yield os.pread(self._descriptor, CHUNK_BYTES, self._offset + position)
+        except OSError as error:
+            raise ContentChanged from error
+
+
 def _load(path: Path) -> Archive | None:
-    """Return the archive in a file of the cache, or None if that is missing or damaged."""
+    """Return the archive in a file of the cache, or None if that is missing or incomplete.
+
+    Its wheels may be large, so they are read only for masters that lack them. Those masters verify
+    the digest.
+    """
     try:
         with path.open("rb") as file:
             header = json.loads(file.readline())
             header["fingerprints"] = [Fingerprint(*row) for row in header["fingerprints"]]
             header["generated_files"] = file.read(header["generated_files"])
-            archive = Archive(data=file.read(), **header)
+            digest, size_bytes = header.pop("tar")
+            rest = _RestOfFile(file)
+            archive = Archive(tar=Upload(digest, size_bytes, rest.read), **header)
     except (OSError, ValueError, TypeError, KeyError):
         return None
-    if sha256(archive.data).hexdigest() != archive.digest:
+    if rest.size_bytes != size_bytes:
         return None
     return archive
 
 
 def _store(path: Path, archive: Archive) -> None:
     header = archive._asdict()
-    del header["data"]
+    header["tar"] = (archive.digest, archive.tar.size)
     header["generated_files"] = len(archive.generated_files)
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     temporary = path.with_suffix(f".{os.urandom(8).hex()}")
@@ -146,7 +182,9 @@ def _store(path: Path, archive: Archive) -> None:
         with temporary.open("wb") as file:
             file.write(json.dumps(header).encode() + b"\n")
             file.write(archive.generated_files)
-            file.write(archive.data)
+            file.writelines(archive.tar.read())
+            file.flush()
+            os.fsync(file.fileno())  # A power cut could leave the right size, but not the data.
         temporary.replace(path)
     finally:
         temporary.unlink(missing_ok=True)

@@ -34,6 +34,7 @@ from trimast.jobs.environments.summary import Summary, summarize
 from trimast.jobs.selection import Selection
 from trimast.model.jobs.choices import ENVIRONMENT_ARCHIVE
 from trimast.net.api_client import ApiClient
+from trimast.net.uploads import ContentChanged
 
 if TYPE_CHECKING:
     from trimast.jobs.environments.archives import Archive
@@ -124,8 +125,18 @@ def attach_environment(
     api: ApiClient, fields: Mapping[str, Any], archive: "Archive"
 ) -> dict[str, Any]:
     """Upload an archive, and return the job with its `environment`."""
+    from trimast.jobs.environments.archives import discard_archive
+
+    try:
+        api.upload_all([archive.tar])
+    except ContentChanged:
+        discard_archive(archive)
+        raise BadDescription(
+            "requirements: their copy in this machine's cache was damaged, and has been discarded;"
+            " submit the job again"
+        ) from None
     uri = {
-        "value": api.upload(archive.data),
+        "value": archive.tar.uri,
         "output_file": ENVIRONMENT_ARCHIVE,
         "extract": False,
         "cache": True,

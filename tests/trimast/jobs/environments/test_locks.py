@@ -13,7 +13,14 @@ from threading import Thread
 
 import pytest
 
-from tests.harness.clients.python_projects import a_pyproject, publish, run_uv, unpack, write_files
+from tests.harness.clients.python_projects import (
+    a_pyproject,
+    publish,
+    read_tar,
+    run_uv,
+    unpack,
+    write_files,
+)
 from trimast.jobs.description import BadDescription
 from trimast.jobs.environments.archives import obtain_archive
 from trimast.jobs.environments.declarations import DependencySelection, find_declaration
@@ -73,7 +80,7 @@ def list_versions(*entries: str, **fields: str) -> dict[str, str]:
     """Return the dependencies that a job in this directory gets, whether downloaded or sent."""
     entries = entries or (str(find_declaration(Path.cwd())),)
     request = Request(entries, Path.cwd(), selection=DependencySelection.from_fields(fields))
-    files = unpack(obtain_archive(request).data)
+    files = unpack(read_tar(obtain_archive(request)))
     pins = [line.split()[0] for line in files["requirements.txt"].decode().splitlines()]
     pairs = [pin.rstrip(";").split("==") for pin in pins]
     pairs += [Path(name).name.split("-")[:2] for name in files if name.endswith(".whl")]

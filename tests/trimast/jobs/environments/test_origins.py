@@ -7,10 +7,12 @@ import re
 import subprocess
 import sys
 import threading
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from functools import partial
+from hashlib import sha256
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
+from typing import Any
 from zipfile import ZipFile
 
 import pytest
@@ -20,6 +22,7 @@ from tests.harness.clients.python_projects import (
     a_script,
     list_packages,
     publish,
+    read_tar,
     run_uv,
     unpack,
     write_files,
@@ -31,6 +34,7 @@ from trimast.jobs.environments import archives, origins
 from trimast.jobs.environments.inputs import Request
 from trimast.jobs.environments.resolution import resolve
 from trimast.jobs.project_files import warn_once
+from trimast.net.uploads import ContentChanged, Upload
 
 LOGIN = "ann:hidden"
 WHEEL = "beta/beta-1.0-py3-none-any.whl"
@@ -218,7 +222,7 @@ def test_the_first_edit_of_an_installed_package_is_noticed(
         assert first.is_current()
         assert (first.expires_at_s is not None) == is_offline
         (site / "beta.py").write_text("patched = True")
-        check_sent(archives.obtain_archive(Request(("current",))).data)
+        check_sent(read_tar(archives.obtain_archive(Request(("current",)))))
 
 
 @pytest.mark.parametrize("name", ["inline.py", "packages.list"])
@@ -242,3 +246,61 @@ def test_a_cached_environment_repeats_its_warning(
         warn_once.cache_clear()
         archives.obtain_archive(Request(("beta",)))
     assert caplog.text.count("too large to send") == 2
+
+
+@pytest.mark.parametrize("is_default", [False, True])
+def test_no_upload_has_a_token_from_the_path_of_an_index(
+    host: str, project: Path, monkeypatch: pytest.MonkeyPatch, is_default: bool
+) -> None:
+    token = "1aB2c3-x7Kq2LmZ9pRt4V"
+    publish(project.parent / "open" / token, "gamma", "1.0")
+    url = f"http://{host}/open/{token}"
+    if is_default:
+        monkeypatch.setenv("UV_DEFAULT_INDEX", url)
+    Path("pyproject.toml").write_text(
+        a_pyproject("lab", "gamma") + f'[[tool.uv.index]]\nurl = "{url}"\n'
+    )
+    run_uv("lock")
+    sink = UploadSink()
+    job = JobApi(sink).prepare({"command": ["true"]})[0]
+    uploaded = b"".join(sink.stored.values()) + repr(job).encode()
+    assert b"wheels/gamma" in uploaded
+    assert token.encode() not in uploaded
+
+
+@pytest.mark.parametrize(
+    ("tag", "is_built"),
+    [
+        ("py2.py3-none-any", False),
+        (f"cp38-abi3-manylinux2014_{os.uname().machine}", False),
+        (f"cp38-cp38-manylinux2014_{os.uname().machine}", True),
+        ("py3-none-win_amd64", True),
+    ],
+)
+def test_a_build_with_dependencies_that_have_no_hashes_is_named(
+    project: Path, tag: str, is_built: bool
+) -> None:
+    lines = ['lock-version = "1.0"', "[[packages]]", 'name = "alpha"', 'version = "1.0"']
+    for table, suffix in (("[packages.sdist]", ".tar.gz"), ("[[packages.wheels]]", f"-{tag}.whl")):
+        url = f"http://127.0.0.1/packages/00/00/{'0' * 60}/alpha-1.0{suffix}"
+        lines += [table, f'url = "{url}"', f'hashes.sha256 = "{"0" * 64}"']
+    Path("pylock.toml").write_text("\n".join(lines))
+    warnings = resolve(Request(("pylock.toml",), project)).warnings
+    assert ("agents build alpha==1.0 from source" in "".join(warnings)) == is_built
+
+
+def test_a_cached_environment_that_masters_refuse_is_resolved_again(project: Path) -> None:
+    class VerifyingSink(UploadSink):
+        def upload_all(self, uploads: Sequence[Upload], *_: Any, **__: Any) -> None:
+            for upload in uploads:
+                if sha256(b"".join(upload.read())).hexdigest() != upload.sha256:
+                    raise ContentChanged
+
+    prepare = partial(JobApi(VerifyingSink()).prepare, {"command": ["inline.py"]})
+    prepare()
+    [entry] = project.parent.glob("cache/trimast/environments/*")
+    entry.write_bytes(entry.read_bytes()[:-1] + b"x")
+    archives._in_use.clear()
+    with pytest.raises(BadDescription, match="submit the job again"):
+        prepare()
+    prepare()

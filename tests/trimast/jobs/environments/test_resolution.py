@@ -18,6 +18,7 @@ from tests.harness.clients.python_projects import (
     a_script,
     list_packages,
     publish,
+    read_tar,
     run_uv,
     unpack,
     write_files,
@@ -27,6 +28,7 @@ from trimast.jobs.environments import archives
 from trimast.jobs.environments.archives import Archive, obtain_archive
 from trimast.jobs.environments.inputs import OWN_PYTHON, Request
 from trimast.jobs.environments.python_versions import intersect, list_lower_bounds
+from trimast.net.uploads import Upload
 
 OF_PROJECT = ["alpha==1.0", "beta==1.0", "wheels/lab"]
 
@@ -41,9 +43,9 @@ def test_a_lock_needs_no_index_and_an_edit_no_new_environment(project: Path) -> 
     run_uv("lock")
     shutil.rmtree("../index")
     archive = obtain("uv.lock")
-    assert list_packages(archive.data) == OF_PROJECT
+    assert list_packages(read_tar(archive)) == OF_PROJECT
     assert (archive.python, archive.import_paths) == (">=3.11", ["src"])
-    assert b"--hash=sha256:" in archive.data
+    assert b"--hash=sha256:" in read_tar(archive)
 
     write_files(project, {"src/lab/__init__.py": "EDITED = True"})
     shutil.rmtree("../cache/trimast")
@@ -85,7 +87,7 @@ def test_versions_are_kept_until_an_input_changes(
     project: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     first = obtain("inline.py")
-    assert list_packages(first.data) == ["beta==2.0"]
+    assert list_packages(read_tar(first)) == ["beta==2.0"]
     publish(project.parent / "index", "beta", "3.0")
     write_files(project, {"inline.py": a_script("beta") + "edited = True"})
     assert obtain("inline.py") == first
@@ -93,19 +95,19 @@ def test_versions_are_kept_until_an_input_changes(
     [entry] = Path("../cache/trimast/environments").iterdir()
     os.truncate(entry, entry.stat().st_size - 1)
     monkeypatch.setattr(archives, "LIFETIME_S", -1)
-    assert list_packages(obtain("inline.py").data) == ["beta==3.0"]
+    assert list_packages(read_tar(obtain("inline.py"))) == ["beta==3.0"]
     publish(project.parent / "index", "beta", "4.0")
-    assert list_packages(obtain("inline.py").data) == ["beta==4.0"]
+    assert list_packages(read_tar(obtain("inline.py"))) == ["beta==4.0"]
 
 
 @pytest.mark.long
 def test_a_requirements_file_may_include_others_and_local_packages(project: Path) -> None:
     wheel = publish(project / "my wheels", "gamma", "1.0")
     write_files(project, {"base.txt": "-r more.txt", "more.txt": "beta"})
-    assert list_packages(obtain("base.txt").data) == ["beta==2.0"]
+    assert list_packages(read_tar(obtain("base.txt"))) == ["beta==2.0"]
     write_files(project, {"more.txt": f"-e .\ngamma @ {wheel.as_uri()}"})
-    assert set(list_packages(obtain("base.txt").data)) == {*OF_PROJECT, "wheels/gamma"}
-    assert list_packages(obtain(str(wheel)).data) == ["wheels/gamma"]
+    assert set(list_packages(read_tar(obtain("base.txt")))) == {*OF_PROJECT, "wheels/gamma"}
+    assert list_packages(read_tar(obtain(str(wheel)))) == ["wheels/gamma"]
 
 
 @pytest.mark.long
@@ -113,7 +115,7 @@ def test_an_added_package_keeps_the_locked_versions(project: Path) -> None:
     run_uv("lock")
     publish(project.parent / "index", "beta", "1.5")
     publish(project.parent / "index", "gamma", "1.0", "beta")
-    assert set(list_packages(obtain("uv.lock", "gamma").data)) == {*OF_PROJECT, "gamma==1.0"}
+    assert set(list_packages(read_tar(obtain("uv.lock", "gamma")))) == {*OF_PROJECT, "gamma==1.0"}
 
 
 @pytest.mark.long
@@ -133,7 +135,7 @@ def test_a_member_of_a_workspace_gets_its_local_dependencies(
     if is_locked:
         run_uv("lock")
     archive = obtain("app/pyproject.toml")
-    assert set(list_packages(archive.data)) == {*OF_PROJECT, "wheels/app", "wheels/far"}
+    assert set(list_packages(read_tar(archive))) == {*OF_PROJECT, "wheels/app", "wheels/far"}
     assert sorted(archive.import_paths) == ["app/src", "src"]
     write_files(project, {"../far/src/far/__init__.py": "EDITED = True"})
     assert obtain("app/pyproject.toml").digest != archive.digest
@@ -150,9 +152,9 @@ def test_installed_packages_can_be_installed_again(
     with monkeypatch.context() as patch:
         patch.setattr(sys, "path", [str(site), os.path.dirname(os.__file__)])
         archive = obtain("current")
-    assert set(list_packages(archive.data)) == {*OF_PROJECT, "wheels/gamma"}
+    assert set(list_packages(read_tar(archive))) == {*OF_PROJECT, "wheels/gamma"}
 
-    for name, data in unpack(archive.data).items():
+    for name, data in unpack(read_tar(archive)).items():
         Path(name).write_bytes(data)
     wheels = Path("wheels").glob("*.whl")
     run_uv("pip", "install", "--target", "copy", "--no-deps", "-r", "requirements.txt", *wheels)
@@ -166,11 +168,11 @@ def test_workers_get_the_cloudpickle_and_the_trimast_of_their_caller(project: Pa
     publish(project.parent / "index", "cloudpickle", "0.1")
     request = Request(("cloudpickle", "beta"), python=OWN_PYTHON, needs=("cloudpickle",))
     archive = obtain_archive(request)
-    packages = list_packages(archive.data)
+    packages = list_packages(read_tar(archive))
     assert {"wheels/cloudpickle", "wheels/yarl"} < set(packages)  # The index lacks them.
     assert "cloudpickle==0.1" not in packages
     assert archive.python == OWN_PYTHON
-    [wheel] = (data for name, data in unpack(archive.data).items() if "/trimast-" in name)
+    [wheel] = (data for name, data in unpack(read_tar(archive)).items() if "/trimast-" in name)
     with zipfile.ZipFile(io.BytesIO(wheel)) as files:
         assert "trimast/master/config.py" in files.namelist()
         assert "hydra_plugins/trimast_launcher/__init__.py" in files.namelist()
@@ -181,9 +183,9 @@ def test_no_index_is_asked_for_trimast(project: Path) -> None:
     for requirement in map(Requirement, requires("trimast") or ()):
         if requirement.marker is None:
             publish(project.parent / "index", requirement.name, version(requirement.name))
-    assert "wheels/trimast" in list_packages(obtain("trimast").data)
+    assert "wheels/trimast" in list_packages(read_tar(obtain("trimast")))
     wheel = publish(project / "wheels", "trimast", "0.1")
-    assert "wheels/trimast" in list_packages(obtain(str(wheel)).data)
+    assert "wheels/trimast" in list_packages(read_tar(obtain(str(wheel))))
 
 
 @pytest.mark.long
@@ -194,7 +196,7 @@ def test_an_edit_of_an_included_file_is_noticed(
     monkeypatch.setenv("PINS", "more.txt")
     for pin in ("beta==1.0", "beta==2.0"):
         write_files(project, {"base.txt": line, "more.txt": pin, "my pins.txt": pin})
-        assert list_packages(obtain("base.txt").data) == [pin]
+        assert list_packages(read_tar(obtain("base.txt"))) == [pin]
 
 
 @pytest.mark.long
@@ -211,7 +213,7 @@ def test_another_index_is_asked_at_once(
     for build in ("cpu", "cu128"):
         publish(project / build, "gamma", f"1.0+{build}")
         write_files(project, {file: text.format((project / build).as_uri())})
-        assert list_packages(obtain("gamma").data) == [f"gamma==1.0+{build}"]
+        assert list_packages(read_tar(obtain("gamma"))) == [f"gamma==1.0+{build}"]
 
 
 @pytest.mark.long
@@ -272,7 +274,7 @@ def test_a_lock_of_another_git_revision_is_refused(project: Path, has_source: bo
         settings = a_pyproject("lab", "far") + source
     write_files(project, {"pyproject.toml": settings})
     run_uv("lock")
-    assert "wheels/far" in list_packages(obtain("uv.lock").data)
+    assert "wheels/far" in list_packages(read_tar(obtain("uv.lock")))
     write_files(project, {"pyproject.toml": settings.replace("release/1", "release/2")})
     with pytest.raises(BadDescription, match="run: uv lock"):
         obtain("uv.lock")
@@ -284,8 +286,7 @@ def test_an_archive_expires_whichever_way_the_clock_moves(
 ) -> None:
     expires_at_s = time.time() + lifetimes * archives.LIFETIME_S
     archive = archives.Archive(
-        b"",
-        "",
+        Upload.from_bytes(b""),
         "",
         [],
         b"",

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.clients.python_projects import run_uv, unpack, write_files
+from tests.harness.clients.python_projects import read_tar, run_uv, unpack, write_files
 from tests.harness.clients.upload_sink import UploadSink
 from trimast.jobs.api import JobApi
 from trimast.jobs.description import BadDescription
@@ -87,7 +87,7 @@ def run_task(archive: Archive, code: str) -> str:
             for name, data in unpack(archive.generated_files).items():
                 (sandbox / name).write_bytes(data)
                 (sandbox / name).chmod(tar.getmember(name).mode)
-    for name, data in unpack(archive.data).items():
+    for name, data in unpack(read_tar(archive)).items():
         (agent / Path(name).name).write_bytes(data)
     run_uv("pip", "install", "--no-deps", "--target", agent / "site", *agent.glob("*.whl"))
     paths = os.pathsep.join(str(sandbox / path) for path in archive.import_paths)
