@@ -42,7 +42,6 @@ from trimast.jobs.environments.python_versions import (
     intersect,
     list_lower_bounds,
 )
-from trimast.jobs.environments.summary_text import join_names
 from trimast.jobs.environments.uv_commands import Uv
 from trimast.jobs.environments.wheels import (
     BYTES_MAX,
@@ -167,7 +166,7 @@ class PackageOrigins:
             names = [f"{pin.requirement.name}=={pin.version}" for pin in built]
         if names:
             self._contents.warnings.append(
-                f"agents build {join_names(names)} from source, with build dependencies from their"
+                f"agents build {', '.join(names)} from source, with build dependencies from their"
                 " own index that have no hashes; to avoid that, depend on a wheel file (pip wheel"
                 " --no-deps PACKAGE)"
             )
