@@ -175,6 +175,9 @@ class ReplicationConfig:
     snapshot_after_entries: int = 500_000
     """The number of applied entries that triggers a snapshot and log compaction. At least 1."""
 
+    snapshot_after_ms: int = 7 * 24 * 3_600_000
+    """The time after which a quiet log is compacted too. At least 1."""
+
     snapshot_retry_ms: int = 10_000
     """The delay before a failed snapshot is retried. At least 1."""
 
@@ -256,6 +259,7 @@ class ReplicationConfig:
         for setting in (
             "snapshot_after_bytes",
             "snapshot_after_entries",
+            "snapshot_after_ms",
             "snapshot_retry_ms",
             "digest_every_entries",
         ):

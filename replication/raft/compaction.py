@@ -51,6 +51,7 @@ class Compactor:
         self._being_sent = being_sent
         self._entries = 0
         self._bytes = 0
+        self._counted_since_s = now_s()
         self._is_writing = False
         self._not_before_s = float("-inf")
         self._unneeded_names: list[str] = []
@@ -65,12 +66,19 @@ class Compactor:
         Args:
             configuration: The configuration on disk, which must follow every applied seal.
         """
-        is_due = (
+        now_s = self._now_s()
+        age_ms = 1000 * (now_s - self._counted_since_s)
+        is_old = self._entries > 0 and age_ms >= self._config.snapshot_after_ms
+        is_large = (
             self._bytes >= self._config.snapshot_after_bytes
             or self._entries >= self._config.snapshot_after_entries
         )
-        if not is_due or self._is_writing or self._now_s() < self._not_before_s:
+        if not (is_old or is_large) or self._is_writing or now_s < self._not_before_s:
             return
+        if is_old:
+            # Only whole files are removed, and a quiet log needs many months to fill one.
+            self._wal.end_segment()
+        self._counted_since_s = now_s
         term = self._wal.term_at(applied_index)
         assert term is not None
         self._is_writing = True

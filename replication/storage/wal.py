@@ -59,6 +59,7 @@ class Wal(pinned.Journal):  # type: ignore[misc]
     ) -> None:
         self._directory = directory
         self._segment_bytes_max = segment_bytes_max
+        self._is_segment_ended = False
         self._voided = load_voided(directory)
         self._term_file = TermFile.open(directory)
         self._ballot = self._term_file.ballot
@@ -162,6 +163,10 @@ class Wal(pinned.Journal):  # type: ignore[misc]
     @property
     def _has_pending_writes(self) -> bool:
         return bool(self._pending or self._small_writes)
+
+    def end_segment(self) -> None:
+        """Have the next record begin a new file, as if the current one were full."""
+        self._is_segment_ended = True
 
     def compact(self, keep_from: int) -> list[str]:
         """Gradually drop the entries before `keep_from`, which a durable snapshot must include.
@@ -326,7 +331,8 @@ class Wal(pinned.Journal):  # type: ignore[misc]
         self, kind: RecordKind, index: int = 0, term: int = 0, payload: bytes = b""
     ) -> None:
         is_full = self._position - self._segments.newest_start >= self._segment_bytes_max
-        if kind is not RecordKind.SYNCED and (is_full or self._position == 0):
+        needs_segment = is_full or self._is_segment_ended or self._position == 0
+        if kind is not RecordKind.SYNCED and needs_segment:
             # The entry that is being recorded is already in memory, but not yet in a file.
             previous_index = index - 1 if kind is RecordKind.ENTRY else self.last_index
             self._begin_segment(previous_index)
@@ -335,6 +341,7 @@ class Wal(pinned.Journal):  # type: ignore[misc]
     def _begin_segment(self, previous_index: int | None = None) -> None:
         index = self.last_index if previous_index is None else previous_index
         name = self._segments.begin(self._position)
+        self._is_segment_ended = False
         self._pending_new_segments[len(self._pending)] = name
         payload = encode_predecessor(index, self.term_at(index) or 0)
         self._put(RecordKind.SEGMENT, _FORMAT_VERSION, 0, payload)
