@@ -7,6 +7,7 @@ import asyncio
 import hashlib
 import os
 import shutil
+import time
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
@@ -18,6 +19,9 @@ from trimast.agent.sandbox.fetcher.metrics import FetchMetrics
 from trimast.process.shared_calls import SharedCalls
 
 FILES_MAX: Final = 10_000
+UNUSED_MAX_S: Final = 30 * 24 * 3_600
+EXPIRED_MAX: Final = 10
+"""The most unused files that one new file displaces, since they are deleted on the event loop."""
 Fill = Callable[[int], Awaitable[None]]
 """A function that downloads to an open file descriptor."""
 
@@ -28,6 +32,7 @@ class _Share:
 
     bytes_by_name: OrderedDict[str, int] = field(default_factory=OrderedDict)
     ctime_ns_by_name: dict[str, int] = field(default_factory=dict)
+    used_s_by_name: dict[str, float] = field(default_factory=dict)
     total_bytes: int = 0
 
 
@@ -42,6 +47,7 @@ class FetchCache:
     directory: Path
     bytes_max: int
     metrics: FetchMetrics
+    now_s: Callable[[], float] = time.monotonic
     _shares: dict[str, _Share] = field(default_factory=dict)
     _downloads: SharedCalls[Path] = field(default_factory=SharedCalls)
     _download_count: int = 0
@@ -58,6 +64,7 @@ class FetchCache:
             self.evict(user, key)
         if self._has(user, name):
             self._shares[user].bytes_by_name.move_to_end(name)
+            self._shares[user].used_s_by_name[name] = self.now_s()
             self.metrics.cache_hits.inc()
             return os.open(self.directory / name, os.O_RDONLY | os.O_CLOEXEC)
         if name in self._downloads:
@@ -116,10 +123,23 @@ class FetchCache:
         share = self._shares.setdefault(user, _Share())
         share.bytes_by_name[name] = size
         share.ctime_ns_by_name[name] = ctime_ns
+        share.used_s_by_name[name] = self.now_s()
         share.total_bytes += size
+        self._evict_unused()
         if sum(map(self._files_of, self._shares)) > FILES_MAX:
             self._evict_oldest(max(self._shares, key=self._files_of))
         self.shrink(self._total_bytes() - self.bytes_max)
+
+    def _evict_unused(self) -> None:
+        for _ in range(EXPIRED_MAX):
+            user = min(self._shares, key=self._oldest_use_s)
+            if self.now_s() - self._oldest_use_s(user) < UNUSED_MAX_S:
+                return
+            self._evict_oldest(user)
+
+    def _oldest_use_s(self, user: str) -> float:
+        share = self._shares[user]
+        return share.used_s_by_name[next(iter(share.bytes_by_name))]
 
     def shrink(self, amount_bytes: int) -> bool:
         """Evict files with at least this size in total. Return False if none was evicted."""
@@ -155,6 +175,7 @@ class FetchCache:
         share = self._shares[user]
         oldest, size = share.bytes_by_name.popitem(last=False)
         del share.ctime_ns_by_name[oldest]
+        del share.used_s_by_name[oldest]
         share.total_bytes -= size
         if not share.bytes_by_name:
             del self._shares[user]

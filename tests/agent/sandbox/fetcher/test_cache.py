@@ -151,3 +151,23 @@ def test_a_user_who_fills_the_cache_evicts_their_own_files(tmp_path: Path) -> No
         assert rig.kept() == ["aaaa", "ddd", "eee"]
 
     tell(tmp_path, story)
+
+
+def test_two_years_leave_only_the_files_that_were_used_in_the_last_month(tmp_path: Path) -> None:
+    downloads: list[int] = []
+
+    async def fill(file: int) -> None:
+        downloads.append(os.write(file, b"x"))
+
+    async def run() -> None:
+        day = 0
+        metrics = FetchMetrics(CollectorRegistry())
+        cache = FetchCache(tmp_path / "cache", 1_000, metrics, now_s=lambda: day * 86_400)
+        cache.open()
+        for day in range(0, 720, 10):
+            os.close(await cache.get("ann", "regular", fill))
+            os.close(await cache.get(f"user{day // 90}", f"once{day}", fill))
+
+    asyncio.run(run())
+    assert len(downloads) == 1 + 72
+    assert len(list((tmp_path / "cache").iterdir())) == 1 + 3
