@@ -165,6 +165,10 @@ class MasterConfig:
     """Time after which an unreachable or stopped agent is forgotten, unless it has volumes or
     needed results. At least 1000; the default is 14 days.
     """
+    history_retention_ms: Annotated[int, AtLeast(604_800_000)] = _DEFAULTS.history_retention_ms
+    """Time after which finished jobs, tasks and frameworks are forgotten, unless their results are
+    needed. At least 604800000, which is a week; the default is 150 days.
+    """
     framework_reregister_timeout_ms: Annotated[int, AtLeast(0)] = (
         _DEFAULTS.framework_reregister_timeout_ms
     )

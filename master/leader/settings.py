@@ -22,6 +22,7 @@ class LeaderSettings:
         agent_timeout_ms: The time without messages after which an agent is unreachable.
         agent_reregister_timeout_ms: How long a new leader waits for agents to reconnect.
         agent_retention_ms: How long an unreachable or stopped agent is remembered.
+        history_retention_ms: How long finished jobs, tasks and frameworks are remembered at most.
         framework_reregister_timeout_ms: The minimum time that a new leader waits for frameworks,
             even if their failover timeout is shorter.
         heartbeat_ms: The interval between heartbeats to a framework.
@@ -47,6 +48,7 @@ class LeaderSettings:
     agent_timeout_ms: int = 30_000
     agent_reregister_timeout_ms: int = 30_000
     agent_retention_ms: int = 14 * DAY_MS
+    history_retention_ms: int = 150 * DAY_MS
     framework_reregister_timeout_ms: int = 60_000
     heartbeat_ms: int = 2_000
     job_order: QueuePolicy = QueuePolicy.SHARE

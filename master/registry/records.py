@@ -235,6 +235,7 @@ class FrameworkRecord(Value):
         subscription: The number of times that the framework has subscribed.
         changed_at_ms: The wall clock time of the last change of `state`, for display only. Leaders
             measure the failover timeout with their own monotonic clock.
+        completed_ms: The cluster time at which it became a tombstone, or 0 before release 1.2.
     """
 
     framework_id: FrameworkId
@@ -243,6 +244,7 @@ class FrameworkRecord(Value):
     subscription: int
     admitted_at_ms: int
     changed_at_ms: int
+    completed_ms: int = 0
 
 
 class KillRequest(Value):
@@ -277,6 +279,7 @@ class TaskRecord(Value):
         running_since_ms: When the task of a service, or of a job with a time limit, was first
             reported as running, on the cluster clock, or 0.
         launched_at_ms, launch_skew_ms: The wall time of the launch, and its skew; see `clock.py`.
+        completed_ms: The cluster time at which it became a tombstone, or 0 before release 1.2.
     """
 
     framework_id: FrameworkId
@@ -296,6 +299,7 @@ class TaskRecord(Value):
     job_instance: InstanceId | None = None
     running_since_ms: int = 0
     launch_skew_ms: int = 0
+    completed_ms: int = 0
 
     @property
     def launched_clock_ms(self) -> ClusterMs:

@@ -537,6 +537,8 @@ class RegistryState:
     def complete_task(self, task: TaskRecord) -> Resources:
         """Replace a finished task with a tombstone and return the resources that it released."""
         freed = self.drop_task(task)
+        if self.has_rules_of_1_2:
+            task = replace(task, completed_ms=self.clock_ms)
         self.completed_tasks[task.key, task.fence] = truncate_task(task)
         keep_newest(self.completed_tasks, COMPLETED_TASKS_MAX)
         return freed
@@ -582,6 +584,8 @@ class RegistryState:
 
     def complete_framework(self, framework: FrameworkRecord) -> None:
         del self.frameworks[framework.framework_id]
+        if self.has_rules_of_1_2:
+            framework = replace(framework, completed_ms=self.clock_ms)
         self.completed_frameworks[framework.framework_id] = truncate_framework(framework)
         keep_newest(self.completed_frameworks, COMPLETED_FRAMEWORKS_MAX)
 

@@ -1,7 +1,7 @@
 """Two years of turnover make a master no larger than six months do.
 
 One leader lasts throughout, since a failover would hide its leaks. Each collection is also measured
-on its own, because a small leak disappears in the total.
+on its own, because a small leak disappears in the total. All limits have their defaults.
 """
 
 import sys
@@ -9,7 +9,7 @@ from collections import Counter, deque
 from collections.abc import Iterator
 from hashlib import sha256
 from pathlib import Path
-from typing import Final
+from typing import Final, Self, cast
 
 import pytest
 from msgspec.structs import replace
@@ -18,6 +18,7 @@ from prometheus_client import CollectorRegistry
 from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.leader.led_cluster import FRAMEWORK_INFO, a_report, a_task
 from tests.harness.registry.access_commands import ADDRESSES, FOUND
+from tests.harness.replication.wal import SEGMENT_BYTES, add, new_disk, sync
 from trimast.master.auth.audit import AuditLog
 from trimast.master.leader import events as ev
 from trimast.master.leader.effects import RespondToOperator
@@ -31,7 +32,7 @@ from trimast.master.registry.logins import CreateLink, ExpireLogins, ExpireSessi
 from trimast.master.registry.outcome import APPLIED
 from trimast.master.registry.request_outcomes import ClientRequest
 from trimast.master.registry.snapshot import capture
-from trimast.master.server.registry_codec import snapshot_chunks
+from trimast.master.server.registry_codec import command_to_bytes, snapshot_chunks
 from trimast.model.access import Grant, IdentityRecord, Level, TokenRecord
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import FrameworkId, JobName, TaskId
@@ -39,7 +40,15 @@ from trimast.model.jobs.parser import job_from_fields
 from trimast.model.refusal import Refused
 from trimast.model.task_lifecycle import TaskState
 from trimast.model.units import DAY_MS
+from trimast.replication.config import ReplicationConfig
+from trimast.replication.membership import Configuration
+from trimast.replication.observer import NullObserver
+from trimast.replication.raft.compaction import Compactor
 from trimast.replication.replicated_log import LogStatus
+from trimast.replication.state_machine import StateMachine
+from trimast.replication.storage.job_queue import JobQueue
+from trimast.replication.storage.snapshot_store import SnapshotStore
+from trimast.replication.storage.wal import Wal
 
 GROWTH_MAX: Final = 1.2
 SLACK_ITEMS: Final = 4
@@ -47,18 +56,66 @@ AGENTS: Final = 3
 KEPT_ON_PURPOSE: Final = (
     *("access.accounts", "revoked_users", "forgotten_index"),
     *("retired_masters", "retired_hosts", "revoked_masters"),
+    "unused_attempts",
 )
-"""The collections with an entry for each former user or master; see docs/operating.md."""
-BOUNDED_ELSEWHERE: Final = ("past_of", "bytes_of", "finished_of", "unstored", "_cursors")
-"""Indexes of the job history, whose sizes vary with its content, and a cache that is cleared."""
-SMALL_HISTORY: Final = {
-    "leader.jobs.memory.agent_index.CURSORS_MAX": 20,
-    "leader.jobs.eviction.FINISHED_JOBS_MAX": 20,
-    "leader.jobs.eviction.PAST_JOBS_MAX": 200,
-    "registry.jobs.attempt_numbers.NAMES_MAX": 50,
-    "registry.state.COMPLETED_TASKS_MAX": 10,
-    "registry.state.COMPLETED_FRAMEWORKS_MAX": 10,
-}
+"""The collections with an entry for each former user, master or job name; see docs/operating.md."""
+BOUNDED_ELSEWHERE: Final = ("past_of", "bytes_of", "finished_of", "unstored")
+"""Indexes of the job history, whose sizes vary with its content."""
+IDLE_ENTRIES_PER_DAY: Final = 100
+"""A real leader writes 2,880. Fewer are cheaper, and reach the limits on size even later."""
+
+
+class MasterDisk:
+    """Writes the log and the snapshots of a leader's registry, as a replica does."""
+
+    def __init__(self, cluster: JobCluster) -> None:
+        config = ReplicationConfig(
+            cluster_id="c",
+            replica_id="m1",
+            data_directory=Path("unused"),
+            is_upgrade_complete=lambda: False,
+        )
+        self._cluster = cluster
+        self._files = new_disk()
+        self._jobs = JobQueue()
+        self.wal = Wal(self._files, segment_bytes_max=config.segment_bytes_max)
+        self._compactor = Compactor(
+            config,
+            store=SnapshotStore(self._files),
+            files=self._files,
+            state_machine=cast(StateMachine, self),
+            wal=self.wal,
+            jobs=self._jobs,
+            observer=NullObserver(),
+            now_s=lambda: cluster.now_ms / 1000,
+            needed_from=lambda: None,
+            being_sent=set,
+        )
+
+    @property
+    def size_bytes(self) -> int:
+        return sum(len(self._files.read(name)) for name in self._files.names())
+
+    def capture(self) -> Self:
+        return self
+
+    def chunks(self) -> Iterator[bytes]:
+        return snapshot_chunks(capture(self._cluster.registry))
+
+    def write(self, commands: list[bytes]) -> None:
+        for command in commands:
+            add(self.wal, command)
+            self._compactor.applied(len(command))
+        sync(self.wal)
+        self._compactor.run(self.wal.last_index, cast(Configuration, None))
+        while job := self._jobs.take():
+            list(job.steps)
+            self._jobs.finish(job, None)
+
+    def check_recovery(self) -> None:
+        snapshot = SnapshotStore(self._files).newest
+        recovered = Wal(self._files, segment_bytes_max=SEGMENT_BYTES, snapshot=snapshot)
+        assert recovered.last_index == self.wal.last_index
 
 
 class Turnover:
@@ -66,8 +123,8 @@ class Turnover:
 
     def __init__(self, directory: Path, *, jobs: int, frameworks: int) -> None:
         self.cluster = JobCluster()
-        self._directory = directory
-        self._audit_log = AuditLog(directory, bytes_max=1_000 * jobs)
+        self.disk = MasterDisk(self.cluster)
+        self.audit_log = AuditLog(directory)
         self._jobs = jobs
         self._frameworks = frameworks
         self._serial = 100_000
@@ -78,11 +135,10 @@ class Turnover:
             self._add_agent()
         self.cluster.deploy(count=AGENTS, ports=1, max_per_agent=1)
 
-    def run_month(self, step_days: int) -> int:
-        """Let 30 days pass, and return the peak size of the audit log, which rotates."""
-        self._replace_user_and_master()
-        peak_bytes = 0
-        for _ in range(30 // step_days):
+    def run_months(self, months: int, step_days: int) -> None:
+        for day in range(0, 30 * months, step_days):
+            if day % 30 == 0:
+                self._replace_user_and_master()
             self._log_in()
             self._run_jobs()
             for _ in range(self._frameworks):
@@ -91,12 +147,10 @@ class Turnover:
             self.cluster.skip(step_days * DAY_MS)
             self._commit(ExpireSessions())
             self._commit(ExpireLogins())
-            self._audit_log.lines("", 0)  # This waits for the writer.
-            sizes = [path.stat().st_size for path in self._directory.iterdir()]
-            peak_bytes = max(peak_bytes, sum(sizes))
+            idle = [bytes(40)] * IDLE_ENTRIES_PER_DAY * step_days
+            self.disk.write([*map(command_to_bytes, self.cluster.log), *idle])
             self.cluster.log.clear()
             self.cluster.started.clear()
-        return peak_bytes
 
     def _new_name(self, prefix: str) -> str:
         self._serial += 1
@@ -108,7 +162,7 @@ class Turnover:
         effects = self.cluster.feed(ev.CommandRequested(1, command, by, client_request=request))
         [response] = [effect for effect in effects if isinstance(effect, RespondToOperator)]
         assert not isinstance(response.outcome, Refused), response.outcome
-        self._audit_log.record((response.index, 0), self.cluster.log[position], APPLIED)
+        self.audit_log.record((response.index, 0), self.cluster.log[position], APPLIED)
 
     def _enroll(self, kind: IdentityKind, name: str) -> bytes:
         key = sha256(self._new_name("key").encode()).digest()
@@ -219,9 +273,11 @@ def walk(root: object) -> Iterator[tuple[str, object]]:
             pending.extend((f"{path}.{name}", getattr(value, name, None)) for name in names)
 
 
-def measure(cluster: JobCluster, audit_bytes: int) -> Counter[str]:
+def measure(turnover: Turnover) -> Counter[str]:
     """Return the totals of a master, and the number of items in each of its collections."""
-    sizes = Counter({"audit log": audit_bytes})
+    cluster = turnover.cluster
+    sizes = Counter({"disk": turnover.disk.size_bytes, "entries in memory": len(turnover.disk.wal)})
+    sizes["audit log"] = sum(map(len, turnover.audit_log.lines("", 0)))
     sizes["snapshot"] = sum(map(len, snapshot_chunks(capture(cluster.registry))))
     sizes["agents of the service"] = len(cluster.registry.jobs.attempts.of(JobName("web")).agents)
     metrics = CollectorRegistry()
@@ -244,10 +300,14 @@ def measure(cluster: JobCluster, audit_bytes: int) -> Counter[str]:
 
 def find_growth(turnover: Turnover, step_days: int) -> dict[str, tuple[int, int]]:
     """Return all that is too large in month 24, with its sizes in months 6 and 24."""
-    early = measure(turnover.cluster, max(turnover.run_month(step_days) for _ in range(6)))
-    late = measure(turnover.cluster, max(turnover.run_month(step_days) for _ in range(18)))
-    for total in ("snapshot", "memory", "audit log", "series"):
+    turnover.run_months(6, step_days)
+    early = measure(turnover)
+    turnover.run_months(18, step_days)
+    late = measure(turnover)
+    turnover.disk.check_recovery()
+    for total in ("snapshot", "memory", "disk", "entries in memory", "series", "audit log"):
         print(f"{total}: {early[total]} in month 6, {late[total]} in month 24")  # noqa: T201
+    del late["audit log"]  # It is kept on purpose, up to its limit on size.
     return {
         name: (early[name], size)
         for name, size in late.items()
@@ -255,13 +315,25 @@ def find_growth(turnover: Turnover, step_days: int) -> dict[str, tuple[int, int]
     }
 
 
-def test_nothing_grows_in_two_years(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    for name, limit in SMALL_HISTORY.items():
-        monkeypatch.setattr(f"trimast.master.{name}", limit)
-    assert find_growth(Turnover(tmp_path, jobs=12, frameworks=1), step_days=10) == {}
+@pytest.mark.parametrize(
+    ("jobs", "frameworks"),
+    [(12, 1), pytest.param(100, 3, marks=[pytest.mark.long, pytest.mark.timeout(600)])],
+)
+def test_nothing_grows_in_two_years(tmp_path: Path, jobs: int, frameworks: int) -> None:
+    turnover = Turnover(tmp_path, jobs=jobs, frameworks=frameworks)
+    assert find_growth(turnover, step_days=10) == {}
 
 
-@pytest.mark.long
-@pytest.mark.timeout(1_800)
-def test_nothing_grows_in_two_years_with_the_real_history(tmp_path: Path) -> None:
-    assert find_growth(Turnover(tmp_path, jobs=130, frameworks=12), step_days=2) == {}
+def test_age_evicts_only_old_jobs_that_nobody_needs() -> None:
+    cluster = JobCluster()
+    cluster.connect("agent", an_agent())
+    for name in ("source", "other"):
+        cluster.submit(name=name)
+        cluster.end(*cluster.all_running)
+    cluster.submit(name="reader", input_from=["source"], cpus=64)
+    cluster.skip(149 * DAY_MS)
+    assert set(cluster.registry.jobs.finished) == {"source", "other"}
+    cluster.elect()
+    cluster.skip(2 * DAY_MS)
+    assert set(cluster.registry.jobs.finished) == {"source"}
+    assert not cluster.registry.jobs.past

@@ -76,6 +76,7 @@ def _plan_round(state: LeaderState, at_ms: ClusterMs) -> Iterator[AgentStep]:
             yield from _forget_if_dead(state, agent_id, at_ms)
         yield from plan_replacements(state, at_ms)
         yield from _expire_keys(registry, at_ms)
+    state.jobs.agents.prune_cursors(len(registry.jobs.records) - len(registry.jobs.finished))
     yield from state.jobs.failing.prune(registry.agents)
     yield from state.jobs.ports.prune(agent.info for agent in list(registry.agents.values()))
 

@@ -8,16 +8,17 @@ committed, so `EvictJobs` checks them again. See docs/decisions/0106-eviction-an
 import heapq
 from collections import Counter, deque
 from collections.abc import Callable, Generator, Iterable, Iterator
-from itertools import chain
+from itertools import chain, islice, takewhile
 from operator import attrgetter
-from typing import Final
+from typing import Final, TypeVar
 
 from trimast.master.leader.effects import LeaderEffect, propose
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.clock import ClusterMs
+from trimast.master.registry.command import Command
 from trimast.master.registry.jobs.cron import is_pruned
-from trimast.master.registry.jobs.eviction import EvictJobs
+from trimast.master.registry.jobs.eviction import EvictJobs, EvictTombstones
 from trimast.master.registry.jobs.needs import is_needed
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.state import FINISHED_JOBS_MAX, PAST_JOBS_MAX
@@ -30,9 +31,13 @@ UNSTORED_MS: Final = 7 * 24 * 3_600_000
 PAST_BYTES_MAX: Final = 256 * 1024 * 1024
 STEPS_MAX: Final = 1_000
 EVICTED_MAX: Final = 50
+QUIET_PAUSE_MS: Final = 3_600_000
+"""The pause between rounds while only their age can evict records."""
 JOBS_PER_PAUSE_MS: Final = 2
 """The pause between rounds grows with their length, so they take a fixed share of the CPU."""
 
+_Key = TypeVar("_Key")
+_Record = TypeVar("_Record")
 _Split = Generator[None, None, tuple[list[JobRecord], list[JobRecord]]]
 
 
@@ -40,7 +45,8 @@ def evict_jobs(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Continue the current round for a bounded time."""
     memory = state.retention
     if memory.eviction_steps is None:
-        memory.eviction_steps = _plan_round(state.registry, state.clock_ms(now_ms))
+        retention_ms = state.settings.history_retention_ms
+        memory.eviction_steps = _plan_round(state.registry, retention_ms, state.clock_ms(now_ms))
     for steps, command in enumerate(memory.eviction_steps):
         if command is None and steps < STEPS_MAX:
             continue
@@ -54,20 +60,66 @@ def evict_jobs(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
 
 
 def schedule_eviction(state: LeaderState, now_ms: int) -> None:
-    """Schedule the next round, unless there are too few finished jobs for any limit."""
-    jobs = state.registry.jobs
+    """Schedule the next round, unless nothing has finished."""
+    registry = state.registry
+    jobs = registry.jobs
     if len(jobs.finished) <= FINISHED_JOBS_MAX and not jobs.past:
+        if jobs.finished or registry.completed_tasks or registry.completed_frameworks:
+            state.schedule_by(PeriodicTask.EVICT_JOBS, now_ms + QUIET_PAUSE_MS, now_ms)
         return
     pause_ms = state.settings.tick_ms + (len(jobs.finished) + len(jobs.past)) // JOBS_PER_PAUSE_MS
     state.schedule_by(PeriodicTask.EVICT_JOBS, now_ms + pause_ms, now_ms)
 
 
-def _plan_round(registry: RegistryState, at_ms: ClusterMs) -> Iterator[EvictJobs | None]:
+def _plan_round(
+    registry: RegistryState, retention_ms: int, at_ms: ClusterMs
+) -> Iterator[Command | None]:
     if not registry.has_rules_of_1_1:
         return
     if len(registry.jobs.finished) > FINISHED_JOBS_MAX:
         yield from _trim_list(registry, at_ms)
     yield from _trim_past(registry, at_ms)
+    # After a restore, an operator may want to look at what an old backup contains.
+    if registry.has_rules_of_1_2 and not registry.restore.is_held:
+        before_ms = at_ms - retention_ms
+        yield from _expire_jobs(registry, before_ms, at_ms)
+        yield from _expire_tombstones(registry, before_ms)
+
+
+def _expire_jobs(
+    registry: RegistryState, before_ms: int, at_ms: ClusterMs
+) -> Iterator[EvictJobs | None]:
+    def is_expired(job: JobRecord) -> bool:
+        return job.ended_clock_ms < before_ms and not is_needed(registry, job, at_ms)
+
+    finished = list(map(registry.jobs.records.__getitem__, registry.jobs.finished))
+    expired, _ = yield from _partition(finished, is_expired)
+    yield from _batch(expired, from_past=False)
+    expired, _ = yield from _partition(list(registry.jobs.past.values()), is_expired)
+    yield from _batch(expired, from_past=True)
+
+
+def _expire_tombstones(registry: RegistryState, before_ms: int) -> Iterator[EvictTombstones]:
+    """Evict the oldest tombstones. Those of earlier releases have only a time before their end."""
+    tasks = registry.completed_tasks.copy()
+    for launches in _batch_while(
+        tasks, lambda task: (task.completed_ms or task.launched_clock_ms) < before_ms
+    ):
+        yield EvictTombstones(tasks=launches)
+    frameworks = registry.completed_frameworks.copy()
+    for framework_ids in _batch_while(
+        frameworks, lambda record: (record.completed_ms or record.changed_at_ms) < before_ms
+    ):
+        yield EvictTombstones(frameworks=framework_ids)
+
+
+def _batch_while(
+    records: dict[_Key, _Record], matches: Callable[[_Record], bool]
+) -> Iterator[tuple[_Key, ...]]:
+    """Yield batches of the keys before the first record that does not match."""
+    keys = takewhile(lambda key: matches(records[key]), records)
+    while batch := tuple(islice(keys, EVICTED_MAX)):
+        yield batch
 
 
 def _trim_list(registry: RegistryState, at_ms: ClusterMs) -> Iterator[EvictJobs | None]:

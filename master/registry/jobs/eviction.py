@@ -1,4 +1,4 @@
-"""Commands with which the leader removes finished jobs and written manifests."""
+"""Commands with which the leader removes finished jobs, tombstones and written manifests."""
 
 from typing import ClassVar
 
@@ -7,7 +7,7 @@ from trimast.master.registry.jobs.command import weight_of
 from trimast.master.registry.jobs.needs import is_needed
 from trimast.master.registry.outcome import APPLIED, Outcome
 from trimast.master.registry.state import RegistryState
-from trimast.model.ids import JobName
+from trimast.model.ids import FrameworkId, JobName, TaskKey
 
 
 class EvictJobs(Command):
@@ -43,6 +43,25 @@ class EvictJobs(Command):
     @property
     def weight(self) -> int:
         return 1 + len(self.jobs)
+
+
+class EvictTombstones(Command):
+    """Forgets finished tasks, each named by its key and its fence, and removed frameworks."""
+
+    SINCE: ClassVar[int] = 3
+
+    tasks: tuple[tuple[TaskKey, int], ...] = ()
+    frameworks: tuple[FrameworkId, ...] = ()
+
+    def apply(self, state: RegistryState, _commit: Commit) -> Outcome:
+        for launch in self.tasks:
+            state.completed_tasks.pop(launch, None)
+        for framework_id in self.frameworks:
+            state.completed_frameworks.pop(framework_id, None)
+        return APPLIED
+
+    def __str__(self) -> str:
+        return f"evict {len(self.tasks)} finished tasks and {len(self.frameworks)} frameworks"
 
 
 class FinishManifests(Command):

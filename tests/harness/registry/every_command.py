@@ -58,7 +58,7 @@ from trimast.master.registry.frameworks import (
     RetireTasks,
 )
 from trimast.master.registry.jobs.cron import RunCronJob
-from trimast.master.registry.jobs.eviction import EvictJobs, FinishManifests
+from trimast.master.registry.jobs.eviction import EvictJobs, EvictTombstones, FinishManifests
 from trimast.master.registry.jobs.handover import HandOverJobs
 from trimast.master.registry.jobs.lost_results import FinishResultAudit, MarkResultsLost
 from trimast.master.registry.jobs.progress import FinishRestart, RecordProgress
@@ -117,7 +117,7 @@ from trimast.master.registry.versions import AdoptRules
 from trimast.model.access import AuthorityRecord
 from trimast.model.agent import BrokenGpu, HeldVolume, Incarnation
 from trimast.model.command import CommandInfo
-from trimast.model.ids import AgentId, ExecutorId, JobName, MasterId, OperationId, TaskId
+from trimast.model.ids import AgentId, ExecutorId, JobName, MasterId, OperationId, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS
 from trimast.model.jobs.parser import job_from_fields
 from trimast.model.jobs.volumes import VolumeKey
@@ -314,6 +314,7 @@ EVERY_COMMAND: Final[list[Command]] = [
     ExpireAgent(AGENT),
     ReplaceAgent(AGENT, AgentId("a2"), is_stranded=True),
     EvictJobs(((JOB, 7),), from_past=True),
+    EvictTombstones(((TaskKey(FRAMEWORK, TASK), 7),), (FRAMEWORK,)),
     FinishManifests((("ann/train.7.0000000000008", 9),)),
     RecordSurvivors(AGENT, (Survivor(JOB, 0, 1, AGENT, (31_000,)),)),
 ]

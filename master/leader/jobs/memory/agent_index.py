@@ -12,6 +12,7 @@ from trimast.model.jobs.info import Constraint
 from trimast.model.resources import Resources
 
 CURSORS_MAX: Final = 20_000
+CURSORS_PER_JOB_MAX: Final = 4
 SELECTED_MAX: Final = 64
 """So few agents are examined faster than a cache or a cursor is maintained."""
 
@@ -158,6 +159,11 @@ class AgentIndex:
                 yield agent_id
         if not has_found:
             self._cursors[key] = self.position
+
+    def prune_cursors(self, unfinished_jobs: int) -> None:
+        """Drop the cursors if most of them must belong to jobs that have finished."""
+        if len(self._cursors) > CURSORS_PER_JOB_MAX * unfinished_jobs:
+            self._cursors.clear()
 
     def _is_current(self, position: int, agent_id: AgentId) -> bool:
         return self._position_of.get(agent_id) == position

@@ -6,7 +6,6 @@ from dataclasses import dataclass, field
 
 from trimast.master.registry.collections import add_key, drop_key
 from trimast.master.registry.command import Command
-from trimast.master.registry.jobs.eviction import EvictJobs
 from trimast.master.registry.jobs.manifests import PendingManifest
 from trimast.master.registry.records import TaskRecord
 from trimast.model.agent_link import LinkId
@@ -51,7 +50,7 @@ class RetentionMemory:
         finished: The manifests and revisions whose removal from the queue is yet to be proposed.
     """
 
-    eviction_steps: Iterator[EvictJobs | None] | None = None
+    eviction_steps: Iterator[Command | None] | None = None
     agent_steps: Iterator[AgentStep] | None = None
     has_lost_agents: bool = False
     writes: dict[str, ManifestWrite] = field(default_factory=dict)
