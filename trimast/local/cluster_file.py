@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from trimast.local.processes import ProcessIdentity, is_alive, own_local_directories
-from trimast.model.addresses import is_loopback, split_host_port
+from trimast.model.addresses import split_host_port
 from trimast.process.durable_files import replace_file
 
 FILE_NAME: Final = "cluster.json"
@@ -161,7 +161,9 @@ def load(directory: Path) -> ClusterFile | None:
 
 def is_local_cluster(addresses: Sequence[str]) -> bool:
     """Return whether the addresses name masters that this user has started with `trimast up`."""
-    ports = {port for host, port in map(split_host_port, addresses) if is_loopback(host)}
+    # Another cluster may have the same ports on another loopback address.
+    local_hosts = {"127.0.0.1", "localhost"}
+    ports = {port for host, port in map(split_host_port, addresses) if host in local_hosts}
     if not ports:
         return False
     for directory in set(own_local_directories()):

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from trimast.local import cluster_file
 from trimast.local.cluster_file import BadClusterFile, ClusterFile, load, plan_cluster, save
 from trimast.local.processes import ProcessIdentity
 
@@ -23,6 +24,15 @@ def test_a_cluster_file_is_read_as_it_was_written(tmp_path: Path) -> None:
     save(cluster)
     assert load(tmp_path) == cluster
     assert {path.name for path in tmp_path.iterdir()} == {"cluster.json", "targets.json"}
+
+
+def test_the_same_port_on_another_loopback_address_is_another_cluster(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    save(a_cluster(tmp_path))
+    monkeypatch.setattr(cluster_file, "own_local_directories", lambda: [tmp_path])
+    assert cluster_file.is_local_cluster(["localhost:1"])
+    assert not cluster_file.is_local_cluster(["127.0.1.1:1"])
 
 
 def test_agents_have_different_ports_for_tasks(tmp_path: Path) -> None:
