@@ -303,7 +303,7 @@ class Network:
         if certified is not None:
             self._learn_address(certified.name, info)
         refused = self._validate_hello(hello)
-        if refused is not None and certified is not None and self._is_waiting(hello, info):
+        if refused is not None and certified is not None and self._is_waiting(hello, info, refused):
             session.send(
                 pb.RaftFrame(
                     refusal=pb.RaftRefusal(cause=pb.RaftRefusal.NOT_ADDED)
@@ -324,10 +324,13 @@ class Network:
         session.send(pb.RaftFrame(welcome=welcome).SerializeToString())
         self._opened(session, hello.replica_id, info)
 
-    def _is_waiting(self, hello: pb.RaftHello, info: ReplicaInfo) -> bool:
-        """Return whether this is a new master that has not been added yet, which is no error."""
+    def _is_waiting(self, hello: pb.RaftHello, info: ReplicaInfo, refusal: pb.RaftRefusal) -> bool:
+        """Return whether this replica only does not know that master yet, which is no error.
+
+        Replicas learn of a spare from the log, and so at different times.
+        """
         is_unknown = hello.replica_id not in self._contacts
-        return is_unknown and info.address is not None and info.configuration == 0
+        return is_unknown and info.address is not None and refusal.cause in _MEMBER_REFUSALS
 
     def _reached_successor(self, session: Session) -> bool:
         """Return whether another master of this cluster now has the address that was dialed."""
@@ -387,7 +390,9 @@ class Network:
         if refusal.detail not in self._recent_refusals:
             # A refused peer keeps trying: log each reason once.
             self._recent_refusals.append(refusal.detail)
-            log.error(
+            # A machine that is reinstalled keeps its address, and gets another id.
+            emit = log.warning if self._reached_successor(session) else log.error
+            emit(
                 "raft_peer_refused",
                 peer=session.dialed,
                 address=session.address,
