@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Protocol
 
-from trimast.replication.health import ElectionCause, HealthReport
+from trimast.replication.health import CONTACT_AGO_MAX_MS, ElectionCause, HealthReport
 from trimast.replication.membership import ChangeListener, MembershipChange, MembershipStatus
 
 
@@ -174,6 +174,10 @@ class PeerStatus:
         round_trip_ms: The smoothed round-trip time, or None before the first response.
         zone: The failure domain of a connected peer, or "".
         is_stopping: Whether the peer has announced an orderly stop, and has not returned since.
+        is_outdated: Whether the peer is a spare whose release is too old to apply the log.
+        sends_reports: Whether a connected peer reports its health. Release 1.0 does not.
+        is_unconfirmed: Whether the peer is a voter that has not responded to this leader yet.
+            Its `contact_ago_ms` then counts from the election, which its death may have caused.
     """
 
     replica_id: str
@@ -184,6 +188,14 @@ class PeerStatus:
     health: HealthReport | None = None
     zone: str = ""
     is_stopping: bool = False
+    is_outdated: bool = False
+    sends_reports: bool = False
+    is_unconfirmed: bool = False
+
+    @property
+    def is_unresponsive(self) -> bool:
+        """Whether the leader lacks a recent response of the peer. It is False on a follower."""
+        return self.is_unconfirmed or (self.contact_ago_ms or 0) > CONTACT_AGO_MAX_MS
 
 
 class LeadershipListener(Protocol):

@@ -106,6 +106,10 @@ class AutopilotDriver:
         Args:
             keep_size: Whether the wanted size stays, whatever the new number of voters is.
         """
+        for name in change.add:
+            if self._log.peer_status(name).is_outdated:
+                detail = f"{name} runs an older release than the voters; upgrade it first"
+                return ChangeRefused(ChangeRefusalCause.IMPOSSIBLE, detail)
         before = self._registry.autopilot
         if not before.size:
             return await await_callback(partial(self._log.change_members, change))

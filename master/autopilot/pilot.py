@@ -19,7 +19,7 @@ from trimast.model.autopilot import (
     WaitReason,
 )
 from trimast.model.backoff import exponential_delay_ms
-from trimast.replication.health import CONTACT_AGO_MAX_MS, ENTRIES_BEHIND_MAX
+from trimast.replication.health import ENTRIES_BEHIND_MAX
 from trimast.replication.membership import (
     ChangeListener,
     ChangeOutcome,
@@ -205,9 +205,11 @@ def _judge(peer: PeerStatus, *, has_new_disk: bool) -> MasterCondition:
         return MasterCondition.STOPPED
     if not peer.connected:
         return MasterCondition.UNREACHABLE
+    if peer.is_outdated:
+        return MasterCondition.IMPAIRED
     if peer.health is not None and peer.health.impairment is not None:
         return MasterCondition.IMPAIRED
-    if (peer.contact_ago_ms or 0) > CONTACT_AGO_MAX_MS:
+    if peer.is_unresponsive:
         return MasterCondition.UNREACHABLE
     if has_new_disk or (peer.lag_entries or 0) > ENTRIES_BEHIND_MAX:
         return MasterCondition.CATCHING_UP

@@ -13,7 +13,7 @@ from trimast.model.ids import MasterId
 from trimast.model.status import CANNOT_COMMIT, MemberHealth
 from trimast.model.strings import describe_lag
 from trimast.net.http_server import json_error
-from trimast.replication.health import CONTACT_AGO_MAX_MS, ENTRIES_BEHIND_MAX, HealthReport
+from trimast.replication.health import ENTRIES_BEHIND_MAX, HealthReport
 from trimast.replication.replicated_log import LogStatus, PeerStatus
 
 
@@ -131,16 +131,21 @@ def validate_links(leader_id: str | None, peers: Sequence[PeerStatus]) -> str | 
 
 
 def _is_available(peer: PeerStatus) -> bool:
-    return peer.connected and (peer.health is None or peer.health.impairment is None)
+    if peer.health is None:
+        # The connection to a machine that is frozen or has lost power stays open.
+        return peer.connected and not peer.sends_reports
+    return peer.connected and peer.health.impairment is None
 
 
 def validate_follower(peer: PeerStatus, learners: Container[str]) -> str | None:
     """Return why the leader cannot rely on a follower, or None if it can."""
     if not peer.connected:
         return "it is not connected to the leader"
+    if peer.is_outdated:
+        return "it runs an older release than the voters, and gets no log until you upgrade it"
     if peer.health is not None and peer.health.impairment is not None:
         return peer.health.describe_impairment()
-    if peer.contact_ago_ms is None or peer.contact_ago_ms > CONTACT_AGO_MAX_MS:
+    if peer.contact_ago_ms is None or peer.is_unresponsive:
         return "it does not respond to the leader"
     if peer.replica_id in learners:
         return "it is copying the log, and does not vote yet"

@@ -255,6 +255,8 @@ class Engine:
             replica_id=peer,
             connected=info is not None,
             zone="" if info is None else info.zone,
+            sends_reports=info is not None and info.reads_health_reports,
+            is_outdated=self._participation.is_outdated_spare(peer),
             is_stopping=peer in self._stopping_peers,
             health=self._health.report_of(peer),
         )
@@ -266,6 +268,7 @@ class Engine:
             contact_ago_ms=max(0, round((self._now_s() - follower.contact_s) * 1000)),
             lag_entries=max(0, self._wal.last_index - follower.matched_index),
             round_trip_ms=follower.round_trip_s * 1000 or None,
+            is_unconfirmed=peer in self._instance.voters and not follower.acked_sequence,
         )
 
     # Called by the driver.

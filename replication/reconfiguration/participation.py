@@ -160,6 +160,17 @@ class Participation:
             return math.inf
         return self._seal_deadline_s
 
+    def is_outdated_spare(self, peer: str) -> bool:
+        """Return whether a connected spare knows fewer commands than every member.
+
+        It gets no log, because it would skip the commands that it cannot read.
+        """
+        info = self.peer_infos.get(peer)
+        if info is None or peer not in self._spares:
+            return False
+        versions = [version for version in self._command_versions().values() if version is not None]
+        return info.command_version < min(versions, default=self._parts.config.command_version)
+
     def _command_versions(self) -> Mapping[str, int | None]:
         reported = self._handshake.command_versions
         known = {**reported, self._membership.replica_id: self._parts.config.command_version}
@@ -308,7 +319,7 @@ class Participation:
         if self._switch.is_in_progress or not self._handshake.is_raft_peer(peer):
             return
         instance = self.instance
-        if instance.has_session(peer):
+        if instance.has_session(peer) or self.is_outdated_spare(peer):
             return
         # Followers open sessions with spares too, since any of them may lead next.
         is_learner = peer in instance.member_changer.learners or peer in self._spares

@@ -20,6 +20,7 @@ from tests.simulation.raft.replica import DISK_SYNC_S, Replica
 from tests.simulation.raft.world import World, address_of, simulated
 from trimast.master.autopilot.pilot import STEP_S, Autopilot, Fleet
 from trimast.master.autopilot.policy import Goal
+from trimast.master.registry.versions import COMMAND_VERSION
 from trimast.replication.config import ReplicationConfig
 from trimast.replication.membership import Configuration, NewMember, is_majority
 
@@ -93,11 +94,13 @@ class PilotedQuorum:
     def faults(self) -> list[Fault]:
         return [outage.fault for outage in self._outages if outage.end_s == math.inf]
 
-    def join(self, names: str) -> None:
+    def join(self, names: str, *, command_version: int = COMMAND_VERSION) -> None:
         """Start new masters that know only the present voters, and put them on the roster."""
         world = self.world
         for name in names:
-            world.add(name, self.voters).start()
+            joiner = world.add(name, self.voters)
+            joiner.config = replace(joiner.config, command_version=command_version)
+            joiner.start()
         for replica in world.replicas.values():
             assert isinstance(replica, PilotedReplica)
             replica.on_seal = self._check_seal
@@ -224,7 +227,12 @@ def piloted(seed: int, voters: str, spares: str, *, zones: str = "") -> Iterator
     """
     replica_type = partial(PilotedReplica, size=len(voters), zones=zones)
     with simulated(
-        seed, voters, replica_type=replica_type, snapshot_after_entries=100, trailing_entries=10
+        seed,
+        voters,
+        replica_type=replica_type,
+        snapshot_after_entries=100,
+        trailing_entries=10,
+        command_version=COMMAND_VERSION,
     ) as world:
         world.elect("a")
         quorum = PilotedQuorum(world)

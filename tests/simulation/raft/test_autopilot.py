@@ -19,6 +19,8 @@ from tests.simulation.raft.promise import check_commits
 from tests.simulation.raft.world import address_of
 from tests.simulation.seeds import long_if_in, with_long
 from trimast.master.autopilot import pilot, policy
+from trimast.master.registry.versions import COMMAND_VERSION
+from trimast.master.server.health import _is_available, validate_follower
 from trimast.model.autopilot import MasterCondition
 from trimast.replication.health import HealthReport
 from trimast.replication.membership import Member
@@ -147,6 +149,39 @@ def test_a_spare_stays_impaired_when_a_voter_dies(kind: str) -> None:
 def test_a_link_that_fails_in_one_direction_causes_a_swap(link: str) -> None:
     with piloted(0, "abc", "d") as quorum:
         quorum.inject(Fault("one_way_link", link))
+        quorum.check_heals()
+
+
+@pytest.mark.parametrize("kind", long_if_in(DEATHS, ("kill", "power_loss", "isolated")))
+def test_a_new_leader_never_counts_its_dead_predecessor(kind: str) -> None:
+    with piloted(0, "abc", "") as quorum:
+        quorum.inject(Fault(kind, "a"))
+        tolerances = set[int]()
+        for _ in range(60):
+            quorum.world.run(0.05)
+            for name in "bc":
+                replica = quorum.world.replicas[name]
+                assert isinstance(replica, PilotedReplica)
+                if replica.engine.is_leading:
+                    tolerances.add(replica.autopilot.status().failure_tolerance)
+                    assert validate_follower(replica.engine.peer_status("a"), learners=())
+        assert tolerances == {0}
+        quorum.run(2.0)
+        for name in "bc":
+            assert not _is_available(quorum.world.replicas[name].engine.peer_status("a"))
+
+
+def test_a_spare_of_an_older_release_gets_neither_the_log_nor_a_vote() -> None:
+    with piloted(0, "abc", "") as quorum:
+        quorum.join("d", command_version=COMMAND_VERSION - 1)
+        spare = quorum.world.replicas["d"]
+        quorum.inject(Fault("kill", "c"))
+        quorum.run(4.0)
+        assert quorum.voters == "abc"
+        assert not spare.state
+        spare.crash(power=False)
+        spare.config = replace(spare.config, command_version=COMMAND_VERSION)
+        spare.start()
         quorum.check_heals()
 
 
