@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
+from trimast.auth.charter import REFOUNDED_ADVICE
 from trimast.auth.expiry import EXPIRED_AUTHORITY_REMEDY
 from trimast.model.identity import MASTER_HOST
 
@@ -72,7 +73,7 @@ async def _shake_hands(
         remedy = f"check that the address is that of this agent's cluster; if it is, {_JOIN}"
         if identity is not None and not identity.is_valid():
             remedy = f"after `trimast tls replace`, only wait for a leader; otherwise, {remedy}"
-        return cause, remedy
+        return cause, f"{remedy}. {REFOUNDED_ADVICE}"
     except ssl.SSLError as error:
         if identity is None:
             return None

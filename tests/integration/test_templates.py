@@ -15,13 +15,15 @@ import msgspec
 import pytest
 
 from tests.harness.clients.url_opener import opener_for
-from tests.harness.cluster.joined_cluster import TOKEN, WAIT_MAX_S, JoinedCluster
+from tests.harness.cluster.joined_cluster import RECOVERY_KEY, TOKEN, WAIT_MAX_S, JoinedCluster
 from tests.harness.conditions import eventually
 from trimast.auth.identity_directory import read_authorities, write_masters
 from trimast.auth.own_identity import OwnIdentity
+from trimast.cli.machines import directories
 from trimast.cli.machines.directories import addresses_at
 from trimast.cli.machines.founder_election import Ballot
 from trimast.model.identity import IdentityKind
+from trimast.model.join_token import parse_token
 from trimast.net.http_peer import HttpPeer
 from trimast.net.leader_finder import LeaderFinder
 
@@ -109,6 +111,59 @@ def test_empty_masters_name_the_restore_once_the_right_to_found_has_expired(
 ) -> None:
     templates = create(cluster, 1, "--size", "1", "--found-within", "1ms")
     wait_for_notice(boot(templates / "master"), "trimast init --restore")
+
+
+def test_a_master_says_that_it_waits_for_the_founder(cluster: JoinedCluster, boot: Boot) -> None:
+    template = create(cluster, 3) / "master"
+    key_id = parse_token(template.read_text().strip()).authority
+    identity = cluster.directory / "machine-1/master/identity"
+    identity.mkdir(mode=0o700, parents=True)
+    (identity / f"ballot-{key_id.hex()}").write_bytes(msgspec.json.encode(Ballot("1", vote="0")))
+    wait_for_notice(boot(template), "if it is destroyed, replace all masters")
+
+
+@pytest.mark.long
+def test_all_name_the_restore_after_a_second_founding_and_no_task_is_lost(
+    cluster: JoinedCluster, boot: Boot
+) -> None:
+    def destroy_master() -> None:
+        cluster.run("stop", "--force", "--dir", str(master))
+        shutil.rmtree(master)
+
+    templates = cluster.directory / "templates"
+    terms = ("--masters", f"{cluster.network}.1", "--size", "1")
+    created = cluster.run("template", "create", "--dir", str(templates), *terms)
+    key_file = cluster.directory / "recovery-key"
+    key_file.write_text(RECOVERY_KEY.findall(created)[0])
+    finish(boot(templates / "master"))
+    cluster.set_up("join", (templates / "agent").read_text().strip())
+    master, agent = cluster.machines
+    cluster.run("login", str(templates / "admin"))
+    starts = cluster.directory / "starts"
+    script = f"echo started >> {starts}; until [ -e {starts}.end ]; do sleep 0.1; done"
+    bare = ("--project", "none", "--requirements", "none")
+    cluster.run("submit", "--name", "work", *bare, "--", "sh", "-c", script)
+    assert eventually(starts.exists)
+    backup = str(cluster.directory / "backup")
+    cluster.run("backup", "--out", backup)
+
+    destroy_master()
+    remedy = "trimast init --restore"
+    rebuild = ("join", str(templates / "master"), *options_of(cluster, master))
+    with cluster.begin(*rebuild, user=master.name) as founder:
+        assert remedy in founder.communicate(timeout=WAIT_MAX_S)[1]
+    assert remedy in cluster.run("join", str(templates / "agent"), "--dir", str(agent), code=2)
+    with cluster.begin("jobs") as listing:
+        assert remedy in listing.communicate(timeout=WAIT_MAX_S)[1]
+    agent_log = directories.machine(agent, "agent").log
+    assert eventually(lambda: remedy in agent_log.read_text(), within_s=WAIT_MAX_S)
+
+    destroy_master()
+    restore = ("--restore", backup, "--key-file", str(key_file))
+    cluster.run("init", *restore, *options_of(cluster, master))
+    starts.with_suffix(".end").touch()
+    cluster.run("job", "wait", "work")
+    assert starts.read_text() == "started\n"
 
 
 @pytest.mark.long

@@ -14,6 +14,10 @@ RESTORE_ADVICE: Final = (
     "if all masters are lost, restore a backup with `trimast init --restore BACKUP`, and then "
     "write new templates with `trimast template issue`"
 )
+REFOUNDED_ADVICE: Final = (
+    "If all masters of an earlier cluster were rebuilt, they have created a second one: stop them, "
+    "leave the agents as they are, and restore a backup with `trimast init --restore BACKUP`"
+)
 
 
 class Charter(Value):

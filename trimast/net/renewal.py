@@ -5,6 +5,7 @@ from typing import Final
 
 import structlog
 
+from trimast.auth.charter import REFOUNDED_ADVICE
 from trimast.auth.cluster_names import look_up_masters
 from trimast.auth.identity_directory import balancer_in, cluster_names_in, write_identity
 from trimast.auth.known_clusters import list_master_addresses
@@ -52,9 +53,10 @@ async def renew_rejected(credentials: OwnIdentity) -> None:
     try:
         await renew_certificate(credentials)
     except (KeyRefused, UnknownAuthority) as error:
-        reason = "the masters have another authority"
-        if isinstance(error, KeyRefused):
-            reason = str(error)
+        reason = str(error)
+        if isinstance(error, UnknownAuthority):
+            reason = "the masters have another authority"
+            remedy += f". {REFOUNDED_ADVICE}"
         raise Denied(f"{whose} {state}, and cannot be renewed ({reason}); {remedy}") from error
     except (CannotEnroll, OSError) as error:
         if not credentials.is_valid():

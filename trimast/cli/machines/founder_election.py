@@ -70,3 +70,9 @@ def can_change_vote(ballot: Ballot, seen: Collection[Ballot]) -> bool:
     """Return whether no other machine can win with this ballot's vote."""
     withdrawn = {other.machine for other in seen if not other.is_candidate}
     return ballot.is_candidate or ballot.vote in withdrawn
+
+
+def is_candidate_missing(seen: Collection[Ballot]) -> bool:
+    """Return whether a vote is bound to a machine that does not respond, and may have won."""
+    responding = {ballot.machine for ballot in seen}
+    return any(ballot.vote not in responding for ballot in seen)

@@ -10,6 +10,7 @@ import click
 from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePrivateKey
 
 from trimast.auth.authority import key_to_pem
+from trimast.auth.charter import REFOUNDED_ADVICE
 from trimast.auth.identity_directory import (
     AUTHORITY_FILE,
     CERTIFICATE_FILE,
@@ -328,7 +329,8 @@ def _is_refused(here: Machine, token: JoinToken, old: Identity) -> bool:
         raise InvalidUsage(
             f"this machine is {old.kind} {old.name} of the cluster {old.cluster}, and the token has"
             f" another authority. To leave that cluster, stop the {old.kind} and move "
-            f"{here.directory} away; to be in both, pass --dir"
+            f"{here.directory} away; to be in both, pass --dir. If the {old.kind} was revoked "
+            f"and has missed a rotation, move the directory away too. {REFOUNDED_ADVICE}"
         )
     return True
 

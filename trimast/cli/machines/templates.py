@@ -13,24 +13,30 @@ import click
 import msgspec
 
 from trimast.auth.bootstrap import found_from_charter
-from trimast.auth.charter import RESTORE_ADVICE, Charter, parse_charter
+from trimast.auth.charter import REFOUNDED_ADVICE, RESTORE_ADVICE, Charter, parse_charter
 from trimast.auth.cluster_names import resolve_address
 from trimast.auth.identity_directory import CERTIFICATE_FILE, FOUNDING_FILE, write_private
 from trimast.cli.errors import Failed, Interrupted, InvalidUsage, Terminated, run_async
 from trimast.cli.machines.ballot_exchange import fetch_ballot, serve_ballot
 from trimast.cli.machines.directories import FIRST_MASTER, OWN_NAME_ON_DEBIAN, Endpoint, Machine
-from trimast.cli.machines.founder_election import Ballot, advance_ballot, count_quorum
+from trimast.cli.machines.founder_election import (
+    Ballot,
+    advance_ballot,
+    count_quorum,
+    is_candidate_missing,
+)
 from trimast.cli.machines.startup import is_running, start
 from trimast.model.addresses import address_in, host_in, split_host_port
 from trimast.model.identity import IdentityKind
 from trimast.model.join_token import BadToken, JoinToken
-from trimast.net.enrollment import CannotEnroll, UnknownAuthority, pin_authority
+from trimast.net.enrollment import CannotEnroll, LeaderUnknown, UnknownAuthority, pin_authority
 from trimast.net.listener import resolve_host
 from trimast.process.clock import wall_ms
 from trimast.process.service_account import acting_as
 
 RETRY_S: Final = 1.0
 BALLOT_POLL_S: Final = 0.25
+_START_OVER: Final = "replace all masters, with new templates from `trimast template create`"
 
 
 class WaitingNotices:
@@ -75,7 +81,7 @@ def boot_from_template(
         except (InvalidUsage, Interrupted, Terminated):
             raise
         except Failed as error:
-            notices.report(error.message)
+            notices.report(_explain_failure(error))
         else:
             return
         # There may be no cluster to respond until this master runs again.
@@ -100,7 +106,18 @@ def _explain_absence(template: JoinToken, error: CannotEnroll) -> str:
     reason = f"no master accepts this template ({error})"
     if template.kind is IdentityKind.MASTER:
         reason += f"; {RESTORE_ADVICE}"
+    if template.charter:
+        reason += f"; if the cluster was never in use, {_START_OVER}"
     return reason
+
+
+def _explain_failure(error: Failed) -> str:
+    if not isinstance(error.__cause__, LeaderUnknown):
+        return error.message
+    return (
+        f"{error.message}; if this lasts, start the voters that are down. If they are destroyed, "
+        "see `trimast recover --help` on a remaining master"
+    )
 
 
 def _found(
@@ -116,6 +133,11 @@ def _found(
             raise Failed("the master has exited before it founded the cluster; see its log")
         time.sleep(BALLOT_POLL_S)
     click.echo(f"founded the cluster {charter.cluster} as master {name}")
+    click.echo(
+        f"This cluster is new and empty. {REFOUNDED_ADVICE}. To rule that out from now on, boot "
+        "further masters from the files of `trimast template issue`.",
+        err=True,
+    )
 
 
 class FounderElection:
@@ -196,7 +218,13 @@ class FounderElection:
         if absent:
             reason += f" (missing: {', '.join(absent)})"
         if len(seen) >= quorum:
-            reason = "the masters elect a founder; if this lasts, replace all of them"
+            reason = "the masters elect a founder"
+        if is_candidate_missing(seen):
+            reason = (
+                "the machine that was chosen to found the cluster does not respond. It may be "
+                "starting or partitioned, so no other takes its place. If it is down, boot it "
+                f"again; if it is destroyed, {_START_OVER}"
+            )
         self._notices.report(reason)
 
     async def _is_founded(self) -> bool:
