@@ -113,7 +113,6 @@ from trimast.protos.trimast.v1 import (
     content_pb2_grpc,
     scheduler_link_pb2_grpc,
 )
-from trimast.replication.health import CONTACT_AGO_MAX_MS
 from trimast.replication.node.raft_log import RaftLog
 from trimast.replication.storage.data_directory import check_data_format
 
@@ -589,7 +588,7 @@ def _mount_web_ui(app: web.Application, config: MasterConfig, replica: Replica) 
         return [
             peer.replica_id
             for peer in replica.replicated_log.peers()
-            if peer.connected and (peer.contact_ago_ms or 0) < CONTACT_AGO_MAX_MS
+            if peer.connected and not peer.is_unresponsive
         ]
 
     leader_check = replica.leader_check
@@ -656,6 +655,9 @@ def _start_background_tasks(
         ),
     ]
     if config.identity is not None:
+        from trimast.master.server.check_in import keep_checked_in  # It imports `cryptography`.
+
+        tasks.append(start_critical_task(keep_checked_in(replica)))
         epoch_begun = asyncio.Event()
         leader.on_epoch.append(epoch_begun.set)
         persistence = persist_members(config.identity, replica.directory, epoch_begun)

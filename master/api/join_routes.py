@@ -39,7 +39,7 @@ from trimast.master.server.leadership import ActiveLeader
 from trimast.master.server.operator_requests import OperatorRequests
 from trimast.master.server.peers import peers_from_text
 from trimast.model.access import IdentityRecord, TemplateTerms
-from trimast.model.identity import IdentityKind, format_login_id, is_name
+from trimast.model.identity import IdentityKind, audit_name, format_login_id, is_name
 from trimast.model.ids import AgentId
 from trimast.model.join_token import JoinToken
 from trimast.model.refusal import RefusalReason, Refused
@@ -238,6 +238,8 @@ class JoinRoutes:
             return self._access().names_of_keys[key]  # A retry after a lost response.
         # Do not attribute this to the requested name, which may belong to someone else.
         by = (token and token.name) or f"a token for {kind}s"
+        if known is not None:
+            by = audit_name(*known)  # A master has moved.
         terms = None
         if token is not None and token.template is not None and known is None:
             terms = token.template

@@ -10,7 +10,7 @@ from trimast.replication.membership import NewMember, PeerAddress
 
 
 def locate_roster(registry: RegistryState) -> dict[str, NewMember]:
-    """Return the masters that may vote, by id, at the addresses with which they have joined."""
+    """Return the masters that may vote, by id, at the addresses that they have last reported."""
     # A later master may have taken over the address of a dead one.
     by_address: dict[str, tuple[str, NewMember]] = {}
     for identity in list_roster(registry):

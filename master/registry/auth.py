@@ -176,6 +176,15 @@ class EnrollIdentity(AccessCommand):
     def since(self) -> int:
         return 1 if self.login is None else 3
 
+    def apply(self, state: RegistryState, commit: Commit) -> Outcome:
+        moved = self._find_moved_master(state.access)
+        outcome = super().apply(state, commit)
+        if moved is not None and outcome is APPLIED and state.has_rules_of_1_2:
+            # Of the masters with one address, the last one holds it. The others are dead.
+            identities = state.access.identities
+            identities[moved.kind, moved.name] = identities.pop((moved.kind, moved.name))
+        return outcome
+
     def _change(self, access: AccessState, at_ms: int) -> Outcome:
         """Enroll idempotently: a machine that missed the response retries with the same key."""
         refusal = self.validate(access, at_ms)

@@ -77,7 +77,7 @@ class RecordAutopilotDecision(Command):
 
 
 def list_roster(state: RegistryState) -> list[IdentityRecord]:
-    """Return the masters that the autopilot may use, in the order in which they have joined."""
+    """Return the masters that the autopilot may use, in the order of their last join or move."""
     names = [name for name in state.access.master_ids if is_on_roster(state, name)]
     return [state.access.identities[IdentityKind.MASTER, name] for name in names]
 

@@ -109,7 +109,7 @@ def replication_config(config: MasterConfig) -> ReplicationConfig:
         },
         notes={master_id: address.note for master_id, address in masters.items()},
         advertised=_advertised(own_address),
-        announces=config.identity is not None and all(map(_is_reachable, astuple(own_address))),
+        announces=config.identity is not None and is_reachable(own_address),
         zone=config.zone,
         can_bootstrap=_has_right_to_found(config.identity),
         tls=_tls_files(config.identity),
@@ -140,8 +140,11 @@ def _advertised(own_address: MasterAddress) -> PeerAddress | None:
     return PeerAddress(*split_host_port(own_address.raft))
 
 
-def _is_reachable(address: str) -> bool:
-    return not address.endswith(":0") and not is_wildcard(host_in(address))
+def is_reachable(master: MasterAddress) -> bool:
+    """Return whether other machines can use these addresses, so that they may be announced."""
+    return not any(
+        address.endswith(":0") or is_wildcard(host_in(address)) for address in astuple(master)
+    )
 
 
 def _tls_files(directory: Path | None) -> TlsFiles | None:

@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shutil
 import signal
 from contextlib import closing
@@ -11,11 +12,17 @@ from typing import Any
 import pytest
 
 from tests.harness.cluster import joined_cluster
-from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster, response_to
+from tests.harness.cluster.joined_cluster import (
+    TOKEN,
+    JoinedCluster,
+    response_to,
+    take_rotation_step,
+)
 from tests.harness.conditions import eventually
 from trimast.cli.auth import lockout
 from trimast.cli.cluster.member_changes import change_membership
 from trimast.cli.errors import Failed
+from trimast.cli.machines import directories
 from trimast.net.responses import Membership
 
 
@@ -29,6 +36,16 @@ def find(cluster: JoinedCluster, *, is_voter: bool, condition: str = "healthy") 
         for master in show(cluster)["masters"]
         if (master["is_voter"], master["condition"]) == (is_voter, condition)
     ]
+
+
+def read_log(machine: Path) -> str:
+    return directories.machine(machine, "master").log.read_text()
+
+
+def move(machine: Path, host: str) -> None:
+    """Give a stopped master another address, without telling the cluster."""
+    master = directories.machine(machine, "master")
+    master.write_settings({**master.read_settings(), "host": host, "advertise": host})
 
 
 def check_reports(cluster: JoinedCluster, *, spare: Path) -> None:
@@ -76,6 +93,8 @@ def test_a_replacement_votes_so_that_a_second_death_is_survived(tmp_path: Path) 
         cluster.revive(third)
         assert eventually(lambda: find(cluster, is_voter=False) == ["m3"])
         check_reports(cluster, spare=third)
+        for machine in cluster.machines:
+            assert not re.findall("error +raft_.*", read_log(machine))
 
         # A master that an operator removes stays out, although it runs.
         cluster.run("master", "remove", "m1")
@@ -137,6 +156,60 @@ def test_a_reinstalled_machine_replaces_the_voter_that_had_its_address(tmp_path:
         cluster.set_up("join", token)
         assert eventually(lambda: find(cluster, is_voter=True) == ["m1", "m2", "m4"])
         assert eventually(lambda: "is healthy" in cluster.run("status"), retry_on=(AssertionError,))
+        for machine in cluster.machines:
+            assert not re.findall("error +raft_.*", read_log(machine))
+
+
+def test_a_spare_moves_even_to_the_address_of_a_dead_one(tmp_path: Path) -> None:
+    with closing(JoinedCluster(tmp_path, in_process=True)) as cluster:
+        token, _ = TOKEN.findall(cluster.set_up("init", "--cluster", "prod"))
+        cluster.set_up("join", token)
+        cluster.kill(cluster.machines[1])
+        cluster.set_up("join", token, "--no-start")
+        voter, spare, dead = cluster.machines
+        move(spare, cluster.address(dead))
+        cluster.revive(spare)
+        targets = f"master {cluster.address(voter)}:5050 /v1/prometheus/targets?role=master"
+        moved = f"{cluster.address(dead)}:5050"
+        assert eventually(lambda: moved in response_to(cluster, "admin", targets)[1])
+        assert eventually(lambda: find(cluster, is_voter=False) == ["m2"])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("missed", ["nothing", "move", "revocation", "rotation"])
+def test_a_master_returns_after_all_that_it_knew_were_replaced(tmp_path: Path, missed: str) -> None:
+    with closing(JoinedCluster(tmp_path, in_process=True)) as cluster:
+        cluster.set_up("init")
+        hosts = ",".join(f"{cluster.network}.{number}" for number in (1, 2, 3))
+        cluster.run("template", "issue", str(tmp_path / "issued"), "--masters", hosts)
+        template = str(tmp_path / "issued/master")
+        cluster.set_up("join", template)
+        first, sleeper = cluster.machines
+        cluster.run("stop", "--force", "--dir", str(sleeper))
+        cluster.set_up("join", template)
+        addresses = directories.addresses_at(f"{cluster.network}.3")
+        cluster.run("master", "add", f"m3={'/'.join(addresses.values())}")
+        cluster.run("master", "remove", "m1")
+        cluster.run("revoke", "master", "m1")
+        cluster.kill(first)
+        for link in tmp_path.glob("users/admin/*@*"):
+            link.unlink()  # The administrator works on another machine.
+        event = ""
+        if missed == "move":
+            move(sleeper, f"{cluster.network}.9")
+        elif missed == "revocation":
+            cluster.run("revoke", "master", "m2")
+            event = "master_key_refused"
+        elif missed == "rotation":
+            for _ in range(3):
+                take_rotation_step(cluster, cluster.machines[2:])
+            event = "masters_have_another_authority"
+
+        cluster.revive(sleeper)
+        if event:
+            assert eventually(lambda: event in read_log(sleeper))
+            cluster.run("join", template, "--dir", str(sleeper))
+        assert eventually(lambda: len(find(cluster, is_voter=False)) == 1)
 
 
 @pytest.mark.long

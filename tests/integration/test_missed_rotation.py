@@ -6,9 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.cluster.joined_cluster import JoinedCluster
-from tests.harness.conditions import eventually
-from trimast.auth.identity_directory import read_authorities
+from tests.harness.cluster.joined_cluster import JoinedCluster, authorities_of, take_rotation_step
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
 
@@ -27,10 +25,6 @@ def cluster(tmp_path: Path) -> Iterator[JoinedCluster]:
         yield joined
 
 
-def authorities_of(machine: Path) -> bytes:
-    return read_authorities(machine / "master/identity")
-
-
 def add_master(cluster: JoinedCluster) -> None:
     cluster.set_up("join", cluster.token("master"))
 
@@ -39,20 +33,11 @@ def join_again(cluster: JoinedCluster, machine: Path) -> None:
     cluster.run("join", cluster.token("master"), "--dir", str(machine))
 
 
-def take_step(cluster: JoinedCluster, present: list[Path]) -> str:
-    """Take a step of a rotation, and wait until these masters and the login have followed."""
-    before = authorities_of(present[0])
-    printed = cluster.run("tls", "rotate")
-    assert eventually(lambda: before not in map(authorities_of, present))
-    cluster.run("jobs")
-    return printed
-
-
 def test_a_master_that_joins_later_never_uses_the_old_authority(cluster: JoinedCluster) -> None:
     [first] = cluster.machines
     cluster.python(FILL_LOG, user="admin")
     for _ in range(3):
-        take_step(cluster, [first])
+        take_rotation_step(cluster, [first])
     add_master(cluster)
     add_master(cluster)
     for joined in cluster.machines[1:]:
@@ -68,7 +53,7 @@ def test_a_master_that_was_down_joins_again_from_its_own_machine(cluster: Joined
     cluster.run("jobs")  # The login learns the new masters.
     cluster.run("stop", "--dir", str(absent))
     for _ in range(3):
-        take_step(cluster, present)
+        take_rotation_step(cluster, present)
     cluster.run("start", "--dir", str(absent))
     locked_out_pid = cluster.pid(absent)
 
@@ -81,5 +66,5 @@ def test_a_master_that_was_down_joins_again_from_its_own_machine(cluster: Joined
 def test_a_spare_follows_a_rotation(cluster: JoinedCluster) -> None:
     add_master(cluster)
     for _ in range(3):
-        take_step(cluster, cluster.machines)
+        take_rotation_step(cluster, cluster.machines)
     add_master(cluster)

@@ -38,6 +38,8 @@ TIMEOUT_S: Final = 10.0
 LEADER_CONNECT_S: Final = 3.0
 """After this time, a firewall is assumed to drop the connection, and a follower has to forward."""
 RETRY_S: Final = 0.25
+UNREADY_DELAY_S: Final = 1.0
+"""The head start of masters that are in service. Another master may have missed a rotation."""
 ELECTION_RETRIES: Final = 12
 _X509_EXPIRED: Final = 10
 _X509_DATE_ERRORS: Final = frozenset({9, _X509_EXPIRED})
@@ -129,6 +131,28 @@ async def join(
     return enrolled
 
 
+async def report_addresses(
+    key: ec.EllipticCurvePrivateKey, authorities_pem: bytes, masters: Iterable[str], addresses: str
+) -> None:
+    """Store the addresses of an enrolled master in the registry. This needs no token.
+
+    Args:
+        masters: The HTTPS addresses at which to look for the leader.
+        addresses: As for `join`.
+
+    Raises:
+        CannotEnroll
+    """
+    context = context_trusting(authorities_pem)
+
+    async def connect(address: str) -> ssl.SSLContext:
+        await _get_authorities(address, context)
+        return context
+
+    body = {"secret": "", "kind": "master", "addresses": addresses, "request": request_for(key)}
+    await _request_from_any(masters, connect, JOIN_PATH, body)
+
+
 async def is_key_known(token: JoinToken, key: ec.EllipticCurvePrivateKey) -> bool:
     """Return whether the token's cluster knows this key. The token is not used up.
 
@@ -158,10 +182,13 @@ async def pin_authority(template: JoinToken) -> JoinToken:
 
     async def fetch(address: str) -> bytes | None:
         try:
-            return await _fetch_authority(address, template)
+            authorities_pem = await _fetch_authority(address, template)
         except (CannotEnroll, aiohttp.ClientError, OSError) as error:
             failures[address] = error
             return None
+        if not await _is_ready(address):
+            await asyncio.sleep(UNREADY_DELAY_S)
+        return authorities_pem
 
     requests = [asyncio.create_task(fetch(address)) for address in addresses]
     try:
@@ -321,6 +348,19 @@ async def _get_authorities(
         session.get(url, ssl=context, server_hostname=MASTER_HOST) as response,
     ):
         return await response.read(), response.headers.get(ENDORSEMENT_HEADER, "")
+
+
+async def _is_ready(address: str) -> bool:
+    """Return whether a master claims to be in service. The response is not authenticated."""
+    url = f"https://{address}/ready"
+    try:
+        async with (
+            aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(UNREADY_DELAY_S)) as session,
+            session.get(url, ssl=_unverified_context(), allow_redirects=False) as response,
+        ):
+            return response.status == 200
+    except (aiohttp.ClientError, OSError):
+        return False
 
 
 async def _fetch_authority(address: str, token: JoinToken) -> bytes:

@@ -25,7 +25,7 @@ from tests.harness.conditions import eventually
 from tests.harness.processes import list_processes
 from trimast.auth.authority import Authority, Seal, read_authority
 from trimast.auth.client_context import _context_of
-from trimast.auth.identity_directory import CERTIFICATE_FILE
+from trimast.auth.identity_directory import CERTIFICATE_FILE, read_authorities
 from trimast.auth.known_clusters import load_identity
 from trimast.auth.own_identity import OwnIdentity
 from trimast.auth.recovery_key import KEY_PATTERN
@@ -244,6 +244,19 @@ class JoinedCluster:
             lambda: not [*launchers_under(directory), *keepers_under(directory)], within_s=10
         )
         stop([*launchers_under(directory), *keepers_under(directory)], 5)
+
+
+def authorities_of(machine: Path) -> bytes:
+    return read_authorities(machine / "master/identity")
+
+
+def take_rotation_step(cluster: JoinedCluster, present: list[Path]) -> str:
+    """Take a step of a rotation, and wait until these masters and the login have followed."""
+    before = authorities_of(present[0])
+    printed = cluster.run("tls", "rotate")
+    assert eventually(lambda: before not in map(authorities_of, present))
+    cluster.run("jobs")
+    return printed
 
 
 def response_to(
