@@ -25,6 +25,7 @@ from trimast.agent.core.tasks.task import Task
 from trimast.agent.core.write_ahead import records_of
 from trimast.agent.disk.accounts import Sources
 from trimast.agent.disk.guard import DiskGuard
+from trimast.agent.disk.input_room import InputRoom
 from trimast.agent.environments.builds import build_rules
 from trimast.agent.environments.caches import UserCaches
 from trimast.agent.environments.eviction import CacheCollector
@@ -197,8 +198,7 @@ class RunningAgent:
 
         # Each step uses components that the steps before it have created.
         self._assemble_sandboxes(registry, finder)
-        self._assemble_runtime(registry)
-        self._assemble_disk_guard(registry, disk_limits)
+        self._assemble_runtime(registry, disk_limits)
         self._assemble_core(stamps, disk_limits)
         self._assemble_http_servers(registry, finder)
         self._loop_watch = LoopWatch(registry, period_s=LOOP_WATCH_S)
@@ -286,7 +286,7 @@ class RunningAgent:
     def _send_to_launcher(self, order: Order) -> None:
         self._containerizer.link.send(order)
 
-    def _assemble_runtime(self, registry: CollectorRegistry) -> None:
+    def _assemble_runtime(self, registry: CollectorRegistry, disk_limits: DiskLimits) -> None:
         """Create the components that run tasks, probe them and upload their results."""
         config = self._config
         work_dir = self._work_dir
@@ -301,7 +301,8 @@ class RunningAgent:
             registry,
             steps=self._steps,
         )
-        self._containerizer = LauncherContainerizer(
+        self._assemble_disk_guard(registry, disk_limits)
+        self._containerizer: LauncherContainerizer = LauncherContainerizer(
             work_dir.launcher,
             self._sandboxes,
             self._on_container_event,
@@ -311,7 +312,8 @@ class RunningAgent:
             volumes=self._volumes,
             podman=podman_rules(config),
             environments=environments,
-            admit=lambda order: self._disk.admit(order),
+            admit=self._disk.admit,
+            room=InputRoom(self._disk, self._free_caches),
         )
         registry.register(LauncherMetrics(self._containerizer.link))
         self._usage = UsageMetrics(self._has_cgroups)
@@ -337,9 +339,9 @@ class RunningAgent:
             sandboxes=self._sandboxes,
             volumes=self._volumes,
             caches=self._caches,
-            find_layers=self._containerizer.find_writable,
-            find_main_pids=self._containerizer.find_main_pids,
-            measure_images=self._containerizer.images.collector.measure,
+            find_layers=lambda launch: self._containerizer.find_writable(launch),
+            find_main_pids=lambda pids: self._containerizer.find_main_pids(pids),
+            measure_images=lambda device: self._containerizer.images.collector.measure(device),
             list_finished=self._collector.list_sizes,
             list_fetched=self._fetcher.list_cached,
         )
@@ -563,6 +565,10 @@ class RunningAgent:
             starved_jobs=self._starvation.jobs,
             disk=self._disk.report(),
         )
+
+    async def _free_caches(self, user: str) -> None:
+        self._fetcher.shrink_cache(self._config.fetcher_cache_bytes_max)
+        await self._cache_collector.make_room(user)
 
     def _has_cgroups(self) -> bool:
         return not self._containerizer.no_isolation_reason

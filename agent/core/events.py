@@ -177,6 +177,7 @@ class ProcessExited(Value):
     Attributes:
         memory: Set if the kernel killed a process for exceeding the memory limit.
         last_output_line: The last line of stdout, if a job's task has failed with an empty stderr.
+        was_disk_full: True if its writes may have failed because another user had filled the disk.
     """
 
     key: TaskKey
@@ -186,6 +187,7 @@ class ProcessExited(Value):
     memory: MemoryExceeded | None = None
     summary: RunSummary = NO_SUMMARY
     last_output_line: str = ""
+    was_disk_full: bool = False
 
 
 class UploadDelayed(Value):

@@ -138,6 +138,11 @@ class DiskAccounts:
         """Whether every user has been measured at least once."""
         return self._in_progress.keys() <= self._holdings.keys()
 
+    @property
+    def outdated_users(self) -> set[str]:
+        """The users who are still being measured."""
+        return set(self._in_progress)
+
     async def measure(self, *, is_urgent: bool, timeout_s: float) -> None:
         """Measure all users. After the timeout, that continues in the background.
 
@@ -188,6 +193,15 @@ class DiskAccounts:
             accounts[user].pinned = accounts[user].pinned.plus(unseen)
         self._charge_remainder(accounts, disk_used)
         return dict(accounts)
+
+    def list_launches(self) -> dict[LaunchId, Size]:
+        """Return the size of the private files of each launch that has not been released."""
+        sizes: dict[LaunchId, Size] = {}
+        for holdings in self._holdings.values():
+            for launch, paths in holdings.private.items():
+                items = [holdings.items[launch], *(holdings.items[path] for path in paths)]
+                sizes[launch] = _sum(item.size for item in items if not item.is_elsewhere)
+        return sizes
 
     def list_volumes(self) -> list[VolumeDiskUse]:
         """Return the size of each named volume that could be measured."""

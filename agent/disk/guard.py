@@ -1,26 +1,30 @@
 """Enforces the disk limits of tasks and the shares of users; see "Disk space" in docs/agents.md."""
 
 import asyncio
-from collections.abc import Callable
+import time
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 import structlog
+from msgspec.structs import replace
 from prometheus_client import CollectorRegistry, Counter
 
 from trimast.agent.core import events as ev
 from trimast.agent.core.effects import StartProcess
-from trimast.agent.core.tasks.task import OverDisk
+from trimast.agent.core.tasks.task import OverDisk, Phase
 from trimast.agent.disk.accounts import DiskAccounts, Sources
 from trimast.agent.disk.ballast import PIECES, Ballast
-from trimast.agent.disk.shares import Account, SharePolicy, Stage
+from trimast.agent.disk.kernel_quotas import can_limit_growth
+from trimast.agent.disk.shares import BYTES, NOBODY, Account, SharePolicy, Stage
+from trimast.agent.disk.victims import Victims, find_finished_launch
 from trimast.agent.sandbox.collector.collector import read_disk
 from trimast.agent.sandbox.contents import Size
 from trimast.agent.sandbox.disk_usage import DiskLimits
 from trimast.agent.sandbox.fetcher.settings import Unavailable
 from trimast.model.disk_use import DiskUse, UserDiskUse, summarize_disk_use
-from trimast.model.ids import LaunchId
+from trimast.model.ids import JOBS, LaunchId
 
 log = structlog.get_logger()
 
@@ -29,6 +33,8 @@ POLL_S: Final = 0.1
 IDLE_POLL_S: Final = 1.0
 MEASURE_WAIT_S: Final = 1.0
 """After this time, a review continues with the earlier sizes of the users who take longer."""
+OVERFLOW_S: Final = 2.0
+"""How long the disk is assumed to have been full when input reports that it has run out of room."""
 CLEANUP_FILE_BYTES_MAX: Final = 64 * 1024
 """The file size limit for tasks of a user who exceeds their share. It permits some output."""
 _UNMEASURABLE: Final = (
@@ -83,6 +89,10 @@ class DiskGuard:
         self._is_stopping = False
         self._held_events: list[ev.AgentEvent] = []
         self._cleanup_reasons: dict[LaunchId, str] = {}
+        self._victims = Victims(sources.sandboxes.find)
+        self._had_room_s = 0.0
+        """When writes were last seen to be possible, on the wall clock that stamps files."""
+        self._lacks_quotas = False
         self._report = DiskUse()
         self._exceeded = Counter(
             "trimast_agent_disk_quota_exceeded_total",
@@ -98,6 +108,32 @@ class DiskGuard:
         """Return the free and the total room. The ballast is a part of the reserve, and so free."""
         free, total = read_disk(path)
         return free.plus(self.ballast.size), total
+
+    def read_room(self) -> Size:
+        """Return how much can be written now."""
+        free, _total = read_disk(self._work_dir)
+        return free
+
+    def is_filled_by_others(self, user: str) -> bool:
+        """Return whether another user exceeds their share."""
+        return bool(self._policy.restrictions.keys() - {user})
+
+    async def measure_batch_tasks(self) -> dict[LaunchId, Size]:
+        """Return the room that each launch holds, unless it may run forever."""
+        await self.review()
+        services = {task.key for task in self._state.tasks.values() if task.metadata.is_service}
+        return {
+            launch: size
+            for launch, size in self._accounts.list_launches().items()
+            if launch.key.framework_id == JOBS and launch.key not in services
+        }
+
+    async def record_overflow(self, user: str) -> None:
+        """Excuse the tasks of others after a user's input has filled the disk for a moment."""
+        if self._reserve.bytes and self._find_exhausted_unit() is None:
+            owners = set(map(self._sandboxes.owner_at, self._sandboxes.live().values()))
+            self._add_victims(owners - {user}, BYTES, time.time() - OVERFLOW_S)
+        await self.review()
 
     def admit(self, order: StartProcess) -> int | None:
         """Return the size limit for the files of a launch in bytes, if any.
@@ -123,18 +159,19 @@ class DiskGuard:
         return CLEANUP_FILE_BYTES_MAX
 
     def forward(self, event: ev.AgentEvent) -> None:
-        """Submit an event of the containerizer. A failure on a full disk waits for a review.
+        """Submit an event of the containerizer. An exit on a full disk waits for a review.
 
         A fast writer fails before it is measured, and may be unable to write why. Later events
         wait too, because the core relies on their order.
         """
         is_failure = isinstance(event, ev.ProcessExited) and event.exit_code != 0
-        if isinstance(event, ev.ProcessExited | ev.ProcessVanished | ev.StartFailed):
-            launch = LaunchId(event.key, event.fence)
+        needs_review = is_failure and self._has_filled_up()
+        if (launch := find_finished_launch(event)) is not None:
             reason = self._cleanup_reasons.pop(launch, "")
             if reason and is_failure:
                 self._stop(launch, reason)
-        if self._held_events or (is_failure and self._has_filled_up()):
+            needs_review |= launch in self._victims or self._find_exhausted_unit() is not None
+        if self._held_events or needs_review:
             self._held_events.append(event)
         else:
             self._submit(event)
@@ -147,17 +184,24 @@ class DiskGuard:
         await self._sandboxes.is_complete.wait()
         loop = asyncio.get_running_loop()
         while True:
+            if self._find_exhausted_unit() is None:
+                self._had_room_s = time.time()
+                await self._victims.find_writers()
             if self._held_events or loop.time() >= self._due_s or self._has_changed():
                 await self.review()
             if self._held_events and self._has_changed():
                 await self.review()  # The disk has filled up during the first one.
-            while self._held_events:
-                self._submit(self._held_events.pop(0))
+            for _ in range(len(self._held_events)):  # Later ones need the next review.
+                # The event stays in the list meanwhile, so that no later one overtakes it.
+                event = await self._victims.excuse(self._held_events[0])
+                del self._held_events[0]
+                self._submit(event)
             self._is_idle = not self._state.tasks
             interval_s = min(IDLE_POLL_S, self._every_s)
             if self._reserve.bytes and not self._is_idle:
                 interval_s = POLL_S
-            self._wakeup.clear()
+            if not self._held_events:
+                self._wakeup.clear()
             with suppress(TimeoutError):
                 await asyncio.wait_for(self._wakeup.wait(), interval_s)
 
@@ -188,9 +232,13 @@ class DiskGuard:
             await self._accounts.measure(is_urgent=is_urgent, timeout_s=MEASURE_WAIT_S)
             if self._reserve.bytes:
                 await self._accounts.limit_growth(self._find_room())
+                await self._check_quotas()
             accounts, free = self._summarize()
             if self._accounts.is_complete:
                 self._enforce_shares(accounts, free)
+            if (unit := self._find_exhausted_unit()) is not None:
+                users = self._policy.find_victims(accounts, unit, self._accounts.outdated_users)
+                self._add_victims(users, unit, self._had_room_s)
             self._report = self._make_report(accounts)
             restrictions = self._policy.restrictions.values()
             self._is_stopping = any(restriction.to_stop for restriction in restrictions)
@@ -203,6 +251,27 @@ class DiskGuard:
             elif is_tight:
                 interval_s = min(interval_s, IDLE_POLL_S)
             self._due_s = asyncio.get_running_loop().time() + interval_s
+
+    async def _check_quotas(self) -> None:
+        lacks_quotas = not await asyncio.to_thread(can_limit_growth, self._work_dir)
+        if lacks_quotas and not self._lacks_quotas:
+            remedy = "if users share this agent, run it as root, and mount its disk with usrquota"
+            log.info("disk_quotas_unavailable", path=str(self._work_dir), remedy=remedy)
+        self._lacks_quotas = lacks_quotas
+
+    def _find_exhausted_unit(self) -> int | None:
+        if not self._reserve.bytes:
+            return None
+        return self._policy.find_exhausted_unit(self.read_room())
+
+    def _add_victims(self, users: Collection[str], unit: int, full_since_s: float) -> None:
+        for task in self._state.tasks.values():
+            launch = LaunchId(task.key, task.fence)
+            can_write = task.phase in (Phase.STARTING, Phase.RUNNING)
+            if can_write and self._sandboxes.owner_of_launch(*launch) in users:
+                # A file that could not be created leaves no trace, and volumes are not searched.
+                is_traceable = unit == BYTES and not task.metadata.volume_ids
+                self._victims.add(launch, full_since_s, is_traceable=is_traceable)
 
     def _enforce_shares(self, accounts: dict[str, Account], free: Size) -> None:
         previous = self._policy.restrictions
@@ -271,8 +340,7 @@ class DiskGuard:
 
     def _find_room(self) -> Size:
         """Return how much one user may add, so that the running tasks of others can still write."""
-        free, _total = read_disk(self._work_dir)
-        amounts = zip(free, self._reserve, strict=True)
+        amounts = zip(self.read_room(), self._reserve, strict=True)
         return Size(*(max(left // 2, left - reserve // 4) for left, reserve in amounts))
 
     def _read_free(self) -> Size:
@@ -288,4 +356,6 @@ class DiskGuard:
             for user, account in accounts.items()
             if any(account.total)
         ]
-        return summarize_disk_use(users, self._accounts.list_volumes())
+        report = summarize_disk_use(users, self._accounts.list_volumes())
+        is_shared = len(accounts.keys() - {NOBODY}) > 1
+        return replace(report, needs_quotas=is_shared and self._lacks_quotas)

@@ -18,6 +18,24 @@ DQBLK: Final = struct.Struct("=8QI4x")
 """The hard limit, soft limit and use of space, the same of inodes, two times, and flags."""
 _QIF_LIMITS: Final = 1 | 4
 _LIMIT_BLOCK_BYTES: Final = 1024
+_GET_QUOTA_STATE: Final = 0x5805 << 8
+_QUOTA_STATE: Final = struct.Struct("=2xH76x")
+"""The flags in `struct fs_quota_stat`, which all file systems with quotas report."""
+_USER_QUOTAS_ENFORCED: Final = 2
+
+
+def can_limit_growth(directory: Path) -> bool:
+    """Return whether `limit_growth` has an effect. A file system may count without enforcing."""
+    try:
+        disk = open_directory(directory)
+        try:
+            state = quotactl_fd(disk, _GET_QUOTA_STATE, 0, bytes(_QUOTA_STATE.size))
+        finally:
+            os.close(disk)
+    except OSError:
+        return False
+    [flags] = _QUOTA_STATE.unpack(state)
+    return os.geteuid() == 0 and bool(flags & _USER_QUOTAS_ENFORCED)
 
 
 def limit_growth(directory: Path, uid: int, room: Size) -> Size:

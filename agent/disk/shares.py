@@ -26,6 +26,7 @@ _MARGIN_MAX: Final = 16
 _SHARE_MIN: Final = 1 / 4
 _USER_GROWTH_MAX: Final = 1 / 16
 _TASK_GROWTH_MAX: Final = 1 / 64
+_EXHAUSTED: Final = 1 / 64
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,6 +121,7 @@ class SharePolicy:
     def __init__(self, reserve: Size) -> None:
         self._reserve = reserve
         self._margin = reserve
+        self._totals_with_room: Mapping[str, Size] = {}
         self.restrictions: Mapping[str, Restriction] = {}
 
     def is_tight(self, free: Size, *, is_full: bool = False) -> bool:
@@ -161,6 +163,40 @@ class SharePolicy:
                     restrictions[user] = self._restrict(user, account, unit, share, is_shared)
         self._margin = Size(*margins)
         self.restrictions = restrictions
+        if not self.is_tight(free):
+            self._totals_with_room = {user: account.total for user, account in accounts.items()}
+
+    def find_exhausted_unit(self, room: Size) -> int | None:
+        """Return `FILES` or `BYTES` if so little of it is left that writes fail."""
+        for unit in (FILES, BYTES):
+            if room[unit] < _EXHAUSTED * self._reserve[unit]:
+                return unit
+        return None
+
+    def find_victims(
+        self, accounts: Mapping[str, Account], unit: int, outdated: Collection[str]
+    ) -> set[str]:
+        """Return the users who lack room because another user has exhausted a unit.
+
+        Args:
+            outdated: The users whose measurement has not finished in time.
+        """
+        growth = {
+            user: account.total[unit] - self._totals_with_room.get(user, Size())[unit]
+            for user, account in accounts.items()
+        }
+        fastest = max(growth, key=growth.__getitem__, default=NOBODY)
+        fillers = {fastest}
+        if fastest == NOBODY:
+            fillers = set(outdated) - {NOBODY}
+        victims: set[str] = set()
+        if fillers:
+            victims = accounts.keys() - fillers
+        if self.restrictions:
+            # Whoever takes the last of the reserve is not the reason why nothing else is left.
+            within_share = accounts.keys() - self.restrictions.keys()
+            victims |= {user for user in within_share if growth[user] <= self._reserve[unit] // 2}
+        return victims
 
     def _restrict(
         self, user: str, account: Account, unit: int, share: int, is_shared: bool

@@ -31,23 +31,13 @@ from trimast.agent.environments.caches import (
     make_private,
     name_environment,
 )
-from trimast.agent.environments.failures import (
-    BuildFailed,
-    NoSpace,
-    check_index,
-    check_space,
-    summarize,
-)
+from trimast.agent.environments.failures import BuildFailed, check_index, check_space, summarize
 from trimast.agent.environments.index_settings import select_index_settings
 from trimast.agent.environments.steps import INTERRUPTED, StepRunner, new_step_id, plan_step_bounds
 from trimast.agent.launcher.messages import LaunchPhase, StartTask, TaskReport
 from trimast.agent.runtime.command_line import PATH
 from trimast.agent.runtime.isolation import cgroup_name
 from trimast.agent.runtime.job_size import OOM_SCORE_WITHOUT_REQUEST
-from trimast.agent.sandbox.collector.collector import read_disk
-from trimast.agent.sandbox.contents import Size
-from trimast.agent.sandbox.disk_usage import measure_tree
-from trimast.agent.sandbox.fetcher.capacity import validate_capacity
 from trimast.agent.sandbox.fetcher.fetcher import Fetcher
 from trimast.agent.sandbox.fetcher.sandbox_tree import Owner
 from trimast.agent.sandbox.fetcher.settings import FetchFailed, Unavailable
@@ -173,8 +163,6 @@ class Builder:
         self._steps = steps
         self._fetcher = fetcher
         self._uv_lock = threading.Lock()
-        self._running_count = 0
-        self._started_count = 0
         self._has_copied_uv = False
 
     async def has_shared_python(self, request: BuildRequest) -> bool:
@@ -198,25 +186,9 @@ class Builder:
         """Build an environment, and mark it as ready.
 
         Raises:
-            BuildFailed, Unavailable: See `failures.py`.
+            BuildFailed, NoSpace, Unavailable: See `failures.py`.
             FetchFailed, OSError: The archive or the agent's own files are unusable.
         """
-        self._running_count += 1
-        self._started_count += 1
-        number = self._started_count
-        began_alone = self._running_count == 1
-        free_before, _total = read_disk(request.cache.path)
-        try:
-            await self._build(request)
-        except NoSpace:
-            # Builds that have filled the disk together may each fit alone.
-            if began_alone and number == self._started_count:
-                await asyncio.to_thread(_check_capacity, request.cache.path, free_before)
-            raise
-        finally:
-            self._running_count -= 1
-
-    async def _build(self, request: BuildRequest) -> None:
         cache = request.cache
         name = name_environment(request.environment.digest)
         try:
@@ -409,23 +381,6 @@ class Builder:
             oom_score_adj=OOM_SCORE_WITHOUT_REQUEST,  # Nobody has reserved its memory.
             passwd=str(workspace.passwd) if task.passwd else "",
         )
-
-
-def _check_capacity(cache: Path, free_before: Size) -> None:
-    """Raise BuildFailed if a build has run out of room although it had nearly the whole disk."""
-    # uv deletes its partial files, so the room that is free again was also the build's.
-    free_after, total = read_disk(cache)
-    try:
-        room = Size(*map(min, free_before, free_after.plus(measure_tree(cache))))
-        uv_copy = cache.with_name("uv")
-        uv_bytes = uv_copy.stat().st_size if uv_copy.exists() else 0
-    except OSError:
-        return  # The next try measures it again.
-    # It is unknown whether bytes or inodes ran out, so the build must have had most of both.
-    had_inodes = not total.files or validate_capacity(cache, 0, room.files) is not None
-    excess = validate_capacity(cache, room.bytes + uv_bytes)
-    if had_inodes and excess is not None:
-        raise BuildFailed(excess)
 
 
 @asynccontextmanager

@@ -13,7 +13,7 @@ import structlog
 from prometheus_client import CollectorRegistry, Gauge
 
 from trimast.agent.environments.caches import UserCache, UserCaches
-from trimast.agent.sandbox.collector.collector import read_disk
+from trimast.agent.sandbox.collector.collector import UNLIMITED, read_disk
 from trimast.agent.sandbox.contents import EntryUsage, Size, measure_entries
 from trimast.agent.sandbox.file_clock import FileClock
 from trimast.auth.principal import current_user, working_for
@@ -144,6 +144,12 @@ class CacheCollector:
             if left_bytes > 0 and (is_urgent or not self._accounts[cache].lock.locked()):
                 left_bytes -= await self._reclaim_from(cache, left_bytes, is_urgent=is_urgent)
         return left_bytes < amount_bytes
+
+    async def make_room(self, user: str) -> None:
+        """Free the cache of a user whose input does not fit, and the idle caches of others."""
+        for cache in self._caches:
+            owner, _uid = cache.owner
+            await self._reclaim_from(cache, UNLIMITED, is_urgent=owner == user)
 
     async def _reclaim_from(self, cache: UserCache, amount_bytes: int, *, is_urgent: bool) -> int:
         account = self._accounts[cache]

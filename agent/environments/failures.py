@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from trimast.agent.sandbox.fetcher.settings import FetchFailed, Unavailable
+from trimast.agent.sandbox.fetcher.settings import FetchFailed, NoSpace, Unavailable
 from trimast.model.jobs.choices import BUILD_FAILED
 from trimast.process import uv_messages
 
@@ -24,10 +24,6 @@ class BuildFailed(FetchFailed):
     def copy(self) -> "BuildFailed":
         """Return the failure without its traceback, which keeps the secrets of a task alive."""
         return BuildFailed(self.reason, self.output)
-
-
-class NoSpace(Unavailable):
-    """A build has filled the disk."""
 
 
 def check_space(message: str) -> None:

@@ -19,8 +19,9 @@ T = TypeVar("T")
 class Memo(Generic[T]):
     """A bounded mapping whose entries expire."""
 
-    def __init__(self, now_s: Callable[[], float]) -> None:
+    def __init__(self, now_s: Callable[[], float], entries_max: int = ENTRIES_MAX) -> None:
         self._now_s = now_s
+        self._entries_max = entries_max
         self._entries = OrderedDict[Hashable, tuple[T, float]]()
 
     def get(self, key: Hashable) -> T | None:
@@ -32,7 +33,7 @@ class Memo(Generic[T]):
     def put(self, key: Hashable, value: T, duration_s: float) -> None:
         self._entries[key] = (value, self._now_s() + duration_s)
         self._entries.move_to_end(key)
-        if len(self._entries) > ENTRIES_MAX:
+        if len(self._entries) > self._entries_max:
             self._entries.popitem(last=False)
 
 

@@ -21,13 +21,13 @@ from trimast.agent.core.effects import StartProcess
 from trimast.agent.environments.activation import Activation, record_activation
 from trimast.agent.environments.builds import Builder, BuildRequest, BuildRules
 from trimast.agent.environments.caches import UserCaches
-from trimast.agent.environments.failures import BuildFailed, NoSpace
+from trimast.agent.environments.failures import BuildFailed
 from trimast.agent.environments.memos import FailedBuilds, Memo
 from trimast.agent.environments.steps import StepRunner
 from trimast.agent.launcher.messages import StartTask
 from trimast.agent.sandbox.fetcher.fetcher import Fetcher
 from trimast.agent.sandbox.fetcher.sandbox_tree import SandboxTree
-from trimast.agent.sandbox.fetcher.settings import FetchFailed, Unavailable
+from trimast.agent.sandbox.fetcher.settings import FetchFailed, NoSpace, Unavailable
 from trimast.agent.sandbox.fetcher.start_wait import StartWait
 from trimast.model.command import Uri
 from trimast.model.jobs.choices import BUILD_LOG, ENVIRONMENT_ARCHIVE
@@ -99,6 +99,7 @@ class EnvironmentProvider:
 
         Raises:
             BuildFailed: The log of the build is in the sandbox.
+            NoSpace: The disk is full.
             Unavailable: The instance should return to the queue.
             FetchFailed, OSError: The archive or the agent's own files are unusable.
         """
@@ -195,12 +196,12 @@ class EnvironmentProvider:
         began_s = self._now_s()
         try:
             await self._builder.build(request)
-        except Unavailable as outage:
+        except (NoSpace, Unavailable) as outage:
             self._results.labels(BuildResult.UNAVAILABLE).inc()
             log.warning("environment_build_postponed", **names, reason=str(outage))
-            pause_s = REMEMBER_S if isinstance(outage, NoSpace) else RETRY_S
-            self._pauses.put(key, str(outage), pause_s)
-            self._outages.put(key, str(outage), pause_s + REMEMBER_S)
+            if isinstance(outage, Unavailable):
+                self._pauses.put(key, str(outage), RETRY_S)
+                self._outages.put(key, str(outage), RETRY_S + REMEMBER_S)
             raise
         except (FetchFailed, OSError) as failure:
             self._results.labels(BuildResult.FAILED).inc()

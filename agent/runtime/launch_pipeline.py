@@ -4,14 +4,15 @@ import asyncio
 import errno
 import os
 from collections import Counter, deque
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Hashable
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeVar
 
 from trimast.agent.core import events as ev
 from trimast.agent.core.effects import StartProcess
 from trimast.agent.core.events import StartFailed
+from trimast.agent.disk.input_room import InputRoom
 from trimast.agent.environments.failures import BuildFailed
 from trimast.agent.environments.provider import EnvironmentProvider
 from trimast.agent.launcher.cgroups.interface import Bounds
@@ -28,7 +29,7 @@ from trimast.agent.sandbox.call_counts import read_call_counts
 from trimast.agent.sandbox.contents import delete_partial_input, record_input
 from trimast.agent.sandbox.error_line import choose_error_line
 from trimast.agent.sandbox.fetcher.fetcher import Fetcher
-from trimast.agent.sandbox.fetcher.settings import FetchFailed, Unavailable
+from trimast.agent.sandbox.fetcher.settings import FetchFailed, NoSpace, Unavailable
 from trimast.agent.sandbox.fetcher.start_wait import NO_WAIT, PATIENCE_S, StartWait
 from trimast.agent.sandbox.sandboxes import Sandboxes, owner_of
 from trimast.agent.sandbox.volumes import VolumeMissing
@@ -45,6 +46,7 @@ from trimast.model.status_update import (
     WAITING_TO_START,
     RunSummary,
 )
+from trimast.process.durable_files import DISK_FULL_ERRNOS
 from trimast.process.fair_threads import FairThreads
 from trimast.process.fatal import start_critical_task
 from trimast.stores.errors import StoreError
@@ -54,8 +56,10 @@ BATCH_SIZE_MAX: Final = 32
 _THREADS_PER_USER: Final = 2
 _SELF_TEST: Final = "agent/self-test"
 """The name under which the self-test has its own share of the threads."""
-_AGENT_ERRNOS: Final = {errno.EMFILE, errno.ENFILE, errno.EROFS}
+_AGENT_ERRNOS: Final = {errno.EMFILE, errno.ENFILE, errno.EROFS, *DISK_FULL_ERRNOS}
 """Errors that every launch would meet. They must not use up retries until the stall is detected."""
+
+T = TypeVar("T")
 
 
 class LaunchPreparerPool:
@@ -182,6 +186,7 @@ class LaunchFetcher:
             more. It returns False if the launch is revoked.
         store_probe: If None, stores are not tested.
         environments: None if the preparer refuses tasks with an environment.
+        room: If None, input that runs out of room fails at once.
     """
 
     def __init__(
@@ -193,7 +198,9 @@ class LaunchFetcher:
         store_probe: StoreProbe | None = None,
         environments: EnvironmentProvider | None = None,
         wait_for_turn: Callable[[StartProcess], Awaitable[bool]] | None = None,
+        room: InputRoom | None = None,
     ) -> None:
+        self._room = room
         self._environments = environments
         self._wait_for_turn = wait_for_turn
         self._store_probe = store_probe
@@ -255,13 +262,18 @@ class LaunchFetcher:
             user = order.owner or owner_of(sandbox)  # Orders of executors have no owner.
             with working_for(user):
                 if _has_downloads(order):
-                    await self._download(order, sandbox, user, wait, prepared[0].bounds)
+                    bounds = prepared[0].bounds
+                    download = partial(self._download, order, sandbox, user, wait, bounds)
+                    jobs = tuple((wanted.job, wanted.index) for wanted in order.inputs)
+                    content = (_list_sandbox_uris(order), jobs)
+                    await self._provide(download, content, run, user, wait)
                 if order.options.environment is not None:
                     assert self._environments is not None
                     if self._wait_for_turn is not None and not await self._wait_for_turn(order):
                         return revoked_event(run)
                     start, container = prepared
-                    start = await self._environments.provide(order, start, wait)
+                    build = partial(self._environments.provide, order, start, wait)
+                    start = await self._provide(build, order.options.environment, run, user, wait)
                     return start, container
         except BuildFailed as error:
             return start_failed(run, str(error), start_error=StartError.BUILD)
@@ -273,6 +285,18 @@ class LaunchFetcher:
             return start_failed(run, report_internal_error(order.key, order.fence, error))
         return prepared
 
+    async def _provide(
+        self,
+        step: Callable[[], Awaitable[T]],
+        content: Hashable,
+        run: LaunchId,
+        user: str,
+        wait: StartWait,
+    ) -> T:
+        if self._room is None:
+            return await step()
+        return await self._room.provide(step, launch=run, user=user, content=content, wait=wait)
+
     async def _download(
         self, order: StartProcess, sandbox: Path, user: str, wait: StartWait, bounds: Bounds | None
     ) -> None:
@@ -280,9 +304,13 @@ class LaunchFetcher:
         unix_user = user_of_sandbox(sandbox, order)
         owner = None if unix_user is None else (unix_user.uid, unix_user.gid)
         uris = permitted_uris(order, sandbox)
-        await self._fetcher.fetch(
-            uris, sandbox, owner, user, order.inputs, wait=wait, bounds=bounds
-        )
+        try:
+            await self._fetcher.fetch(
+                uris, sandbox, owner, user, order.inputs, wait=wait, bounds=bounds
+            )
+        except NoSpace:
+            await asyncio.to_thread(delete_partial_input, sandbox)
+            raise
         await asyncio.to_thread(record_input, sandbox)
         self._sandboxes.mark_input(sandbox)
 

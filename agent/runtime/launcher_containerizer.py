@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from trimast.agent.core.effects import FindProcess, ResizeProcess, StartProcess
 from trimast.agent.core.events import ProcessPaused, ProcessStarted, StartFailed, StopReason
 from trimast.agent.core.limits import Isolation, bounds_of
+from trimast.agent.disk.input_room import InputRoom
 from trimast.agent.environments.provider import EnvironmentProvider
 from trimast.agent.environments.steps import BUILDS
 from trimast.agent.launcher import messages as msg
@@ -107,6 +108,7 @@ class LauncherContainerizer:
         podman: PodmanRules = NO_PODMAN,
         environments: EnvironmentProvider | None = None,
         admit: Admit = lambda _order: None,
+        room: InputRoom | None = None,
     ) -> None:
         self._environments = environments
         self._isolation = isolation
@@ -165,6 +167,7 @@ class LauncherContainerizer:
             wait_for_turn=self._wait_for_turn,
             store_probe=store_probe,
             environments=environments,
+            room=room,
         )
         self._is_closed = False
         self._usage = UsageQuery()

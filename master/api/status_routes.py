@@ -217,6 +217,7 @@ class StatusRoutes:
         distrusted: dict[str, str] = {}
         over_disk_share: dict[str, list[UserDiskUse]] = {}
         without_limits = 0
+        without_disk_quotas = 0
         addresses = AgentAddresses()
         leader = self._leader_check.leadership.leader
         leader_state = None if leader is None else leader.state
@@ -232,8 +233,10 @@ class StatusRoutes:
             states[state] += 1
             if machine_report_of(leader_state, agent.agent_id).no_limits_reason:
                 without_limits += 1
-            disk_users = disk_use_of(leader_state, agent.agent_id).users
-            excessive = [use for use in disk_users if use.is_over_share]
+            disk = disk_use_of(leader_state, agent.agent_id)
+            if disk.needs_quotas:
+                without_disk_quotas += 1
+            excessive = [use for use in disk.users if use.is_over_share]
             is_full = state == Condition.SHORT_OF_SPACE  # Its problem names the users.
             if excessive and not is_full and len(over_disk_share) < MISSING_AGENTS_MAX:
                 over_disk_share[agent.agent_id] = excessive
@@ -266,6 +269,7 @@ class StatusRoutes:
             without_limits=without_limits,
             foreign=list_foreign(leader_state, monotonic_ms()),
             over_disk_share=over_disk_share,
+            without_disk_quotas=without_disk_quotas,
         )
 
     @route("GET", TARGETS_PATH, Verb.VIEW, is_local=True)

@@ -6,7 +6,9 @@ earlier ones have left. Every load stops at the size of the small disk, even if 
 
 import io
 import json
+import os
 import re
+import signal
 import tarfile
 import tempfile
 import zipfile
@@ -34,10 +36,9 @@ STEPS: Final = 32
 """A job fills the disk in this many steps."""
 STEP_BYTES: Final = DISK_MIB * MIB // STEPS
 STEP_INODES: Final = DISK_INODES // STEPS
-GRADUAL_PAUSE_S: Final = 0.25
+GRADUAL_PAUSE_S: Final = 0.1
 MEMORY_GROWTH_MAX: Final = 1.5
 NAMED_LIMIT: Final = re.compile("disk|space|inode|memory|limit|share|more than|_max")
-WAITS_FOR_ROOM: Final = re.compile("waiting to start: .*(no room|do not fit|their share)")
 
 _WRITE: Final = f"head -c {STEP_BYTES} /dev/zero"
 PLACES: Final = {
@@ -69,9 +70,9 @@ class Scene:
         self._job_count = 0
         self._results: list[str] = []
         # A job on a full disk cannot report its progress in its output.
-        self._markers = self.directory / "markers"
-        self._markers.mkdir()
-        self._markers.chmod(0o777)
+        self.markers = self.directory / "markers"
+        self.markers.mkdir()
+        self.markers.chmod(0o777)
 
     def submit(self, user: str, script: str, *options: str) -> str:
         """Submit a job, and return its name."""
@@ -95,16 +96,10 @@ class Scene:
 
     def consume(self, script: str, *options: str) -> str:
         """Return the name of a greedy job once it has been stopped, or holds all that it got."""
-        marker = self._markers / str(self._job_count)
+        marker = self.markers / str(self._job_count)
         name = self.submit(GREEDY, f"{script}; touch {marker}; exec sleep 600", *options)
-        explain = partial(self.cluster.run, "explain", "job", name, user=GREEDY)
-
-        def has_consumed() -> bool:
-            if marker.exists() or self.has_finished(GREEDY, name):
-                return True
-            return WAITS_FOR_ROOM.search(explain()) is not None
-
-        assert eventually(has_consumed, every_s=0.2), explain()
+        has_consumed = eventually(lambda: marker.exists() or self.has_finished(GREEDY, name))
+        assert has_consumed, self.cluster.run("explain", "job", name, user=GREEDY)
         return name
 
     def stop_consuming(self, name: str) -> None:
@@ -123,8 +118,9 @@ class Scene:
         assert details["job"]["state"] == "done", details["failures"]
         self._results.append(name)
 
-    def check_results(self) -> None:
-        for name in self._results:
+    def check_results(self, count: int | None = None) -> None:
+        """Read the oldest results, which an agent would delete first, or by default all."""
+        for name in self._results[:count]:
             size_bytes = int(self.cluster.run("logs", name, user=MODEST))
             with tempfile.TemporaryDirectory() as copy:
                 self.cluster.run("job", "fetch", name, copy, user=MODEST)
@@ -259,7 +255,7 @@ def scene() -> Iterator[Scene]:
 def check_way(scene: Scene, way: str, random: Random) -> None:
     name = WAYS[way](scene, random)
     scene.add_result(random.randrange(1, 4096))
-    scene.check_results()
+    scene.check_results(1)
     scene.stop_consuming(name)
     # This also notices a job that has failed before it could consume anything.
     for failure in scene.show(GREEDY, name)["failures"]:
@@ -289,13 +285,63 @@ def test_a_sample_of_greedy_jobs_costs_another_user_nothing(scene: Scene) -> Non
     check_ways(scene, ["volume-files", "archive-deep", "tmp-wide"], Random(0))
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("way", ["uploads", "environment"])
-def test_input_that_can_never_fit_fails_once(scene: Scene, way: str) -> None:
-    name = WAYS[way](scene, Random(0))
+def test_tasks_whose_writes_fail_during_a_burst_run_again(scene: Scene) -> None:
+    markers = scene.markers
+    steps = {"fails": "echo whole", "ignores": "echo whole; true", "computes": "true"}
+    names = {}
+    for kind, step in steps.items():
+        wait = f"touch {markers}/{kind}; until [ -e {markers}/full ]; do sleep 0.02; done"
+        names[kind] = scene.submit(MODEST, f"trap 'rm {markers}/{kind}' EXIT; {wait}; {step}")
+    assert eventually(lambda: all((markers / kind).exists() for kind in steps))
+    wait = f"touch {markers}/ready; until [ -e {markers}/go ]; do sleep 0.02; done"
+    fill = f"head -c {DISK_MIB}M /dev/zero > data; touch {markers}/full; exec sleep 600"
+    greedy = scene.submit(GREEDY, f"sleep 0.5; {wait}; {fill}")
+    assert eventually((markers / "ready").exists)
+
+    # Pausing the agent makes the writer faster than every measurement.
+    agent = scene.cluster.pid(scene.cluster.machines[1], "agent")
+    os.kill(agent, signal.SIGSTOP)
+    try:
+        (markers / "go").touch()
+        assert eventually(lambda: not any((markers / kind).exists() for kind in steps))
+    finally:
+        os.kill(agent, signal.SIGCONT)
+
+    for kind, name in names.items():
+        scene.wait(MODEST, name)
+        assert scene.show(MODEST, name)["job"]["state"] == "done"
+        attempts = scene.cluster.run("job", "attempts", name, "--json", user=MODEST)
+        assert ("another user had filled" in attempts) == (kind != "computes")
+        if kind != "computes":
+            assert scene.cluster.run("logs", name, user=MODEST).strip() == "whole"
+    scene.wait(GREEDY, greedy)
+    assert scene.show(GREEDY, greedy)["job"]["state"] == "failed"
+    assert eventually(lambda: "none on 1 shared agent" in scene.cluster.run("status", user=MODEST))
+
+
+def copy_large_input(scene: Scene, _random: Random) -> str:
+    source = scene.submit(GREEDY, f"truncate -s {DISK_MIB}M part")
+    scene.wait(GREEDY, source)
+    return scene.submit(GREEDY, "true", "--input-from", source)
+
+
+@pytest.mark.parametrize(
+    "way",
+    [
+        copy_large_input,
+        pytest.param(upload_files, marks=pytest.mark.long),
+        pytest.param(build_environment, marks=pytest.mark.long),
+        pytest.param(WAYS["archive-wide"], marks=pytest.mark.long),
+    ],
+)
+def test_input_that_can_never_fit_fails_once(
+    scene: Scene, way: Callable[[Scene, Random], str]
+) -> None:
+    (scene.directory / "machine-2/agent/data/foreign").write_bytes(bytes(DISK_MIB * MIB // 4))
+    name = way(scene, Random(0))
     scene.wait(GREEDY, name)
     [failure] = scene.show(GREEDY, name)["failures"]
-    assert "agent's disk" in failure["message"]
+    assert "agent's disk has room for" in failure["message"]
     scene.add_result(MIB)
 
 

@@ -85,7 +85,8 @@ def _read_disk_use(message: pb.DiskUse) -> DiskUse:
     del message.users[REPORTED_USERS_MAX:]
     del message.volumes[REPORTED_VOLUMES_MAX:]
     reported = _DISK_USE.read(message)
-    return summarize_disk_use(reported.users, reported.volumes)
+    bounded = summarize_disk_use(reported.users, reported.volumes)
+    return DiskUse(bounded.users, bounded.volumes, reported.needs_quotas)
 
 
 _CHECKED: Final[Converters] = {

@@ -227,6 +227,7 @@ class AgentSummary:
         foreign: The addresses or ids of up to 1,000 agents of another cluster that try to register.
         over_disk_share: The users who exceed their share of the disk, by agent id, for up to 20
             agents that are not `short_of_space`.
+        without_disk_quotas: The number of agents whose disk users share without kernel quotas.
     """
 
     states: dict[str, int]
@@ -241,6 +242,7 @@ class AgentSummary:
     without_limits: int = 0
     foreign: list[str] = field(default_factory=list)
     over_disk_share: dict[str, list[UserDiskUse]] = field(default_factory=dict)
+    without_disk_quotas: int = 0
 
 
 @dataclass(frozen=True, slots=True)

@@ -79,6 +79,7 @@ class AgentSummary(TypedDict):
     without_limits: NotRequired[int]
     foreign: NotRequired[list[str]]
     over_disk_share: NotRequired[dict[str, list[UserDiskUse]]]
+    without_disk_quotas: NotRequired[int]
 
 # trimast.master.api.sandbox_routes.AttemptFilePart
 class AttemptFilePart(TypedDict):

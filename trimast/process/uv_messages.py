@@ -1,8 +1,9 @@
 """Interprets the output of uv, which reports its errors only as text."""
 
-import errno
 import os
 from typing import Final
+
+from trimast.process.durable_files import DISK_FULL_ERRNOS
 
 _NETWORK_ERRORS: Final = (
     *("error sending request", "error decoding response body", "error reading a body"),
@@ -37,7 +38,7 @@ def is_network_error(output: str) -> bool:
 
 def is_disk_full(output: str) -> bool:
     """Return whether uv, or a build that it has started, has run out of disk space."""
-    return os.strerror(errno.ENOSPC) in output
+    return any(os.strerror(number) in output for number in DISK_FULL_ERRNOS)
 
 
 def is_unsatisfiable(output: str) -> bool:

@@ -81,6 +81,12 @@ def on_process_exited(state: AgentState, event: ProcessExited, stamps: Stamps) -
         limitation=limitation,
         summary=summary,
     )
+    has_exited_by_itself = task.kill is None and task.over_disk is None and event.memory is None
+    if event.was_disk_full and has_exited_by_itself:
+        message += ", but another user had filled the agent's disk, so its writes may have failed"
+        end = replace(
+            end, state=TaskState.LOST, reason=None, message=message, exit_code=None, signal=None
+        )
     return conclude(state, stamps, task, end)
 
 

@@ -15,12 +15,14 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, Final
 
+from trimast.agent.launcher import proc_stat
 from trimast.agent.runtime.command_line import PATH
 from trimast.agent.runtime.podman import error_messages
 from trimast.agent.runtime.podman.command import LABEL_LAUNCH, LABEL_OWNER
 from trimast.agent.runtime.podman.error_messages import summarize
 from trimast.agent.runtime.podman.settings import PodmanRules
 from trimast.model.jobs.image_reference import is_local
+from trimast.model.units import MIB
 
 COMMAND_TIMEOUT_S: Final = 60.0
 PING_TIMEOUT_S: Final = 330.0
@@ -28,6 +30,10 @@ PING_TIMEOUT_S: Final = 330.0
 OUTPUT_BYTES_MAX: Final = 32 * 1024 * 1024
 """The authors of images and registries choose much of what podman prints."""
 ERROR_BYTES_MAX: Final = 64 * 1024
+MEMORY_MIB_MAX: Final = 2048
+_MEMORY_POLL_S: Final = 0.2
+_IMAGE_COMMANDS: Final = ("pull", "manifest", "save")
+"""Commands whose memory depends on an image, and is therefore limited."""
 _CHUNK_BYTES: Final = 64 * 1024
 _STORAGE_COMMANDS: Final = ("pull", "rm", "rmi")
 """Commands that lock podman's storage for a time that depends on the image or the task."""
@@ -301,19 +307,31 @@ class Podman:
         command = [self.program(), *self._rules.args, *args]
         self._running_commands[args[0]] += 1
         try:
-            return await _run(command, f"podman {_command_name(args)}", timeout_s, variables)
+            return await _run(
+                command,
+                f"podman {_command_name(args)}",
+                timeout_s,
+                variables,
+                limits_memory=args[0] in _IMAGE_COMMANDS,
+            )
         finally:
             self._running_commands[args[0]] -= 1
 
 
 async def _run(
-    command: list[str], name: str, timeout_s: float, variables: dict[str, str] | None = None
+    command: list[str],
+    name: str,
+    timeout_s: float,
+    variables: dict[str, str] | None = None,
+    *,
+    limits_memory: bool = False,
 ) -> tuple[int, str, str]:
     """Run a command, and return its exit code, stdout and stderr. Raises PodmanFailed.
 
     Args:
         name: The name of the command in error messages.
         variables: Additions to its environment.
+        limits_memory: Kill it if its processes together exceed `MEMORY_MIB_MAX`.
     """
     try:
         process = await asyncio.create_subprocess_exec(
@@ -326,6 +344,7 @@ async def _run(
         )
     except OSError as error:
         raise PodmanFailed(f"{command[0]} cannot be run: {error.strerror}") from None
+    watchdog = asyncio.create_task(_kill_if_too_large(process.pid)) if limits_memory else None
     try:
         async with asyncio.timeout(timeout_s):
             output, errors = await asyncio.gather(
@@ -333,9 +352,16 @@ async def _run(
                 _read_tail(process.stderr, ERROR_BYTES_MAX),
             )
             await process.wait()
+        if watchdog is not None and watchdog.done():
+            watchdog.result()
+            raise PodmanFailed(
+                f"{name} exceeds the limit of {MEMORY_MIB_MAX} MiB of memory; use a smaller image"
+            )
     except TimeoutError:
         raise PodmanFailed(f"{name} timed out after {timeout_s:g} s") from None
     finally:
+        if watchdog is not None:
+            watchdog.cancel()
         if process.returncode is None:
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(process.pid, 9)
@@ -348,6 +374,26 @@ async def _run(
         output.decode("utf-8", "replace"),
         errors.decode("utf-8", "replace"),
     )
+
+
+async def _kill_if_too_large(group: int) -> None:
+    """Wait until a process group exceeds `MEMORY_MIB_MAX`, and kill it."""
+    used_bytes = 0
+    while used_bytes <= MEMORY_MIB_MAX * MIB:
+        await asyncio.sleep(_MEMORY_POLL_S)
+        used_bytes = await asyncio.to_thread(_measure_memory, group)
+    with contextlib.suppress(ProcessLookupError):
+        os.killpg(group, 9)
+
+
+def _measure_memory(group: int) -> int:
+    """Return the resident bytes of a process group. podman unpacks layers in child processes."""
+    pages = 0
+    for pid in map(int, filter(str.isdecimal, os.listdir("/proc"))):
+        with contextlib.suppress(OSError):  # The process has exited.
+            if os.getpgid(pid) == group and (stat := proc_stat.stat_of(pid)):
+                pages += int(stat[proc_stat.RESIDENT_PAGES])
+    return pages * os.sysconf("SC_PAGE_SIZE")
 
 
 async def _read_tail(stream: asyncio.StreamReader | None, bytes_max: int) -> bytearray:

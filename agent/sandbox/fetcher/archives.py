@@ -17,7 +17,6 @@ import zipfile
 from collections.abc import Iterator
 from typing import IO, Any, Final
 
-from trimast.agent.sandbox.fetcher.capacity import refuse_oversized
 from trimast.agent.sandbox.fetcher.sandbox_tree import SandboxTree, set_mtime
 from trimast.agent.sandbox.fetcher.settings import FetchFailed, FetchRules
 from trimast.agent.sandbox.fetcher.transfer import CHUNK_BYTES, StopFlag, Stopped
@@ -85,10 +84,6 @@ class _Budget:
                 " (the agent's --fetcher-entries-max)"
             )
 
-    def count_needed_bytes(self) -> int:
-        """Return the disk space for the archive and for all that was unpacked so far."""
-        return self._archive_bytes + self._bytes
-
     def spend(self, count: int) -> None:
         self._bytes += count
         self.check_size(self._bytes)
@@ -132,10 +127,7 @@ def unpack(
     budget = _Budget(rules, stop, archive_bytes=os.fstat(source).st_size, only_small=only_small)
     budget.check_kind(kind)
     try:
-        with (
-            refuse_oversized(source, budget.count_needed_bytes),
-            os.fdopen(os.dup(source), "rb") as file,
-        ):
+        with os.fdopen(os.dup(source), "rb") as file:
             file.seek(0)
             match kind:
                 case ArchiveKind.GZ:
@@ -348,9 +340,6 @@ def _write(
             write_all(target, chunk)
         if mtime_s is not None:
             set_mtime(target, mtime_s)
-    except OSError:
-        os.ftruncate(target, 0)  # On a full disk, partial copies would block each other.
-        raise
     finally:
         os.close(target)
 

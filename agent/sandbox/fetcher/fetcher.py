@@ -1,7 +1,6 @@
 """Fetches the URIs of a task into its sandbox before the task starts."""
 
 import asyncio
-import errno
 import os
 import stat
 import time
@@ -20,13 +19,11 @@ from trimast.agent.launcher.cgroups.interface import Bounds
 from trimast.agent.results.access import locate_object
 from trimast.agent.results.inputs import InputDownload, download_object
 from trimast.agent.sandbox.contents import Size
-from trimast.agent.sandbox.disk_usage import measure_tree
 from trimast.agent.sandbox.fetcher.cache import FetchCache
-from trimast.agent.sandbox.fetcher.capacity import refuse_oversized, validate_capacity
 from trimast.agent.sandbox.fetcher.download import Downloader
 from trimast.agent.sandbox.fetcher.metrics import FetchMetrics, FetchResult
 from trimast.agent.sandbox.fetcher.sandbox_tree import Owner, SandboxTree
-from trimast.agent.sandbox.fetcher.settings import FetchFailed, FetchRules, Unavailable
+from trimast.agent.sandbox.fetcher.settings import FetchFailed, FetchRules, NoSpace
 from trimast.agent.sandbox.fetcher.start_wait import NO_WAIT, StartWait
 from trimast.agent.sandbox.fetcher.transfer import (
     CheckedWriter,
@@ -41,6 +38,7 @@ from trimast.model.command import Uri, redact_uri
 from trimast.model.jobs.results import JobInput
 from trimast.net.content import ContentMissing
 from trimast.net.http_peer import HasContext
+from trimast.process.durable_files import DISK_FULL_ERRNOS
 from trimast.process.fair_slots import FairSlots
 from trimast.process.user_paths import open_below_root
 from trimast.stores.errors import StoreError
@@ -57,7 +55,6 @@ class _Fetch:
 
     Attributes:
         left_s: The time that remains for its URIs.
-        cache_keys: The cached files of which its sandbox has a complete copy.
         created: The paths that its URIs have created.
         copied: For each job among its inputs, the size of each instance that is complete.
     """
@@ -69,7 +66,6 @@ class _Fetch:
     left_s: float
     bounds: Bounds | None
     fetched_uris: int = 0
-    cache_keys: list[str] = field(default_factory=list)
     created: FileSet = field(default_factory=FileSet)
     copied: dict[str, dict[int, int]] = field(default_factory=dict)
 
@@ -144,6 +140,7 @@ class Fetcher:
 
         Raises:
             FetchFailed: The message names the URI and the reason.
+            NoSpace: The same, if the disk is full.
             Unavailable: The same, for a condition that has outlasted the patience of `wait`.
         """
         start_s = time.monotonic()
@@ -188,10 +185,11 @@ class Fetcher:
                 await run_stoppable(self._pool, stop, download.run)
         except FetchFailed as error:
             raise error.within(context) from None
-        except OSError as error:
-            reason = error.strerror or str(error)
-            reason = reason or f"it took longer than {self._rules.timeout_ms} ms"
+        except TimeoutError:
+            reason = f"it took longer than {self._rules.timeout_ms} ms"
             raise FetchFailed(f"{context}: {reason}") from None
+        except OSError as error:
+            raise _classify_os_error(error).within(context) from None
         finally:
             tree.close()
 
@@ -218,15 +216,7 @@ class Fetcher:
             reason = f"fetching all URIs took longer than {self._rules.timeout_ms} ms"
             raise FetchFailed(f"{context}: {reason}") from None
         except OSError as error:
-            if uri.is_stored and error.errno == errno.ENOSPC:
-                # Otherwise the task could wait forever for the room that its own downloads take.
-                while fetch.cache_keys:
-                    self._cache.evict(fetch.user, fetch.cache_keys.pop())
-                if excess := await asyncio.to_thread(_validate_sandbox_size, fetch.sandbox):
-                    raise FetchFailed(f"{context}: {excess}") from None
-                # Each instance has a copy of the files, which is deleted when it has finished.
-                raise Unavailable(f"its files do not fit on the agent: {error.strerror}") from None
-            raise FetchFailed(f"{context}: {error.strerror}") from None
+            raise _classify_os_error(error).within(context) from None
         finally:
             tree.close()
 
@@ -256,7 +246,6 @@ class Fetcher:
             await self._unpack(uri, cached, tree, fetch)
         else:
             await self._copy_from_cache(uri, cached, tree)
-        fetch.cache_keys.append(key)
 
     async def _download(
         self, uri: Uri, stored: tuple[str, str] | None, target: int, uid: int
@@ -264,10 +253,7 @@ class Fetcher:
         bytes_max = self._rules.bytes_max
         writer = CheckedWriter(target, bytes_max=bytes_max, checksum=uri.checksum)
         if uri.is_stored:
-            # The sandbox gets a second copy of a cached file.
-            copies = 2 if uri.cache else 1
-            with refuse_oversized(target, lambda: copies * writer.written):
-                await self._receive(uri, writer)
+            await self._receive(uri, writer)
         elif stored is not None:
             stop = StopFlag()
             work = partial(download_object, *stored, writer, stop)
@@ -328,11 +314,11 @@ class Fetcher:
             os.close(source)
 
 
-def _validate_sandbox_size(sandbox: Path) -> str | None:
-    try:
-        return validate_capacity(sandbox, *measure_tree(sandbox))
-    except OSError:
-        return None  # The next try measures it again.
+def _classify_os_error(error: OSError) -> FetchFailed:
+    reason = error.strerror or str(error)
+    if error.errno in DISK_FULL_ERRNOS:
+        return NoSpace(reason)
+    return FetchFailed(reason)
 
 
 def _report_slow_masters(uri: Uri, wait: StartWait) -> AbstractContextManager[None]:

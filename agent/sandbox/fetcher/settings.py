@@ -22,6 +22,10 @@ class Unavailable(FetchFailed):
     """A task needs something that is likely to return. The instance of a job waits for it."""
 
 
+class NoSpace(FetchFailed):
+    """The disk has run out of bytes or inodes. `InputRoom` decides whether waiting can help."""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FetchRules:
     """The fetcher's settings; see `agent/config.py`."""

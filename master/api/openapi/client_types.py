@@ -31,7 +31,14 @@ ADDED_KEYS: Final[Mapping[str, set[str]]] = {
         "stall",
         "usage",
     },
-    "AgentSummary": {"copies", "foreign", "over_disk_share", "successors", "without_limits"},
+    "AgentSummary": {
+        "copies",
+        "foreign",
+        "over_disk_share",
+        "successors",
+        "without_disk_quotas",
+        "without_limits",
+    },
     "AttemptRow": {"agent_name", "start_error"},
     "Enrollment": {"names", "replaced_login"},
     "ClusterSummary": {

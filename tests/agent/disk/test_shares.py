@@ -6,7 +6,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.harness.agent.one_agent import KEY
-from trimast.agent.disk.shares import NOBODY, Account, SharePolicy, Stage, TaskUse, find_share
+from trimast.agent.disk.shares import (
+    BYTES,
+    NOBODY,
+    Account,
+    SharePolicy,
+    Stage,
+    TaskUse,
+    find_share,
+)
 from trimast.agent.sandbox.collector.policy import FinishedSandboxes, Limits
 from trimast.agent.sandbox.contents import Size
 from trimast.agent.sandbox.sandboxes import SandboxRecord
@@ -116,3 +124,12 @@ def test_shares_apply_for_as_long_as_the_agent_accepts_no_tasks(free_bytes: int)
     policy.review(accounts, free, is_full=True)
     assert list(policy.restrictions) == ["mal"]
     assert policy.restrictions["mal"].to_stop == {HOLDER}
+
+
+def test_a_runaway_task_is_no_victim_of_a_larger_volume() -> None:
+    policy = SharePolicy(RESERVE)
+    accounts = {"ann": Account(pinned=Size(7_000)), "bob": BOB}
+    policy.review(accounts, Size(2_500))
+    accounts["mal"] = Account(pinned=Size(2_500))
+    policy.review(accounts, Size())
+    assert policy.find_victims(accounts, BYTES, outdated=()) == {"ann", "bob"}

@@ -1,7 +1,7 @@
 import pytest
 
-from trimast.agent.environments.failures import NoSpace, check_index, check_space, summarize
-from trimast.agent.sandbox.fetcher.settings import Unavailable
+from trimast.agent.environments.failures import check_index, check_space, summarize
+from trimast.agent.sandbox.fetcher.settings import NoSpace, Unavailable
 
 FETCH = "Using Python\nerror: Failed to fetch: https://me:marker@index:8443/simple/a/\n  cause: "
 
@@ -26,7 +26,7 @@ def test_other_errors_are_no_reason_to_wait(output: str) -> None:
     check_space(output)
 
 
-def test_a_full_disk_is_a_reason_to_wait() -> None:
+def test_a_full_disk_is_recognized() -> None:
     with pytest.raises(NoSpace):
         check_space(FETCH + "No space left on device (os error 28)")
 

@@ -136,6 +136,9 @@ def _facts(diagnosis: Diagnosis, now_ms: int) -> Iterator[tuple[str, str]]:
         yield "Agents", outdated + _format_counts(summary.agents.states)
         if unlimited := summary.agents.without_limits:
             yield "Limits", f"not enforced on {pluralize(unlimited, 'agent')}; see: trimast agents"
+        if unprotected := summary.agents.without_disk_quotas:
+            agents = pluralize(unprotected, "shared agent")
+            yield "Disk quotas", f"none on {agents}; mount the work directory with usrquota"
         yield "Jobs", outdated + _format_jobs(summary.jobs)
         yield "Last backup", _format_backup(summary.backup, now_ms)
         if is_only_on_master(summary.backup.path):

@@ -167,3 +167,14 @@ def test_an_image_is_charged_to_the_first_user_who_pulls_it(rules: PodmanRules) 
     store = Path(asyncio.run(Podman(rules).find_store()))
     assert list_charged(store.stat().st_dev) == ["ann"]
     assert list_charged(store.stat().st_dev + 1) == []
+
+
+def test_the_memory_of_a_pull_is_limited_with_that_of_its_children(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    program = tmp_path / "podman"
+    program.write_text("#!/bin/sh\ndd if=/dev/zero bs=32M count=1 | sleep 60\n")
+    program.chmod(0o755)
+    monkeypatch.setattr("trimast.agent.runtime.podman.client.MEMORY_MIB_MAX", 24)
+    with pytest.raises(PodmanFailed, match="exceeds the limit of 24 MiB of memory"):
+        ask(PodmanRules(program=str(program)), lambda podman: podman.pull("far"))

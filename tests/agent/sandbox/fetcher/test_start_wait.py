@@ -1,9 +1,7 @@
 """An instance waits out a transient error, and is not charged for it."""
 
 import asyncio
-import errno
 import hashlib
-import os
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -32,7 +30,7 @@ from trimast.agent.core.effects import ExitAgent, StartProcess, TerminateProcess
 from trimast.agent.launcher.messages import StartTask
 from trimast.agent.runtime import launch_pipeline
 from trimast.agent.sandbox.fetcher import start_wait
-from trimast.agent.sandbox.fetcher.settings import FetchFailed, Unavailable
+from trimast.agent.sandbox.fetcher.settings import FetchFailed, NoSpace, Unavailable
 from trimast.agent.sandbox.fetcher.start_wait import StartWait
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.model.command import CommandInfo, Uri
@@ -186,35 +184,9 @@ def test_a_wait_does_not_delay_a_restart_of_the_agent() -> None:
     assert of_type(on_disk(agent), ExitAgent)
 
 
-def test_files_that_do_not_fit_wait_without_holding_space(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    archive = tar(a_file("model", b"weights"))
-    uri = Uri(f"trimast:#sha256={hashlib.sha256(archive).hexdigest()}", output_file="files.tar")
-
-    def fill_disk(file: int, data: bytes) -> None:
-        os.write(file, data[:1])
-        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
-
-    async def main() -> None:
-        async with fetching(tmp_path) as rig:
-
-            def free_disk(reason: str) -> None:
-                assert "do not fit" in reason
-                assert (rig.box / "model").read_bytes() == b""
-                monkeypatch.undo()
-
-            rig.content[uri.content_name] = archive
-            monkeypatch.setattr("trimast.agent.sandbox.fetcher.archives.write_all", fill_disk)
-            await rig.fetcher.fetch((uri,), rig.box, None, wait=StartWait(free_disk, 60))
-            assert (rig.box / "model").read_bytes() == b"weights"
-
-    asyncio.run(main())
-
-
 @needs_small_disks
 @pytest.mark.parametrize(("count", "size_kib"), [(1, 2_500), (1, 1_500), (300, 0)])
-def test_files_that_can_never_fit_do_not_wait(tmp_path: Path, count: int, size_kib: int) -> None:
+def test_a_lack_of_bytes_or_inodes_is_recognized(tmp_path: Path, count: int, size_kib: int) -> None:
     archive = tar(*(a_file(str(number), bytes(1024 * size_kib)) for number in range(count)))
     digest = hashlib.sha256(archive).hexdigest()
     uri = Uri(f"trimast:#sha256={digest}", output_file="files.tar", cache=True)
@@ -222,9 +194,8 @@ def test_files_that_can_never_fit_do_not_wait(tmp_path: Path, count: int, size_k
     async def main() -> None:
         async with fetching(tmp_path) as rig:
             rig.content[uri.content_name] = archive
-            with pytest.raises(FetchFailed, match="disk, which holds") as failure:
+            with pytest.raises(NoSpace):
                 await rig.fetcher.fetch((uri,), rig.box, None)
-            assert not isinstance(failure.value, Unavailable)
 
     with small_disk(tmp_path, 2, inodes=200):
         asyncio.run(main())
