@@ -14,6 +14,7 @@ from trimast.agent.server.address import follow_address
 from trimast.auth.argv_tokens import hide_tokens
 from trimast.process.logs import set_up_logs
 from trimast.process.settings import settings_command
+from trimast.process.system_calls import share_one_heap
 
 NEW_OBJECTS_MAX: Final = 10_000
 """The number of new objects that triggers a garbage collection."""
@@ -21,6 +22,7 @@ NEW_OBJECTS_MAX: Final = 10_000
 
 def run(config: AgentConfig) -> None:
     hide_tokens()
+    share_one_heap()
     set_up_logs(config.log_level, config.log_json)
     config = follow_address(config)
     # Objects of short tasks are freed before a collection runs, and startup objects are never

@@ -33,6 +33,7 @@ _IN_CHANGES: Final = 0xFCE
 """All events of inotify(7) but IN_ACCESS, IN_OPEN and IN_CLOSE_NOWRITE."""
 _IN_ONLYDIR_DONT_FOLLOW: Final = 0x03000000
 _MFD_CLOEXEC: Final = 0x01
+_M_ARENA_MAX: Final = -8
 _SPAWN_SETSIGDEF: Final = 0x04
 _SPAWN_SETSID: Final = 0x80
 _LIBC: Final = ctypes.CDLL(None, use_errno=True)
@@ -143,6 +144,15 @@ def bind_descriptor(source: int, target: str) -> None:
 def detach_mount(target: str) -> None:
     """Unmount a path without waiting for its users. Raises OSError."""
     _check(_LIBC.umount2(os.fsencode(target), _MNT_DETACH))
+
+
+def share_one_heap() -> None:
+    """Let all later threads allocate from the same heap; see mallopt(3).
+
+    By default, glibc has up to eight heaps per core, and each keeps the buffers that it has freed.
+    """
+    if hasattr(_LIBC, "mallopt"):  # musl has only one heap.
+        _LIBC.mallopt(_M_ARENA_MAX, 1)
 
 
 def quotactl_fd(file: int, command: int, owner_id: int, data: bytes) -> bytes:
