@@ -38,13 +38,6 @@ log = structlog.get_logger()
 
 CLOCK_SAVED_S: Final = 60
 INTERVAL_S: Final = 1.0
-HEAD_START_S: Final = 0.08
-"""The time in which a client can list the results of a lone task, before its input is deleted.
-
-Threads that walk trees at once pass the GIL back and forth for each file, which slows all of them.
-"""
-QUIET_S: Final = 0.3
-"""A task counts as lone if no other sandbox was released for this long."""
 ASK_AGAIN_MS: Final = 2_000
 """How long the leader's statement about a job is used."""
 INPUTS_WAITING_MAX: Final = 32
@@ -152,7 +145,6 @@ class Collector:
         await self._backlog.run({"": partial(empty_trash, self._sandboxes.root)})
         loop = asyncio.get_running_loop()
         save_at_s = loop.time()
-        quiet_at_s = loop.time()
         while True:
             if loop.time() >= save_at_s:
                 save_at_s = loop.time() + CLOCK_SAVED_S
@@ -161,9 +153,6 @@ class Collector:
                 with suppress(TimeoutError):
                     async with asyncio.timeout_at(self._due_s):
                         await self._sandboxes.has_work.wait()
-                        if quiet_at_s <= loop.time() < self._due_s:
-                            await asyncio.sleep(HEAD_START_S)
-                        quiet_at_s = loop.time() + QUIET_S
                 self._throttle(await self.take_released())
             else:
                 self._due_s = loop.time() + INTERVAL_S
