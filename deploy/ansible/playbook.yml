@@ -35,6 +35,7 @@
     - name: Start to join
       ansible.builtin.command: >-
         timeout {{ trimast_timeout_s }} trimast join /etc/trimast/{{ item }}.template {{ trimast_join_options | default('') }}
+        {% if item == 'master' and trimast_zone is defined %}--zone {{ trimast_zone | quote }}{% endif %}
       loop: "{{ trimast_kinds }}"
       async: "{{ trimast_timeout_s | int + 60 }}"
       poll: 0

@@ -139,7 +139,7 @@ class ControlNode:
 
 
 def format_group(machines: list[Machine]) -> dict[str, Any]:
-    return {"hosts": {machine.address: {} for machine in machines}}
+    return {"hosts": {machine.address: {"trimast_zone": str(machine)} for machine in machines}}
 
 
 def test_the_playbook_changes_only_machines_that_are_not_in_service(
@@ -166,6 +166,7 @@ def test_the_playbook_changes_only_machines_that_are_not_in_service(
     cluster.log_in_with(templates)
     assert cluster.get("/v1/autopilot")["failure_tolerance"] == 1
     assert_cluster_works(cluster, "first")
+    assert read_zones(cluster) == {str(master) for master in cluster.masters}
     assert_no_template_is_exposed(machines[2], templates)
 
     states = [machine.run(SHOW_STATE) for machine in machines]
