@@ -100,7 +100,7 @@ def test_a_restored_disk_does_not_repeat_a_launch_that_it_forgot(cluster: Machin
     assert cluster.agents_at(machine) == before
 
 
-def test_status_offers_to_remove_the_agent_before_a_reinstall(cluster: MachineCluster) -> None:
+def test_a_reinstalled_machine_replaces_its_former_agent(cluster: MachineCluster) -> None:
     cluster.start(has_short_timeouts=True)
     machine = cluster.add_agent()
     [old_id] = cluster.agents_at(machine)
@@ -109,8 +109,9 @@ def test_status_offers_to_remove_the_agent_before_a_reinstall(cluster: MachineCl
     machine.boot()
     cluster.wait_for_agent(machine, "unreachable")
     remedy = f"trimast agent remove {old_id}"
-    cluster.join(machine)
     assert remedy in cluster.status().output
+    cluster.join(machine)
+    cluster.wait_until(lambda: cluster.status().code == 0, "the former agent is replaced")
     with cluster.acting_as(ADMIN):
         removal = cluster.command("agent", "remove", old_id)
     assert removal.code == 0, removal.output
