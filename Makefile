@@ -298,6 +298,7 @@ bench-part:
 bench-setup: setup .venv/pymesos/ready .venv/nomad
 	@$(call install_tools,etcd h2load strace chromium ip iptables mkfs.ext4,\
 		etcd-server nghttp2-client strace chromium iproute2 iptables e2fsprogs)
+	@$(call install_tools,munged slurmctld slurmd sbatch,munge slurmctld slurmd slurm-client)
 	@$(call install,-e '.[dask]' 'hyperqueue==0.27.*' ray)
 
 .venv/nomad: | .venv/ready

@@ -33,7 +33,8 @@ SlurmdParameters=config_overrides
 SchedulerParameters=batch_sched_delay=0,sched_interval=1
 CommunicationParameters=NoInAddrAny,NoCtldInAddrAny
 ReturnToService=2
-NodeName={host} NodeAddr=127.0.0.1 CPUs=16 RealMemory=16000
+MaxJobCount={jobs_max}
+NodeName={host} NodeAddr=127.0.0.1 CPUs={cpus} RealMemory=16000
 PartitionName=batch Nodes=ALL Default=YES State=UP
 """
 
@@ -50,7 +51,12 @@ class Slurm:
 
 @contextmanager
 def start_slurm(
-    directory: Path, *, tracking: str = "linuxproc", port: int = 26817
+    directory: Path,
+    *,
+    tracking: str = "linuxproc",
+    port: int = 26817,
+    cpus: int = 16,
+    jobs_max: int = 10_000,
 ) -> Iterator[Slurm]:
     """Run Slurm, which finds the processes of a job by `tracking`: linuxproc or cgroup.
 
@@ -60,7 +66,13 @@ def start_slurm(
         (directory / name).mkdir(parents=True)
     slurm, host = Slurm(directory), socket.gethostname().partition(".")[0]
     configuration = CONFIGURATION.format(
-        host=host, directory=directory, tracking=tracking, port=port, node_port=port + 1
+        host=host,
+        directory=directory,
+        tracking=tracking,
+        port=port,
+        node_port=port + 1,
+        cpus=cpus,
+        jobs_max=jobs_max,
     )
     slurm.configuration.write_text(configuration)
     (directory / "cgroup.conf").write_text("CgroupPlugin=autodetect\n")

@@ -1,0 +1,1 @@
+"""Benchmarks with a deep queue of separate jobs."""
