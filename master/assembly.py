@@ -414,12 +414,12 @@ def _add_content_service(
     content = ContentStore(
         config.data_dir / CONTENT_DIRECTORY,
         2 * config.disk_reserve_bytes,
-        lambda: registry_log.state.jobs.records,
+        lambda: registry_log.state.jobs,
         bytes_max=config.content_bytes_max,
     )
     replicator = ContentReplicator(
         content,
-        lambda: registry_log.state.jobs.records,
+        lambda: registry_log.state.jobs,
         replica.directory,
         replica.replicated_log.status,
         replica.prometheus,

@@ -280,7 +280,7 @@ class ReportRoutes:
         _check_range(from_ms, to_ms)
 
         def steps() -> Generator[None, None, Timeline]:
-            jobs = list(registry.jobs.records.values())
+            jobs = registry.jobs.list_attempted()
             end_ms = to_ms or self._now_ms()
             limit_ms = end_ms - CLUSTER_RANGE_MS
             recent = (job for job in jobs if job.next and (job.ended_at_ms or end_ms) > limit_ms)

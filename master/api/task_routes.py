@@ -148,7 +148,7 @@ class TaskRoutes:
             if cursor:
                 index = int(cursor[1])
                 number = int(cursor[2] or 0)
-            jobs = sorted(registry.jobs.records.values(), key=lambda job: job.index)
+            jobs = registry.jobs.list_attempted()
             if page.reverse:
                 jobs.reverse()
             for job in jobs:

@@ -256,10 +256,10 @@ class ContentQuorum:
 
     async def _hand_over_all(self, handover: _Handover) -> None:
         proposed = set[str]().union(*self._proposed.values())
-        references = await find_references(self._registry.jobs.records)
+        references = await find_references(self._registry.jobs)
         needed: Iterable[str] = references.owners
         if not self._registry.has_rules_of_1_2:
-            needed = references.jobs  # Older masters copy no files of finished jobs.
+            needed = references.required  # Older masters copy no files of finished jobs.
         for batch in split_names(proposed):
             await self._hand_over(handover, batch)
         for batch in split_names(needed):
@@ -330,13 +330,13 @@ class ContentQuorum:
             suspects = found
 
     async def _find_scarce_jobs(self) -> dict[str, int]:
-        references = await find_references(self._registry.jobs.records)
+        references = await find_references(self._registry.jobs)
         found: dict[str, int] = {}
-        for batch in split_names(references.jobs):
+        for batch in split_names(references.required):
             count = await self._count(self._current_members, Survey(batch, copy=True))
             for name in count.scarce:
                 copies = count.copies[name]
-                for job in references.jobs[name]:
+                for job in references.list_jobs(self._registry.jobs, name):
                     found[job] = min(copies, found.get(job, copies))
                 await asyncio.sleep(0)
         return found

@@ -1,11 +1,12 @@
 """Decides which stored files are needed, for copies, eviction, membership changes and backups."""
 
 import asyncio
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Final
 
 from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.jobs.state import JobsState
 from trimast.model.ids import JobName
 from trimast.model.jobs.info import JobInfo
 
@@ -18,7 +19,7 @@ class ContentReferences:
 
     Attributes:
         owners: Every needed file, with the users who are charged for it.
-        jobs: The unfinished jobs that cannot run without each file. A needed file is absent if it
+        required: The files that an unfinished job cannot run without. A needed file is absent if it
             belongs only to finished jobs: it may have expired before their readers were submitted.
         earlier: The files in the histories of unfinished services. They are charged to nobody and
             evicted last, so that a history never keeps its service from being updated.
@@ -26,47 +27,61 @@ class ContentReferences:
     """
 
     owners: dict[str, set[str]] = field(default_factory=dict)
-    jobs: dict[str, list[JobName]] = field(default_factory=dict)
+    required: set[str] = field(default_factory=set)
     earlier: set[str] = field(default_factory=set)
     retryable: set[str] = field(default_factory=set)
 
+    def list_jobs(self, jobs: JobsState, name: str) -> list[JobName]:
+        """Return the unfinished jobs that cannot run without a needed file."""
+        found: list[JobName] = []
+        for owner in sorted(self.owners[name]):
+            found += jobs.census.file_users.get((name, owner), ())
+        return found
 
-def _scan(jobs: Mapping[JobName, JobRecord], references: ContentReferences) -> Iterator[int]:
+
+def _scan(jobs: JobsState, references: ContentReferences) -> Iterator[int]:
     """Fill in the references, and yield the number of items that each step has visited.
 
     The files of a job are needed while it is unfinished, and while such a job reads its results,
     directly or through other jobs: results that are lost have to be computed again.
     """
+    # Copies of one moment cannot miss a job that finishes or is retried between the steps.
+    uses = list(jobs.census.file_users)
+    services = list(map(jobs.records.__getitem__, jobs.census.services))
+    finished = list(map(jobs.records.__getitem__, jobs.finished))
+    for name, owner in uses:
+        references.owners.setdefault(name, set()).add(owner)
+        references.required.add(name)
+        yield 1
+    for service in services:
+        uris = service.earlier_uris
+        references.earlier.update(uri.content_name for uri in uris)
+        yield 1 + len(uris)
     pending: list[JobRecord] = []
-    for job in list(jobs.values()):
-        if job.ended_at_ms is None:
+    for job in finished:
+        uris = job.stored_uris
+        references.retryable.update(uri.content_name for uri in uris)
+        readers = jobs.readers.get(job.info.name, ())
+        if any(jobs.records[reader].owner == job.owner for reader in readers):
             pending.append(job)
-            yield 1
-        else:
-            uris = job.stored_uris
-            references.retryable.update(uri.content_name for uri in uris)
-            yield 1 + len(uris)
-    sources: set[JobName] = set()
+        yield 1 + len(uris)
+    sources = {job.info.name for job in pending}
     while pending:
         job = pending.pop()
-        names = {uri.content_name for uri in job.stored_uris}
-        for name in names:
-            references.owners.setdefault(name, set()).add(job.owner)
-            if job.ended_at_ms is None:
-                references.jobs.setdefault(name, []).append(job.info.name)
-        earlier_uris = job.earlier_uris
-        references.earlier.update(uri.content_name for uri in earlier_uris)
+        uris = job.stored_uris
+        for uri in uris:
+            references.owners.setdefault(uri.content_name, set()).add(job.owner)
         for source_name in job.info.policy.input_from:
-            source = jobs.get(source_name)
+            source = jobs.records.get(source_name)
             if source is None or source.ended_at_ms is None or source.owner != job.owner:
                 continue
             if source_name not in sources:
                 sources.add(source_name)
                 pending.append(source)
-        yield 1 + len(names) + len(earlier_uris)
+        yield 1 + len(uris)
 
 
-async def find_references(jobs: Mapping[JobName, JobRecord]) -> ContentReferences:
+async def find_references(jobs: JobsState) -> ContentReferences:
     """Return the references of these jobs, without blocking the event loop."""
     references = ContentReferences()
     visited = 0
@@ -78,7 +93,7 @@ async def find_references(jobs: Mapping[JobName, JobRecord]) -> ContentReference
     return references
 
 
-def find_references_blocking(jobs: Mapping[JobName, JobRecord]) -> ContentReferences:
+def find_references_blocking(jobs: JobsState) -> ContentReferences:
     references = ContentReferences()
     for _ in _scan(jobs, references):
         pass

@@ -2,7 +2,7 @@
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Callable
 from contextlib import aclosing, suppress
 from dataclasses import dataclass
 from typing import Final
@@ -15,10 +15,9 @@ from trimast.master.content.references import files_of, find_references
 from trimast.master.content.store import ContentStore, NoSpace
 from trimast.master.content.survey import NAMES_MAX, Holdings, Survey, Surveyor, split_names
 from trimast.master.registry.command import Entry
-from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
 from trimast.master.server.peers import PeerDirectory
-from trimast.model.ids import JobName
 from trimast.model.strings import pluralize
 from trimast.model.units import MIB
 from trimast.net.content import ContentMissing, ContentUnavailable, copy_content
@@ -56,7 +55,7 @@ class ContentReplicator:
     def __init__(
         self,
         store: ContentStore,
-        jobs: Callable[[], Mapping[JobName, JobRecord]],
+        jobs: Callable[[], JobsState],
         directory: PeerDirectory,
         status: Callable[[], LogStatus],
         registry: CollectorRegistry,
@@ -153,7 +152,7 @@ class ContentReplicator:
                 await self.sync(collect=is_due)
             except OSError as error:
                 log.warning("content_sync_failed", error=error.strerror)
-            # Each scan visits all jobs, so they must not follow each other without a pause.
+            # Each scan visits all files, so they must not follow each other without a pause.
             await asyncio.sleep(RETRY_INTERVAL_S)
             if self._is_scanned and not self._missing:
                 with suppress(TimeoutError):
@@ -189,7 +188,7 @@ class ContentReplicator:
         references = await find_references(self._jobs())
         missing = await self._store.missing(references.owners)
         self._missing -= before
-        self._missing.update(references.jobs.keys() & missing)
+        self._missing.update(references.required.intersection(missing))
         self._is_scanned = snapshots == self._snapshots
         for names in split_names(missing):
             await self._copy_all(names)

@@ -10,15 +10,7 @@ import shutil
 import time
 import uuid
 from collections import Counter
-from collections.abc import (
-    AsyncIterable,
-    AsyncIterator,
-    Callable,
-    Collection,
-    Iterable,
-    Iterator,
-    Mapping,
-)
+from collections.abc import AsyncIterable, AsyncIterator, Callable, Collection, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from itertools import islice
@@ -31,9 +23,8 @@ import structlog
 from trimast.auth.principal import Principal, current_user
 from trimast.master.config import CONTENT_BYTES_MAX
 from trimast.master.content.references import ITEMS_PER_BATCH, ContentReferences, find_references
-from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.jobs.state import JobsState
 from trimast.model.command import content_name
-from trimast.model.ids import JobName
 from trimast.model.units import MIB, format_mib
 from trimast.net.call_limits import is_limited, usable_limit
 from trimast.net.content import PIECE_BYTES
@@ -155,7 +146,7 @@ class ContentStore:
         self,
         directory: Path,
         free_bytes_min: int,
-        jobs: Callable[[], Mapping[JobName, JobRecord]] = dict,
+        jobs: Callable[[], JobsState] = JobsState,
         *,
         bytes_max: int = CONTENT_BYTES_MAX,
     ) -> None:

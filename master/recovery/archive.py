@@ -17,6 +17,7 @@ from msgspec import msgpack
 from trimast.master.content.references import find_references_blocking
 from trimast.master.content.store import is_name_of
 from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.snapshot import RegistrySnapshot
 from trimast.master.server.registry_codec import snapshot_chunks
 from trimast.model.ids import JobName
@@ -126,7 +127,7 @@ class ArchiveWriter:
         self.incomplete_jobs = sorted({job for jobs in lacking.values() for job in jobs})
 
     def _find_needed(self) -> dict[str, list[JobName]]:
-        return files_needed_by(job for job, _ in self._snapshot.jobs)
+        return files_needed_by(self._snapshot.jobs)
 
     def _measure(self, names: Iterable[str]) -> dict[str, int]:
         """Return the size of each of these files that this master has."""
@@ -158,8 +159,11 @@ class ArchiveWriter:
 
 def files_needed_by(jobs: Iterable[JobRecord]) -> dict[str, list[JobName]]:
     """Return each needed file by its name, with the unfinished jobs that depend on it."""
-    references = find_references_blocking({job.info.name: job for job in jobs})
-    return {name: references.jobs.get(name, []) for name in references.owners}
+    state = JobsState()
+    for job in jobs:
+        state.restore(job)
+    references = find_references_blocking(state)
+    return {name: references.list_jobs(state, name) for name in references.owners}
 
 
 def format_incomplete(jobs: list[JobName]) -> str:

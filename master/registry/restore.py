@@ -49,7 +49,7 @@ def begin_restored_cluster(kept: RegistrySnapshot, now_ms: int) -> RegistrySnaps
         # A task may have written to a volume since, so none may be created again.
         job_volumes=[replace(volume, has_data=True) for volume in kept.job_volumes],
         tasks=[_restore_task(task) for task in kept.tasks],
-        jobs=[(job.starting_at(first_attempt), instances) for job, instances in kept.jobs],
+        jobs=[job.starting_at(first_attempt) for job in kept.jobs],
         restore=restore,
     )
 
@@ -64,7 +64,7 @@ def hold_work(kept: RegistrySnapshot, *, backup_at_ms: int, base_index: int) -> 
         backup_at_ms = kept.restore.backup_at_ms
     return dataclasses.replace(
         kept,
-        jobs=[(_hold(job, kept.rules_version), instances) for job, instances in kept.jobs],
+        jobs=[_hold(job, kept.rules_version) for job in kept.jobs],
         restore=replace(
             kept.restore, is_held=True, backup_at_ms=backup_at_ms, base_index=base_index
         ),

@@ -46,7 +46,8 @@ class RegistrySnapshot:
     reserved: list[tuple[AgentId, Resources]]
     volumes: list[tuple[AgentId, tuple[VolumeRecord, ...]]]
     operations: list[OperationRecord] = field(default_factory=list)
-    jobs: list[tuple[JobRecord, list[tuple[int, Instance]]]] = field(default_factory=list)
+    jobs: list[JobRecord] = field(default_factory=list)
+    instances: dict[JobName, dict[int, Instance]] = field(default_factory=dict)
     command_version: int = 0
     rules_version: int = 0
     past_jobs: list[JobRecord] = field(default_factory=list)
@@ -86,10 +87,8 @@ def capture(state: RegistryState) -> RegistrySnapshot:
         reserved=list(state.reserved.items()),
         volumes=list(state.volumes.items()),
         operations=[record for kept in state.operations.values() for record in kept.values()],
-        jobs=[
-            (job, list(state.jobs.instances.get(name, {}).items()))
-            for name, job in state.jobs.records.items()
-        ],
+        jobs=list(state.jobs.records.values()),
+        instances={name: dict(instances) for name, instances in state.jobs.instances.items()},
         command_version=state.command_version,
         rules_version=state.rules_version,
         past_jobs=list(state.jobs.past.values()),

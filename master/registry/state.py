@@ -143,7 +143,8 @@ class RegistryState:
     changes: UndoLog = field(default_factory=UndoLog, repr=False, compare=False)
 
     def __post_init__(self) -> None:
-        for part in (self, self.jobs, self.jobs.attempts, self.jobs.manifests, self.requests):
+        jobs = self.jobs
+        for part in (self, jobs, jobs.attempts, jobs.manifests, jobs.census, self.requests):
             for attribute in fields(part):
                 setattr(part, attribute.name, undoable(getattr(part, attribute.name), self.changes))
 

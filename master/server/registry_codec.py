@@ -292,11 +292,11 @@ def _sections(snapshot: RegistrySnapshot) -> dict[str, Iterable[object]]:
         "handovers": access.handovers.values(),
         "retired_hosts": access.retired_hosts.items(),
         "operations": snapshot.operations,
-        "jobs": (_StoredJob.from_record(job, first_jobs) for job, _ in snapshot.jobs),
+        "jobs": (_StoredJob.from_record(job, first_jobs) for job in snapshot.jobs),
         "instances": (
             (job.info.name, number, instance)
-            for job, instances in snapshot.jobs
-            for number, instance in instances
+            for job in snapshot.jobs
+            for number, instance in snapshot.instances.get(job.info.name, {}).items()
         ),
         "past_jobs": (_StoredJob.from_record(job, first_jobs) for job in snapshot.past_jobs),
         "unused_attempts": snapshot.unused_attempts,

@@ -32,13 +32,12 @@ class ClusterCounts:
 
 
 def cluster_counts(registry: RegistryState, leader: LeaderState | None) -> ClusterCounts:
-    jobs = registry.jobs
-    open_jobs = (job for name, job in jobs.records.items() if name not in jobs.finished)
+    jobs = registry.jobs.count_unfinished()
     return ClusterCounts(
         agents=_counted(listed_state(agent, leader) for agent in registry.agents.values()),
         frameworks=_counted(f.state.value for f in registry.frameworks.values()),
         tasks={state.value: count for state, count in registry.tasks_by_state().items()},
-        jobs=_counted(jobs.state_of(job).value for job in open_jobs),
+        jobs={state.value: count for state, count in jobs.items() if count},
         total=total_resources(registry),
         used=used_resources(registry),
         offered=None if leader is None else offered_resources(leader),

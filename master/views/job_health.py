@@ -9,7 +9,7 @@ from trimast.master.registry.jobs.lifecycle import HEALTHY_MS
 from trimast.master.registry.jobs.records import CronState, Instance, JobRecord, JobState
 from trimast.master.registry.state import RegistryState
 from trimast.master.views.orphans import is_forbidden
-from trimast.model.ids import TaskKey
+from trimast.model.ids import JobName, TaskKey
 from trimast.model.jobs.info import JOBS, task_id_of
 from trimast.model.status import (
     FailingJob,
@@ -29,53 +29,54 @@ _EXAMINED_MAX: Final = 20
 
 
 def summarize_jobs(registry: RegistryState, now_ms: int) -> JobSummary:
-    """Summarize the unfinished jobs.
+    """Summarize the unfinished jobs. Only cron jobs and jobs with a problem are visited.
 
     Args:
         now_ms: The cluster time.
     """
     jobs = registry.jobs
-    states: Counter[JobState] = Counter()
-    running = unreachable = waiting = 0
+    census = jobs.census
+    cron_jobs = census.cron_jobs.keys() - jobs.finished.keys()
     failing: list[FailingJob] = []
     set_aside: list[str] = []
     forbidden: list[str] = []
     kinds: Counter[FailureKind] = Counter()
-    longest: WaitingJob | None = None
-    for name, job in jobs.records.items():
-        if name in jobs.finished:
-            continue
+    for job in jobs.select({*census.flagged, *jobs.failing, *cron_jobs}):
+        name = job.info.name
         if job.is_set_aside:
             set_aside.append(name)
         if failure := find_failure(registry, job, now_ms):
             kinds[failure.kind] += 1
             if kinds[failure.kind] <= FAILING_JOBS_MAX:
                 failing.append(failure)
-        if job.schedule is not None:
-            if len(forbidden) < FAILING_JOBS_MAX and is_forbidden(registry, job):
-                forbidden.append(name)
-            continue
-        states[jobs.state_of(job)] += 1
-        waited_ms = max(0, now_ms - job.submitted_clock_ms)
-        could_start = not (job.next or job.held or job.info.policy.after)
-        if could_start and (longest is None or waited_ms > longest.waited_ms):
-            longest = WaitingJob(name, waited_ms)
-        job_unreachable = registry.number_unreachable(name)
-        unreachable += job_unreachable
-        running += jobs.number_running(name) - job_unreachable
-        waiting += job.unstarted + jobs.number_idle(name)
+        if name in cron_jobs and len(forbidden) < FAILING_JOBS_MAX and is_forbidden(registry, job):
+            forbidden.append(name)
+    longest: WaitingJob | None = None
+    if oldest := census.find_oldest_untried():
+        longest = WaitingJob(oldest, max(0, now_ms - jobs.records[oldest].submitted_clock_ms))
+    states = jobs.count_unfinished()
+    unreachable = count_unreachable(registry)
     return JobSummary(
         running=states[JobState.RUNNING],
-        waiting=states[JobState.WAITING],
-        instances_running=running,
+        waiting=states[JobState.WAITING] - len(cron_jobs),
+        instances_running=census.instances["running"] - unreachable,
         instances_unreachable=unreachable,
-        instances_waiting=waiting,
+        instances_waiting=census.instances["waiting"],
         longest_waiting=longest,
         failing_counts={kind: kinds[kind] for kind in FailureKind},
         failing=failing,
         set_aside=tuple(set_aside[:FAILING_JOBS_MAX]),
         forbidden=tuple(forbidden),
     )
+
+
+def count_unreachable(registry: RegistryState) -> int:
+    """Return the number of running instances whose agents are unreachable."""
+    tasks_on = registry.jobs.census.tasks_on
+    affected: set[JobName] = set()
+    for agent_id in registry.absent_among(tasks_on.keys()):
+        affected.update(tasks_on[agent_id])
+    return sum(map(registry.number_unreachable, affected))
 
 
 def explain_set_aside(failures: FailureMemory, job: JobRecord) -> list[str]:

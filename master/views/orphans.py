@@ -20,8 +20,9 @@ def count_orphans(registry: RegistryState) -> dict[str, int]:
     work = Counter(_list_framework_owners(registry))
     users = work.keys() | registry.jobs.open_of.keys()
     barred = {user for user in users if _has_lost_access(registry.access, user)}
-    if barred:  # Usually there is no need to visit the jobs.
-        work.update(_list_job_owners(registry.jobs))
+    work.update(registry.jobs.census.enrolled_of)
+    if barred:  # Usually there is no need to visit the cron jobs.
+        work.update(_list_run_owners(registry.jobs))
     return {user: work[user] for user in sorted(barred) if work[user]}
 
 
@@ -34,13 +35,12 @@ def _list_framework_owners(registry: RegistryState) -> Iterator[str]:
             yield user
 
 
-def _list_job_owners(jobs: JobsState) -> Iterator[str]:
-    """Yield the owner of each unfinished job that depends on the permissions in the registry."""
-    for job in jobs.records.values():
-        if not job.is_enrolled:
+def _list_run_owners(jobs: JobsState) -> Iterator[str]:
+    """Yield the owner of each unfinished run whose cron job depends on stored permissions."""
+    for job in jobs.select(jobs.census.cron_jobs):
+        if job.schedule is None or not job.is_enrolled:
             continue
-        runs = () if job.schedule is None else job.schedule.runs
-        for name in (job.info.name, *runs):
+        for name in job.schedule.runs:
             if name in jobs.records and name not in jobs.finished:
                 yield job.owner
 

@@ -6,7 +6,6 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from trimast.master.leader.state import LeaderState
-from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.records import AgentExecutorKey, Participant, RoleRecord, TaskRecord
 from trimast.master.registry.state import RegistryState
 from trimast.master.views.registry_view import BATCH_SIZE, RegistryView
@@ -80,7 +79,7 @@ def role_rows(registry: RegistryState, leader: LeaderState | None) -> list[RoleR
         for row in rows.path(role):
             row.reserved += disk
             row.idle += disk
-    for role, number in _waiting_jobs(registry.jobs).items():
+    for role, number in registry.jobs.census.wanting_in.items():
         for row in rows.path(role):
             row.waiting_jobs += number
     return rows.sorted()
@@ -138,14 +137,6 @@ def _offered(leader: LeaderState | None) -> Mapping[str, list[Resources]]:
     for opened in leader.ledger.open_offers.values():
         found.setdefault(opened.offer.role, []).append(opened.offer.resources)
     return found
-
-
-def _waiting_jobs(jobs: JobsState) -> Mapping[str, int]:
-    return Counter(
-        job.info.policy.role
-        for name, job in jobs.records.items()
-        if name not in jobs.finished and (name in jobs.waiting or job.unstarted)
-    )
 
 
 RoleShares = Mapping[str, Resources]

@@ -87,9 +87,5 @@ def serving_task(registry: RegistryState, name: JobName, number: int) -> TaskRec
 
 def services_of(registry: RegistryState) -> list[JobRecord]:
     """Return the unfinished services that have ports."""
-    records = registry.jobs.records.values()
-    return [
-        job
-        for job in records
-        if job.info.policy.is_service and job.info.port_count and job.ended_at_ms is None
-    ]
+    jobs = registry.jobs
+    return [job for job in jobs.select(jobs.census.services) if job.info.port_count]

@@ -1,14 +1,17 @@
 """All jobs of the registry, with their open instances. Changed only by `apply`."""
 
 from collections import Counter
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from functools import lru_cache
+from operator import attrgetter
 from typing import Final
 
 from msgspec.structs import replace
 
 from trimast.master.registry.collections import add, add_key, add_to, drop_key
 from trimast.master.registry.jobs.attempts import ROWS_PER_PAGE, Attempt, AttemptTable
+from trimast.master.registry.jobs.census import JobCensus
 from trimast.master.registry.jobs.manifests import ManifestQueue, describe_job
 from trimast.master.registry.jobs.records import (
     Instance,
@@ -83,6 +86,7 @@ class JobsState:
     survivors_of: dict[JobName, dict[int, dict[Survivor, None]]] = field(default_factory=dict)
     unused_attempts: dict[JobName, int] = field(default_factory=dict)
     manifests: ManifestQueue = field(default_factory=ManifestQueue)
+    census: JobCensus = field(default_factory=JobCensus)
     skew_ms: int = field(default=0, repr=False, compare=False)
     commit_index: int = field(default=0, repr=False, compare=False)
     has_rules_of_1_1: bool = field(default=False, repr=False, compare=False)
@@ -98,6 +102,15 @@ class JobsState:
     def find(self, job: JobName) -> JobRecord | None:
         """Return a job, or what is left of it in `past`."""
         return self.records.get(job) or self.past.get(job)
+
+    def select(self, names: Iterable[JobName]) -> list[JobRecord]:
+        """Return the records of these listed jobs, oldest first."""
+        return sorted(map(self.records.__getitem__, names), key=attrgetter("index", "info.name"))
+
+    def list_attempted(self) -> list[JobRecord]:
+        """Return the listed jobs that have a current or a finished attempt, oldest first."""
+        names = {*self.instances, *self.attempts.pages, *self.attempts.earlier}
+        return self.select(filter(self.records.__contains__, names))
 
     def count_unstored(self, agent_id: AgentId) -> dict[str, int]:
         """Return how many results of each job only this agent has, unless it has deleted them."""
@@ -154,6 +167,12 @@ class JobsState:
         if record.withdrawn:
             return JobState.CANCELLED
         return JobState.DONE
+
+    def count_unfinished(self) -> dict[JobState, int]:
+        """Return the numbers of running and of waiting jobs."""
+        running = len(self.census.running_of)
+        waiting = len(self.records) - len(self.finished) - running
+        return {JobState.RUNNING: running, JobState.WAITING: waiting}
 
     # Changes
 
@@ -313,8 +332,9 @@ class JobsState:
         return sorted(found, key=self._age)
 
     def _account(self, name: JobName, after: JobRecord | None) -> None:
-        """Update the per-owner totals before a record is replaced, or removed (`after=None`)."""
+        """Update the totals and indexes before a record is replaced, or removed (`after=None`)."""
         before = self.records.get(name)
+        self.census.on_record_changed(name, before, after, has_retries=name in self.waiting)
         if before is not None and after is not None:
             was_open = before.ended_at_ms is None
             is_open = after.ended_at_ms is None
@@ -322,6 +342,7 @@ class JobsState:
             if has_same_account and _spec_ids(before) == _spec_ids(after):
                 return  # The usual case, which only compares object identities.
         if before is not None:
+            self.census.remove_definition(before)
             add(self.bytes_of, before.owner, -self.sizes.pop(name))
             if before.ended_at_ms is None:
                 add(self.open_of, before.owner, -1)
@@ -334,6 +355,7 @@ class JobsState:
                 if not self.route_claims[claim]:
                     del self.route_claims[claim]
         if after is not None:
+            self.census.add_definition(after)
             self.sizes[name] = size_of(after) + size_of_history(after.history)
             add(self.bytes_of, after.owner, self.sizes[name])
             if after.ended_at_ms is None:
@@ -352,14 +374,20 @@ class JobsState:
 
     def set_instance(self, job: JobName, number: int, instance: Instance | None) -> None:
         """Store an instance, or close it if `instance` is None."""
+        had_retries = job in self.waiting
+        if before := self.instance(job, number):
+            self.census.count_instance(job, before, -1)
         if instance is None:
             drop_key(self.instances, job, number)
         else:
+            self.census.count_instance(job, instance, 1)
             self.instances.setdefault(job, {})[number] = _intern(instance)
         if instance is not None and not instance.is_running:
             self.waiting.setdefault(job, {})[number] = None
         else:
             drop_key(self.waiting, job, number)
+        if had_retries != (job in self.waiting) and job in self.records:
+            self.census.on_retries_changed(self.records[job], has_retries=not had_retries)
         if instance is not None and instance.is_prefetched:
             self.prefetched.setdefault(job, {})[number] = None
         else:
@@ -396,6 +424,7 @@ class JobsState:
     def count_task(self, job: JobName, agent_id: AgentId, by: int) -> None:
         """Count a task of the job as started (1) or finished (-1) on this agent."""
         add_to(self.running, job, agent_id, by)
+        add_to(self.census.tasks_on, agent_id, job, by)
 
 
 @lru_cache(256)

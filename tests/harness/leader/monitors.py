@@ -7,6 +7,7 @@ import pytest
 
 from tests.harness.leader import invariants
 from tests.harness.leader.backfill_monitor import BackfillMonitor
+from tests.harness.registry.census import check_census
 from trimast.master.leader.dispatch import Leader
 from trimast.master.leader.effects import LeaderEffect, Propose
 from trimast.master.leader.events import CommandDecided, LeaderEvent
@@ -34,7 +35,7 @@ def shorten_delays(patch: pytest.MonkeyPatch) -> None:
 
 
 class RegistryMonitor:
-    """Checks limits, at most once, no false failures, unique task ids and unproven versions.
+    """Checks limits, at most once, no false failures, task ids, unproven versions and the census.
 
     Attributes:
         starts: The number of processes that each instance has had.
@@ -57,6 +58,7 @@ class RegistryMonitor:
         for task in new:
             first_fence = self._fences.setdefault(task.info.task_id, task.fence)
             invariants.require(first_fence == task.fence, "unique task ids", task.info.task_id)
+        check_census(registry)
         invariants.check_unproven(registry)
         invariants.check_limits(registry, new, self._returned_at)
         invariants.check_results(registry, self.starts)

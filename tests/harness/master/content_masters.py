@@ -13,6 +13,7 @@ from trimast.master.content.quorum import ContentQuorum
 from trimast.master.content.replicator import ContentReplicator
 from trimast.master.content.service import ContentService
 from trimast.master.content.store import ContentStore
+from trimast.master.registry.jobs.state import JobsState
 from trimast.master.server.peers import MasterAddress, PeerDirectory
 from trimast.model.ids import MasterId
 from trimast.protos.trimast.v1 import content_pb2_grpc
@@ -27,7 +28,7 @@ _NOWHERE = MasterAddress("", "", "")
 async def lone_service(store: ContentStore, registry: CollectorRegistry) -> ContentService:
     """Return the service of a master that has no peers and no jobs."""
     directory = PeerDirectory(MasterId("m1"), {MasterId("m1"): _NOWHERE}, lambda: BLANK)
-    replicator = ContentReplicator(store, dict, directory, lambda: LEADING, registry)
+    replicator = ContentReplicator(store, JobsState, directory, lambda: LEADING, registry)
     await replicator.sync()
     return ContentService(store, registry, replicator)
 
@@ -56,11 +57,11 @@ class ContentMasters:
         self._tasks = [asyncio.create_task(self.quorum.run())]
 
     def _add(self, name: MasterId, directory: Path) -> None:
-        records = self.jobs.registry.jobs.records
+        jobs = self.jobs.registry.jobs
         registry = CollectorRegistry()
         peers = PeerDirectory(name, {name: _NOWHERE}, lambda: self.configuration)
-        store = ContentStore(directory / name, 0, lambda: records)
-        replicator = ContentReplicator(store, lambda: records, peers, lambda: LEADING, registry)
+        store = ContentStore(directory / name, 0, lambda: jobs)
+        replicator = ContentReplicator(store, lambda: jobs, peers, lambda: LEADING, registry)
         server = grpc.aio.server()
         service = ContentService(store, registry, replicator)
         content_pb2_grpc.add_ContentServicer_to_server(service, server)

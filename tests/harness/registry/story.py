@@ -3,6 +3,7 @@
 from collections import Counter
 
 from tests.harness.leader.led_cluster import AGENT, AGENT_INFO, FRAMEWORK, FRAMEWORK_INFO, a_task
+from tests.harness.registry.census import check_census
 from trimast.master.registry.agents import AdmitAgent
 from trimast.master.registry.apply import apply
 from trimast.master.registry.command import Command, Entry
@@ -58,6 +59,7 @@ class Story:
             entry = decoded
         self.index += 1
         outcome = apply(self.state, self.index, entry)
+        check_census(self.state)
         states = Counter(map(self.state.state_of, self.state.tasks.values()))
         assert self.state.tasks_by_state() == states
         if self.is_strict:

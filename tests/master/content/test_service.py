@@ -333,9 +333,13 @@ def test_a_new_master_copies_what_open_jobs_need(tmp_path: Path) -> None:
             def new_master(name: str, peer: str) -> tuple[ContentStore, ContentReplicator]:
                 named = {MasterId("m1"): MasterAddress("", peer, ""), M2: MasterAddress("", "", "")}
                 directory = PeerDirectory(M2, named, lambda: BLANK)
-                store, records = ContentStore(tmp_path / name, 0), jobs.registry.jobs.records
+                store = ContentStore(tmp_path / name, 0)
                 return store, ContentReplicator(
-                    store, lambda: records, directory, lambda: STATUS, CollectorRegistry()
+                    store,
+                    lambda: jobs.registry.jobs,
+                    directory,
+                    lambda: STATUS,
+                    CollectorRegistry(),
                 )
 
             store, replicator = new_master("new", addresses["m1"])

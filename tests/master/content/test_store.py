@@ -81,7 +81,7 @@ def test_files_that_no_job_needs_are_removed_after_an_hour(
 ) -> None:
     cluster = JobCluster()
     cluster.connect("a1")
-    store = ContentStore(tmp_path, 0, lambda: cluster.registry.jobs.records)
+    store = ContentStore(tmp_path, 0, lambda: cluster.registry.jobs)
 
     def is_kept() -> bool:
         asyncio.run(store.collect())
@@ -120,7 +120,7 @@ def test_a_client_has_a_limit_for_the_files_of_its_open_jobs(
     mine, other = ContentBudget("", 20, 40), ContentBudget("bob", 20, 40)
 
     async def story() -> None:
-        store = ContentStore(tmp_path, 0, lambda: cluster.registry.jobs.records)
+        store = ContentStore(tmp_path, 0, lambda: cluster.registry.jobs)
 
         async def submit(number: int) -> None:
             sha256 = await store.put(pieces(b"%010d" % number), mine)

@@ -115,5 +115,5 @@ def test_the_longest_wait_is_that_of_the_oldest_job_that_could_start() -> None:
     records = cluster.registry.jobs.records
     for name, at_ms in (("young", 20), ("old", 10), ("equally-old", 10)):
         job_name = cluster.submit(name=name)
-        records[job_name] = replace(records[job_name], submitted_at_ms=at_ms)
+        cluster.registry.jobs.put(replace(records[job_name], submitted_at_ms=at_ms), at_ms)
     assert summarize_jobs(cluster.registry, 100).longest_waiting == WaitingJob(JobName("old"), 90)
