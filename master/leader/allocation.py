@@ -26,6 +26,8 @@ OFFERS_MAX: Final = 300
 
 def allocate(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Make offers and start instances, as much as fits into one event loop iteration."""
+    if not state.jobs.inheritance.is_order_known:
+        return []  # `resume_jobs` requests the next allocation.
     allocator = state.allocator
     pacer = state.allocator.pacer
     state.last_offers_ms = now_ms

@@ -50,6 +50,7 @@ class PeriodicTask(IntEnum):
     EVICT_JOBS = auto()
     WRITE_MANIFESTS = auto()
     FORGET_DEAD_AGENTS = auto()
+    RESUME_JOBS = auto()
 
 
 ON_DEMAND: Final = {
@@ -59,6 +60,7 @@ ON_DEMAND: Final = {
     PeriodicTask.INVITE_AGENTS,
     PeriodicTask.SHARE_ACCESS_RULES,
     PeriodicTask.EVICT_JOBS,
+    PeriodicTask.RESUME_JOBS,
     PeriodicTask.WRITE_MANIFESTS,
     PeriodicTask.FORGET_DEAD_AGENTS,
 }

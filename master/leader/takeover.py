@@ -1,13 +1,16 @@
 """Builds the in-memory state of a new leader from the registry."""
 
 from collections import deque
+from itertools import filterfalse
+from typing import Final
 
 from trimast.master.leader.agents.absences import resume_absences
 from trimast.master.leader.agents.loss import continue_removal
 from trimast.master.leader.agents.manifests import notice_new_manifests
 from trimast.master.leader.allocator.ledger import Accounts, AgentAccount
+from trimast.master.leader.effects import LeaderEffect
 from trimast.master.leader.jobs.eviction import schedule_eviction
-from trimast.master.leader.jobs.queue_updates import update_jobs
+from trimast.master.leader.jobs.queue_updates import SCANNED_MAX, update_jobs
 from trimast.master.leader.jobs.stops import restart_instances, stop_later
 from trimast.master.leader.jobs.stored_reservations import resume_reservation
 from trimast.master.leader.periodic import ON_DEMAND, PeriodicTask
@@ -18,9 +21,15 @@ from trimast.master.registry.jobs.targets import split_by_version
 from trimast.master.registry.records import Participant
 from trimast.master.registry.state import RegistryState
 from trimast.master.registry.versions import COMMAND_VERSION
-from trimast.model.ids import AgentId
+from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import JOBS
 from trimast.model.resources import NOTHING
+
+RESUMED_MAX: Final = 100
+"""The most jobs to read in one event loop iteration."""
+REMAINDER_AFTER_MS: Final = 500
+REMAINDER_PAUSE_MS: Final = 15
+"""The jobs that cannot be next are read later, and with pauses, to leave the CPU to the starts."""
 
 
 def take_over(
@@ -76,7 +85,7 @@ def take_over(
         if framework_id not in registry.frameworks and framework_id != JOBS:
             state.retiring[framework_id] = deque(registry.task_ids_of(framework_id))
     if resumes_jobs:
-        _resume_jobs(state, now_ms)
+        _inherit_jobs(state, now_ms)
     return state
 
 
@@ -109,24 +118,72 @@ def _resume_accounts(state: LeaderState) -> None:
         state.allocator.order.resume_outside(registry.used, registry.total_used())
 
 
-def _resume_jobs(state: LeaderState, now_ms: int) -> None:
+def _inherit_jobs(state: LeaderState, now_ms: int) -> None:
     """Continue what an earlier leader has begun: starts, stops and replacements of instances."""
     jobs = state.registry.jobs
     state.jobs.rollouts.takeover_ms = now_ms
-    unfinished = [name for name in jobs.records if name not in jobs.finished]
-    for name in unfinished:
-        if jobs.records[name].reserved:
-            version = split_by_version(jobs, jobs.records[name])[0]
-            resume_reservation(state.jobs.reservations, version, now_ms)
-    update_jobs(state, unfinished, now_ms)
+    census = jobs.census
+    for job in jobs.select(census.reserving):
+        resume_reservation(state.jobs.reservations, split_by_version(jobs, job)[0], now_ms)
+    inheritance = state.jobs.inheritance
+    if len(jobs.records) - len(jobs.finished) <= RESUMED_MAX:
+        inheritance.individuals.extend(filterfalse(jobs.finished.__contains__, jobs.records))
+    else:
+        inheritance.individuals.extend(
+            sorted(census.individuals, key=census.individuals.__getitem__)
+        )
+        inheritance.cohorts.extend(census.cohorts)
+        inheritance.remainder.extend(jobs.records)
+    resume_jobs(state, now_ms)
     notice_new_manifests(state, now_ms)
     schedule_eviction(state, now_ms)
-    for name in jobs.instances:
-        job = jobs.records[name]
-        if job.restart_before:
-            restart_instances(state, name, now_ms)
-        if job.cancelled or job.has_surplus:
-            stop_later(state, name, now_ms)
     for agent in state.registry.agents.values():
         if agent.last_port:
             state.jobs.ports.resume(agent.info, agent.last_port)
+
+
+def resume_jobs(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
+    """Read a batch of the inherited jobs, beginning with all that might be the next to start."""
+    inheritance = state.jobs.inheritance
+    was_order_known = inheritance.is_order_known
+    scanned_max = state.jobs.agents.scanned + SCANNED_MAX
+    for _ in range(RESUMED_MAX):
+        if inheritance.is_complete or state.jobs.agents.scanned >= scanned_max:
+            break
+        _read_next_job(state, now_ms)
+    if inheritance.is_order_known and not was_order_known:
+        state.offer_soon((), now_ms)
+    if inheritance.is_complete:
+        inheritance.forget_heads()
+    elif inheritance.is_order_known:
+        pause_ms = REMAINDER_PAUSE_MS if was_order_known else REMAINDER_AFTER_MS
+        state.schedule_by(PeriodicTask.RESUME_JOBS, now_ms + pause_ms, now_ms)
+    else:
+        state.schedule_by(PeriodicTask.RESUME_JOBS, now_ms, now_ms)
+    return []
+
+
+def _read_next_job(state: LeaderState, now_ms: int) -> None:
+    inheritance = state.jobs.inheritance
+    jobs = state.registry.jobs
+    if inheritance.individuals:
+        _resume_individual(state, inheritance.individuals.popleft(), now_ms)
+    elif inheritance.cohorts:
+        if head := inheritance.open_cohort(jobs.census, inheritance.cohorts.popleft()):
+            update_jobs(state, (head,), now_ms)
+    else:
+        name = inheritance.remainder.popleft()
+        if name not in jobs.finished:
+            update_jobs(state, (name,), now_ms)
+
+
+def _resume_individual(state: LeaderState, name: JobName, now_ms: int) -> None:
+    jobs = state.registry.jobs
+    update_jobs(state, (name,), now_ms)
+    if name not in jobs.instances:
+        return
+    job = jobs.records[name]
+    if job.restart_before:
+        restart_instances(state, name, now_ms)
+    if job.cancelled or job.has_surplus:
+        stop_later(state, name, now_ms)

@@ -42,6 +42,7 @@ from trimast.master.leader.pools.machines import scale_pools
 from trimast.master.leader.restore_hold import resolve_differences
 from trimast.master.leader.roles import count_past_usage
 from trimast.master.leader.state import LeaderState
+from trimast.master.leader.takeover import resume_jobs
 from trimast.master.registry.frameworks import RemoveFramework
 from trimast.master.registry.versions import COMMAND_VERSION, AdoptRules
 
@@ -119,6 +120,7 @@ _PERIODIC_TASKS: Final[Mapping[PeriodicTask, Callable[[LeaderState, int], list[L
     PeriodicTask.DECIDE_CHALLENGES: decide_challenges,
     PeriodicTask.AUDIT_RESULTS: audit_results,
     PeriodicTask.EVICT_JOBS: evict_jobs,
+    PeriodicTask.RESUME_JOBS: resume_jobs,
     PeriodicTask.WRITE_MANIFESTS: write_manifests,
     PeriodicTask.INVITE_AGENTS: invite_agents,
     PeriodicTask.SHARE_ACCESS_RULES: share_access_rules,

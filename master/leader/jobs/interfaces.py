@@ -11,6 +11,7 @@ from trimast.master.leader.allocator.allocator import Allocator
 from trimast.master.leader.interfaces import AgentResources, Clocks, Timers
 from trimast.master.leader.jobs.memory.agent_index import AgentIndex
 from trimast.master.leader.jobs.memory.failing_agents import FailingAgents
+from trimast.master.leader.jobs.memory.inheritance import Inheritance
 from trimast.master.leader.jobs.memory.proposals import PendingStarts
 from trimast.master.leader.jobs.memory.queue import JobQueue
 from trimast.master.leader.jobs.memory.reservations import Reservations
@@ -55,6 +56,7 @@ class PlanMemory(ClusterMemory, Protocol):
     queue: JobQueue
     waiting: WaitingJobs
     rollouts: Rollouts
+    inheritance: Inheritance
 
     def startable(self, job: JobRecord, limit: int, clock_ms: ClusterMs) -> list[int]: ...
 

@@ -80,6 +80,9 @@ def requeue(state: QueueContext, name: JobName, now_ms: int) -> None:
     scheduler = state.jobs
     job = state.registry.jobs.records.get(name)
     scheduler.track(name)
+    census = state.registry.jobs.census
+    if successor := scheduler.inheritance.replace_head(census, name, scheduler.starts.numbers):
+        update_jobs(state, (successor,), now_ms)
     if kept_on := scheduler.reservations.kept_on.pop(name, None):
         scheduler.reservations.note_released(kept_on)
     role = scheduler.queue.role_of(name)

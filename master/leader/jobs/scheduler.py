@@ -8,6 +8,7 @@ from trimast.master.leader.jobs.inputs import InputLocator
 from trimast.master.leader.jobs.memory.agent_index import AgentIndex
 from trimast.master.leader.jobs.memory.cron import CronTimes
 from trimast.master.leader.jobs.memory.failing_agents import FailingAgents
+from trimast.master.leader.jobs.memory.inheritance import Inheritance
 from trimast.master.leader.jobs.memory.pace import Pace
 from trimast.master.leader.jobs.memory.preemption import PreemptionSearch
 from trimast.master.leader.jobs.memory.proposals import (
@@ -61,6 +62,7 @@ class JobScheduler:
     queue: JobQueue = field(default_factory=JobQueue)
     waiting: WaitingJobs = field(default_factory=WaitingJobs)
     backlog: RequeueBacklog = field(default_factory=RequeueBacklog)
+    inheritance: Inheritance = field(default_factory=Inheritance)
 
     # Placement.
     rounds: Rounds = field(default_factory=Rounds)

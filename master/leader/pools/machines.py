@@ -58,7 +58,8 @@ def scale_pools(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     effects: list[LeaderEffect] = []
     if memory.steps is None and not memory.unexamined:
         memory.round_began_ms = now_ms
-    if not (registry.restore.is_held or memory.requesting):
+    is_demand_known = state.jobs.inheritance.is_complete
+    if is_demand_known and not (registry.restore.is_held or memory.requesting):
         if memory.unexamined:
             effects = _examine_some(state, now_ms)
         else:

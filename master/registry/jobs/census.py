@@ -1,4 +1,4 @@
-"""Counts and indexes of jobs, with which summaries do not have to visit every job.
+"""Counts and indexes of jobs, with which summaries and takeovers need not visit every job.
 
 They are derived from the records and instances, and are not stored. No rule of `apply` reads them,
 and the order of their keys differs between masters.
@@ -10,6 +10,7 @@ from typing import Final
 
 from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.collections import add, add_key, drop_key
+from trimast.master.registry.jobs.cohorts import Cohort, find_cohort
 from trimast.master.registry.jobs.records import Instance, JobRecord
 from trimast.model.ids import AgentId, JobName
 from trimast.model.value import Value
@@ -21,6 +22,9 @@ PERIOD_MS: Final = 10_000
 class _Standing(Value):
     """What the census knows about the progress of an unfinished job."""
 
+    index: int
+    cohort: Cohort | None
+    has_reservation: bool
     role: str
     is_wanting: bool
     enrolled_owner: str | None
@@ -41,6 +45,9 @@ class JobCensus:
         flagged: The jobs that are set aside, or whose last update has failed.
         untried: The submission times of the jobs that wait only for room to start their first
             instance, by period.
+        cohorts: The members of each cohort, with the log indexes of their submissions.
+        individuals: The jobs without a cohort, also with their log indexes.
+        reserving: The jobs with a stored reservation.
         services: The services.
         cron_jobs: The cron jobs, including finished ones, whose runs may continue.
         file_users: The jobs that need a stored file, by the name of the file and by their owner.
@@ -53,6 +60,9 @@ class JobCensus:
     enrolled_of: Counter[str] = field(default_factory=Counter)
     flagged: dict[JobName, None] = field(default_factory=dict)
     untried: dict[int, dict[JobName, ClusterMs]] = field(default_factory=dict)
+    cohorts: dict[Cohort, dict[JobName, int]] = field(default_factory=dict)
+    individuals: dict[JobName, int] = field(default_factory=dict)
+    reserving: dict[JobName, None] = field(default_factory=dict)
     services: dict[JobName, None] = field(default_factory=dict)
     cron_jobs: dict[JobName, None] = field(default_factory=dict)
     file_users: dict[tuple[str, str], dict[JobName, None]] = field(default_factory=dict)
@@ -117,6 +127,12 @@ class JobCensus:
 
     def _add_standing(self, name: JobName, standing: _Standing) -> None:
         self._count(standing, 1)
+        if standing.cohort is None:
+            self.individuals[name] = standing.index
+        else:
+            self.cohorts.setdefault(standing.cohort, {})[name] = standing.index
+        if standing.has_reservation:
+            self.reserving[name] = None
         if standing.is_flagged:
             self.flagged[name] = None
         if (since_ms := standing.untried_since_ms) is not None:
@@ -124,6 +140,12 @@ class JobCensus:
 
     def _remove_standing(self, name: JobName, standing: _Standing) -> None:
         self._count(standing, -1)
+        if standing.cohort is None:
+            self.individuals.pop(name, None)
+        else:
+            drop_key(self.cohorts, standing.cohort, name)
+        if standing.has_reservation:
+            self.reserving.pop(name, None)
         if standing.is_flagged:
             self.flagged.pop(name, None)
         if (since_ms := standing.untried_since_ms) is not None:
@@ -143,6 +165,9 @@ def _assess(job: JobRecord | None, *, has_retries: bool) -> tuple[int, _Standing
     unstarted = job.unstarted
     is_untried = not (job.next or job.held or job.info.policy.after or job.schedule)
     return unstarted, _Standing(
+        index=job.index,
+        cohort=find_cohort(job),
+        has_reservation=bool(job.reserved),
         role=job.info.policy.role,
         is_wanting=has_retries or unstarted > 0,
         enrolled_owner=job.owner if job.is_enrolled else None,

@@ -327,6 +327,21 @@ def reboot_all_agents(meter: Meter, size: Size) -> dict[str, int]:
     return cluster.peaks
 
 
+def inherit_a_deep_queue(meter: Meter, size: Size) -> dict[str, int]:
+    """Take over a queue with a job for each task of the size. Every other job has its own size."""
+    cluster = MeteredCluster(meter, RegistryState())
+    for number in range(size.tasks):
+        memory_mib = number if number % 2 else 1
+        _submit_job(cluster, name=f"job{number}", cpus=1, memory=memory_mib)
+    del cluster.leader
+    cluster.elect()
+    cluster.agent_connects(info=an_agent(cpus=2, mem_mib=2 * size.tasks))
+    _wait_until(cluster, lambda: cluster.leader.state.jobs.inheritance.is_complete)
+    _wait_until(cluster, lambda: cluster.sent[RunTask] == 2)
+    cluster.wait(3_000)
+    return cluster.peaks
+
+
 FULL_SIZES: Final[dict[Scenario, Size]] = {
     serve_frameworks: FULL_SIZE,
     start_job_after_takeover: FULL_SIZE,
@@ -335,6 +350,7 @@ FULL_SIZES: Final[dict[Scenario, Size]] = {
     lose_half_of_the_agents: Size(agents=2_000, tasks_per_agent=60, frameworks=10),
     forget_all_agents: Size(agents=1_000, tasks_per_agent=2, frameworks=10),
     fail_all_instances: Size(agents=100, tasks_per_agent=100, frameworks=0),
+    inherit_a_deep_queue: Size(agents=10_000, tasks_per_agent=2, frameworks=0),
     accept_an_offer: Size(agents=2_000, tasks_per_agent=2, frameworks=10),
     cancel_a_job: Size(agents=1_000, tasks_per_agent=2, frameworks=10),
     run_cron_jobs: Size(agents=1_000, tasks_per_agent=2, frameworks=10),

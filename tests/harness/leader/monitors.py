@@ -8,6 +8,7 @@ import pytest
 from tests.harness.leader import invariants
 from tests.harness.leader.backfill_monitor import BackfillMonitor
 from tests.harness.registry.census import check_census
+from trimast.master.leader import takeover
 from trimast.master.leader.dispatch import Leader
 from trimast.master.leader.effects import LeaderEffect, Propose
 from trimast.master.leader.events import CommandDecided, LeaderEvent
@@ -27,7 +28,9 @@ QUIET_MS: Final = 50
 
 
 def shorten_delays(patch: pytest.MonkeyPatch) -> None:
-    """Let reservations, preemption and the end of avoidance happen within a run."""
+    """Let reservations, preemption, the end of avoidance and gradual takeovers happen in a run."""
+    patch.setattr(takeover, "RESUMED_MAX", 2)
+    patch.setattr(takeover, "REMAINDER_AFTER_MS", 50)
     patch.setattr(reservations, "RESERVE_AFTER_MS", 8_000)
     patch.setattr(preemption, "PREEMPT_AFTER_MS", 3_000)
     patch.setattr(preemption, "OWED_AFTER_MS", 1_000)

@@ -2,6 +2,7 @@
 
 from trimast.master.registry.collections import add_key, add_to
 from trimast.master.registry.jobs.census import PERIOD_MS, JobCensus
+from trimast.master.registry.jobs.cohorts import find_cohort
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.state import RegistryState
@@ -40,6 +41,12 @@ def _add_unfinished(census: JobCensus, jobs: JobsState, job: JobRecord) -> None:
     if not (job.next or job.held or policy.after or job.schedule):
         since_ms = job.submitted_clock_ms
         census.untried.setdefault(since_ms // PERIOD_MS, {})[name] = since_ms
+    if cohort := find_cohort(job):
+        census.cohorts.setdefault(cohort, {})[name] = job.index
+    else:
+        census.individuals[name] = job.index
+    if job.reserved:
+        census.reserving[name] = None
     if policy.is_service:
         census.services[name] = None
     for uri in job.stored_uris:

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 import pytest
 
-from tests.harness.leader.job_cluster import an_agent
+from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.leader.led_cluster import ONE_CORE, STREAM, LedCluster, a_task, updates_in
 from tests.harness.leader.load_scenarios import (
     FULL_SIZES,
@@ -25,6 +25,7 @@ from tests.harness.leader.load_scenarios import (
     fail_all_instances,
     forget_all_agents,
     grow_a_pool,
+    inherit_a_deep_queue,
     invite_agents_and_share_rules,
     lose_half_of_the_agents,
     move_a_service,
@@ -33,12 +34,19 @@ from tests.harness.leader.load_scenarios import (
     update_a_service,
 )
 from tests.harness.line_counter import count_lines
+from tests.harness.master.content_masters import LEADING, uris_of
 from trimast.master.api.lockout_routes import filter_in_batches
+from trimast.master.content.references import find_references_blocking
 from trimast.master.leader import events as ev
 from trimast.master.leader import link_traffic
 from trimast.master.leader.frameworks.accept_steps import STEPS_MAX
 from trimast.master.leader.liveness.links import MS_PER_AGENT
 from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.metrics.gauges import StateCollector
+from trimast.master.registry.snapshot import capture
+from trimast.master.views.cluster_counts import cluster_counts
+from trimast.master.views.roles import role_rows
+from trimast.master.views.service_addresses import services_of
 from trimast.model.ids import OfferId, TaskId
 
 pytestmark = pytest.mark.heavy
@@ -145,6 +153,7 @@ BATCH_SIZES: Final = {
     "leader.frameworks.subscription.RETIRED_MAX": BatchSize(small=10, verified=100),
     "leader.jobs.eviction.EVICTED_MAX": BatchSize(small=5, verified=50),
     "leader.jobs.eviction.STEPS_MAX": BatchSize(small=5, verified=1_000),
+    "leader.jobs.queue_updates.REQUEUED_MAX": BatchSize(small=20, verified=200),
     "leader.jobs.reservations.RESERVED_MAX": BatchSize(small=10, verified=200),
     "leader.jobs.scheduler.WAITING_CHECKED": BatchSize(small=20, verified=1_000),
     "leader.jobs.starts.SAMPLE": BatchSize(small=10, verified=64),
@@ -154,6 +163,7 @@ BATCH_SIZES: Final = {
     "leader.jobs.stops.STOPPED_MAX": BatchSize(small=20, verified=500),
     "leader.pools.machines.COST_MAX": BatchSize(small=50, verified=500),
     "leader.pools.machines.REQUESTED_MAX": BatchSize(small=50, verified=100),
+    "leader.takeover.RESUMED_MAX": BatchSize(small=10, verified=100),
     "server.admission.PRESENTED_MAX": BatchSize(small=10, verified=100),
 }
 
@@ -202,6 +212,7 @@ def test_every_periodic_task_is_measured() -> None:
         reboot_all_agents,
         run_cron_jobs,
         forget_all_agents,
+        inherit_a_deep_queue,
     ):
         assert scenario in FULL_SIZES
         kinds.update(scenario(count_lines, replace(SMALL, agents=30)))
@@ -229,6 +240,47 @@ def test_no_iteration_takes_long_while_all_instances_of_a_large_job_fail_at_once
     """Case 11 of jobs, with enough instances to fill batches of the real size."""
     peaks = fail_all_instances(count_lines, Size(agents=15, tasks_per_agent=100, frameworks=0))
     assert find_long_iterations(peaks) == {}
+
+
+def count_lines_with_queue(depth: int) -> dict[str, int]:
+    """Return the total cost of each operation that must not walk over the waiting jobs."""
+    cluster = JobCluster()
+    registry = cluster.registry
+    for number in range(depth):
+        cluster.submit(name=f"job{number}", memory=1 + number % 3, uris=uris_of(64 * "0"))
+    collector = StateCollector(
+        log_status=lambda: LEADING,
+        peers=list,
+        registry=registry,
+        leader=lambda: cluster.leader.state,
+        clock_ms=lambda: registry.clock_ms,
+    )
+
+    def fail_over() -> None:
+        cluster.elect()
+        cluster.connect("a1", an_agent(cpus=20))
+        cluster.wait(100)
+        assert len(cluster.started) == 20
+
+    operations: dict[str, Callable[[], object]] = {
+        "takeover until 20 jobs have started": fail_over,
+        "scrape, with the summaries of the status": lambda: list(collector.collect()),
+        "counts of the web UI": lambda: cluster_counts(registry, cluster.leader.state),
+        "jobs of the timeline": registry.jobs.list_attempted,
+        "roles": lambda: role_rows(registry, cluster.leader.state),
+        "services": lambda: services_of(registry),
+        "references to files": lambda: find_references_blocking(registry.jobs),
+        "capture of a snapshot": lambda: capture(registry),
+    }
+    return {name: count_lines(operation)[1] for name, operation in operations.items()}
+
+
+@pytest.mark.usefixtures("small_batches")
+def test_neither_a_takeover_nor_a_summary_walks_over_the_waiting_jobs() -> None:
+    shallow = count_lines_with_queue(40)
+    deep = count_lines_with_queue(400)
+    for name, lines in deep.items():
+        assert lines <= shallow[name] + SLACK_LINES, name
 
 
 INJECTION_POINTS: Final = {

@@ -1,0 +1,91 @@
+"""Tracks the jobs that a new leader has yet to read from the registry."""
+
+import heapq
+from collections import deque
+from collections.abc import Container
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from trimast.master.registry.jobs.census import JobCensus
+from trimast.master.registry.jobs.cohorts import Cohort
+from trimast.model.ids import JobName
+
+
+class _Line(NamedTuple):
+    """A cohort, and a heap of the log indexes and names of its members. The first is its head."""
+
+    cohort: Cohort
+    members: list[tuple[int, JobName]]
+
+
+@dataclass(slots=True)
+class Inheritance:
+    """The unread jobs.
+
+    Invariants:
+        - Once `is_order_known`, each unread job is behind a head: an older job of its cohort that
+          has been read and still waits. So an unread job is never the next to start.
+        - An entry is only a hint. The job may have changed, or may have been read for an event.
+
+    Attributes:
+        individuals: The jobs to read before anything starts, oldest first.
+        cohorts: The cohorts whose head must be read before anything starts.
+        remainder: The jobs to read afterwards, oldest first.
+    """
+
+    individuals: deque[JobName] = field(default_factory=deque)
+    cohorts: deque[Cohort] = field(default_factory=deque)
+    remainder: deque[JobName] = field(default_factory=deque)
+    _line_behind: dict[JobName, _Line] = field(default_factory=dict)
+
+    @property
+    def is_order_known(self) -> bool:
+        return not (self.individuals or self.cohorts)
+
+    @property
+    def is_complete(self) -> bool:
+        return self.is_order_known and not self.remainder
+
+    def open_cohort(self, census: JobCensus, cohort: Cohort) -> JobName | None:
+        """Return the head of a cohort, or None if it has become empty."""
+        indexes = census.cohorts.get(cohort, {})
+        members = list(zip(indexes.values(), indexes, strict=True))
+        heapq.heapify(members)
+        return self._choose_head(census, _Line(cohort, members), starting=())
+
+    def replace_head(
+        self, census: JobCensus, name: JobName, starting: Container[JobName]
+    ) -> JobName | None:
+        """Return the job to read next if this one has ceased to be a head, and otherwise None.
+
+        Args:
+            starting: The jobs with a proposed start, which the registry does not know yet.
+        """
+        line = self._line_behind.get(name)
+        if line is None or _is_headed(census, line, starting):
+            return None
+        del self._line_behind[name]
+        return self._choose_head(census, line, starting)
+
+    def forget_heads(self) -> None:
+        self._line_behind.clear()
+
+    def _choose_head(
+        self, census: JobCensus, line: _Line, starting: Container[JobName]
+    ) -> JobName | None:
+        while line.members and not _is_headed(census, line, starting):
+            heapq.heappop(line.members)
+        if not line.members:
+            return None
+        _, name = line.members[0]
+        if abandoned := self._line_behind.get(name):
+            # The job has moved between cohorts, and has not been requeued yet.
+            self.cohorts.append(abandoned.cohort)
+        self._line_behind[name] = line
+        return name
+
+
+def _is_headed(census: JobCensus, line: _Line, starting: Container[JobName]) -> bool:
+    """Return whether the first member of a line still waits in its cohort."""
+    index, name = line.members[0]
+    return census.cohorts.get(line.cohort, {}).get(name) == index and name not in starting

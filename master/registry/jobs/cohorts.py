@@ -1,0 +1,50 @@
+"""Groups the waiting jobs that the scheduler can tell apart only by their age.
+
+No member of a cohort can start before the oldest one, so a new leader needs only that one at first.
+See docs/decisions/0149-nothing-walks-over-the-jobs.md.
+"""
+
+from trimast.master.registry.jobs.records import JobRecord
+from trimast.model.container import ContainerInfo
+from trimast.model.jobs.info import JobPolicy
+from trimast.model.resources import Resources
+from trimast.model.value import Value
+
+
+class Cohort(Value):
+    """Everything that decides whether and when a job that has never run may start.
+
+    If feasibility, backfill or the order of the queue read another field, it must be added here.
+    """
+
+    owner: str
+    count: int
+    policy: JobPolicy
+    resources: Resources
+    ports: int
+    container: ContainerInfo | None
+    max_completion_ms: int | None
+    kill_grace_ms: int | None
+    has_store: bool
+    is_held: bool
+
+
+def find_cohort(job: JobRecord) -> Cohort | None:
+    """Return the cohort of an unfinished job, or None if it has any state of its own."""
+    if job.next or job.withdrawn or job.reserved or job.cancelled:
+        return None
+    run = job.info.run
+    if job.info.policy.is_service or job.schedule is not None or run.claims:
+        return None
+    return Cohort(
+        owner=job.owner,
+        count=job.info.count,
+        policy=job.info.policy,
+        resources=run.template.resources,
+        ports=run.ports,
+        container=run.template.container,
+        max_completion_ms=run.template.max_completion_ms,
+        kill_grace_ms=run.template.kill_grace_ms,
+        has_store=bool(run.store),
+        is_held=bool(job.held),
+    )

@@ -1,0 +1,70 @@
+"""A new leader that has read only a part of a deep queue behaves like one that knows all of it."""
+
+import random
+from typing import Any
+
+import pytest
+
+from tests.harness.leader.job_cluster import JobCluster, an_agent
+from tests.harness.registry.census import check_census
+from trimast.master.leader import takeover
+from trimast.master.registry.jobs.submission import ControlJob, JobAction
+from trimast.model.ids import JobName
+
+JOB_COUNT = 40
+AGENT_INFO = an_agent(cpus=5)
+VARIANTS: list[dict[str, Any]] = [
+    {},
+    {"cpus": 2},
+    {"cpus": 3},
+    {"cpus": 9},
+    {"priority": 5},
+    {"priority": -5, "cpus": 2},
+    {"count": 2, "gang": True},
+    {"after": ["blocker"]},
+    {"constraints": ["rack=none"]},
+    {"time_limit": "1h"},
+]
+
+
+def fill_queue(generator: random.Random, variants: list[dict[str, Any]]) -> JobCluster:
+    cluster = JobCluster()
+    cluster.connect("a1", AGENT_INFO)
+    cluster.submit(name="blocker", cpus=5)
+    for number in range(JOB_COUNT):
+        cluster.submit(name=f"job{number}", **generator.choice(variants))
+    return cluster
+
+
+def change_a_job(cluster: JobCluster, generator: random.Random) -> None:
+    name = JobName(f"job{generator.randrange(JOB_COUNT)}")
+    actions = [JobAction.HOLD, JobAction.RELEASE, JobAction.CANCEL, JobAction.RETRY]
+    cluster.decide(ControlJob(name, generator.choice(actions)))
+
+
+def list_starts_after_takeover(seed: int) -> list[str]:
+    generator = random.Random(seed)
+    cluster = fill_queue(generator, generator.sample(VARIANTS, 5))
+    for _ in range(JOB_COUNT):
+        change_a_job(cluster, generator)
+    cluster.elect()
+    change_a_job(cluster, generator)
+    cluster.connect("a1", AGENT_INFO)
+    cluster.connect("a2", an_agent(cpus=3))
+    cluster.wait(100)
+    while cluster.all_running:
+        change_a_job(cluster, generator)
+        cluster.end(generator.choice(cluster.all_running), wait_ms=50)
+    check_census(cluster.registry)
+    return [run.task.task_id for run in cluster.started]
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_the_order_of_starts_does_not_depend_on_how_much_was_read(
+    seed: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    expected = list_starts_after_takeover(seed)
+    assert len(expected) > 5
+    monkeypatch.setattr(takeover, "RESUMED_MAX", 1)
+    monkeypatch.setattr(takeover, "REMAINDER_AFTER_MS", 3_600_000)
+    assert list_starts_after_takeover(seed) == expected
