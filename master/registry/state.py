@@ -251,12 +251,15 @@ class RegistryState:
         This counts by agent, since a job can have 100,000 instances. While an agent that has
         returned kills tasks that were replaced meanwhile, they hide as many unreachable ones.
         """
+        tasks_by_agent = self.jobs.running_on(job)
         reachable = sum(
             tasks
-            for agent_id, tasks in self.jobs.running_on(job).items()
+            for agent_id, tasks in tasks_by_agent.items()
             if (agent := self.agents.get(agent_id)) and agent.is_reachable
         )
-        return max(0, self.jobs.number_running(job) - reachable)
+        # A prefetched instance may be reported as running before its task is counted on its agent.
+        running = min(self.jobs.number_running(job), sum(tasks_by_agent.values()))
+        return max(0, running - reachable)
 
     def held_on(self, agent_id: AgentId) -> dict[Participant, Resources]:
         """Return the scalar resources of an agent's tasks and executors, by participant."""
