@@ -44,7 +44,9 @@ class FakeLog:
         directory = PeerDirectory(MasterId("m1"), own, lambda: ONE)
         self.routes = MasterRoutes(
             LeaderCheck(cast(Any, None), directory, cast(Any, self)),
-            lambda change: await_callback(lambda done: self.change_members(change, done)),
+            lambda change, _keep_size: await_callback(
+                lambda done: self.change_members(change, done)
+            ),
         )
 
     def membership(self) -> MembershipStatus:

@@ -1,14 +1,8 @@
 import pytest
 
-from trimast.model.command import (
-    ArchiveKind,
-    Uri,
-    is_link_inside,
-    is_output_name,
-    redact_uri,
-    validate_uri,
-)
+from trimast.model.command import ArchiveKind, Uri, redact_uri, validate_uri
 from trimast.model.jobs.choices import ROTATED
+from trimast.model.jobs.sandbox_paths import is_link_inside, is_output_name
 
 DIGEST = "0123456789ABCDEF" * 4
 
