@@ -114,7 +114,9 @@ def count_past_usage(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
         # The weight decays exponentially. It is scaled so that all days sum to an average.
         weight = 0.5 ** (age_ms / half_life_ms) * 1000 * log(2) / half_life_ms
         for use, seconds in state.registry.usage.get(day, {}).items():
-            past = state.past_usage.setdefault((use.role, use.user), Counter())
+            past = state.past_usage.get((use.role, use.user))
+            if past is None:
+                past = state.past_usage[use.role, use.user] = Counter()
             for name, milli in seconds.scalars:
                 past[name] += milli * weight
     if state.days_to_count:
