@@ -62,6 +62,7 @@ from trimast.master.leader.frameworks.subscription import (
     on_teardown_requested,
 )
 from trimast.master.leader.jobs.eviction import schedule_eviction
+from trimast.master.leader.jobs.reservations import schedule_review
 from trimast.master.leader.operator_commands import on_conversion_requested, on_pause_requested
 from trimast.master.leader.pools.machines import on_hook_finished
 from trimast.master.leader.requests import request_number, respond_to_request
@@ -86,6 +87,7 @@ class Leader:
         effects = put_rules_first(self.state, effects)
         effects = hold_orders(self.state, effects, now_ms)
         expect_reports(self.state, effects, now_ms)
+        schedule_review(self.state, now_ms)
         return effects
 
     def _react(self, event: ev.LeaderEvent, now_ms: int) -> list[LeaderEffect]:
@@ -94,6 +96,7 @@ class Leader:
             case ev.CommandDecided():
                 notice_new_manifests(state, now_ms)
                 schedule_eviction(state, now_ms)
+                state.jobs.reservations.needs_review = True
                 hold = note_outcome(state, event, now_ms)
                 return hold + on_command_decided(state, event, now_ms)
             case agent_link.StatusReports():

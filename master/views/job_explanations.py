@@ -30,6 +30,7 @@ from trimast.master.leader.jobs.health import count_stoppable
 from trimast.master.leader.jobs.memory.reservations import Reservation
 from trimast.master.leader.jobs.scheduler import WAITING_CHECKED
 from trimast.master.leader.jobs.starts import avoids_until_ms
+from trimast.master.leader.jobs.starvation import find_provisional_until
 from trimast.master.leader.jobs.stops import number_to_restart
 from trimast.master.leader.roles import limits_against
 from trimast.master.leader.state import LeaderState
@@ -311,7 +312,7 @@ def _queue_before(state: LeaderState, job: JobRecord) -> Queue:
         instances_ahead=sum(waiting_ahead),
         waits_for=tuple(pending_dependencies(jobs, job) or pending_inputs(jobs, job)),
         reserved=reserved_agents,
-        expected_start=_describe_start(state, reservation),
+        expected_start=_describe_start(state, job, reservation),
         next_try_ms=None if wake_at_ms is None else state.to_wall(wake_at_ms),
         update_waits=job.info.name in state.jobs.rollouts.without_room,
         fails_at_ms=_find_rollout_deadline(state, job),
@@ -336,7 +337,7 @@ def _find_rollout_deadline(state: LeaderState, job: JobRecord) -> int | None:
     return state.to_wall(due_ms + state.jobs.rollouts.extension_ms(job))
 
 
-def _describe_start(state: LeaderState, reservation: Reservation | None) -> str:
+def _describe_start(state: LeaderState, job: JobRecord, reservation: Reservation | None) -> str:
     """Return when a starving job starts on the agents that are reserved for it, or ""."""
     if reservation is None or not reservation.held_since_ms:
         return ""
@@ -344,7 +345,11 @@ def _describe_start(state: LeaderState, reservation: Reservation | None) -> str:
         return "expected start: unknown, because work there has no time limit or is delayed"
     start_ms = min(reservation.starts_ms.values())
     minute = format_utc_time(state.wall_ms(start_ms) + _MINUTE_MS - 1)
-    return f"expected start: by {minute}, according to the time limits there"
+    description = f"expected start: by {minute}, according to the time limits there"
+    if until_ms := find_provisional_until(state, job.info):
+        until = format_utc_time(state.to_wall(until_ms) + _MINUTE_MS - 1)
+        description += f"; until {until}, a shorter job may take the reservation over"
+    return description
 
 
 def _avoided_agents(state: LeaderState, job: JobRecord) -> tuple[frozenset[AgentId], int]:

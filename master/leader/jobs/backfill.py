@@ -12,9 +12,11 @@ from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from typing import Final, NamedTuple, TypeVar
 
 from trimast.master.leader.jobs.feasibility import Snapshot, eligible_agents
-from trimast.master.leader.jobs.forecast import NEVER_MS, AgentForecast, Slot
+from trimast.master.leader.jobs.forecast import AgentForecast, is_current
 from trimast.master.leader.jobs.interfaces import PlanContext
+from trimast.master.leader.jobs.memory.outlooks import NEVER_MS, Outlooks, Slot
 from trimast.master.leader.jobs.memory.reservations import Reservation
+from trimast.master.leader.jobs.time_limits import START_MS
 from trimast.master.registry.records import TaskRecord
 from trimast.model.ids import AgentId
 from trimast.model.jobs.info import InstanceId, JobInfo
@@ -37,21 +39,49 @@ Steps = Generator[Sequence[InstanceId], None, _Result]
 
 
 def find_first_slots(
-    state: PlanContext, job: JobInfo, agent_ids: Iterable[AgentId], count: int
+    state: PlanContext, job: JobInfo, agent_ids: Iterable[AgentId], count: int, outlooks: Outlooks
 ) -> Steps[list[Slot]]:
-    """Return the slots in which up to `count` instances can start first, in that order."""
+    """Return the slots in which up to `count` instances can start first, and update `outlooks`."""
+    reservations = state.jobs.reservations
+    # A gang may exchange each of its slots for a later one.
+    kept_count = 2 * count if job.policy.is_gang else count
     best: list[Slot] = []
-    for batch in _forecast_in_batches(state, job, agent_ids, lambda _: count):
-        candidates = sorted(best + batch.slots)
-        best = []
-        placed = Counter[AgentId]()
-        for slot in candidates:
-            if len(best) < count and batch.snapshot.count_left(slot.agent_id, placed, 1):
-                best.append(slot)
-                placed[slot.agent_id] += 1
+    for batch in _forecast_in_batches(state, job, agent_ids, lambda _: count, outlooks):
+        reservations.review_by(max(batch.expires_ms, reservations.now_ms + _pause_ms(state)))
+        best = _take_usable(batch.snapshot, sorted(best + batch.slots), kept_count)
         if not batch.is_last:
             yield ()
-    return best
+    return _spare_early_slots(best, count)
+
+
+def _take_usable(snapshot: Snapshot, slots: list[Slot], count: int) -> list[Slot]:
+    """Return the first `count` slots that the volumes of the job allow together."""
+    if snapshot.pins is None:
+        return slots[:count]
+    usable: list[Slot] = []
+    placed = Counter[AgentId]()
+    for slot in slots:
+        if len(usable) < count and snapshot.count_left(slot.agent_id, placed, 1):
+            usable.append(slot)
+            placed[slot.agent_id] += 1
+    return usable
+
+
+def _spare_early_slots(slots: list[Slot], count: int) -> list[Slot]:
+    """Return the last `count` of the sorted slots that are free when a gang can first start.
+
+    Earlier slots would idle until then. They are the "extra nodes" of EASY, which any job may use.
+    """
+    start_ms = max((slot.latest_ms for slot in slots[:count]), default=NEVER_MS)
+    if len(slots) <= count or start_ms == NEVER_MS:
+        return slots[:count]
+    # The tasks of one running gang have started, and so will end, a moment apart.
+    in_time = [slot for slot in slots if slot.latest_ms <= start_ms + START_MS]
+    return sorted(in_time, key=lambda slot: -slot.latest_ms)[:count]
+
+
+def _pause_ms(state: PlanContext) -> int:
+    return SEARCH_EVERY_MS + SEARCH_MS_PER_AGENT * len(state.allocator.agents)
 
 
 def review_reservation(state: PlanContext, job: JobInfo, reservation: Reservation) -> Steps[None]:
@@ -68,18 +98,24 @@ def review_reservation(state: PlanContext, job: JobInfo, reservation: Reservatio
 def move_if_better(state: PlanContext, job: JobInfo, reservation: Reservation) -> Steps[None]:
     """Search all agents for an earlier start, unless the last search is recent."""
     reservations = state.jobs.reservations
-    pause_ms = SEARCH_EVERY_MS + SEARCH_MS_PER_AGENT * len(state.allocator.agents)
-    due_ms = max(reservation.made_ms, reservation.searched_ms) + pause_ms
+    due_ms = max(reservation.made_ms, reservation.searched_ms) + _pause_ms(state)
     if reservation.awaits_agents or reservations.now_ms < due_ms:
+        reservations.review_by(due_ms)
         return
     agents = reservation.agents
-    found = yield from find_first_slots(state, job, eligible_agents(state, job), agents.total())
+    count = agents.total()
+    outlooks = reservation.outlooks
+    found = yield from find_first_slots(state, job, eligible_agents(state, job), count, outlooks)
     reservation.searched_ms = reservations.now_ms
     if count_by_agent(found) == agents:
         return
     present = yield from update_starts(state, job, reservation)
+    if not reservations.holds(job.name, agents):
+        return
+    if not _is_better(state, job, reservation, found, present):
+        return
     # Long tasks may have started on the best agents during the search.
-    found = yield from find_first_slots(state, job, count_by_agent(found), agents.total())
+    found = yield from find_first_slots(state, job, count_by_agent(found), count, outlooks)
     if reservations.holds(job.name, agents) and _is_better(state, job, reservation, found, present):
         reservations.move(job.name, count_by_agent(found), state.clock_ms(reservations.now_ms))
         yield from update_starts(state, job, reservation)
@@ -95,16 +131,20 @@ def update_starts(state: PlanContext, job: JobInfo, reservation: Reservation) ->
     agents = reservation.agents
     slots: list[Slot] = []
     suspects: list[list[AgentForecast]] = []
-    for batch in _forecast_in_batches(state, job, agents, agents.__getitem__):
+    for batch in _forecast_in_batches(state, job, agents, agents.__getitem__, reservation.outlooks):
+        reservations.review_by(batch.expires_ms)
         slots += batch.slots
         suspects.append([forecast for forecast in batch.forecasts if forecast.overdue])
         if not batch.is_last:
             yield ()
     if not reservations.holds(job.name, agents):
         return slots
-    starts_ms = _find_starts(job, agents, slots, lambda slot: slot.latest_ms)
+    now_ms = reservations.now_ms
+    starts_ms = _find_starts(job, agents, slots, lambda slot: max(now_ms, slot.latest_ms))
+    reservations.review_by(min(starts_ms.values(), default=NEVER_MS))
     reservations.set_starts(job.name, starts_ms)
-    deadlines_ms = _find_starts(job, agents, slots, lambda slot: slot.likely_ms) | starts_ms
+    deadlines_ms = _find_starts(job, agents, slots, lambda slot: max(now_ms, slot.likely_ms))
+    deadlines_ms |= starts_ms
     for forecasts in filter(None, suspects):
         if not reservations.holds(job.name, agents):
             break
@@ -143,8 +183,8 @@ def _is_better(
     if len(present) < len(found):
         return True  # A service has taken some of the room.
     now_ms = state.jobs.reservations.now_ms
-    wait_ms = _combine(job, [slot.likely_ms for slot in present]) - now_ms
-    longest_wait_ms = _combine(job, [slot.latest_ms for slot in found]) - now_ms
+    wait_ms = _mean_wait_ms(job, [slot.likely_ms for slot in present], now_ms)
+    longest_wait_ms = _mean_wait_ms(job, [slot.latest_ms for slot in found], now_ms)
     if longest_wait_ms + GAIN_MIN_MS <= wait_ms:
         return True
     # Every guess may be wrong. So each stay must outlast all earlier ones together, and eventually
@@ -152,21 +192,25 @@ def _is_better(
     stayed_ms = state.clock_ms(now_ms) - max(reservation.held_since_ms.values())
     if 2 * stayed_ms < now_ms - reservation.made_ms:
         return False
-    likely_wait_ms = _combine(job, [slot.likely_ms for slot in found]) - now_ms
+    likely_wait_ms = _mean_wait_ms(job, [slot.likely_ms for slot in found], now_ms)
     return GUESS_FACTOR * likely_wait_ms + GAIN_MIN_MS <= wait_ms
 
 
-def _combine(job: JobInfo, times_ms: Sequence[int]) -> int:
-    """Return the mean start of instances that get room at these times."""
+def _mean_wait_ms(job: JobInfo, times_ms: Sequence[int], now_ms: int) -> int:
+    """Return the mean wait of instances that get room at these times."""
+    waits_ms = [max(0, time_ms - now_ms) for time_ms in times_ms]
     if job.policy.is_gang:
-        return max(times_ms)
-    return sum(times_ms) // len(times_ms)
+        return max(waits_ms)
+    return sum(waits_ms) // len(waits_ms)
 
 
 class _Batch(NamedTuple):
+    """The slots of some agents, and the forecasts of those whose outlook was not current."""
+
     snapshot: Snapshot
     forecasts: list[AgentForecast]
     slots: list[Slot]
+    expires_ms: int
     is_last: bool
 
 
@@ -175,20 +219,31 @@ def _forecast_in_batches(
     job: JobInfo,
     agent_ids: Iterable[AgentId],
     limit_on: Callable[[AgentId], int],
+    outlooks: Outlooks,
 ) -> Iterator[_Batch]:
-    """Yield the forecasts of the agents that are still registered, while the job exists."""
+    """Yield the slots of the agents that are still registered, while the job exists."""
     left = list(agent_ids)
     while left and job.name in state.registry.jobs.records:
         snapshot = Snapshot(state, job, may_backfill=False)
         forecasts: list[AgentForecast] = []
         slots: list[Slot] = []
+        expires_ms = NEVER_MS
         cost = 0
         while left and cost + len(slots) < FORECAST_MAX:
             agent_id = left.pop()
             cost += COST_PER_AGENT
-            if agent_id in state.registry.agents:
+            if agent_id not in state.registry.agents:
+                continue
+            limit = limit_on(agent_id)
+            outlook = outlooks.get(agent_id)
+            if not (
+                outlook and limit <= outlook.limit and is_current(state, job, agent_id, outlook)
+            ):
                 forecast = AgentForecast(state, snapshot, agent_id, state.jobs.reservations.now_ms)
                 forecasts.append(forecast)
-                slots += forecast.list_slots(limit_on(agent_id))
-                cost += forecast.size
-        yield _Batch(snapshot, forecasts, slots, is_last=not left)
+                outlook = forecast.summarize(limit)
+                outlooks[agent_id] = outlook
+            slots += outlook.slots[:limit]
+            expires_ms = min(expires_ms, outlook.expires_ms)
+            cost += outlook.size
+        yield _Batch(snapshot, forecasts, slots, expires_ms, is_last=not left)

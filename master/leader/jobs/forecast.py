@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 
 from trimast.master.leader.jobs.feasibility import Room, Snapshot, count_placeable
 from trimast.master.leader.jobs.interfaces import PlanContext
+from trimast.master.leader.jobs.memory.outlooks import NEVER_MS, Outlook, Slot
 from trimast.master.leader.jobs.placement import missing_share
 from trimast.master.leader.jobs.time_limits import (
     START_MS,
@@ -18,30 +19,19 @@ from trimast.master.leader.jobs.time_limits import (
     allowed_stop_ms,
     longest_stay_ms,
 )
+from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.records import TaskRecord
 from trimast.model.ids import AgentId, JobName, TaskKey
 from trimast.model.jobs.info import JOBS, JobInfo
 from trimast.model.resources import NOTHING, Resources
 from trimast.model.task_lifecycle import TaskState
 
-NEVER_MS: Final = 1 << 62
 GUESS_MIN_MS: Final = 60_000
 """A task without a time limit is assumed to run for as long again, and at least for this long."""
+GUESS_RENEWALS: Final = 4
+"""A guess expires after the remaining time that it predicts, divided by this number."""
 NOTICE_MS: Final = 2_000
-"""How far a forecast looks ahead for delays. It exceeds the interval between two forecasts."""
-
-
-class Slot(NamedTuple):
-    """Future room for one instance. The best slots sort first.
-
-    Attributes:
-        missing_share: What the agent lacks for an instance at present.
-    """
-
-    likely_ms: int
-    latest_ms: int
-    missing_share: int
-    agent_id: AgentId
+"""How far a forecast looks ahead for delays. It exceeds the delay of the next forecast."""
 
 
 class _End(NamedTuple):
@@ -76,13 +66,22 @@ class AgentForecast:
         self._now_ms = now_ms
         self._reservation = state.jobs.reservations.by_job.get(self._job.name)
         self._room = snapshot.add(agent_id)
+        self._expires_ms = NEVER_MS
+        self._jobs: dict[JobName, JobRecord] = {}
         self._uses = [*self._list_tasks(), *self._list_claims()]
 
-    @property
-    def size(self) -> int:
-        return len(self._uses)
+    def summarize(self, limit: int) -> Outlook:
+        """Return up to `limit` slots, with all that `is_current` needs to know."""
+        return Outlook(
+            slots=self._list_slots(limit),
+            limit=limit,
+            size=len(self._uses),
+            expires_ms=self._expires_ms,
+            inputs=_read_inputs(self._state, self._job, self.agent_id),
+            jobs=tuple(self._jobs.values()),
+        )
 
-    def list_slots(self, limit: int) -> list[Slot]:
+    def _list_slots(self, limit: int) -> list[Slot]:
         """Return up to `limit` slots, the first one first. Services never make room."""
         likely = self._list_times(limit, lambda use: use.end.likely_ms)
         latest = likely
@@ -159,6 +158,7 @@ class AgentForecast:
             if record is None:
                 continue
             job = record.info
+            self._expire_by(self._now_ms)
             count = starts.on_agents[name][self.agent_id]
             end = _End(self._now_ms + GUESS_MIN_MS)
             if (stay_ms := longest_stay_ms(job)) is not None:
@@ -174,6 +174,7 @@ class AgentForecast:
         if record is None:
             return self._guess(task)
         job = record.info
+        self._jobs[job.name] = record
         if task.kill is not None or record.cancelled:
             return self._predict_stop(job)
         if job.policy.is_service:
@@ -198,14 +199,17 @@ class AgentForecast:
             rest_ms = 0
         late_ms = self._now_ms + NOTICE_MS - due_ms
         if late_ms <= 0:
+            self._expire_by(due_ms - NOTICE_MS + 1)
             return _by(due_ms + rest_ms)
         end_ms = due_ms + late_ms + rest_ms
         if not self._is_backfilled(task, job):
+            self._expire_by(self._now_ms + late_ms // GUESS_RENEWALS)
             return _End(end_ms + late_ms)  # The delay is assumed to last for as long again.
         self.overdue.append((task, end_ms))
         return self._predict_stop(job)
 
     def _predict_stop(self, job: JobInfo) -> _End:
+        self._expire_by(self._now_ms)
         end_ms = self._now_ms + allowed_stop_ms(job)
         if self._reservation is not None:
             # The time of a stop is not recorded. The start must not recede during its grace period,
@@ -218,8 +222,14 @@ class AgentForecast:
         launched_ms = self._to_monotonic(task.launched_clock_ms)
         limit_ms = task.info.max_completion_ms
         if limit_ms is not None and launched_ms + limit_ms > self._now_ms:
+            self._expire_by(launched_ms + limit_ms)
             return _End(launched_ms + limit_ms)
-        return _End(self._now_ms + max(GUESS_MIN_MS, self._now_ms - launched_ms))
+        remaining_ms = max(GUESS_MIN_MS, self._now_ms - launched_ms)
+        self._expire_by(self._now_ms + remaining_ms // GUESS_RENEWALS)
+        return _End(self._now_ms + remaining_ms)
+
+    def _expire_by(self, expires_ms: int) -> None:
+        self._expires_ms = min(self._expires_ms, expires_ms)
 
     def _find_last_prefetched(self, task: TaskRecord) -> TaskRecord:
         """Return the last heir of a task's resources. It starts within seconds, or is revoked."""
@@ -251,6 +261,39 @@ class AgentForecast:
 
     def _to_monotonic(self, clock_ms: int) -> int:
         return self._now_ms + clock_ms - self._state.clock_ms(self._now_ms)
+
+
+def is_current(state: PlanContext, job: JobInfo, agent_id: AgentId, outlook: Outlook) -> bool:
+    """Return whether a new forecast would find the same slots, apart from its guesses."""
+    if outlook.inputs is None or state.jobs.reservations.now_ms >= outlook.expires_ms:
+        return False
+    records = state.registry.jobs.records
+    for record in outlook.jobs:
+        if records.get(record.info.name) is not record:
+            return False
+    return outlook.inputs == _read_inputs(state, job, agent_id)
+
+
+def _read_inputs(state: PlanContext, job: JobInfo, agent_id: AgentId) -> object:
+    """Return the values that decide a forecast, or None if the plans of other jobs do too."""
+    registry = state.registry
+    link = state.agents.link_of.get(agent_id)
+    has_volumes = job.run.claims or agent_id in registry.volumes
+    if link is None or has_volumes or agent_id in state.jobs.starts.by_agent:
+        return None
+    for holder in state.jobs.reservations.by_agent.get(agent_id, ()):
+        if holder != job.name:
+            return None
+    return (
+        job,
+        registry.restore,
+        registry.agents[agent_id],
+        state.ledger.accounts[agent_id].total,
+        state.agents.status(agent_id),
+        link.link_id,
+        link.broken_gpus,
+        *registry.tasks_of_agent(agent_id),
+    )
 
 
 def _by(end_ms: int) -> _End:

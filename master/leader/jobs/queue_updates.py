@@ -17,6 +17,7 @@ from trimast.master.leader.jobs.memory.reservations import Purpose
 from trimast.master.leader.jobs.memory.rounds import QuotaLeft
 from trimast.master.leader.jobs.memory.waiting_jobs import RequeueBacklog
 from trimast.master.leader.jobs.ready_agents import update_agent_index, update_usage_outside
+from trimast.master.leader.jobs.starvation import find_wait_start
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.dependencies import (
@@ -95,7 +96,7 @@ def requeue(state: QueueContext, name: JobName, now_ms: int) -> None:
         is_wanted = _is_schedulable(state, job, now_ms)
         if is_wanted:
             scheduler.queue.add(job.info, job.owner, job.index, running)
-            scheduler.waiting.begin_wait(name, state.clock_ms(now_ms))
+            _begin_wait(state, job, now_ms)
     if not is_wanted:
         scheduler.queue.remove(name)
         scheduler.waiting.end_wait(name)
@@ -108,6 +109,16 @@ def requeue(state: QueueContext, name: JobName, now_ms: int) -> None:
         return  # The job may only lack the agents that have yet to connect to this leader.
     if not _needs_reservation(state.registry.jobs, scheduler, job):
         scheduler.reservations.drop(name)
+
+
+def _begin_wait(state: PlanContext, job: JobRecord, now_ms: int) -> None:
+    name = job.info.name
+    since_ms: int = state.clock_ms(now_ms)
+    if not state.jobs.starts.count(name):  # The registry does not show a start in flight.
+        since_ms = find_wait_start(state.registry.jobs, job, state.clock_ms(now_ms))
+    state.jobs.waiting.begin_wait(name, state.clock_ms(now_ms))
+    state.jobs.waiting.starving.add(name, since_ms)
+    state.jobs.reservations.needs_review = True
 
 
 def _is_schedulable(state: QueueContext, job: JobRecord, now_ms: int) -> bool:

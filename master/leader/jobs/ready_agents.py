@@ -41,6 +41,7 @@ def update_index_entry(cluster: Cluster, agent_id: AgentId) -> None:
 
 def _index_agent(cluster: Cluster, agent_id: AgentId) -> None:
     cluster.jobs.backlog.is_cluster_changed = True
+    cluster.jobs.reservations.needs_review = True
     update_usage_outside(cluster.allocator, cluster.ledger, agent_id)
     link = cluster.agents.link_of.get(agent_id)
     agent = cluster.registry.agents.get(agent_id)

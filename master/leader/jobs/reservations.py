@@ -2,6 +2,9 @@
 
 Each role may have one such reservation, and one in the whole cluster may include agents. A job
 that waits for its role's quota reserves only that quota. `backfill.py` chooses the agents.
+
+A pass runs within a tick after a change, and at the times that the last pass has asked for with
+`review_by`. Every decision here that depends on the time must ask for one.
 """
 
 from collections import Counter
@@ -32,12 +35,13 @@ from trimast.master.leader.jobs.feasibility import (
     count_placeable,
     eligible_agents,
 )
-from trimast.master.leader.jobs.forecast import Slot
 from trimast.master.leader.jobs.interfaces import Cluster, PlanContext, QueueContext
+from trimast.master.leader.jobs.memory.outlooks import NEVER_MS, Outlooks, Slot
 from trimast.master.leader.jobs.memory.reservations import Purpose, Reservation
 from trimast.master.leader.jobs.placement import missing_share
 from trimast.master.leader.jobs.queue_updates import first_in_line, update_jobs
 from trimast.master.leader.jobs.ready_agents import update_agent_index
+from trimast.master.leader.jobs.starvation import find_provisional_until, is_more_urgent, make_claim
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.records import JobRecord, StopReason
@@ -66,17 +70,28 @@ _ServiceUsage = dict[AgentId, list[TaskRecord]]
 _GetServices = Callable[[], _ServiceUsage]
 
 
+def schedule_review(state: LeaderState, now_ms: int) -> None:
+    """Schedule a pass if one of its inputs has changed. Call this after each event."""
+    if state.jobs.reservations.needs_review:
+        state.reschedule(PeriodicTask.MAINTAIN_RESERVATIONS, now_ms, is_more=False)
+
+
 def maintain_reservations(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Take one step of the pass that drops, moves and makes reservations."""
     reservations = state.jobs.reservations
     reservations.now_ms = now_ms
     if reservations.maintenance is None:
+        reservations.needs_review = False
+        reservations.next_pass_ms = NEVER_MS
         is_settling = state.listening_ms(now_ms) < state.brake.grace_until_ms
         reservations.maintenance = _run_pass(state, is_settling=is_settling)
     late = next(reservations.maintenance, None)
     if late is None:
         reservations.maintenance = None
-    state.reschedule(PeriodicTask.MAINTAIN_RESERVATIONS, now_ms, is_more=late is not None)
+        due_ms = max(reservations.next_pass_ms, now_ms + state.settings.tick_ms)
+        state.schedule_by(PeriodicTask.MAINTAIN_RESERVATIONS, due_ms, now_ms)
+    else:
+        state.reschedule(PeriodicTask.MAINTAIN_RESERVATIONS, now_ms, is_more=True)
     if reservations.has_released:
         state.offer_soon((), now_ms)
     numbers: dict[JobName, list[int]] = {}
@@ -106,6 +121,8 @@ def _review(state: QueueContext, *, is_settling: bool) -> Steps[None]:
     services = cache(lambda: _service_usage(state.registry))
     _drop_useless(state, services, now_ms, is_settling=is_settling)
     for job, reservation in _list_holders(state):
+        if until_ms := find_provisional_until(state, job):
+            _review_after(state, until_ms)  # From then on, `explain` gives a firm start.
         yield from review_reservation(state, job, reservation)
 
 
@@ -114,6 +131,17 @@ def _search(state: QueueContext) -> Steps[None]:
     for job, reservation in _list_holders(state):
         yield from move_if_better(state, job, reservation)
     yield from _reserve_for_starving(state, cache(lambda: _service_usage(state.registry)))
+    if first := state.jobs.waiting.starving.first_unranked():
+        since_ms, _ = first
+        _review_after(state, since_ms + RESERVE_AFTER_MS)
+
+
+def _review_after(state: PlanContext, clock_ms: int) -> None:
+    """Ask for a pass at the first tick after a time on the cluster clock."""
+    reservations = state.jobs.reservations
+    tick_ms = state.settings.tick_ms
+    due_ms = reservations.now_ms + clock_ms - state.clock_ms(reservations.now_ms)
+    reservations.review_by(due_ms - due_ms % tick_ms + tick_ms)
 
 
 def _list_holders(cluster: Cluster) -> Iterator[tuple[JobInfo, Reservation]]:
@@ -129,6 +157,8 @@ def _drop_useless(
 ) -> None:
     reservations = state.jobs.reservations
     for name, reservation in list(reservations.by_job.items()):
+        if reservation.awaits_agents or reservation.purpose is not Purpose.STARVATION:
+            reservations.review_by(now_ms)  # These reservations are brief, and have timeouts.
         if reservation.awaits_agents:
             if not is_settling:
                 reservation.awaits_agents = False
@@ -145,20 +175,68 @@ def _drop_useless(
             reservations.release_spare_slots(name)
 
 
+def _rank_starving(state: PlanContext) -> Steps[None]:
+    """Give a claim to each job that has begun to starve, or has changed since."""
+    starving = state.jobs.waiting.starving
+    cutoff_ms = state.clock_ms(state.jobs.reservations.now_ms) - RESERVE_AFTER_MS
+    # The range ends the loop even if jobs change as fast as they are ranked.
+    for examined in range(1, len(starving.since_ms) + 1):
+        first = starving.first_unranked()
+        if first is None:
+            return
+        since_ms, name = first
+        job = state.registry.jobs.records.get(name)
+        if since_ms > cutoff_ms or job is None:  # The removal of a job is announced later.
+            return
+        starving.rank_first(make_claim(job, since_ms))
+        if examined % EXAMINED_MAX == 0:
+            yield ()
+
+
+def _list_claimants(state: PlanContext) -> list[JobName]:
+    """Return the first starving job of each role and the holders of quotas, by target start."""
+    starving = state.jobs.waiting.starving
+    holders = state.jobs.reservations.with_purpose(Purpose.STARVATION)
+    claims = {*starving.list_strongest(), *filter(None, map(starving.claims.get, holders))}
+    # Priorities have no meaning between roles.
+    ordered = sorted(claims, key=lambda claim: (claim.target_ms, claim.log_index, claim.name))
+    return [claim.name for claim in ordered]
+
+
+def _postpone(state: PlanContext, name: JobName) -> None:
+    """Let the next job of a role claim the reservation that this one cannot use."""
+    starving = state.jobs.waiting.starving
+    now_ms = state.jobs.reservations.now_ms
+    # However many such jobs there are, they must leave passes for the jobs behind them.
+    rotation_ms = 2 * len(starving.postponed) * state.settings.tick_ms
+    starving.postpone(name, state.clock_ms(now_ms) + max(0, rotation_ms - RESERVE_AFTER_MS))
+    state.jobs.reservations.review_by(now_ms)
+
+
 def _reserve_for_starving(state: QueueContext, services: _GetServices) -> Steps[None]:
-    """Reserve room for jobs that have waited too long, the longest waiting first."""
+    """Reserve room for the starving jobs with the strongest claims."""
+    for _ in range(ATTEMPTS_MAX):
+        yield from _rank_starving(state)
+        has_tried = yield from _try_next_claim(state, services)
+        if not has_tried:
+            return
+
+
+def _try_next_claim(state: QueueContext, services: _GetServices) -> Steps[bool]:
+    """Search room for the first job that may have a reservation, and return whether one may."""
     reservations = state.jobs.reservations
-    waiting = state.jobs.waiting
     existing = reservations.with_purpose(Purpose.STARVATION)
-    # If agents can be taken, the oldest job has the first claim. Otherwise the pass continues,
-    # so that it reaches younger jobs that need only a quota, or that outrank the holder.
-    has_holder = any(reservation.agents for reservation in existing.values())
-    cutoff_ms = state.clock_ms(reservations.now_ms) - RESERVE_AFTER_MS
-    attempts = 0
-    for name in waiting.take_starving(cutoff_ms, EXAMINED_MAX, from_start=not has_holder):
+    for examined, name in enumerate(_list_claimants(state), start=1):
+        if examined % EXAMINED_MAX == 0:
+            yield ()
+            existing = reservations.with_purpose(Purpose.STARVATION)
         job = state.registry.jobs.records.get(name)
         current = reservations.by_job.get(name)
-        if job is None or name not in waiting.since_ms or (current and current.agents):
+        if job is None or name not in state.jobs.waiting.starving.claims:
+            continue
+        if current is not None and current.purpose is not Purpose.STARVATION and current.agents:
+            _postpone(state, name)
+        if current is not None and current.agents:
             continue
         in_role = _find_rivals(existing, job.info, is_quota_only=True)
         if not all(_outranks(state, job.info, rival) for rival in in_role):
@@ -166,16 +244,16 @@ def _reserve_for_starving(state: QueueContext, services: _GetServices) -> Steps[
         job = first_in_line(state, job, reservations.now_ms)
         # Agents would idle in vain until the quota is free, so they are added only then.
         is_quota_only = _lacks_quota(state, job.info)
+        if is_quota_only and state.ledger.open_offers:
+            reservations.review_by(reservations.now_ms)  # No commit tells of the end of an offer.
         if is_quota_only and current is not None:
             continue
         rivals = _find_rivals(existing, job.info, is_quota_only=is_quota_only)
         if not all(_outranks(state, job.info, rival) for rival in rivals):
             continue
         yield from _reserve(state, job, services, rivals, is_quota_only=is_quota_only)
-        existing = reservations.with_purpose(Purpose.STARVATION)
-        attempts += 1
-        if attempts == ATTEMPTS_MAX:
-            return
+        return True
+    return False
 
 
 def _find_rivals(
@@ -191,15 +269,15 @@ def _find_rivals(
     return rivals
 
 
-def _outranks(cluster: Cluster, job: JobInfo, rival: JobName) -> bool:
-    """Return whether a job may displace a reservation that it need not respect.
-
-    The job cannot simply take the room as it gathers, because backfill keeps using it.
-    """
-    reservation = cluster.jobs.reservations.by_job[rival]
-    holder = cluster.registry.jobs.records.get(rival)
+def _outranks(state: PlanContext, job: JobInfo, rival: JobName) -> bool:
+    """Return whether a starving job may displace the reservation of another."""
+    reservation = state.jobs.reservations.by_job[rival]
+    holder = state.registry.jobs.records.get(rival)
     if holder is None or holder.info.policy.is_service:
         return False  # The two could displace each other forever.
+    if is_more_urgent(state, job, holder.info):
+        return True
+    # A job that may ignore the reservation cannot take the room as it gathers, if backfill uses it.
     return bool(reservation.starts_ms) and reservation.yields_to(job)
 
 
@@ -283,6 +361,8 @@ def _find_idle_claims(state: PlanContext, now_ms: int) -> list[JobName]:
     cutoff_ms = state.clock_ms(now_ms) - patience_ms
     queue = state.jobs.queue
     first_jobs = [next(queue.of(role)) for role in queue.roles if order.is_below_guarantee(role)]
+    if first_jobs:
+        state.jobs.reservations.review_by(now_ms)
     return [name for name in first_jobs if state.jobs.waiting.since_ms[name] <= cutoff_ms]
 
 
@@ -304,15 +384,16 @@ def _reserve(
     wanted = len(state.jobs.startable(job, limit, state.clock_ms(reservations.now_ms)))
     allowed = _count_allowed_later(state, info, wanted, services)
     slots: list[Slot] = []
+    outlooks = Outlooks()
     if allowed:
-        slots = yield from find_first_slots(state, info, eligible_agents(state, info), allowed)
+        agent_ids = eligible_agents(state, info)
+        slots = yield from find_first_slots(state, info, agent_ids, allowed, outlooks)
     has_waited = waiting.since_ms.get(info.name) == since_ms
     if not has_waited or reservations.by_job.get(info.name) is not current:
         return  # It has started, left the queue or preempted others during the search.
     now_ms = reservations.now_ms
     if not slots or (info.policy.is_gang and len(slots) < wanted):
-        # As the oldest job, it would otherwise use up an attempt in every pass.
-        waiting.restart_wait(info.name, state.clock_ms(now_ms))
+        _postpone(state, info.name)
         return
     for rival in rivals:
         if rival in reservations.with_purpose(Purpose.STARVATION):
@@ -321,6 +402,7 @@ def _reserve(
     reservation.instances = len(slots)
     reservations.put(info.name, reservation)
     if not is_quota_only:
+        reservation.outlooks = outlooks
         reservations.move(info.name, count_by_agent(slots), state.clock_ms(now_ms))
     update_jobs(state, (info.name,), now_ms)
     if reservation.agents:

@@ -196,6 +196,7 @@ class JobScheduler:
         if not is_preempting:
             self.preemption.unfinished.discard(name)
             self.waiting.end_wait(name)
+        self.reservations.needs_review = True
         counts = self.starts.begin(start, job.run.template.resources)
         reservation = self.reservations.by_job.get(name)
         if reservation is None:

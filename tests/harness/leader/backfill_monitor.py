@@ -3,6 +3,8 @@
 from typing import NamedTuple
 
 from tests.harness.leader.invariants import require
+from trimast.master.leader.jobs.feasibility import Snapshot
+from trimast.master.leader.jobs.forecast import AgentForecast, is_current
 from trimast.master.leader.jobs.memory.reservations import Purpose, Reservation
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.starts import StartInstances
@@ -57,6 +59,7 @@ class BackfillMonitor:
 
     def check_returns(self, state: LeaderState, now_ms: int) -> None:
         """Check that backfilled tasks are stopped once they cannot end in time any more."""
+        _check_outlooks(state)
         by_job = state.jobs.reservations.by_job
         self._loans = [
             loan
@@ -67,6 +70,22 @@ class BackfillMonitor:
         for loan in self._loans:
             detail = f"{loan.job} is still starting on {loan.agent_id}, and delays {loan.holder}"
             require(not _is_in_the_way(state, loan, now_ms), "backfill", detail)
+
+
+def _check_outlooks(state: LeaderState) -> None:
+    """Check that each forecast that the leader would use again agrees with a new one."""
+    now_ms = state.jobs.reservations.now_ms
+    for name, reservation in state.jobs.reservations.with_purpose(Purpose.STARVATION).items():
+        job = state.registry.jobs.records[name].at_version(reservation.version).info
+        for agent_id, kept in reservation.outlooks.items():
+            if not is_current(state, job, agent_id, kept):
+                continue
+            snapshot = Snapshot(state, job, may_backfill=False)
+            forecast = AgentForecast(state, snapshot, agent_id, now_ms)
+            expected_ms = [slot.latest_ms for slot in forecast.summarize(kept.limit).slots]
+            kept_ms = [max(now_ms, slot.latest_ms) for slot in kept.slots]
+            is_same = kept_ms == expected_ms and not forecast.overdue
+            require(is_same, "backfill", f"the forecast of {agent_id} for {name} is outdated")
 
 
 def _is_in_the_way(state: LeaderState, loan: _Loan, now_ms: int) -> bool:

@@ -5,6 +5,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum, auto
 
+from trimast.master.leader.jobs.memory.outlooks import NEVER_MS, Outlooks
 from trimast.master.leader.jobs.time_limits import longest_stay_ms
 from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.collections import drop_key
@@ -40,6 +41,7 @@ class Reservation:
         held_since_ms: The cluster time since which a starving job has held each agent.
         starts_ms: When that job starts on each agent at the latest, where time limits show it.
         searched_ms: The time of the last search for a better place.
+        outlooks: The last forecast for each agent, reserved or not.
     """
 
     purpose: Purpose
@@ -57,6 +59,7 @@ class Reservation:
     held_since_ms: dict[AgentId, int] = field(default_factory=dict)
     starts_ms: dict[AgentId, int] = field(default_factory=dict)
     searched_ms: int = 0
+    outlooks: Outlooks = field(default_factory=dict)
 
     @classmethod
     def of(
@@ -119,6 +122,8 @@ class Reservations:
         stored: The jobs for which the registry may have a reservation, or should have one.
         now_ms: The time of the current allocation or step of `maintenance`, or else of the last.
         maintenance: The rest of the pass that makes, moves and drops reservations.
+        needs_review: Whether an input of that pass has changed since the last one began.
+        next_pass_ms: When the results of the last pass expire, even if nothing changes.
     """
 
     by_job: dict[JobName, Reservation] = field(default_factory=dict)
@@ -129,8 +134,15 @@ class Reservations:
     stored: dict[JobName, None] = field(default_factory=dict)
     now_ms: int = 0
     maintenance: Iterator[Sequence[InstanceId]] | None = None
+    needs_review: bool = False
+    next_pass_ms: int = NEVER_MS
+
+    def review_by(self, due_ms: int) -> None:
+        """Ask for another pass at this time. Passes are at least a tick apart."""
+        self.next_pass_ms = min(self.next_pass_ms, due_ms)
 
     def put(self, name: JobName, reservation: Reservation) -> None:
+        self.needs_review = True
         self.drop(name)
         self.by_job[name] = reservation
         self.stored[name] = None
@@ -140,6 +152,7 @@ class Reservations:
     def drop(self, name: JobName) -> None:
         reservation = self.by_job.pop(name, None)
         if reservation is not None:
+            self.needs_review = True
             self.has_released = True
             for agent_id in reservation.agents:
                 drop_key(self.by_agent, agent_id, name)

@@ -2,9 +2,9 @@
 
 from collections.abc import Iterable
 from dataclasses import dataclass, field
-from itertools import takewhile
 
 from trimast.master.leader.jobs.memory.batches import take_batch
+from trimast.master.leader.jobs.memory.starving_jobs import StarvingJobs
 from trimast.master.registry.clock import ClusterMs
 from trimast.model.ids import AgentId, JobName
 
@@ -18,8 +18,9 @@ class WaitingJobs:
         - No job is both queued and `unschedulable`.
 
     Attributes:
-        since_ms: The cluster time at which each queued job was enqueued, last started an
-            instance, or last failed to get a reservation.
+        since_ms: The cluster time at which each queued job was enqueued by this leader, or last
+            started an instance.
+        starving: The same jobs, in the order in which they get reservations.
         unschedulable: The jobs that must wait until agents, quotas or they themselves change.
         blocked_by_services: The jobs that are unschedulable until an instance of a service exits.
         retry_at_ms: The cluster time of each job's next retry.
@@ -31,8 +32,7 @@ class WaitingJobs:
     blocked_by_services: dict[JobName, None] = field(default_factory=dict)
     retry_at_ms: dict[JobName, int] = field(default_factory=dict)
     backing_off: dict[JobName, None] = field(default_factory=dict)
-    _starving: dict[JobName, None] = field(default_factory=dict)
-    """The jobs that the current pass of `take_starving` has yet to return."""
+    starving: StarvingJobs = field(default_factory=StarvingJobs)
 
     def begin_wait(self, name: JobName, clock_ms: ClusterMs) -> None:
         """Record that a job is queued. A wait that has begun already continues."""
@@ -40,10 +40,7 @@ class WaitingJobs:
 
     def end_wait(self, name: JobName) -> None:
         self.since_ms.pop(name, None)
-
-    def restart_wait(self, name: JobName, clock_ms: ClusterMs) -> None:
-        del self.since_ms[name]  # An assignment alone would keep the job's position.
-        self.since_ms[name] = clock_ms
+        self.starving.remove(name)
 
     def back_off(self, name: JobName) -> None:
         """Examine a job again at the next tick, even if no event wakes it."""
@@ -53,16 +50,6 @@ class WaitingJobs:
         """Return the jobs whose retry is due, followed by a batch of those that back off."""
         due = [name for name, retry_ms in self.retry_at_ms.items() if retry_ms <= clock_ms]
         return due + take_batch(self.backing_off, backing_off_max)
-
-    def take_starving(self, cutoff_ms: int, limit: int, *, from_start: bool) -> list[JobName]:
-        """Return the next batch of jobs that have waited since `cutoff_ms`, the oldest first."""
-        since_ms = self.since_ms
-        if from_start or not self._starving:
-            starving = takewhile(lambda name: since_ms[name] <= cutoff_ms, since_ms)
-            self._starving = dict.fromkeys(starving)
-        batch = take_batch(self._starving, limit)
-        # A job may have started an instance, or left the queue, since the pass began.
-        return [name for name in batch if name in since_ms and since_ms[name] <= cutoff_ms]
 
     def forget(self, name: JobName) -> None:
         """Forget what a finished job was waiting for."""

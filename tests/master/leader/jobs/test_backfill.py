@@ -10,6 +10,7 @@ from tests.harness.leader.stepped_cluster import SteppedCluster, with_agents
 from trimast.master.leader.jobs import backfill
 from trimast.master.leader.jobs.memory.reservations import Purpose, Reservation
 from trimast.master.leader.jobs.reservations import RESERVE_AFTER_MS, maintain_reservations
+from trimast.master.leader.jobs.starvation import ALLOWANCE_MAX_MS
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.registry.jobs.records import StopReason
 from trimast.master.registry.jobs.reports import StopInstances
@@ -347,3 +348,89 @@ def test_late_backfill_is_stopped_during_a_long_search(monkeypatch: pytest.Monke
     assert not cluster.step(maintain_reservations)
     cluster.now_ms += 2 * MINUTE_MS
     assert cluster.step(maintain_reservations) == [StopInstances(name, (0,), StopReason.PREEMPTED)]
+
+
+def test_a_gang_leaves_an_idle_agent_to_others_if_enough_are_freed_together() -> None:
+    cluster = with_agents(4, 4, 4)
+    run(cluster, "long", cpus=4, count=2, time_limit="65m")
+    starve(cluster, gang=True, count=2)
+    cluster.submit(time_limit="7d")
+    cluster.end("long.0.0", "long.1.0")
+    assert cluster.all_running == ["job.0.0", "wide.0.0", "wide.1.0"]
+
+
+@pytest.mark.parametrize("has_failover", [False, True])
+@pytest.mark.parametrize(
+    ("older", "lead_ms", "younger", "first"),
+    [
+        ({"time_limit": "5h"}, MINUTE_MS, {"time_limit": "1h"}, "younger"),
+        ({"time_limit": "7d"}, ALLOWANCE_MAX_MS, {"time_limit": "1s"}, "older"),
+        ({"time_limit": "7d", "priority": 1}, MINUTE_MS, {"time_limit": "1s"}, "older"),
+        ({"priority": -1}, 2 * ALLOWANCE_MAX_MS, {"time_limit": "7d"}, "younger"),
+        ({}, MINUTE_MS, {"priority": 1, "role": "team"}, "older"),
+        ({}, MINUTE_MS, {"cpus": 1}, "older"),
+    ],
+)
+def test_the_next_reservation_goes_by_priority_and_then_by_target_start(
+    older: dict[str, Any], lead_ms: int, younger: dict[str, Any], first: str, has_failover: bool
+) -> None:
+    cluster = with_agents(4)
+    run(cluster, "long", cpus=4, time_limit="30d")
+    starve(cluster, priority=1)
+    cluster.submit(**{"name": "older", "cpus": 4, **older})
+    skip(cluster, lead_ms)
+    cluster.submit(**{"name": "younger", "cpus": 4, **younger})
+    skip(cluster, RESERVE_AFTER_MS)
+    if has_failover:
+        cluster.elect()
+        cluster.connect("a1", an_agent(cpus=4))
+    skip(cluster)
+    assert explain_start(cluster).startswith("expected start: by")  # Neither displaces it.
+    cluster.order(WIDE, JobAction.CANCEL)
+    skip(cluster)
+    assert list(cluster.scheduler.reservations.by_job) == [first]
+
+
+@pytest.mark.parametrize(
+    ("waited_ms", "fields", "holder"),
+    [
+        (0, {}, "job"),
+        (0, {"time_limit": "1h"}, WIDE),
+        (0, {"time_limit": None}, WIDE),
+        (0, {"priority": -1}, WIDE),
+        (0, {"role": "team"}, WIDE),
+        (120 * MINUTE_MS, {}, WIDE),
+    ],
+)
+def test_a_shorter_peer_takes_a_reservation_over_only_while_explain_says_so(
+    waited_ms: int, fields: dict[str, Any], holder: str
+) -> None:
+    cluster = with_agents(4)
+    run(cluster, "long", time_limit="7d")
+    starve(cluster, time_limit="1h")
+    skip(cluster, waited_ms)
+    assert ("until 1970-01-01T02:17Z, a shorter job" in explain_start(cluster)) == (not waited_ms)
+    cluster.submit(**{"cpus": 4, "time_limit": "1m", **fields})
+    skip(cluster, RESERVE_AFTER_MS)
+    assert list(cluster.scheduler.reservations.by_job) == [holder]
+
+
+def test_a_wait_for_a_dependency_is_no_starvation() -> None:
+    cluster = with_agents(4)
+    run(cluster, "long")
+    run(cluster, "first")
+    cluster.submit(name=WIDE, cpus=4, after=["first"])
+    skip(cluster, RESERVE_AFTER_MS)
+    cluster.end("first.0.0", wait_ms=3_000)
+    assert not cluster.scheduler.reservations.by_job
+    skip(cluster, RESERVE_AFTER_MS)
+    assert WIDE in cluster.scheduler.reservations.by_job
+
+
+def test_no_pass_runs_while_starving_jobs_only_wait() -> None:
+    cluster = with_an_hour_to_fill()
+    cluster.submit(cpus=4)
+    skip(cluster, RESERVE_AFTER_MS)
+    cluster.wait(MINUTE_MS)
+    due_ms = cluster.leader.state.due_ms[PeriodicTask.MAINTAIN_RESERVATIONS]
+    assert due_ms > start_of(cluster) - MINUTE_MS

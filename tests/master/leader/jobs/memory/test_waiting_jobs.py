@@ -19,22 +19,6 @@ def waiting() -> WaitingJobs:
     return waiting
 
 
-def test_a_pass_over_the_starving_jobs_continues_unless_it_is_restarted(
-    waiting: WaitingJobs,
-) -> None:
-    assert waiting.take_starving(9, 1, from_start=False) == []
-    assert waiting.take_starving(10, 1, from_start=False) == [FIRST]
-    assert waiting.take_starving(10, 1, from_start=False) == [SECOND]
-    assert waiting.take_starving(10, 1, from_start=True) == [FIRST]
-
-
-def test_a_pass_leaves_out_jobs_that_no_longer_starve(waiting: WaitingJobs) -> None:
-    waiting.take_starving(10, 1, from_start=True)
-    waiting.end_wait(SECOND)
-    waiting.restart_wait(THIRD, ClusterMs(11))
-    assert waiting.take_starving(10, 2, from_start=False) == []
-
-
 def test_a_reassessment_covers_the_queued_jobs_and_unblocks_others(waiting: WaitingJobs) -> None:
     waiting.blocked_by_services[JobName("blocked")] = None
     backlog = RequeueBacklog()

@@ -1,0 +1,83 @@
+"""Decides which starving job has the first claim to a reservation.
+
+The rule is earliest due date first, with an allowance that grows with the time limit. See
+docs/decisions/0148-the-order-of-reservations.md.
+"""
+
+from typing import Final
+
+from trimast.master.leader.jobs.interfaces import PlanContext
+from trimast.master.leader.jobs.memory.starving_jobs import Claim
+from trimast.master.registry.clock import ClusterMs
+from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.jobs.state import JobsState
+from trimast.model.jobs.info import JobInfo
+
+ALLOWANCE_FACTOR: Final = 2
+"""A job should start before it has waited for this multiple of its time limit."""
+ALLOWANCE_MAX_MS: Final = 36 * 3_600_000
+"""No job gets a reservation before one of the same priority whose wait began this much earlier."""
+UNLIMITED_ALLOWANCE_MS: Final = 900_000
+"""The allowance without a time limit. It is short, because such a job is never backfilled."""
+
+
+def find_wait_start(jobs: JobsState, job: JobRecord, clock_ms: ClusterMs) -> int:
+    """Return the cluster time from which the wait of a job counts, if it enters the queue now.
+
+    Until the job's first start, that follows from the registry, and so survives a failover.
+    """
+    if job.next or job.again:
+        return clock_ms
+    since_ms = job.submitted_clock_ms
+    for dependency in job.info.policy.after:
+        record = jobs.find(dependency.job)
+        if record is not None and record.ended_at_ms is not None:
+            since_ms = max(since_ms, record.ended_clock_ms)
+    return min(since_ms, clock_ms)  # A later time comes from a wrong clock before release 1.2.
+
+
+def make_claim(job: JobRecord, since_ms: int) -> Claim:
+    """Return the claim of a job whose wait counts from this cluster time."""
+    policy = job.info.policy
+    return Claim(
+        is_batch=not policy.is_service,
+        negated_priority=-policy.priority,
+        target_ms=since_ms + _allowance_ms(job.info),
+        log_index=job.index,
+        name=job.info.name,
+        role=policy.role,
+    )
+
+
+def find_provisional_until(state: PlanContext, holder: JobInfo) -> int | None:
+    """Return the cluster time until which a more urgent job may take a reservation over.
+
+    The result is None if the reservation is firm. That bounds how long its job is put off.
+    """
+    since_ms = state.jobs.waiting.starving.since_ms.get(holder.name)
+    if since_ms is None or holder.run.template.max_completion_ms is None:
+        return None
+    target_ms = since_ms + _allowance_ms(holder)
+    if target_ms <= state.clock_ms(state.jobs.reservations.now_ms):
+        return None
+    return target_ms
+
+
+def is_more_urgent(state: PlanContext, job: JobInfo, holder: JobInfo) -> bool:
+    """Return whether a starving job may take over the provisional reservation of its peer."""
+    is_peer = (job.policy.role, job.policy.priority) == (holder.policy.role, holder.policy.priority)
+    if not is_peer or job.run.template.max_completion_ms is None:
+        return False
+    until_ms = find_provisional_until(state, holder)
+    return (
+        until_ms is not None and state.jobs.waiting.starving.claims[job.name].target_ms < until_ms
+    )
+
+
+def _allowance_ms(job: JobInfo) -> int:
+    limit_ms = job.run.template.max_completion_ms
+    if job.policy.is_service:
+        return 0
+    if limit_ms is None:
+        return UNLIMITED_ALLOWANCE_MS
+    return min(ALLOWANCE_FACTOR * limit_ms, ALLOWANCE_MAX_MS)
