@@ -4,11 +4,15 @@ import atexit
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
-from threading import Condition, Thread
+from threading import Condition, RLock, Thread
 from typing import Final
 
 EXIT_TIMEOUT_S: Final = 1.0
 """How long a process that exits waits for its last lines to be written."""
+BATCH_INTERVAL_S: Final = 0.05
+"""The time between two batches under sustained load. Waking the thread costs more than a line."""
+BURST_BATCHES: Final = 100
+"""How many batches are written without a pause after a quiet time."""
 
 _writers: Final[list["BackgroundWriter"]] = []
 
@@ -35,7 +39,10 @@ class BackgroundWriter:
         self.dropped_total = 0
         self._write = write
         self._bytes_max = bytes_max
-        self._changed = Condition()  # It is never held during I/O.
+        lock = RLock()  # It is never held during I/O.
+        self._changed = Condition(lock)
+        self._flush_requested = Condition(lock)
+        self._flush_target = 0
         self._queue: deque[bytes] = deque()
         self._queued_bytes = 0
         self._appended_total = 0
@@ -59,11 +66,23 @@ class BackgroundWriter:
         """Block until all earlier lines are written or dropped. Return False after the timeout."""
         with self._changed:
             target = self._appended_total
+            self._flush_target = target
+            self._flush_requested.notify()
             return self._changed.wait_for(lambda: self._finished_total >= target, timeout_s)
 
     def _run(self) -> None:
+        due_s = 0.0
         while True:
             self._write_next_batch()
+            now_s = time.monotonic()
+            # This is a token bucket, in which `now_s - due_s` is the credit.
+            due_s = max(due_s, now_s - BURST_BATCHES * BATCH_INTERVAL_S) + BATCH_INTERVAL_S
+            with self._flush_requested:
+                if self._flush_requested.wait_for(self._is_flush_waiting, due_s - now_s):
+                    due_s = min(due_s, now_s)
+
+    def _is_flush_waiting(self) -> bool:
+        return self._finished_total < self._flush_target
 
     def _write_next_batch(self) -> None:
         with self._changed:
