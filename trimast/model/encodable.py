@@ -1,9 +1,10 @@
 """Checks for strings and integers that cannot be stored or sent to another process."""
 
 from collections.abc import Iterable
+from contextlib import suppress
 from typing import Any
 
-from msgspec import Struct
+from msgspec import Struct, msgpack
 from msgspec.structs import asdict
 
 
@@ -21,6 +22,10 @@ def is_encodable(text: str) -> bool:
 
 def validate_storable(value: Any) -> str | None:
     """Return an error that names the first field that cannot be serialized, or None."""
+    # The encoder is much faster than the search, but does not name the field.
+    with suppress(ValueError, OverflowError, TypeError):
+        msgpack.encode(value)
+        return None
     found = _find_unstorable(value)
     if found is None:
         return None

@@ -4,8 +4,7 @@ msgspec decides whether a value is valid. This module words the errors, so that 
 field and the accepted values.
 """
 
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Callable, Mapping
 from enum import Enum
 from functools import cache
 from types import NoneType, UnionType
@@ -147,9 +146,9 @@ def load_spec(spec: type[_SpecT], given: Mapping[str, Any], prefix: str = "") ->
         if name not in fields:
             raise ValueError(_describe_unknown(name, list(fields), prefix))
         if value is not None:
-            field = fields[name]
-            values[name] = _load_value(value, field.annotation, field.alternatives, prefix + name)
-    for name, field in fields.items():
+            values[name] = _loader_of(spec, name).load(value, prefix + name)
+    for field in _list_without_fixed_default(spec):
+        name = field.name
         if name in values:
             continue
         if field.default is msgspec.NODEFAULT:
@@ -162,36 +161,74 @@ def load_spec(spec: type[_SpecT], given: Mapping[str, Any], prefix: str = "") ->
     return spec(**values)
 
 
-@contextmanager
-def field_errors(path: str) -> Iterator[None]:
-    """Prefix each ValueError with the path of a field."""
-    try:
-        yield
-    except ValueError as error:
-        raise ValueError(f"{path}: {error}") from None
+@cache
+def _list_without_fixed_default(spec: type[Spec]) -> list[Field]:
+    fields = fields_of(spec).values()
+    return [
+        field for field in fields if field.default is msgspec.NODEFAULT or field.doc.default_with
+    ]
 
 
-def _load_value(value: Any, kind: Any, alternatives: tuple[Alternative, ...], path: str) -> Any:
-    if isinstance(value, dict) and (nested := _spec_among(alternatives)):
-        return load_spec(nested, value, f"{path}.")
-    if isinstance(value, list) and get_origin(alternatives[0].type) is list:
-        items_max = alternatives[0].meta.max_length
-        if items_max is not None and len(value) > items_max:
-            raise ValueError(f"{path}: must have at most {items_max} items, not {len(value)}")
-        [item_kind] = get_args(alternatives[0].type)
-        if _spec_among(of_items := _alternatives(item_kind)):
-            return [_load_value(item, item_kind, of_items, path) for item in value]
-    with field_errors(path):
+class field_errors:  # noqa: N801 - It is used like a function, as `contextlib.suppress` is.
+    """Prefixes each ValueError with the path of a field."""
+
+    def __init__(self, path: str) -> None:
+        self._path = path
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
+        if isinstance(error, ValueError):
+            raise ValueError(f"{self._path}: {error}") from None
+
+
+class _Loader:
+    """Validates the values of one type. Inspecting the type takes longer, so that is done once."""
+
+    def __init__(self, kind: Any) -> None:
+        self._kind = kind
+        self._alternatives = _alternatives(kind)
+        self._nested = _spec_among(self._alternatives)
+        # msgspec caches what it knows about a type only for the fields of a struct.
+        self._holder: Any = msgspec.defstruct("Holder", [("value", kind)], array_like=True)
+        self._items_max: int | None = None
+        self._of_items: _Loader | None = None
+        first = self._alternatives[0]
+        if get_origin(first.type) is list:
+            self._items_max = first.meta.max_length
+            [item_kind] = get_args(first.type)
+            if _spec_among(_alternatives(item_kind)):
+                self._of_items = _Loader(item_kind)
+
+    def load(self, value: Any, path: str) -> Any:
+        if isinstance(value, dict) and self._nested:
+            return load_spec(self._nested, value, f"{path}.")
+        if isinstance(value, list):
+            items_max = self._items_max
+            if items_max is not None and len(value) > items_max:
+                raise ValueError(f"{path}: must have at most {items_max} items, not {len(value)}")
+            if self._of_items is not None:
+                return [self._of_items.load(item, path) for item in value]
+        with field_errors(path):
+            return self._convert(value)
+
+    def _convert(self, value: Any) -> Any:
         _check_utf8(value)
         try:
-            loaded = msgspec.convert(value, kind)
+            loaded = msgspec.convert([value], self._holder).value
         except msgspec.ValidationError:
-            raise ValueError(f"must be {_describe(kind)}, not {_shorten(value)}") from None
+            raise ValueError(f"must be {_describe(self._kind)}, not {_shorten(value)}") from None
         if isinstance(loaded, str):
-            for alternative in alternatives:
+            for alternative in self._alternatives:
                 if alternative.meta.extra:
                     alternative.meta.extra["parse"](loaded)
         return loaded
+
+
+@cache
+def _loader_of(spec: type[Spec], name: str) -> _Loader:
+    return _Loader(fields_of(spec)[name].annotation)
 
 
 def _check_utf8(value: Any) -> None:

@@ -2,6 +2,7 @@
 
 import re
 from datetime import UTC, datetime
+from functools import lru_cache
 from typing import Final
 
 MIB: Final = 1024 * 1024
@@ -16,6 +17,7 @@ _CLOCK: Final = f"[0-9]{{1,9}}(?:{_SIXTIETHS}{{1,2}}|-[0-9]{{1,2}}{_SIXTIETHS}{{
 DURATION_PATTERN: Final = f"(?:(?:{_PART}){{1,5}}|{_CLOCK})"
 
 
+@lru_cache(16)  # Every submission has the same defaults.
 def duration_ms(text: str) -> int:
     """Parse a duration such as `90s`, `1h30m` or `2:00:00`, and return it in milliseconds.
 

@@ -617,6 +617,8 @@ def numbers_in(bits: int) -> Iterator[int]:
 _VERSION_BYTES: Final = 4_096
 _STRING_BYTES: Final = 56
 """Python's overhead for a string, in addition to its characters."""
+_UNCOUNTED: Final = (str, Resources, Routes)
+"""Enum members need no extra memory. For the others, release 1.0 must arrive at the same size."""
 
 
 def size_of(record: JobRecord) -> int:
@@ -646,23 +648,26 @@ def size_of_info(info: JobInfo) -> int:
 
 def size_of_strings(value: Any) -> int:
     """Return the estimated memory of the strings in any value, in bytes."""
-    if value is None or type(value) in (int, bool):  # Most fields of a job are of these types.
-        return 0
-    if isinstance(value, tuple) and set(map(type, value)) == {str}:
-        return _STRING_BYTES * len(value) + _length("".join(value))  # There may be 200,000 items.
-    if type(value) is str:  # Enum members are excluded, because they need no extra memory.
-        if not value:
-            return 0
-        return _STRING_BYTES + _length(value)
-    if isinstance(value, bytes):
-        return len(value)
-    if isinstance(value, Resources | Routes):  # Release 1.0 must arrive at the same size.
-        return 0
-    if isinstance(value, Value):
-        return sum(map(size_of_strings, astuple(value)))
-    if isinstance(value, Iterable) and not isinstance(value, str):
-        return sum(map(size_of_strings, value))
-    return 0
+    size = 0
+    pending = [value]
+    # Most fields of a job are empty. The list grows during the loop.
+    for part in filter(None, pending):
+        kind = type(part)
+        if kind is int or kind is bool:
+            continue
+        if kind is str:
+            size += _STRING_BYTES + _length(part)
+        elif isinstance(part, _UNCOUNTED):
+            continue
+        elif isinstance(part, Value):
+            pending += astuple(part)
+        elif isinstance(part, tuple) and set(map(type, part)) == {str}:
+            size += _STRING_BYTES * len(part) + _length("".join(part))  # There may be 200,000.
+        elif isinstance(part, bytes):
+            size += len(part)
+        elif isinstance(part, Iterable):
+            pending += part
+    return size
 
 
 def _length(text: str) -> int:

@@ -5,10 +5,12 @@ ignores the elements at its end, which hold the fields that were added later. Th
 name, so a new field needs no change here.
 """
 
+from functools import lru_cache
+from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final
 
 from msgspec import Struct, defstruct
-from msgspec.structs import asdict
+from msgspec.structs import asdict, replace
 
 from trimast.master.registry.jobs.records import JobRecord, StableVersion, VersionRecord
 from trimast.master.registry.jobs.submission import SubmitJob
@@ -85,6 +87,14 @@ class FlatJob(Value):
     secrets: tuple[SecretUse, ...]
     routes: Routes | None = None
     additions: _Additions = _Additions()
+
+
+_FIELDS_OF: Final = {
+    kind: itemgetter(*kind.__struct_fields__) for kind in (_Additions, FlatJob, JobRun, JobPolicy)
+}
+"""For each class, a function that selects its positional arguments from a mapping."""
+_DEFAULT_OPTIONS: Final = ProcessOptions()
+_ADDED_OPTIONS: Final = [field.name for field, _ in list_added_fields(ProcessOptions)]
 
 
 class FlatSubmitJob(SubmitJob, tag="SubmitJob"):
@@ -165,8 +175,8 @@ def _flatten_job(job: JobInfo) -> FlatJob:
     # The policy comes after the options, whose `is_service` is set only in orders.
     values = asdict(job) | asdict(job.run) | asdict(options) | asdict(job.policy)
     values["oom_policy"] = OomPolicy.CONTINUE if options.survives_oom else OomPolicy.KILL
-    values["additions"] = _Additions(**_select_fields(_Additions, values))
-    return FlatJob(**_select_fields(FlatJob, values))
+    values["additions"] = _Additions(*_FIELDS_OF[_Additions](values))
+    return FlatJob(*_FIELDS_OF[FlatJob](values))
 
 
 def _restore_job(job: FlatJob, *, needs_routes: bool = True) -> JobInfo:
@@ -178,15 +188,28 @@ def _restore_job(job: FlatJob, *, needs_routes: bool = True) -> JobInfo:
         error=job.error,
         kill_signal=job.kill_signal,
         survives_oom=job.oom_policy is OomPolicy.CONTINUE,
-        **_select_fields(ProcessOptions, additions),
+        **{name: additions[name] for name in _ADDED_OPTIONS},
     )
     if needs_routes and job.is_service and job.routes is None:
         # Release 1.0 parsed the labels whenever it applied a submission, with the same outcome.
         values["routes"] = parse_routes(job.name, job.template.labels)
-    run = JobRun(**_select_fields(JobRun, values))
-    policy = JobPolicy(**_select_fields(JobPolicy, values))
+    # The jobs of a deep queue have few distinct sizes and settings.
+    if values["options"] == _DEFAULT_OPTIONS:
+        values["options"] = _DEFAULT_OPTIONS
+    template = job.template
+    if not (template.resources.ranges or template.resources.sets):
+        resources = _share(template.resources)
+        values["template"] = replace(
+            template, task_id=_share(template.task_id), resources=resources
+        )
+    run = JobRun(*_FIELDS_OF[JobRun](values))
+    policy = JobPolicy(*_FIELDS_OF[JobPolicy](values))
+    if not (policy.after or policy.constraints or policy.cron):
+        policy = _share(policy)
     return JobInfo(job.name, job.count, run, policy, intern_provenance(additions["provenance"]))
 
 
-def _select_fields(kind: type[Struct], values: dict[str, Any]) -> dict[str, Any]:
-    return {name: values[name] for name in kind.__struct_fields__ if name in values}
+@lru_cache(512)
+def _share(value: Any) -> Any:
+    """Return an equal value that was seen before. It must be small, since the cache keeps it."""
+    return value

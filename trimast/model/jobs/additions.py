@@ -37,12 +37,15 @@ def list_added_fields(kind: type[Value]) -> tuple[tuple[FieldInfo, int], ...]:
 
 def find_required_version(value: object) -> int:
     """Return the first command version that can store a value, with all values inside it."""
-    if isinstance(value, tuple) and value and isinstance(value[0], Value):
-        return max(map(find_required_version, value))
-    if not isinstance(value, Value):
-        return 1
-    versions = [find_required_version(part) for part in astuple(value)]
-    for field, version in list_added_fields(type(value)):
-        if getattr(value, field.name) != field.default:
-            versions.append(version)
-    return max(versions, default=1)
+    required = 1
+    pending = [value]
+    # Most fields of a job are empty. The list grows during the loop.
+    for part in filter(None, pending):
+        if isinstance(part, Value):
+            pending += astuple(part)
+            for field, version in list_added_fields(type(part)):
+                if version > required and getattr(part, field.name) != field.default:
+                    required = version
+        elif isinstance(part, tuple) and isinstance(part[0], Value):
+            pending += part
+    return required

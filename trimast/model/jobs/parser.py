@@ -303,7 +303,9 @@ def build_resources(spec: JobSpec) -> tuple[Resources, Limits]:
     limit = _to_mib(spec.memory_limit)
     with field_errors("resources"):
         given = spec.resources
-        if isinstance(given, str):
+        if not given:
+            other = Resources()
+        elif isinstance(given, str):
             other = resources_from_text(given)
         else:
             other = scalars(given)
