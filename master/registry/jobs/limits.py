@@ -48,9 +48,11 @@ def validate_budget(
     open_jobs = jobs.open_of[user]
     all_open = sum(jobs.open_of.values())
     if is_new and open_jobs >= budget.user_jobs:
-        return f"{user} has reached the limit of open jobs ({budget.user_jobs})"
+        # The limit of an operator is that of the cluster.
+        setting = "--jobs-max" if budget.user_jobs == budget.jobs else "--user-jobs-max"
+        return _describe_limit(state, user, budget.user_jobs, setting)
     if is_new and all_open >= budget.jobs:
-        return f"the cluster has reached the limit of open jobs ({budget.jobs})"
+        return _describe_limit(state, "the cluster", budget.jobs, "--jobs-max")
     taken = jobs.bytes_of[user]
     all_taken = sum(jobs.bytes_of.values())
     if taken + size <= budget.user_bytes and all_taken + size <= budget.bytes:
@@ -71,6 +73,13 @@ def validate_budget(
         used = f"the {counted} of all users take {format_mib(all_taken)}"
         return f"{used}, this one {format_mib(size)}, and {format_mib(budget.bytes)} are allowed"
     return None
+
+
+def _describe_limit(state: RegistryState, subject: str, limit: int, setting: str) -> str:
+    problem = f"{subject} has reached the limit of open jobs ({limit})"
+    if not state.has_rules_of_1_2:
+        return problem  # Masters of earlier releases must store the same message.
+    return f"{problem}; wait, use job arrays, or have an operator raise the masters' {setting}"
 
 
 def validate_retention(state: RegistryState, user: str, info: JobInfo) -> str | None:

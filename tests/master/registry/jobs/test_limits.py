@@ -130,3 +130,11 @@ def test_a_job_may_fill_the_budget_exactly_and_evicts_no_more_than_it_needs() ->
     assert validate_budget(state, "dora", budget, 2 * size) is None
     make_room(state, "dora", budget, size)
     assert list(jobs.records) == ["b"]
+
+
+def test_a_limit_on_jobs_names_its_setting() -> None:
+    state = RegistryState(rules_version=3)
+    error = validate_budget(state, "dora", replace(AMPLE, user_jobs=0), 0)
+    assert str(error).endswith(" --user-jobs-max")
+    error = validate_budget(state, "dora", replace(AMPLE, jobs=0), 0)
+    assert str(error).endswith(" --jobs-max")
