@@ -23,7 +23,6 @@ from trimast.master.api.file_routes import FileRoutes
 from trimast.master.api.framework_routes import FrameworkRoutes
 from trimast.master.api.handover_routes import HandoverRoutes
 from trimast.master.api.jobs.routes import JobRoutes
-from trimast.master.api.jobs.waiters import JobWaiters
 from trimast.master.api.lockout_routes import LockoutRoutes
 from trimast.master.api.log_routes import LogRoutes
 from trimast.master.api.login_routes import LoginRoutes
@@ -515,9 +514,8 @@ def _mount_api(
     access = replica.access
     leader_check = replica.leader_check
     registry_log = replica.registry_log
-    waits = JobWaiters(registry_log.state)
-    registry_log.jobs_changed = waits.changed
-    services = ServiceRoutes(addresses)
+    changes = replica.changes
+    services = ServiceRoutes(addresses, changes)
     sandboxes = SandboxRoutes(access.identity)
     services.mount(app)
     app.on_cleanup.append(sandboxes.close)
@@ -550,7 +548,7 @@ def _mount_api(
         ),
         AgentRoutes(),
         FrameworkRoutes(),
-        JobRoutes(waits, content_quorum.hold, config.default_store),
+        JobRoutes(changes, content_quorum.hold, config.default_store),
         VersionRoutes(content_quorum.hold),
         ReportRoutes(registry_log.history),
         LogRoutes(sandboxes),
@@ -578,7 +576,11 @@ def _mount_api(
         route_owners.append(join_routes)
     route_owners.append(OpenApiRoutes(route_owners))
     router = Router(
-        leader_check, registry_log.state, leader.operator_requests, leader.pauses.has_just_resumed
+        leader_check,
+        registry_log.state,
+        leader.operator_requests,
+        changes,
+        leader.pauses.has_just_resumed,
     )
     router.mount(app, route_owners)
 

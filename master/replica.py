@@ -6,6 +6,7 @@ from typing import Final
 
 from prometheus_client import CollectorRegistry
 
+from trimast.master.api.change_watch import ChangeWatch
 from trimast.master.auth.guard import MasterAccess
 from trimast.master.config import MasterConfig
 from trimast.master.leader.events import AgentKeyRefused
@@ -41,6 +42,7 @@ class Replica:
     access: MasterAccess
     metrics: MasterMetrics
     leader_changes: LeaderChanges
+    changes: ChangeWatch
     throttle: Throttle
     leadership: Leadership
     replicated_log: RaftLog
@@ -70,6 +72,9 @@ async def start_replica(config: MasterConfig) -> Replica:
     metrics = MasterMetrics(prometheus, registry_log.state)
     leader_changes = LeaderChanges(prometheus, wall_ms())
     registry_log.observers.append(leader_changes.on_applied)
+    changes = ChangeWatch(registry_log.state)
+    registry_log.observers.append(lambda _entry: changes.on_applied())
+    registry_log.all_changed = changes.wake_all
     throttle = Throttle()
     registry_log.failed = lambda where: metrics.internal_errors.labels(where).inc()
     settings = replace(config.leader_settings, token_key=access.registry_key)
@@ -107,6 +112,7 @@ async def start_replica(config: MasterConfig) -> Replica:
         access=access,
         metrics=metrics,
         leader_changes=leader_changes,
+        changes=changes,
         throttle=throttle,
         leadership=leadership,
         replicated_log=replicated_log,

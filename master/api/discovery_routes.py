@@ -6,10 +6,17 @@ Each master serves them from its own copy of the registry, so they work without 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass
-from typing import Any, Final, Literal
+from typing import Any, Literal
 
 from aiohttp import web
 
+from trimast.master.api.change_watch import (
+    INTERVAL_MIN_S,
+    SWEEP_S,
+    ChangeWatch,
+    job_subject,
+    wait_until,
+)
 from trimast.master.api.errors import ApiError
 from trimast.master.api.router import WAIT_MAX_MS, Call, route
 from trimast.master.api.status_routes import TargetGroup
@@ -21,10 +28,6 @@ from trimast.model.ids import JobName
 from trimast.model.jobs.choices import PORTS_MAX
 from trimast.net.errors import ErrorReason
 from trimast.net.http_server import json_error
-from trimast.process.clock import monotonic_ms
-
-POLL_INTERVAL_S: Final = 0.05
-"""How often a long-polling request checks for changes."""
 
 _Handler = Callable[[web.Request], Awaitable[web.Response]]
 
@@ -64,7 +67,8 @@ class Addresses:
 
 
 class ServiceRoutes:
-    def __init__(self, reader: AddressReader) -> None:
+    def __init__(self, reader: AddressReader, changes: ChangeWatch) -> None:
+        self._changes = changes
         self._reader = reader
 
     def mount(self, app: web.Application) -> None:
@@ -106,12 +110,18 @@ class ServiceRoutes:
         return Addresses(found.version, [Address(address.first, *address) for address in found])
 
     async def _wait_for_change(self, name: JobName, known: str) -> ServiceAddresses:
-        end_ms = monotonic_ms() + WAIT_MAX_MS
-        while True:
-            found = await self._reader.addresses_of(name)
-            if found.version != known or monotonic_ms() >= end_ms:
-                return found
-            await asyncio.sleep(POLL_INTERVAL_S)
+        if not known:
+            return await self._reader.addresses_of(name)
+        loop = asyncio.get_running_loop()
+        deadline_s = loop.time() + WAIT_MAX_MS / 1000
+        with self._changes.subscribe([job_subject(name)]) as changed:
+            while True:
+                found = await self._reader.read_current(name)
+                if found.version != known or loop.time() >= deadline_s:
+                    return found
+                await asyncio.sleep(INTERVAL_MIN_S)
+                await wait_until(changed, min(deadline_s, loop.time() + SWEEP_S))
+                changed.clear()
 
     async def _nomad_services(self, _request: web.Request) -> web.Response:
         self._reader.check_current()

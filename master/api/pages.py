@@ -6,12 +6,12 @@ listing appears exactly once, even if the leader changes between two pages.
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
-from operator import itemgetter
+from operator import gt, itemgetter, lt
 from typing import Annotated, Any, Final, Generic, TypeVar
 
 import msgspec
 
-from trimast.process.event_loop import Slice, rest
+from trimast.process.event_loop import SLICE_S, Slice, rest
 
 ITEMS_MAX: Final = 10_000
 PAGE_BYTES_MAX: Final = 4 * 1024 * 1024
@@ -57,23 +57,39 @@ class Listing(Generic[RowT]):
 
 async def encode_page(listing: Listing[Any], page: PageRequest) -> bytes:
     """Return `{"items": [...], "next": KEY}` as JSON. `next` is null on the last page."""
-    chosen = await _select(listing, page)
-    items: list[bytes] = []
-    size_bytes = 0
-    part = Slice()
-    for _, record in chosen[: page.limit]:
-        item = msgspec.json.encode(listing.row(record))
-        size_bytes += len(item)
-        if items and size_bytes > PAGE_BYTES_MAX:
-            break
-        items.append(item)
+    if callable(listing.records) and not listing.unsorted:
+        return await _encode_sorted(listing, listing.records(page), page)
+    chosen = [record for _, record in await _select(listing, page)]
+    # A second match could drop the record that shows that another page follows.
+    return await _encode_sorted(Listing(chosen, listing.key, listing.row), chosen, page)
+
+
+async def _encode_sorted(listing: Listing[Any], records: Iterable[Any], page: PageRequest) -> bytes:
+    """Encode a page in one pass over records that are in its order, and may begin before it."""
+    encode = msgspec.json.Encoder().encode
+    precedes = gt if page.reverse else lt
+    has_begun = not page.after
+    items = bytearray()
+    count = 0
+    last_record = None
+    following: str | None = None
+    part = Slice(SLICE_S)
+    for record in records:
+        has_begun = has_begun or precedes(page.after, listing.key(record))
+        if has_begun and listing.matches(record):
+            item = b"" if count == page.limit else encode(listing.row(record))
+            if not item or (count and len(items) + len(item) > PAGE_BYTES_MAX):
+                following = listing.key(last_record)
+                break
+            items += item
+            items += b","
+            count += 1
+            last_record = record
         if part.is_over:
             await rest()
-            part = Slice()
-    following: str | None = None
-    if len(chosen) > len(items):
-        following = chosen[len(items) - 1][0]
-    return b'{"items":[%b],"next":%b}' % (b",".join(items), msgspec.json.encode(following))
+            part = Slice(SLICE_S)
+    del items[-1:]  # This is the last comma.
+    return b"".join((b'{"items":[', items, b'],"next":', encode(following), b"}"))
 
 
 async def _select(listing: Listing[Any], page: PageRequest) -> list[tuple[str, Any]]:
@@ -83,11 +99,7 @@ async def _select(listing: Listing[Any], page: PageRequest) -> list[tuple[str, A
     first = page.after
     last = ""
     part = Slice()
-
-    def precedes(key: str, other_key: str) -> bool:
-        if page.reverse:
-            return key > other_key
-        return key < other_key
+    precedes = gt if page.reverse else lt
 
     def trim() -> None:
         chosen.sort(key=itemgetter(0), reverse=page.reverse)

@@ -6,6 +6,8 @@ The message of a task is free text. It may quote an item, a path, a URL or a lin
 from dataclasses import replace
 from typing import TypeVar
 
+from msgspec import structs
+
 from trimast.auth.principal import current_principal
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.state import RegistryState
@@ -55,7 +57,8 @@ def redact_job(registry: RegistryState, job: JobRecord, row: JobRow) -> JobRow:
     """Hide how a service or a cron job fails. Why a job is held or cancelled stays visible."""
     if not row.reason or may_read_output(job.owner):
         return row
-    return replace(row, reason=describe_state(registry, job, row.mixed_inputs, with_messages=False))
+    reason = describe_state(registry, job, row.mixed_inputs, with_messages=False)
+    return structs.replace(row, reason=reason)
 
 
 def redact_details(registry: RegistryState, job: JobRecord, details: JobDetails) -> JobDetails:

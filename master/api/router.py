@@ -10,7 +10,6 @@ Positional parameters come from the path, keyword-only ones from the query, and 
 body. See docs/http-api.md for the conventions that all routes share.
 """
 
-import asyncio
 import inspect
 import json
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
@@ -25,7 +24,7 @@ from aiohttp import web
 
 from trimast.auth.identity_directory import MASTERS_HEADER
 from trimast.auth.principal import current_user
-from trimast.master.api.change_watch import ChangeWatch
+from trimast.master.api.change_watch import ChangeWatch, find_subject
 from trimast.master.api.changes import AttemptLocks, Change, ChangeOptions, identify_request
 from trimast.master.api.errors import ApiError, NotLeader
 from trimast.master.api.forwarder import RequestForwarder
@@ -99,6 +98,9 @@ class ReadOptions:
     stale: bool = False
     index: Count | None = None
     wait_ms: Annotated[int, msgspec.Meta(ge=0, le=WAIT_MAX_MS)] = 30_000
+
+
+_DEFAULT_OPTIONS: Final = {group: group() for group in (ReadOptions, PageRequest, ChangeOptions)}
 
 
 @dataclass(frozen=True)
@@ -315,6 +317,7 @@ class Router:
         leader_check: LeaderCheck,
         registry: RegistryState,
         requests: OperatorRequests,
+        changes: ChangeWatch,
         has_just_resumed: Callable[[], bool] = lambda: False,
     ) -> None:
         self._leader_check = leader_check
@@ -324,7 +327,9 @@ class Router:
         self._forwarder = RequestForwarder(leader_check, has_just_resumed)
         # One listing runs at a time, which bounds both their memory and each loop iteration.
         self._listing_turn = FairSlots("listings", 1)
-        self._changes = ChangeWatch(self._applied_index)
+        self._changes = changes
+        self._masters_header = ""
+        self._masters_index: int | None = None
 
     def mount(self, app: web.Application, owners: Iterable[object]) -> None:
         """Serve the routes that the classes of these objects declare."""
@@ -398,13 +403,19 @@ class Router:
         if declared.content_type:
             response: web.StreamResponse = await call_handler()
             return response
-        body = await evaluate()
-        deadline_s = asyncio.get_running_loop().time() + reading.wait_ms / 1000
-        while _index_of(body) == reading.index and await self._changes.wait_until(deadline_s):
-            body = await self._changes.throttle(evaluate)
-        headers = {INDEX_HEADER: str(_index_of(body)), LOG_INDEX_HEADER: str(self._applied_index())}
+        if reading.index is None:
+            body = await evaluate()
+        else:
+            body = await self._changes.block(
+                find_subject(self._registry, request.rel_url.parts[2:]),
+                evaluate,
+                is_known=lambda body: _index_of(body) == reading.index,
+                timeout_s=reading.wait_ms / 1000,
+            )
+        log_index = self._applied_index()
+        headers = {INDEX_HEADER: str(_index_of(body)), LOG_INDEX_HEADER: str(log_index)}
         if declared.permission is not None:
-            headers[MASTERS_HEADER] = self._describe_masters()
+            headers[MASTERS_HEADER] = self._describe_masters(log_index)
         return web.Response(body=body, content_type="application/json", headers=headers)
 
     async def _change(
@@ -448,9 +459,14 @@ class Router:
     def _applied_index(self) -> int:
         return self._leader_check.replicated_log.status().applied_index
 
-    def _describe_masters(self) -> str:
-        masters = self._leader_check.directory.masters
-        return json.dumps({name: {"grpc": m.grpc, "http": m.http} for name, m in masters.items()})
+    def _describe_masters(self, log_index: int) -> str:
+        """Return the addresses of the masters. Each change of them comes with a log entry."""
+        if self._masters_index != log_index:
+            masters = self._leader_check.directory.masters
+            addresses = {name: {"grpc": m.grpc, "http": m.http} for name, m in masters.items()}
+            self._masters_header = json.dumps(addresses)
+            self._masters_index = log_index
+        return self._masters_header
 
 
 def _index_of(body: bytes) -> int:
@@ -505,8 +521,9 @@ def _list_choices(kind: Any) -> list[str]:
 
 def _pop_options(declared: Route, group: Any, arguments: dict[str, Any]) -> Any:
     """Remove the router's own parameters from `arguments`, and return them as a `group`."""
-    if group not in declared.options:
-        return group()  # The route may have a parameter of its own with the same name.
+    # A route without the group may have a parameter of its own with the same name.
+    if not arguments or group not in declared.options:
+        return _DEFAULT_OPTIONS[group]
     return group(**{name: arguments.pop(name) for name in group.__slots__ if name in arguments})
 
 

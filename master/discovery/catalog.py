@@ -88,6 +88,18 @@ class AddressReader:
             return entry.addresses
         return await self._reads.join(name, lambda: self._read(name, index, now_s))
 
+    async def read_current(self, name: JobName) -> ServiceAddresses:
+        """Like `addresses_of`, but wait for a read that includes all entries applied so far."""
+        index, _ = self._log.applied_position()
+        while True:
+            await self.addresses_of(name)
+            entry = self._cache.get(name)
+            if entry is None:
+                continue  # Reads of other services have evicted it.
+            if entry.applied_index >= index:
+                return entry.addresses
+            await asyncio.sleep(entry.until_s - asyncio.get_running_loop().time())
+
     async def _read(self, name: JobName, applied_index: int, now_s: float) -> ServiceAddresses:
         until_s = now_s + CACHE_PER_INSTANCE_S * self.registry.jobs.number_open(name)
         addresses = await read_addresses(self.registry, name)

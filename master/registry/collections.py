@@ -1,6 +1,8 @@
 """Collections of the registry: dicts with an undo log, and ordered indexes."""
 
 from collections import Counter
+from itertools import compress, count, repeat
+from operator import is_
 from typing import Any, Final, TypeVar
 
 KeyT = TypeVar("KeyT")
@@ -24,6 +26,18 @@ class UndoLog:
     def commit(self) -> None:
         """Make the changes so far final."""
         self._replaced.clear()
+
+    def find_replaced(self, changed: dict[KeyT, ValueT]) -> dict[KeyT, ValueT | None]:
+        """Return the keys of a dict that have changed since `commit`.
+
+        Each key has its value before its last change, or None if it had none.
+        """
+        found: dict[KeyT, ValueT | None] = {}
+        is_match = map(is_, self._replaced[::3], repeat(changed))
+        for position in compress(count(step=3), is_match):
+            _, key, before = self._replaced[position : position + 3]
+            found[key] = None if before is _ABSENT else before
+        return found
 
     def rollback(self) -> None:
         """Undo all changes since `commit`.

@@ -8,7 +8,6 @@ import structlog
 from trimast.master.registry.apply import apply
 from trimast.master.registry.command import Entry
 from trimast.master.registry.epochs import RecordInternalError
-from trimast.master.registry.jobs.command import JobCommand
 from trimast.master.registry.logins import AgeCredentials
 from trimast.master.registry.outcome import Outcome, refused
 from trimast.master.registry.ownership import owner_of_framework
@@ -68,8 +67,8 @@ class RegistryLog:
         """Called before a change of members; see `ReplicationConfig.validate_seal`."""
         self.observers: list[Callable[[Entry], None]] = []
         """Called for each command that was not refused."""
-        self.jobs_changed: Callable[[], None] = lambda: None
-        """Called after each command about jobs."""
+        self.all_changed: Callable[[], None] = lambda: None
+        """Called after a new epoch has begun, or a snapshot has replaced `state`."""
         self.failed: Callable[[str], None] = lambda _where: None
         """Called for each internal error, with the component that failed."""
 
@@ -128,11 +127,10 @@ class RegistryLog:
         if not isinstance(outcome, Refused):
             for observe in self.observers:
                 observe(entry)
-        if isinstance(entry.command, JobCommand):
-            self.jobs_changed()
         if isinstance(entry.command, RecordInternalError):
             self.request_failed(entry.command, self.state.clock_ms)
         if is_new_epoch:
+            self.all_changed()
             self.epoch_begun()
 
     def capture(self) -> "CapturedRegistry":
@@ -143,6 +141,7 @@ class RegistryLog:
             self.clock.on_applied()
             self.replaced(index)
             self.history.ring.restart_at(index)
+            self.all_changed()
             self.epoch_begun()
 
         return RestoredRegistry(self.state, index, on_installed)

@@ -3,7 +3,7 @@
 from collections.abc import Generator, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
-from itertools import filterfalse, islice
+from itertools import filterfalse, islice, takewhile
 from typing import Final
 
 from msgspec.structs import replace
@@ -50,6 +50,8 @@ from trimast.model.status import FailureKind
 
 EXAMINED_MAX: Final = 200
 """The most agents to examine at once: for a warning, or in one step of an explanation."""
+AHEAD_COUNTED_MAX: Final = 1_000
+"""The most jobs of the queue that an explanation counts."""
 _MINUTE_MS: Final = 60_000
 
 
@@ -290,14 +292,24 @@ def _explain_quotas(state: LeaderState, job: JobInfo) -> list[str]:
             return []
 
 
+def _list_ahead(state: LeaderState, job: JobRecord) -> tuple[list[JobRecord], bool]:
+    """Return the first jobs that are served before a job, and whether there may be more."""
+    queue = state.jobs.queue
+    records = state.registry.jobs.records
+    before = takewhile(lambda name: name != job.info.name, queue.of(job.info.policy.role))
+    names = list(islice(before, AHEAD_COUNTED_MAX))
+    ahead = [records[name] for name in names if name in records]
+    if job.info.name not in queue:  # It has no position yet, so this is an estimate.
+        rank = (-job.info.policy.priority, job.index)
+        ahead = [other for other in ahead if (-other.info.policy.priority, other.index) < rank]
+    return ahead, len(names) == AHEAD_COUNTED_MAX
+
+
 def _queue_before(state: LeaderState, job: JobRecord) -> Queue:
     jobs = state.registry.jobs
+    ahead, has_more_ahead = _list_ahead(state, job)
     waiting_ahead = [
-        other.unstarted + len(jobs.waiting.get(name, ()))
-        for name, other in jobs.records.items()
-        if name in state.jobs.queue
-        and other.info.policy.role == job.info.policy.role
-        and (-other.info.policy.priority, other.index) < (-job.info.policy.priority, job.index)
+        other.unstarted + len(jobs.waiting.get(other.info.name, ())) for other in ahead
     ]
     reservation = state.jobs.reservations.by_job.get(job.info.name)
     reserved_agents: tuple[AgentId, ...] = ()
@@ -310,6 +322,7 @@ def _queue_before(state: LeaderState, job: JobRecord) -> Queue:
     return Queue(
         jobs_ahead=sum(count > 0 for count in waiting_ahead),
         instances_ahead=sum(waiting_ahead),
+        has_more_ahead=has_more_ahead,
         waits_for=tuple(pending_dependencies(jobs, job) or pending_inputs(jobs, job)),
         reserved=reserved_agents,
         expected_start=_describe_start(state, job, reservation),

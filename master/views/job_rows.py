@@ -5,11 +5,14 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final
 
+from msgspec import Struct
+from msgspec.structs import replace
+
 from trimast.master.leader.jobs.samples import samples_of
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.attempts import Attempt, EndReason
 from trimast.master.registry.jobs.input_changes import find_mixed_inputs
-from trimast.master.registry.jobs.records import Instance, JobRecord
+from trimast.master.registry.jobs.records import Instance, JobRecord, JobState
 from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.state import RegistryState
 from trimast.master.views.agent_names import agent_name_of, hostname_of
@@ -52,8 +55,8 @@ class Calls:
     failed: int
 
 
-@dataclass(frozen=True, slots=True)
-class JobRow:
+# A listing has up to 100,000 rows, and a frozen dataclass is several times slower to create.
+class JobRow(Struct, frozen=True, gc=False):
     """One job in a listing.
 
     Attributes:
@@ -176,8 +179,62 @@ class InstanceRow:
     start_error: StartError | None = None
 
 
+_QUEUED_ROW: Final = JobRow(
+    name=JobName(""),
+    state=JobState.WAITING.value,
+    count=0,
+    running=0,
+    unreachable=0,
+    waiting=0,
+    done=0,
+    failed=0,
+    cancelled=0,
+    priority=0,
+    role="",
+    reason="",
+    index=0,
+    owner="",
+    submitted_at_ms=0,
+    ended_at_ms=None,
+    is_service=False,
+    version=1,
+    modify_index=0,
+    outdated=0,
+    is_held=False,
+    results="",
+    is_cron=False,
+    healthy=None,
+    calls=None,
+)
+"""The template for a batch job to which nothing has happened since its submission."""
+
+
 def job_row(registry: RegistryState, job: JobRecord, state: LeaderState | None = None) -> JobRow:
     """Return the row of a job. The leader's `state` adds the calls of running instances."""
+    info = job.info
+    row = replace(
+        _QUEUED_ROW,
+        name=info.name,
+        count=info.count,
+        waiting=info.count,
+        priority=info.policy.priority,
+        role=info.policy.role,
+        index=job.index,
+        owner=job.owner,
+        submitted_at_ms=job.submitted_at_ms,
+        version=job.version,
+        modify_index=job.modify_index if registry.has_rules_of_1_2 else 0,
+        results=f"{info.run.store}/{job.store_prefix}" if info.run.store else "",
+    )
+    has_changed = job.next or job.held or job.cancelled or job.withdrawn
+    if has_changed or info.policy.is_service or job.schedule or info.run.calls:
+        return _with_progress(row, registry, job, state)
+    return row  # Most jobs of a deep queue are like this.
+
+
+def _with_progress(
+    row: JobRow, registry: RegistryState, job: JobRecord, state: LeaderState | None
+) -> JobRow:
     jobs = registry.jobs
     info = job.info
     unreachable = registry.number_unreachable(info.name)
@@ -186,29 +243,20 @@ def job_row(registry: RegistryState, job: JobRecord, state: LeaderState | None =
     idle = job.unstarted + jobs.number_idle(info.name) - outgoing
     waiting = 0 if job.cancelled else idle
     mixed_inputs = find_mixed_inputs(registry, job)
-    return JobRow(
-        name=info.name,
+    return replace(
+        row,
         state=jobs.state_of(job).value,
-        count=info.count,
         running=jobs.number_running(info.name) + outgoing - unreachable,
         unreachable=unreachable,
         waiting=waiting,
         done=job.done,
         failed=job.number_failed,
         cancelled=idle - waiting + job.withdrawn.bit_count(),
-        priority=info.policy.priority,
-        role=info.policy.role,
         reason=describe_state(registry, job, mixed_inputs, with_messages=True),
-        index=job.index,
-        owner=job.owner,
-        submitted_at_ms=job.submitted_at_ms,
         ended_at_ms=job.ended_at_ms,
         is_service=info.policy.is_service,
-        version=job.version,
-        modify_index=job.modify_index if registry.has_rules_of_1_2 else 0,
         outdated=_number_outdated(registry, job) if job.is_updating else 0,
         is_held=bool(job.held) and not job.cancelled,
-        results=f"{info.run.store}/{job.store_prefix}" if info.run.store else "",
         is_cron=job.schedule is not None,
         healthy=_number_healthy(registry, job) if info.policy.is_service else None,
         calls=count_calls(state, job),

@@ -2,7 +2,6 @@
 
 from collections.abc import Iterator
 from dataclasses import dataclass
-from fnmatch import fnmatchcase
 from itertools import islice
 from typing import Annotated, Final, Literal
 
@@ -11,7 +10,9 @@ import structlog
 from msgspec.structs import replace
 
 from trimast.auth.principal import current_principal
+from trimast.master.api.change_watch import ChangeWatch
 from trimast.master.api.errors import ApiError
+from trimast.master.api.jobs.listing import select_jobs
 from trimast.master.api.jobs.parser import keep_grace_of_1_0, parse_job
 from trimast.master.api.jobs.responses import (
     JobActionResult,
@@ -21,10 +22,10 @@ from trimast.master.api.jobs.responses import (
     replay_submission,
 )
 from trimast.master.api.jobs.stored_files import HoldFiles, require_files
-from trimast.master.api.jobs.waiters import JobWaiters
+from trimast.master.api.jobs.waiters import wait_for_jobs
 from trimast.master.api.pages import ITEMS_MAX, Listing, PageRequest
 from trimast.master.api.redaction import may_read_output, redact_details, redact_job, without_output
-from trimast.master.api.router import WAIT_MAX_MS, Body, Call, Count, has_labels, route
+from trimast.master.api.router import WAIT_MAX_MS, Body, Call, Count, route
 from trimast.master.discovery.catalog import read_addresses
 from trimast.master.leader.jobs.replacements import can_move
 from trimast.master.registry.jobs.dependencies import MissingDependency
@@ -74,7 +75,6 @@ log = structlog.get_logger()
 
 _Name = Annotated[str, msgspec.Meta(max_length=NAME_CHARS_MAX + TIME_CHARS)]
 _User = Annotated[str, msgspec.Meta(max_length=256)]
-_UNFINISHED: Final = (None, JobState.WAITING, JobState.RUNNING)
 _SUGGESTED_JOBS_MAX: Final = 1_000
 
 
@@ -155,10 +155,12 @@ class JobStates:
 
 
 class JobRoutes:
-    def __init__(self, waiters: JobWaiters, hold_files: HoldFiles, default_store: str = "") -> None:
+    def __init__(
+        self, changes: ChangeWatch, hold_files: HoldFiles, default_store: str = ""
+    ) -> None:
         self._hold_files = hold_files
         self._default_store = default_store
-        self._waiters = waiters
+        self._changes = changes
 
     @route("GET", "/v1/jobs", Verb.VIEW)
     async def list_jobs(
@@ -184,26 +186,14 @@ class JobRoutes:
         """
         if error := validate_pattern(name):
             raise ApiError(400, f"name: {error}")
-        registry = call.registry
-        completed = completed or state not in _UNFINISHED
-        words = search.lower().split()
-
-        def has_words(job: JobRecord) -> bool:
-            text = f"{job.info.name} {job.owner} {registry.jobs.state_of(job).value}".lower()
-            return all(word in text for word in words)
-
-        return Listing(
-            list(registry.jobs.records.values()),
-            key=lambda job: f"{job.index:016d}-{job.info.name}",
-            row=lambda job: redact_job(registry, job, job_row(registry, job, call.state)),
-            matches=lambda job: (
-                (completed or job.ended_at_ms is None)
-                and owner in ("", job.owner)
-                and (state is None or state is registry.jobs.state_of(job))
-                and (not name or fnmatchcase(job.info.name, name))
-                and (not words or has_words(job))
-                and has_labels(job.info.run.template.labels, label)
-            ),
+        return select_jobs(
+            call,
+            completed=completed,
+            pattern=name,
+            labels=label,
+            state=state,
+            owner=owner,
+            search=search,
         )
 
     @route("POST", "/v1/jobs", Verb.RUN, replay=replay_submission)
@@ -257,7 +247,9 @@ class JobRoutes:
             # The search for the newest job is linear, so it runs once for all names.
             aliases: dict[str, JobName] = {LAST: JobName(_newest_own(call))}
             names = [aliases.get(name, name) for name in names]
-        await self._waiters.wait(names, wait_ms / 1000, for_all=body.until == "all")
+        await wait_for_jobs(
+            self._changes, call.registry, names, wait_ms / 1000, for_all=body.until == "all"
+        )
         rows = list[JobRow | None]()
         part = Slice()
         for name in names:

@@ -1,57 +1,43 @@
-"""Wakes the requests that wait for jobs to finish."""
+"""Lets a request wait for jobs to finish."""
 
 import asyncio
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
+from typing import Final
 
+from trimast.master.api.change_watch import CLUSTER, ChangeWatch, job_subject, wait_until
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import JobName
 
+SUBSCRIBED_MAX: Final = 1_000
+"""A request about more jobs is woken by every command, since subscribing would take too long."""
 
-class JobWaiters:
-    """The requests that wait for jobs to finish. Call `changed` after each job command."""
 
-    def __init__(self, registry: RegistryState) -> None:
-        self._registry = registry
-        self._waiting: dict[asyncio.Future[None], set[JobName]] = {}
-        self._is_due = False
+async def wait_for_jobs(
+    changes: ChangeWatch,
+    registry: RegistryState,
+    names: Sequence[JobName],
+    timeout_s: float,
+    *,
+    for_all: bool,
+) -> None:
+    """Wait until all or any of the jobs have finished or are gone, or until the timeout."""
+    loop = asyncio.get_running_loop()
+    deadline_s = loop.time() + timeout_s
 
-    async def wait(self, names: Sequence[JobName], timeout_s: float, *, for_all: bool) -> None:
-        """Wait until all or any of the jobs have finished or are gone, or until the timeout."""
-        loop = asyncio.get_running_loop()
-        deadline_s = loop.time() + timeout_s
-        if not timeout_s:
-            return
-        groups: Iterable[set[JobName]]
-        if for_all:
-            # This must be lazy, to skip the jobs that finish during the wait for an earlier job.
-            groups = ({name} for name in filter(self._is_open, names))
-        elif names and all(map(self._is_open, names)):
-            groups = [set(names)]
-        else:
-            return
-        for group in groups:
-            finished = loop.create_future()
-            self._waiting[finished] = group
-            try:
-                await asyncio.wait([finished], timeout=deadline_s - loop.time())
-            finally:
-                del self._waiting[finished]
-            if not finished.done():
-                return
+    def must_wait(group: set[JobName]) -> bool:
+        jobs = registry.jobs
+        are_open = jobs.finished.keys().isdisjoint(group) and jobs.records.keys() >= group
+        return are_open and loop.time() < deadline_s
 
-    def changed(self) -> None:
-        if self._waiting and not self._is_due:
-            self._is_due = True
-            asyncio.get_running_loop().call_soon(self._wake)
-
-    def _wake(self) -> None:
-        self._is_due = False
-        ended = self._registry.jobs.finished.keys()
-        for finished, names in self._waiting.items():
-            # This iterates over the smaller collection.
-            if not finished.done() and not ended.isdisjoint(names):
-                finished.set_result(None)
-
-    def _is_open(self, name: JobName) -> bool:
-        job = self._registry.jobs.records.get(name)
-        return job is not None and job.ended_at_ms is None
+    if not names or not timeout_s:
+        return
+    groups = ({name} for name in names) if for_all else [set(names)]
+    # The filter is lazy, so it skips the jobs that finish during the wait for an earlier job.
+    for group in filter(must_wait, groups):
+        subjects = [CLUSTER]
+        if len(group) <= SUBSCRIBED_MAX:
+            subjects = list(map(job_subject, group))
+        with changes.subscribe(subjects) as changed:
+            while must_wait(group):
+                await wait_until(changed, deadline_s)
+                changed.clear()

@@ -27,6 +27,7 @@ class Queue:
 
     Attributes:
         jobs_ahead, instances_ahead: Waiting work of the same role that is served first.
+        has_more_ahead: Whether these two numbers cover only the head of a long queue.
         waits_for: The dependencies that have not finished.
         reserved: The agents that are reserved for the job.
         expected_start: A sentence on when it starts there, or "".
@@ -51,6 +52,7 @@ class Queue:
     reserved: tuple[AgentId, ...] = ()
     expected_start: str = ""
     next_try_ms: int | None = None
+    has_more_ahead: bool = False
     update_waits: bool = False
     unreachable: int = 0
     replaced_at_ms: int | None = None
@@ -137,8 +139,9 @@ def explain(
             job, survey, queue, holder_of, running=running, retrying=retrying
         )
     if queue.jobs_ahead and waiting and job.ended_at_ms is None:
+        bound = "at least " if queue.has_more_ahead else ""
         yield (
-            f"  ahead of it in the queue: {pluralize(queue.jobs_ahead, 'job')} with "
+            f"  ahead of it in the queue: {bound}{pluralize(queue.jobs_ahead, 'job')} with "
             f"{pluralize(queue.instances_ahead, 'waiting instance')}"
         )
 

@@ -30,6 +30,7 @@ FINISHED_JOBS_MAX: Final = 1_000
 """How many finished jobs are listed, besides needed ones; see master/leader/jobs/eviction.py."""
 PAST_JOBS_MAX: Final = 10_000
 """How many results of older finished jobs are kept."""
+INDEXES_PER_BLOCK: Final = 32
 
 
 @dataclass(slots=True)
@@ -51,6 +52,7 @@ class JobsState:
         dependents: The jobs that depend on each job.
         readers: The unfinished jobs that have each job in their `input_from`.
         past_of: The names in `past` by owner, oldest first.
+        blocks: The names in `records` by `index // INDEXES_PER_BLOCK`, so that a listing can seek.
         sizes: The memory of each job in `records`, in bytes; see `records.py`.
         bytes_of: The sum of `sizes` for each owner.
         open_of, finished_of: The number of unfinished and finished `records` of each owner.
@@ -76,6 +78,7 @@ class JobsState:
     readers: dict[JobName, dict[JobName, None]] = field(default_factory=dict)
     past: dict[JobName, JobRecord] = field(default_factory=dict)
     past_of: dict[str, dict[JobName, None]] = field(default_factory=dict)
+    blocks: dict[int, dict[JobName, None]] = field(default_factory=dict)
     sizes: dict[JobName, int] = field(default_factory=dict)
     bytes_of: Counter[str] = field(default_factory=Counter)
     open_of: Counter[str] = field(default_factory=Counter)
@@ -157,7 +160,7 @@ class JobsState:
     def state_of(self, record: JobRecord) -> JobState:
         name = record.info.name
         if record.ended_at_ms is None:
-            if self.number_running(name):
+            if name in self.instances and self.number_running(name):
                 return JobState.RUNNING
             return JobState.WAITING
         if record.cancelled:
@@ -191,7 +194,7 @@ class JobsState:
         elif not has_finished and record.ended_at_ms is not None:
             record = replace(record, ended_at_ms=None)  # For example, the job was retried.
         if name not in self.records:
-            self._record_dependencies(record)
+            self._index_new(record)
             self.forget_past(name)
         elif record.progress is not None and self.records[name].is_rollout_paused:
             # The time of a pause does not count toward the deadline.
@@ -238,7 +241,7 @@ class JobsState:
     def restore(self, record: JobRecord) -> None:
         """Add a job from a snapshot. Its open instances follow with `set_instance`."""
         name = record.info.name
-        self._record_dependencies(record)
+        self._index_new(record)
         self._account(name, record)
         self.records[name] = record
         if record.ended_at_ms is not None:
@@ -253,6 +256,7 @@ class JobsState:
         """Remove a job from `records`. If it succeeded, its dependents record that in `met`."""
         self._account(job, None)
         record = self.records.pop(job)
+        drop_key(self.blocks, record.index // INDEXES_PER_BLOCK, job)
         self.finished.pop(job, None)
         for dependency in record.info.policy.after:
             drop_key(self.dependents, dependency.job, job)
@@ -322,7 +326,8 @@ class JobsState:
         most = max(numbers.values())
         return min((name for name in self.finished if numbers[owners[name]] == most), key=self._age)
 
-    def _record_dependencies(self, record: JobRecord) -> None:
+    def _index_new(self, record: JobRecord) -> None:
+        add_key(self.blocks, record.index // INDEXES_PER_BLOCK, record.info.name)
         for dependency in record.info.policy.after:
             self.dependents.setdefault(dependency.job, {})[record.info.name] = None
 

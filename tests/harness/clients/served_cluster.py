@@ -56,6 +56,8 @@ class ServedCluster:
         self._servers: list[HttpServer] = []
         self.core: Final = JobCluster()
         edge: Any = JobEdge(self.core)
+        # The test applies commands in its own thread.
+        self.core.on_applied = lambda: self._loop.call_soon_threadsafe(edge.changes.wake_all)
         app = new_application()
         app.router.add_get("/health", self._health)
         sandboxes = SandboxRoutes()
@@ -63,7 +65,7 @@ class ServedCluster:
         app.middlewares.append(self._identify_caller)
         reports = ReportRoutes(ClusterHistory(), lambda: self.core.now_ms + WALL_OFFSET_MS)
         routes = [
-            JobRoutes(edge.waits, hold_no_file),
+            JobRoutes(edge.changes, hold_no_file),
             VersionRoutes(hold_no_file),
             reports,
             AgentRoutes(),
@@ -73,7 +75,7 @@ class ServedCluster:
             sandboxes,
             LogRoutes(sandboxes),
         ]
-        Router(edge.leader_check, self.core.registry, edge).mount(app, routes)
+        Router(edge.leader_check, self.core.registry, edge, edge.changes).mount(app, routes)
         self.address: Final = self._serve(app)
         self.client: Final = JobApi(ApiClient([self.address], 5))
         self.sandboxes: dict[AgentId, Sandboxes] = {}

@@ -1,6 +1,6 @@
 """A leader on a registry whose log commits at once, for tests."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import TypeVar
 
@@ -107,6 +107,7 @@ class LedCluster:
     def __post_init__(self) -> None:
         # Otherwise `AdoptRules` would appear among the proposals of every test.
         self.registry.rules_version = COMMAND_VERSION
+        self.on_applied: Callable[[], object] = lambda: None
         self.elect()
 
     def elect(self, leader_id: str = "m1") -> None:
@@ -257,7 +258,9 @@ class LedCluster:
     def _apply(self, entry: Entry) -> Outcome:
         self.index += 1
         self.log.append(entry)
-        return apply(self.registry, self.index, entry)
+        outcome = apply(self.registry, self.index, entry)
+        self.on_applied()
+        return outcome
 
     def assert_sums_balance(self) -> None:
         """Assert that the ledger and the registry agree on the used resources of each agent."""

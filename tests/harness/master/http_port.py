@@ -7,6 +7,7 @@ from typing import Any
 
 from tests.harness.callers import authenticate_as
 from trimast.auth.principal import ANYBODY
+from trimast.master.api.change_watch import ChangeWatch
 from trimast.master.api.router import Router
 from trimast.master.registry.state import RegistryState
 from trimast.master.server.operator_requests import OperatorRequests
@@ -22,7 +23,8 @@ async def http_port(*routes: object) -> AsyncIterator[str]:
     )
     app = new_application()
     authenticate_as(app, ANYBODY)
-    Router(leader_check, RegistryState(), OperatorRequests()).mount(app, routes)
+    registry = RegistryState()
+    Router(leader_check, registry, OperatorRequests(), ChangeWatch(registry)).mount(app, routes)
     server = HttpServer(app, host="127.0.0.1", port=0)
     await server.start()
     try:

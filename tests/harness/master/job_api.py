@@ -6,7 +6,7 @@ from types import SimpleNamespace
 from typing import Any, NoReturn
 
 from tests.harness.leader.job_cluster import JobCluster
-from trimast.master.api.jobs.waiters import JobWaiters
+from trimast.master.api.change_watch import ChangeWatch
 from trimast.master.content.quorum import FileLost
 from trimast.master.leader.effects import RespondToOperator
 from trimast.master.leader.events import CommandRequested, LeaderEvent
@@ -36,7 +36,8 @@ class JobEdge:
         )
         self.audited: list[str] = []
         self.has_quorum = True
-        self.waits = JobWaiters(self.cluster.registry)
+        self.changes = ChangeWatch(self.cluster.registry)
+        self.cluster.on_applied = self.changes.on_applied
 
     async def execute(self, _leader: Any, event: Callable[[int], LeaderEvent]) -> RespondToOperator:
         """Pass an operator's request to the leader, and return its response."""

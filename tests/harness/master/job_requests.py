@@ -30,10 +30,10 @@ def served(story: Story) -> Callable[[], None]:
         edge: Any = JobEdge()
         app = new_application()
         authenticate_as(app, ANYBODY)
-        Router(edge.leader_check, edge.cluster.registry, edge).mount(
+        Router(edge.leader_check, edge.cluster.registry, edge, edge.changes).mount(
             app,
             [
-                JobRoutes(edge.waits, hold_no_file),
+                JobRoutes(edge.changes, hold_no_file),
                 VersionRoutes(hold_no_file),
                 AgentRoutes(),
                 RoleRoutes(),

@@ -5,6 +5,7 @@ from typing import Any
 
 from aiohttp import web
 
+from trimast.master.api.change_watch import ChangeWatch
 from trimast.master.api.router import Router
 from trimast.master.registry.state import RegistryState
 from trimast.master.server.operator_requests import OperatorRequests
@@ -22,5 +23,5 @@ def application(owner: object, registry: RegistryState, state: object = None) ->
         is_confirmed=is_confirmed,
     )
     app = new_application()
-    Router(leader_check, registry, OperatorRequests()).mount(app, [owner])
+    Router(leader_check, registry, OperatorRequests(), ChangeWatch(registry)).mount(app, [owner])
     return app

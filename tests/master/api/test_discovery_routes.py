@@ -11,6 +11,7 @@ from tests.harness.leader.job_cluster import JobCluster
 from tests.harness.leader.service_addresses import a_service, report
 from tests.harness.master.applied_log import FakeAppliedLog
 from tests.harness.master.mounted_routes import application
+from trimast.master.api.change_watch import ChangeWatch
 from trimast.master.api.discovery_routes import ServiceRoutes
 from trimast.master.discovery.catalog import AddressReader
 
@@ -23,7 +24,9 @@ def served(
     log: FakeAppliedLog,
 ) -> None:
     async def run() -> None:
-        routes = ServiceRoutes(AddressReader(cluster.registry, log))
+        changes = ChangeWatch(cluster.registry)
+        cluster.on_applied = changes.on_applied
+        routes = ServiceRoutes(AddressReader(cluster.registry, log), changes)
         app = application(routes, cluster.registry)
         routes.mount(app)
         async with TestClient(TestServer(app)) as client:

@@ -8,8 +8,9 @@ import pytest
 
 from tests.harness.leader.job_cluster import JobCluster
 from tests.harness.master.job_api import JobEdge
+from trimast.master.api.change_watch import ChangeWatch
 from trimast.master.api.jobs.parser import parse_job
-from trimast.master.api.jobs.waiters import JobWaiters
+from trimast.master.api.jobs.waiters import wait_for_jobs
 from trimast.master.registry.jobs.submission import SubmitJob
 from trimast.model.ids import JobName
 from trimast.model.jobs.spec import DURATION_MAX
@@ -97,6 +98,6 @@ JOB = JobName("job")
 def test_a_wait_for_a_job_times_out() -> None:
     cluster = JobCluster()
     cluster.submit()
-    waits = JobWaiters(cluster.registry)
-    asyncio.run(waits.wait([JOB], 0.001, for_all=True))
-    waits.changed()  # Nobody waits any more, so this needs no event loop.
+    changes = ChangeWatch(cluster.registry)
+    asyncio.run(wait_for_jobs(changes, cluster.registry, [JOB], 0.001, for_all=True))
+    changes.wake_all()  # Nobody waits any more, so this needs no event loop.

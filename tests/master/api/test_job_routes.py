@@ -14,6 +14,7 @@ from tests.harness.clients.served_cluster import ServedCluster
 from tests.harness.master.job_api import JobEdge
 from tests.harness.master.job_requests import Send, served
 from trimast.auth.principal import unrestricted
+from trimast.master.api.jobs.waiters import wait_for_jobs
 from trimast.master.leader.effects import RespondToOperator
 from trimast.master.registry.jobs.records import HoldCause, StopReason
 from trimast.master.registry.jobs.reports import StopInstances
@@ -161,10 +162,9 @@ async def test_a_request_for_states_blocks_until_the_job_finishes(
     """Otherwise every waiting client polls the leader as fast as it can."""
     edge.cluster.submit(name="a")
     waiting = asyncio.ensure_future(send("POST /v1/job-states?wait_ms=60000", {"names": ["a"]}))
-    while not (edge.waits._waiting or waiting.done()):
+    while not (edge.changes._subscribers or waiting.done()):
         await send("GET /v1/jobs/a")
     edge.cluster.end("a.0.0")
-    edge.waits.changed()
     assert (await waiting)["jobs"][0]["state"] == "done"
 
 
@@ -173,10 +173,11 @@ def test_a_request_waits_for_any_or_all_jobs(for_all: bool) -> None:
     async def story() -> None:
         edge = JobEdge()
         names = [edge.cluster.submit(name=name) for name in "ab"]
-        waiting = asyncio.create_task(edge.waits.wait(names, 60, for_all=for_all))
+        waiting = asyncio.create_task(
+            wait_for_jobs(edge.changes, edge.cluster.registry, names, 60, for_all=for_all)
+        )
         for task_id, is_over in (("", False), ("b.0.0", not for_all), ("a.0.0", True)):
             edge.cluster.end(*task_id.split())
-            edge.waits.changed()
             for _ in range(9):
                 await asyncio.sleep(0)
             assert waiting.done() is is_over

@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-from functools import partial
 
 import pytest
 
@@ -28,7 +27,7 @@ def test_large_items_are_spread_over_pages(monkeypatch: pytest.MonkeyPatch, reve
 
 
 def test_other_work_runs_between_two_slow_matches(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(pages, "Slice", partial(Slice, 0))
+    monkeypatch.setattr(pages, "Slice", lambda *_: Slice(0))
     events = []
 
     def matches(record: str) -> bool:

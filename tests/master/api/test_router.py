@@ -11,6 +11,7 @@ from aiohttp.test_utils import TestClient, TestServer
 from hypothesis import given
 from hypothesis import strategies as st
 
+from trimast.master.api.change_watch import ChangeWatch
 from trimast.master.api.errors import ApiError
 from trimast.master.api.openapi.document import ApiDescription
 from trimast.master.api.pages import Listing, PageRequest, _select
@@ -71,12 +72,15 @@ async def served(
         is_confirmed=is_confirmed,
     )
     app = new_application()
-    Router(leader_check, RegistryState(), OperatorRequests()).mount(app, [toys])
+    registry = RegistryState()
+    changes = ChangeWatch(registry)
+    Router(leader_check, registry, OperatorRequests(), changes).mount(app, [toys])
     async with TestClient(TestServer(app)) as client:
 
         async def send(method: str, path: str, body: Any = None) -> tuple[int, Any, str]:
             response = await client.request(method, path, json=body)
-            status.applied_index += method != "GET"
+            if method != "GET":
+                changes.on_applied()
             return response.status, await response.json(), response.headers.get("Trimast-Index", "")
 
         yield send

@@ -1,0 +1,90 @@
+"""Selects the jobs of one page, without visiting those of the other pages."""
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable, Iterator, Sequence
+from fnmatch import fnmatchcase
+from functools import partial
+from operator import attrgetter
+from typing import Final
+
+from trimast.master.api.pages import Listing, PageRequest
+from trimast.master.api.redaction import redact_job
+from trimast.master.api.router import Call, has_labels
+from trimast.master.registry.jobs.records import JobRecord, JobState
+from trimast.master.registry.jobs.state import INDEXES_PER_BLOCK
+from trimast.master.registry.state import RegistryState
+from trimast.master.views.job_rows import JobRow, job_row
+
+_INDEX_DIGITS: Final = 16
+_ORDER: Final = attrgetter("index", "info.name")
+"""The order of `_key_of`."""
+
+
+def select_jobs(
+    call: Call,
+    *,
+    completed: bool,
+    pattern: str,
+    labels: Sequence[str],
+    state: JobState | None,
+    owner: str,
+    search: str,
+) -> Listing[JobRow]:
+    """Return the jobs that pass all filters of `GET /v1/jobs`, in the order of their submission."""
+    registry = call.registry
+    includes_finished = completed or state is not None
+    words = search.lower().split()
+
+    def has_words(job: JobRecord) -> bool:
+        text = f"{job.info.name} {job.owner} {registry.jobs.state_of(job)}".lower()
+        return all(map(text.__contains__, words))
+
+    def matches(job: JobRecord) -> bool:
+        return (
+            (includes_finished or job.ended_at_ms is None)
+            and (not owner or owner == job.owner)
+            and (state is None or state is registry.jobs.state_of(job))
+            and (not pattern or fnmatchcase(job.info.name, pattern))
+            and (not words or has_words(job))
+            and (not labels or has_labels(job.info.run.template.labels, labels))
+        )
+
+    return Listing(
+        _find_candidates(registry, state),
+        key=_key_of,
+        row=lambda job: redact_job(registry, job, job_row(registry, job, call.state)),
+        matches=matches,
+    )
+
+
+def _key_of(job: JobRecord) -> str:
+    return f"{job.index:0{_INDEX_DIGITS}d}-{job.info.name}"
+
+
+def _find_candidates(
+    registry: RegistryState, state: JobState | None
+) -> Iterator[JobRecord] | Callable[[PageRequest], Iterator[JobRecord]]:
+    """Return `Listing.records`. Running and finished jobs are found without the waiting ones."""
+    if state in (None, JobState.WAITING):
+        return partial(_seek, registry)
+    jobs = registry.jobs
+    names = jobs.instances if state is JobState.RUNNING else jobs.finished
+    return filter(None, map(jobs.records.get, list(names)))
+
+
+def _seek(registry: RegistryState, page: PageRequest) -> Iterator[JobRecord]:
+    """Yield the jobs in the order of a page, from the block in which the page starts."""
+    blocks = sorted(registry.jobs.blocks)
+    index = page.after[:_INDEX_DIGITS]
+    if len(index) == _INDEX_DIGITS and index.isascii() and index.isdecimal():
+        first_block = int(index) // INDEXES_PER_BLOCK
+        if page.reverse:
+            del blocks[bisect_right(blocks, first_block) :]
+        else:
+            del blocks[: bisect_left(blocks, first_block)]
+    if page.reverse:
+        blocks.reverse()
+    for block in blocks:
+        jobs = registry.jobs  # Commands and snapshots are applied between two blocks.
+        records = map(jobs.records.__getitem__, jobs.blocks.get(block, ()))
+        yield from sorted(records, key=_ORDER, reverse=page.reverse)
