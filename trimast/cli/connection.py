@@ -16,7 +16,6 @@ import click
 
 from trimast.auth.known_clusters import directory_for, load_identity
 from trimast.cli.errors import InvalidUsage, cli_errors
-from trimast.jobs.api import JobApi
 from trimast.jobs.masters import (
     CLUSTER_VARIABLE,
     MASTERS_VARIABLE,
@@ -32,6 +31,7 @@ from trimast.net.time_budget import TimeBudget
 
 if TYPE_CHECKING:  # See `trimast/net/http_peer.py`.
     from trimast.auth.own_identity import OwnIdentity
+    from trimast.jobs.api import JobApi
 
 TIMEOUT_DEFAULT_S: Final = 10.0
 UNCONFIGURED_TIMEOUT_S: Final = 1.0
@@ -105,6 +105,8 @@ class Masters:
     @contextmanager
     def jobs(self) -> Iterator[JobApi]:
         """Open a client of the job routes."""
+        from trimast.jobs.api import JobApi  # It takes long to import, and listings do without it.
+
         with self.api() as api:
             yield JobApi(api, is_local=self.is_local)
 

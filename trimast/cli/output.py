@@ -3,7 +3,9 @@
 import json
 import os
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from operator import itemgetter
+from types import NoneType
 from typing import Any, Final
 
 import click
@@ -38,6 +40,9 @@ _COLOURS: Final = {
 _FORCE_COLOUR_VARIABLES: Final = frozenset({"FORCE_COLOR", "TTY_COMPATIBLE"})
 """Environment variables that make `rich` write colours into a pipe."""
 
+_MANY_ROWS: Final = 1_000
+"""From this length on, `rich` and the indentation of `json` are too slow."""
+
 json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 completed_option = click.option("--completed", is_flag=True, help="Also list completed entries.")
 
@@ -54,6 +59,7 @@ def print_rows(
     as_json: bool,
     empty_message: str,
     optional_columns: Sequence[str] = (),
+    wraps: bool = True,
 ) -> None:
     """Print rows as a table or as JSON.
 
@@ -61,9 +67,10 @@ def print_rows(
         columns: Names of the values to show, in order.
         empty_message: What to print if there are no rows.
         optional_columns: Columns that the table omits if no row has a value in them.
+        wraps: Whether a terminal continues the last column in further lines, or truncates it.
     """
     if as_json:
-        print(json.dumps([{name: row[name] for name in columns} for row in rows], indent=2))
+        print(_format_json([{name: row[name] for name in columns} for row in rows]))
         return
     if not rows:
         click.echo(empty_message, err=True)
@@ -71,7 +78,7 @@ def print_rows(
     shown = [
         name for name in columns if name not in optional_columns or any(row[name] for row in rows)
     ]
-    _print_table(rows, shown)
+    _print_table(rows, shown, wraps=wraps)
 
 
 def format_empty_listing(what: str, *, completed: bool) -> str:
@@ -81,28 +88,52 @@ def format_empty_listing(what: str, *, completed: bool) -> str:
     return f"no current {what} (--completed lists earlier ones)"
 
 
-def _print_table(rows: Sequence[Row], columns: Sequence[str]) -> None:
-    are_numbers = [all(isinstance(row[name], int) for row in rows) for name in columns]
-    lines = [[name.replace("_", " ") for name in columns]]
-    lines += [[_format_cell(row[name]) for name in columns] for row in rows]
-    if sys.stdout.isatty() or not _FORCE_COLOUR_VARIABLES.isdisjoint(os.environ):
-        _print_coloured(lines, columns, are_numbers)
+def _format_json(rows: Sequence[Row]) -> str:
+    if len(rows) < _MANY_ROWS:
+        return json.dumps(rows, indent=2)
+    import msgspec
+
+    return msgspec.json.format(json.dumps(rows), indent=2)
+
+
+def _print_table(rows: Sequence[Row], columns: Sequence[str], *, wraps: bool) -> None:
+    is_coloured = sys.stdout.isatty() or not _FORCE_COLOUR_VARIABLES.isdisjoint(os.environ)
+    are_numbers: list[bool] = []
+    texts: list[list[str]] = []
+    for name in columns:
+        values = list(map(itemgetter(name), rows))
+        kinds = set(map(type, values))
+        are_numbers.append(all(issubclass(kind, int) for kind in kinds))
+        texts.append([name.replace("_", " "), *_format_column(values, kinds)])
+    lines = zip(*texts, strict=True)
+    if is_coloured and len(rows) < _MANY_ROWS:
+        _print_coloured(list(lines), columns, are_numbers, wraps=wraps)
         return
     # In a pipe, lines are not wrapped or truncated.
-    widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
-    for line in lines:
-        cells = zip(line, widths, are_numbers, strict=True)
-        print("  ".join(_pad(text, width, is_number=is_number) for text, width, is_number in cells))
+    layout = "  ".join(map(_build_placeholder, texts, are_numbers))
+    print("\n".join(layout % line for line in lines))
 
 
-def _pad(text: str, width: int, *, is_number: bool) -> str:
-    if is_number:
-        return text.rjust(width)
-    return text.ljust(width)
+def _format_column(values: Sequence[object], kinds: set[type]) -> Iterator[str]:
+    """Format the values of these types. A long column usually has few distinct values."""
+    if kinds <= {int, str, NoneType}:  # Others may be unhashable, or equal like 1 and True.
+        texts = {value: _format_cell(value) for value in set(values)}
+        return map(texts.__getitem__, values)
+    return map(_format_cell, values)
+
+
+def _build_placeholder(texts: Sequence[str], is_number: bool) -> str:
+    """Return the `%` format that aligns the cells of a column."""
+    width = max(map(len, texts))
+    return f"%{width}s" if is_number else f"%-{width}s"
 
 
 def _print_coloured(
-    lines: Sequence[Sequence[str]], columns: Sequence[str], are_numbers: Sequence[bool]
+    lines: Sequence[Sequence[str]],
+    columns: Sequence[str],
+    are_numbers: Sequence[bool],
+    *,
+    wraps: bool,
 ) -> None:
     """Print a coloured table that fits the terminal."""
     from rich.console import Console
@@ -114,6 +145,11 @@ def _print_coloured(
     for title, name, is_number in zip(header, columns, are_numbers, strict=True):
         is_key = name in {"id", "state"}
         table.add_column(title, justify="right" if is_number else "left", no_wrap=is_key)
+    if not wraps:
+        # The last column gets the width that the others leave.
+        table.expand = True
+        table.columns[-1].ratio = 1
+        table.columns[-1].no_wrap = True
     for row in rows:
         cells = zip(row, columns, strict=True)
         table.add_row(*(Text(text, _choose_colour(text, name)) for text, name in cells))

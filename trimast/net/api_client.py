@@ -52,6 +52,8 @@ IDLE_MAX_S: Final = 30.0
 LEADERS_MAX: Final = 2
 """A write may be what crashed a leader, so it is sent to at most this many leaders."""
 PAGE_ITEMS: Final = 10_000
+LARGE_JSON_BYTES: Final = 1024 * 1024
+"""From this size on, msgspec saves more time than its import takes."""
 ABSENT_AGENT_STATES: Final = ("unreachable", "stopped")
 """The states of listed agents from which no response is to be expected."""
 
@@ -175,7 +177,7 @@ class ApiClient:
 
     def get(self, path: str, /, **query: Any) -> Document:
         """Return the response to a GET request. `wait_ms` in the query extends the timeout."""
-        return json.loads(self._read("GET", path, query).body)
+        return _decode(self._read("GET", path, query).body)
 
     def get_bytes(self, path: str, /, **query: Any) -> bytes:
         """Return the response to a GET request without decoding it."""
@@ -546,6 +548,14 @@ class ApiClient:
                     return link
                 link.connection.close()
         return None
+
+
+def _decode(body: bytes) -> Document:
+    if len(body) < LARGE_JSON_BYTES:
+        return json.loads(body)
+    import msgspec
+
+    return msgspec.json.decode(body)
 
 
 def _leaders_failed(leaders: list[str], *, is_known: bool) -> ClusterError:
