@@ -266,4 +266,8 @@ class ReplicatedLog(Protocol):
 
     def membership(self) -> MembershipStatus: ...
 
+    @property
+    def applied_index(self) -> int:
+        """The field of `status` that every response needs, without the cost of the others."""
+
     def status(self) -> LogStatus: ...

@@ -6,11 +6,11 @@ recognized again, so its response only needs the confirmation that any read need
 """
 
 import asyncio
-import os
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field, replace
 from hashlib import blake2b
+from random import Random
 from typing import Annotated, Final, TypeVar
 
 import msgspec
@@ -32,6 +32,8 @@ from trimast.net.http_server import is_client_connected
 ResponseT = TypeVar("ResponseT")
 
 _KEY_BYTES: Final = 16
+_KEYS: Final = Random()
+"""Keys must be unique, but not secret, so they need no system call."""
 _FINGERPRINT_BYTES: Final = 8
 _UNCHANGED: Final = RequestOutcome(Refused(RefusalReason.NOTHING_TO_DO, ""))
 _WITHDRAWN: Final = Refused(RefusalReason.REQUEST_WITHDRAWN, "the request was withdrawn")
@@ -63,7 +65,7 @@ def identify_request(request: web.Request, options: ChangeOptions, body: bytes) 
     """Return what identifies a request. Without an id, it equals no other request."""
     user = current_principal().by
     if not options.request_id:
-        return ClientRequest(user, os.urandom(_KEY_BYTES))
+        return ClientRequest(user, _KEYS.randbytes(_KEY_BYTES))
     # As in releases 1.0 and 1.1, the submissions of different jobs may have the same id.
     name = ""
     with suppress(ValueError, RecursionError):  # The route reports a malformed body.

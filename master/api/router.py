@@ -457,7 +457,7 @@ class Router:
             return await change.run(lambda: declared.handler(owner, call, **arguments), replay)
 
     def _applied_index(self) -> int:
-        return self._leader_check.replicated_log.status().applied_index
+        return self._leader_check.replicated_log.applied_index
 
     def _describe_masters(self, log_index: int) -> str:
         """Return the addresses of the masters. Each change of them comes with a log entry."""

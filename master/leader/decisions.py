@@ -63,6 +63,7 @@ from trimast.master.registry.jobs.eviction import FinishManifests
 from trimast.master.registry.jobs.handover import HandOverJobs
 from trimast.master.registry.jobs.lost_results import MarkResultsLost
 from trimast.master.registry.jobs.progress import FinishRestart, RecordProgress
+from trimast.master.registry.jobs.records import size_of_info
 from trimast.master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
 from trimast.master.registry.jobs.routes import validate_route_labels
 from trimast.master.registry.jobs.starts import PrefetchInstances, RecordReservation, StartInstances
@@ -120,7 +121,7 @@ def on_command_requested(
         access = state.registry.access
         grant = access.grant_of(by) if is_enrolled else FULL_ACCESS
         budget = budget_for(state.settings, grant)
-        error = command.validate_capacity(state.registry, by, budget)
+        error = command.validate_capacity(state.registry, by, budget, size_of_info(command.info))
         if error is not None:  # It would only fill the log.
             refusal = Refused(RefusalReason.OVERLOADED, error)
             return [RespondToOperator(event.request, refusal, 0)]

@@ -12,6 +12,7 @@ from trimast.master.registry.outcome import Outcome, refused
 from trimast.master.registry.ownership import OWNED_COMMANDS, validate_access
 from trimast.master.registry.requests import remember_outcome, validate_request
 from trimast.master.registry.state import RegistryState
+from trimast.master.registry.versions import COMMAND_VERSION
 from trimast.model.refusal import RefusalReason
 
 
@@ -33,7 +34,8 @@ def apply(state: RegistryState, index: int, entry: Entry) -> Outcome:
     # Start a new undo log, so that a rollback undoes only this command.
     state.changes.commit()
     try:
-        state.command_version = max(version, command.since)
+        if version < COMMAND_VERSION:  # `since` walks over all fields of a job.
+            state.command_version = max(version, command.since)
         state.at_ms = entry.at_ms
         state.jobs.commit_index = index
         state.jobs.skew_ms = state.clock.skew_ms

@@ -34,7 +34,7 @@ from trimast.master.registry.command import Command, Entry
 from trimast.master.registry.epochs import BeginEpoch, ConfirmQuorum, RecordInternalError
 from trimast.master.registry.logins import AgeCredentials
 from trimast.master.registry.outcome import Applied, Outcome, refused
-from trimast.master.registry.versions import validate_supported
+from trimast.master.registry.versions import COMMAND_VERSION, validate_supported
 from trimast.master.server.election_causes import explain_election
 from trimast.master.server.registry_codec import command_to_bytes
 from trimast.master.server.registry_log import RegistryLog
@@ -527,7 +527,8 @@ class Leadership:
         self._log.propose(data, decided, effect.entry.command.weight)
 
     def _refuse_if_unsupported(self, command: Command) -> Refused | None:
-        if command.since <= self.registry_log.state.command_version:
+        version = self.registry_log.state.command_version
+        if version >= COMMAND_VERSION or command.since <= version:
             return None
         assert self._log is not None
         reason = validate_supported(command, self._log.membership().command_versions)

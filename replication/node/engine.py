@@ -203,6 +203,10 @@ class Engine:
     def membership(self) -> MembershipStatus:
         return self._participation.status()
 
+    @property
+    def applied_index(self) -> int:
+        return self._applier.applied_index
+
     def status(self) -> LogStatus:
         return LogStatus(
             replica_id=self._config.replica_id,

@@ -217,12 +217,16 @@ class RaftLog:
     def membership(self) -> MembershipStatus:
         return self._engine.membership()
 
+    @property
+    def applied_index(self) -> int:
+        return self._engine.applied_index
+
     def status(self) -> LogStatus:
         return self._engine.status()
 
     def applied_position(self) -> tuple[int, int]:
         """Return the index and term of the last applied entry."""
-        index = self._engine.status().applied_index
+        index = self.applied_index
         return index, self._wal.term_at(index) or 0
 
     def set_roster(self, roster: Mapping[str, NewMember]) -> None:

@@ -508,7 +508,6 @@ async def commit_job(call: Call, command: SubmitJob, hold_files: HoldFiles) -> S
         if isinstance(refusal, MissingDependency) and (advice := _suggest_name(call, refusal.name)):
             raise ApiError(error.status, f"{error}; {advice}") from None
         raise
-    log.info("job_submitted", job=job.name, instances=job.count)
     stored = call.registry.jobs.find(job.name)
     notes = list(list_notes(job))
     if job.provenance and not command.info.provenance:

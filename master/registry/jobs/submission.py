@@ -104,8 +104,8 @@ class SubmitJob(JobCommand):
             return refusal
         if known is not None and (error := _validate_reuse(state.jobs, known, self.info)):
             return refused(RefusalReason.JOB_EXISTS, error)
-        error = self.validate_capacity(state, commit.by, commit.budget)
-        if error is not None:
+        size = size_of_info(self.info)
+        if error := self.validate_capacity(state, commit.by, commit.budget, size):
             return refused(RefusalReason.OVERLOADED, error)
         if error := validate_routes(state, self.info, commit):
             return refused(RefusalReason.JOB_EXISTS, f"labels: {error}")
@@ -114,7 +114,7 @@ class SubmitJob(JobCommand):
         if error := validate_claims(state, self.info, commit.by):
             return refused(RefusalReason.INVALID, f"volumes: {error}")
         if known is None:
-            return self._add_job(state, commit)
+            return self._add_job(state, commit, size)
         info = self.info.inherit_provenance(known.info)
         if self.keeps_count and not info.run.items:
             info = replace(info, count=known.info.count)
@@ -128,7 +128,7 @@ class SubmitJob(JobCommand):
             state, known, info, commit.at_ms, pulls=pulls, pinned_image=self.pinned_image
         )
 
-    def _add_job(self, state: RegistryState, commit: Commit) -> Outcome:
+    def _add_job(self, state: RegistryState, commit: Commit, size: int) -> Outcome:
         """Add a job whose name is free, unless its inputs or dependencies are invalid."""
         name = self.info.name
         evicted = state.jobs.past.get(name)
@@ -169,12 +169,11 @@ class SubmitJob(JobCommand):
             request_id=self.request_id,
         )
         job = job.starting_at(choose_first_attempt(state, self.info))
-        if state.jobs.running_on(name):
+        if name in state.jobs.running:
             # An earlier job of this name still has tasks, whose ids must not be reused.
             highest = max(job.highest_attempt, _highest_attempt(state, name))
             job = replace(job, highest_attempt=highest, first_attempt=highest + 1)
         if commit.budget is not None:
-            size = size_of_info(self.info)
             needed = {dependency.job for dependency in self.info.policy.after}
             make_room(state, job.owner, commit.budget, size, needed)
         state.jobs.put(with_open_pin(state, job), commit.at_ms)
@@ -205,16 +204,15 @@ class SubmitJob(JobCommand):
         )
 
     def validate_capacity(
-        self, state: RegistryState, user: str, budget: JobBudget | None
+        self, state: RegistryState, user: str, budget: JobBudget | None, size: int
     ) -> str | None:
-        """Return an error if this job would exceed the user's budget, or None."""
+        """Return an error if this job of `size` bytes would exceed the user's budget, or None."""
         known = state.jobs.records.get(self.info.name)
         if budget is None or (known and known.info == self.info.inherit_provenance(known.info)):
             return None
         if self._is_repeated(state):
             return None
         owner = user if known is None else known.owner
-        size = size_of_info(self.info)
         if known is None and (error := validate_retention(state, user, self.info)):
             return error
         return validate_budget(state, owner, budget, size, is_new=known is None)

@@ -19,7 +19,7 @@ async def http_port(*routes: object) -> AsyncIterator[str]:
     leader_check: Any = SimpleNamespace(
         leadership=SimpleNamespace(leader=None),
         directory=SimpleNamespace(masters={}),
-        replicated_log=SimpleNamespace(status=lambda: SimpleNamespace(applied_index=0)),
+        replicated_log=SimpleNamespace(applied_index=0),
     )
     app = new_application()
     authenticate_as(app, ANYBODY)

@@ -69,7 +69,7 @@ class JobEdge:
         return SimpleNamespace(
             leadership=SimpleNamespace(leader=self.leader),
             replicated_log=SimpleNamespace(
-                status=lambda: SimpleNamespace(leader_id="m2", applied_index=0)
+                status=lambda: SimpleNamespace(leader_id="m2"), applied_index=0
             ),
             is_confirmed=is_confirmed,
             directory=SimpleNamespace(

@@ -19,7 +19,7 @@ def application(owner: object, registry: RegistryState, state: object = None) ->
     leader_check: Any = SimpleNamespace(
         leadership=SimpleNamespace(leader=SimpleNamespace(state=state)),
         directory=SimpleNamespace(masters={}),
-        replicated_log=SimpleNamespace(status=lambda: SimpleNamespace(applied_index=0)),
+        replicated_log=SimpleNamespace(applied_index=0),
         is_confirmed=is_confirmed,
     )
     app = new_application()

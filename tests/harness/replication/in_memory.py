@@ -120,6 +120,10 @@ class InMemoryLog:
             alone, "memory", is_voter=True, learners={}, command_versions=self.command_versions
         )
 
+    @property
+    def applied_index(self) -> int:
+        return self.status().applied_index
+
     def status(self) -> LogStatus:
         return LogStatus(
             replica_id=self._replica_id,

@@ -64,11 +64,11 @@ async def served(
     async def is_confirmed() -> bool:
         return is_leader and has_quorum
 
-    status = SimpleNamespace(leader_id=None, applied_index=0)
+    status = SimpleNamespace(leader_id=None)
     leader_check: Any = SimpleNamespace(
         leadership=SimpleNamespace(leader=SimpleNamespace(state=None) if is_leader else None),
         directory=SimpleNamespace(masters={}, find=lambda _id: None),
-        replicated_log=SimpleNamespace(status=lambda: status),
+        replicated_log=SimpleNamespace(status=lambda: status, applied_index=0),
         is_confirmed=is_confirmed,
     )
     app = new_application()

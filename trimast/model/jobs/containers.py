@@ -14,6 +14,8 @@ def build_container(spec: JobSpec, volumes: tuple[Volume, ...]) -> ContainerInfo
 
     A port mapping with the host port 0 gets an allocated one; see `task_of`.
     """
+    if not (spec.image or spec.publish) and spec.network is None and spec.terminal is None:
+        return None
     with field_errors("publish"):
         mappings = _parse_ports(spec.publish)
         for ports in (

@@ -105,7 +105,9 @@ def _check_scale(job: JobInfo) -> None:
 
 def sample_ports(job: JobInfo) -> tuple[int, ...]:
     """Return the highest ports that could be allocated to an instance."""
-    taken = set(ports_in(job.run.template.resources)) if job.run.ports else ()
+    if not job.run.ports:
+        return ()
+    taken = set(ports_in(job.run.template.resources))
     return tuple(
         islice((port for port in range(65_535, 0, -1) if port not in taken), job.run.ports)
     )
