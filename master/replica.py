@@ -6,11 +6,11 @@ from typing import Final
 
 from prometheus_client import CollectorRegistry
 
-from trimast.master.api.change_watch import ChangeWatch
 from trimast.master.auth.guard import MasterAccess
 from trimast.master.config import MasterConfig
 from trimast.master.leader.events import AgentKeyRefused
 from trimast.master.metrics.counters import MasterMetrics
+from trimast.master.server.change_watch import ChangeWatch
 from trimast.master.server.leader_changes import LeaderChanges
 from trimast.master.server.leader_check import LeaderCheck
 from trimast.master.server.leadership import Leadership

@@ -10,18 +10,18 @@ from typing import Any, Literal
 
 from aiohttp import web
 
-from trimast.master.api.change_watch import (
+from trimast.master.api.errors import ApiError
+from trimast.master.api.router import WAIT_MAX_MS, Call, route
+from trimast.master.api.status_routes import TargetGroup
+from trimast.master.discovery.catalog import AddressReader, ServiceAddresses, StaleRegistry
+from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.server.change_watch import (
     INTERVAL_MIN_S,
     SWEEP_S,
     ChangeWatch,
     job_subject,
     wait_until,
 )
-from trimast.master.api.errors import ApiError
-from trimast.master.api.router import WAIT_MAX_MS, Call, route
-from trimast.master.api.status_routes import TargetGroup
-from trimast.master.discovery.catalog import AddressReader, ServiceAddresses, StaleRegistry
-from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.views.service_addresses import InstanceAddress, services_of
 from trimast.model.access import Verb
 from trimast.model.ids import JobName

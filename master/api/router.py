@@ -24,7 +24,6 @@ from aiohttp import web
 
 from trimast.auth.identity_directory import MASTERS_HEADER
 from trimast.auth.principal import current_user
-from trimast.master.api.change_watch import ChangeWatch, find_subject
 from trimast.master.api.changes import AttemptLocks, Change, ChangeOptions, identify_request
 from trimast.master.api.errors import ApiError, NotLeader
 from trimast.master.api.forwarder import RequestForwarder
@@ -35,6 +34,7 @@ from trimast.master.leader.state import LeaderState
 from trimast.master.registry.command import Command
 from trimast.master.registry.request_outcomes import RequestOutcome
 from trimast.master.registry.state import RegistryState
+from trimast.master.server.change_watch import ChangeWatch, find_subject
 from trimast.master.server.leader_check import LeaderCheck
 from trimast.master.server.leadership import ActiveLeader
 from trimast.master.server.operator_requests import LeadershipLost, OperatorRequests

@@ -10,7 +10,6 @@ import structlog
 from msgspec.structs import replace
 
 from trimast.auth.principal import current_principal
-from trimast.master.api.change_watch import ChangeWatch
 from trimast.master.api.errors import ApiError
 from trimast.master.api.jobs.listing import select_jobs
 from trimast.master.api.jobs.parser import keep_grace_of_1_0, parse_job
@@ -35,6 +34,7 @@ from trimast.master.registry.jobs.stored_sentences import escape_hold_reason
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, ScaleJob, SubmitJob
 from trimast.master.registry.ownership import bind_stored_files
 from trimast.master.registry.request_outcomes import JobRevision
+from trimast.master.server.change_watch import ChangeWatch
 from trimast.master.views.attempts import (
     LOCATED_MAX,
     AttemptRow,

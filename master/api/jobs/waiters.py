@@ -4,8 +4,8 @@ import asyncio
 from collections.abc import Sequence
 from typing import Final
 
-from trimast.master.api.change_watch import CLUSTER, ChangeWatch, job_subject, wait_until
 from trimast.master.registry.state import RegistryState
+from trimast.master.server.change_watch import CLUSTER, ChangeWatch, job_subject, wait_until
 from trimast.model.ids import JobName
 
 SUBSCRIBED_MAX: Final = 1_000

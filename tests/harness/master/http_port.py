@@ -7,9 +7,9 @@ from typing import Any
 
 from tests.harness.callers import authenticate_as
 from trimast.auth.principal import ANYBODY
-from trimast.master.api.change_watch import ChangeWatch
 from trimast.master.api.router import Router
 from trimast.master.registry.state import RegistryState
+from trimast.master.server.change_watch import ChangeWatch
 from trimast.master.server.operator_requests import OperatorRequests
 from trimast.net.http_server import HttpServer, new_application
 

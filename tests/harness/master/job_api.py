@@ -6,12 +6,12 @@ from types import SimpleNamespace
 from typing import Any, NoReturn
 
 from tests.harness.leader.job_cluster import JobCluster
-from trimast.master.api.change_watch import ChangeWatch
 from trimast.master.content.quorum import FileLost
 from trimast.master.leader.effects import RespondToOperator
 from trimast.master.leader.events import CommandRequested, LeaderEvent
 from trimast.master.registry.request_outcomes import ClientRequest, RequestOutcome
 from trimast.master.registry.requests import RecordOutcome
+from trimast.master.server.change_watch import ChangeWatch
 from trimast.net.http_peer import HttpPeer
 
 REQUEST = 7

@@ -5,9 +5,9 @@ from typing import Any
 
 from aiohttp import web
 
-from trimast.master.api.change_watch import ChangeWatch
 from trimast.master.api.router import Router
 from trimast.master.registry.state import RegistryState
+from trimast.master.server.change_watch import ChangeWatch
 from trimast.master.server.operator_requests import OperatorRequests
 from trimast.net.http_server import new_application
 

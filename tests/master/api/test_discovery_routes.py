@@ -11,9 +11,9 @@ from tests.harness.leader.job_cluster import JobCluster
 from tests.harness.leader.service_addresses import a_service, report
 from tests.harness.master.applied_log import FakeAppliedLog
 from tests.harness.master.mounted_routes import application
-from trimast.master.api.change_watch import ChangeWatch
 from trimast.master.api.discovery_routes import ServiceRoutes
 from trimast.master.discovery.catalog import AddressReader
+from trimast.master.server.change_watch import ChangeWatch
 
 _Client = TestClient[web.Request, web.Application]
 

@@ -8,10 +8,10 @@ import pytest
 
 from tests.harness.leader.job_cluster import JobCluster
 from tests.harness.master.job_api import JobEdge
-from trimast.master.api.change_watch import ChangeWatch
 from trimast.master.api.jobs.parser import parse_job
 from trimast.master.api.jobs.waiters import wait_for_jobs
 from trimast.master.registry.jobs.submission import SubmitJob
+from trimast.master.server.change_watch import ChangeWatch
 from trimast.model.ids import JobName
 from trimast.model.jobs.spec import DURATION_MAX
 from trimast.model.jobs.validation import ITEMS_BYTES_MAX

@@ -11,12 +11,12 @@ from aiohttp.test_utils import TestClient, TestServer
 from hypothesis import given
 from hypothesis import strategies as st
 
-from trimast.master.api.change_watch import ChangeWatch
 from trimast.master.api.errors import ApiError
 from trimast.master.api.openapi.document import ApiDescription
 from trimast.master.api.pages import Listing, PageRequest, _select
 from trimast.master.api.router import Call, Count, Router, route, routes_of
 from trimast.master.registry.state import RegistryState
+from trimast.master.server.change_watch import ChangeWatch
 from trimast.master.server.operator_requests import OperatorRequests
 from trimast.model.access import Verb
 from trimast.net.http_server import new_application

@@ -10,12 +10,12 @@ from tests.harness.leader.job_cluster import JobCluster
 from tests.harness.leader.led_cluster import SETTINGS, a_cluster_with_agent_and_framework
 from tests.harness.master.job_api import JobEdge
 from tests.harness.master.job_requests import Send, served
-from trimast.master.api import change_watch
-from trimast.master.api.change_watch import CLUSTER, ChangeWatch, find_subject, job_subject
 from trimast.master.api.jobs.waiters import wait_for_jobs
 from trimast.master.registry.jobs.submission import JobAction
 from trimast.master.registry.snapshot import capture
 from trimast.master.registry.state import RegistryState
+from trimast.master.server import change_watch
+from trimast.master.server.change_watch import CLUSTER, ChangeWatch, find_subject, job_subject
 from trimast.master.server.registry_codec import snapshot_chunks
 from trimast.master.server.registry_log import RegistryLog
 from trimast.master.views.job_rows import JobDetails, job_details
