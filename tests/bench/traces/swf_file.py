@@ -55,9 +55,9 @@ def read_trace(path: Path, processors: int | None = None) -> Trace:
     notes = Counter[str]()
     for number, line in enumerate(_read_text(path).split("\n"), start=1):
         content, _, comment = line.partition(";")
-        match comment.replace(":", " ").split():
-            case ["MaxProcs" | "MaxNodes" as name, value, *_] if value.isdecimal():
-                headers.setdefault(name, int(value))
+        words = comment.replace(":", " ").split()
+        if len(words) >= 2 and words[1].isdecimal():
+            headers.setdefault(words[0], int(words[1]))
         if not content.strip():
             continue
         try:
