@@ -113,11 +113,10 @@ def requeue(state: QueueContext, name: JobName, now_ms: int) -> None:
 
 def _begin_wait(state: PlanContext, job: JobRecord, now_ms: int) -> None:
     name = job.info.name
-    since_ms: int = state.clock_ms(now_ms)
-    if not state.jobs.starts.count(name):  # The registry does not show a start in flight.
-        since_ms = find_wait_start(state.registry.jobs, job, state.clock_ms(now_ms))
-    state.jobs.waiting.begin_wait(name, state.clock_ms(now_ms))
-    state.jobs.waiting.starving.add(name, since_ms)
+    waiting = state.jobs.waiting
+    waiting.begin_wait(name, state.clock_ms(now_ms))
+    since_ms = waiting.starving.since_ms.get(name) or find_wait_start(state, job, now_ms)
+    waiting.starving.add(name, since_ms)
     state.jobs.reservations.needs_review = True
 
 

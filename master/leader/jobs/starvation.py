@@ -8,32 +8,58 @@ from typing import Final
 
 from trimast.master.leader.jobs.interfaces import PlanContext
 from trimast.master.leader.jobs.memory.starving_jobs import Claim
-from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.state import JobsState
+from trimast.master.registry.state import RegistryState
 from trimast.model.jobs.info import JobInfo
 
 ALLOWANCE_FACTOR: Final = 2
 """A job should start before it has waited for this multiple of its time limit."""
 ALLOWANCE_MAX_MS: Final = 36 * 3_600_000
-"""No job gets a reservation before one of the same priority whose wait began this much earlier."""
+"""No job gets a reservation before a peer whose wait began this much earlier."""
 UNLIMITED_ALLOWANCE_MS: Final = 900_000
 """The allowance without a time limit. It is short, because such a job is never backfilled."""
 
 
-def find_wait_start(jobs: JobsState, job: JobRecord, clock_ms: ClusterMs) -> int:
+def find_wait_start(state: PlanContext, job: JobRecord, now_ms: int) -> int:
     """Return the cluster time from which the wait of a job counts, if it enters the queue now.
 
-    Until the job's first start, that follows from the registry, and so survives a failover.
+    Waits survive a failover. Otherwise, daily failovers could starve a job with a long allowance.
     """
-    if job.next or job.again:
+    clock_ms = state.clock_ms(now_ms)
+    if state.jobs.starts.count(job.info.name):
         return clock_ms
+    leading_ms = now_ms - state.jobs.rollouts.takeover_ms
+    since_ms: int = clock_ms
+    if not job.next:
+        since_ms = _find_release(state.registry.jobs, job)
+    elif leading_ms <= state.settings.agent_reregister_timeout_ms:
+        since_ms = _estimate_last_activity(state.registry, job) or clock_ms
+    return min(since_ms, clock_ms)
+
+
+def _estimate_last_activity(registry: RegistryState, job: JobRecord) -> int:
+    """Return when the job's first retry was due or its newest instance started or exited, or 0."""
+    jobs = registry.jobs
+    name = job.info.name
+    number = next(iter(jobs.waiting.get(name, ())), job.next - 1)
+    instance = jobs.instance(name, number)
+    if instance is None:
+        attempt = jobs.attempts.latest(name, number)
+        return attempt.ended_at_ms - job.submit_skew_ms if attempt else 0
+    if instance.is_running:
+        return registry.task_of_instance(name, number).launched_clock_ms
+    return instance.not_before_ms
+
+
+def _find_release(jobs: JobsState, job: JobRecord) -> int:
+    """Return when a job was submitted, or when its last dependency finished."""
     since_ms = job.submitted_clock_ms
     for dependency in job.info.policy.after:
         record = jobs.find(dependency.job)
         if record is not None and record.ended_at_ms is not None:
             since_ms = max(since_ms, record.ended_clock_ms)
-    return min(since_ms, clock_ms)  # A later time comes from a wrong clock before release 1.2.
+    return since_ms
 
 
 def make_claim(job: JobRecord, since_ms: int) -> Claim:

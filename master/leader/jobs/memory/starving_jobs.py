@@ -43,8 +43,7 @@ class StarvingJobs:
     _by_role: dict[str, list[Claim]] = field(default_factory=dict)
 
     def add(self, name: JobName, since_ms: int) -> None:
-        """Add a job. One that is known keeps its wait, but may have changed, and is ranked anew."""
-        since_ms = self.since_ms.get(name, since_ms)
+        """Add a job. One that is known may have changed, and so is ranked anew."""
         self._unlist(name)
         self.since_ms[name] = since_ms
         insort(self._unranked, (since_ms, name))
@@ -55,7 +54,6 @@ class StarvingJobs:
 
     def postpone(self, name: JobName, since_ms: int) -> None:
         """Withdraw the claim of a job, and count its wait from a later time."""
-        self._unlist(name)
         self.add(name, since_ms)
         self.postponed.add(name)
 

@@ -415,6 +415,23 @@ def test_a_shorter_peer_takes_a_reservation_over_only_while_explain_says_so(
     assert list(cluster.scheduler.reservations.by_job) == [holder]
 
 
+@pytest.mark.parametrize("result", [None, TaskState.FINISHED, TaskState.FAILED])
+def test_the_wait_of_a_job_that_has_run_survives_a_failover(result: TaskState | None) -> None:
+    cluster = with_agents(4)
+    run(cluster, "long", cpus=3)
+    run(cluster, WIDE, count=2, retries=1)
+    if result is not None:
+        cluster.submit(priority=1)
+        cluster.end("wide.0.0", state=result)
+    skip(cluster, RESERVE_AFTER_MS - MINUTE_MS)
+    cluster.elect()
+    cluster.connect("a1", an_agent(cpus=4))
+    skip(cluster)
+    assert not cluster.scheduler.reservations.by_job
+    skip(cluster, MINUTE_MS)
+    assert WIDE in cluster.scheduler.reservations.by_job
+
+
 def test_a_wait_for_a_dependency_is_no_starvation() -> None:
     cluster = with_agents(4)
     run(cluster, "long")
