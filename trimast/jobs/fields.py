@@ -237,8 +237,8 @@ class _CommonFields(TypedDict, total=False):
     "os!=old", "ssd"]`."""
     strategy: Literal["pack", "spread", "balance"] | None
     """Placement strategy: `pack` fills one agent after another, `spread` uses as many agents as
-    possible, and `balance` prefers the least loaded one. Default: `pack`; with `service`:
-    `spread`."""
+    possible, and `balance` prefers the least loaded one. Default: `pack`; for an array without
+    `cpus`: `balance`; with `service`: `spread`."""
     max_per_agent: int | None
     """Maximum number of instances on one agent. Range: 1 to 10000. Default: no limit."""
     after: list[str] | tuple[str, ...] | None

@@ -7,9 +7,10 @@ from msgspec.structs import replace
 
 from trimast.model.encodable import validate_storable
 from trimast.model.ids import ID_CHARS_MAX, AgentId
+from trimast.model.jobs.choices import Strategy
 from trimast.model.jobs.info import JobInfo, options_of, run_info, task_of
 from trimast.model.jobs.launch_rules import check_launch
-from trimast.model.jobs.parser import job_from_fields
+from trimast.model.jobs.parser import is_balanced_by_default, job_from_fields
 from trimast.model.jobs.validation import sample_ports
 from trimast.net.large_input import read_input
 
@@ -70,3 +71,16 @@ async def keep_grace_of_1_0(job: JobInfo, stored: JobInfo, document: str) -> Job
 def _sets_grace(document: str) -> bool:
     health = json.loads(document).get("health")
     return isinstance(health, dict) and "grace" in health
+
+
+async def keep_strategy_of_1_1(job: JobInfo, stored: JobInfo, document: str) -> JobInfo:
+    """Return a parsed array with the stored strategy, if that was its default in release 1.1."""
+    if job.policy.strategy is not Strategy.BALANCE or stored.policy.strategy is not Strategy.PACK:
+        return job
+    if stored.count > 1 and await read_input(len(document), _is_balanced_by_default, document):
+        return job.with_policy(strategy=Strategy.PACK)
+    return job
+
+
+def _is_balanced_by_default(document: str) -> bool:
+    return is_balanced_by_default(json.loads(document))

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from trimast.auth.principal import current_principal
 from trimast.master.api.errors import ApiError
 from trimast.master.api.jobs.listing import select_jobs
-from trimast.master.api.jobs.parser import keep_grace_of_1_0, parse_job
+from trimast.master.api.jobs.parser import keep_grace_of_1_0, keep_strategy_of_1_1, parse_job
 from trimast.master.api.jobs.responses import (
     JobActionResult,
     Submission,
@@ -226,6 +226,7 @@ class JobRoutes:
         job = bind_stored_files(call.registry, job, principal.uploader)
         if known := call.registry.jobs.records.get(job.name):
             job = await keep_grace_of_1_0(job, known.info, body)
+            job = await keep_strategy_of_1_1(job, known.info, body)
         command = SubmitJob(job, call.request_id, check_index=check_index, owner=owner)
         return await commit_job(call, command, self._hold_files)
 

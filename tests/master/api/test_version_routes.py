@@ -67,6 +67,14 @@ async def test_the_new_default_grace_is_no_change(edge: JobEdge, send: Send) -> 
 
 
 @served
+async def test_the_new_default_strategy_is_no_change(edge: JobEdge, send: Send) -> None:
+    array = {"name": "sweep", "command": "x", "count": 2}
+    for given, stored in (("pack", "pack"), (None, "pack"), ("balance", "balance")):
+        await send("POST /v1/jobs", {**array, "strategy": given})
+        assert edge.cluster.job("sweep").info.policy.strategy == stored
+
+
+@served
 async def test_a_rollback_to_evicted_files_is_refused(edge: JobEdge, send: Send) -> None:
     service = {"name": "web", "service": True, "command": "v1"}
     job = a_job(**service)

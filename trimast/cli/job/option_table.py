@@ -305,8 +305,8 @@ JOB_OPTIONS: Final = (
         "--strategy",
         "strategy",
         "Placement strategy: pack fills one agent after another, spread uses as many agents as "
-        "possible, and balance prefers the least loaded one.  [default: pack; with service: "
-        "spread]",
+        "possible, and balance prefers the least loaded one.  [default: pack; for an array "
+        "without cpus: balance; with service: spread]",
         kind="choice",
         choices=("pack", "spread", "balance"),
     ),

@@ -3,12 +3,14 @@
 from collections.abc import Mapping
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from trimast.model.checks import Check, HealthCheck, Probe, ProbeKind
 from trimast.model.command import CommandInfo, Uri
 from trimast.model.container import ContainerInfo
 from trimast.model.ids import AgentId, JobName, TaskId
 from trimast.model.jobs.arrays import parse_array
-from trimast.model.jobs.choices import COUNT_MAX, MEMORY_MIB, OomPolicy, Surge
+from trimast.model.jobs.choices import COUNT_MAX, MEMORY_MIB, OomPolicy, Strategy, Surge
 from trimast.model.jobs.containers import build_container
 from trimast.model.jobs.cron import Cron, check_cron
 from trimast.model.jobs.info import (
@@ -89,6 +91,8 @@ def job_from_fields(fields: Mapping[str, Any], default_store: str = "") -> JobIn
     policy = _build_policy(spec, update, array_limit)
     count = _choose_count(spec, items, policy.scale)
     is_array = bool(items) or count > 1 or policy.scale is not None
+    if count > 1 and is_balanced_by_default(fields):
+        policy = replace(policy, strategy=Strategy.BALANCE)
     cwd = spec.cwd or ""
     paths = (cwd, spec.output, spec.error, *outputs)
     run = JobRun(
@@ -111,6 +115,14 @@ def job_from_fields(fields: Mapping[str, Any], default_store: str = "") -> JobIn
     job = JobInfo(JobName(spec.name or ""), count, run, policy, encode_provenance(spec.provenance))
     check_job(job)
     return job
+
+
+def is_balanced_by_default(fields: Mapping[str, Any]) -> bool:
+    """Return whether an array with these fields gets the strategy `balance` without naming it.
+
+    The default of `cpus` says nothing about the load, and `pack` would put ten instances on a core.
+    """
+    return not any(fields.get(name) for name in ("cpus", "strategy", "service", "gang"))
 
 
 def _build_options(spec: JobSpec) -> ProcessOptions:

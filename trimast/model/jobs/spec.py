@@ -579,6 +579,7 @@ class JobSpec(Spec, frozen=True, kw_only=True):
         doc(
             "Placement strategy: `pack` fills one agent after another, `spread` uses as many agents"
             " as possible, and `balance` prefers the least loaded one.",
+            unset="`pack`; for an array without `cpus`: `balance`",
             default_with={"service": Strategy.SPREAD},
         ),
     ] = Strategy.PACK
