@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Final, NamedTuple
 
+from trimast.master.leader.allocator.scarcity import count_unneeded, scarce_names
 from trimast.master.leader.allocator.shares import times_within
 from trimast.master.leader.jobs.interfaces import Cluster
 from trimast.master.leader.jobs.memory.agent_index import Capacity, EligibleAgents
@@ -109,6 +110,7 @@ class Room:
         ports: The ports that were picked for the job and are no longer free.
         volume_slots: How many instances their volumes allow there.
         has_environment: Whether the job's environment is probably built there.
+        is_releasable: Whether it is an idle machine of a pool.
     """
 
     agent: AgentRecord
@@ -125,6 +127,7 @@ class Room:
     ports: list[int] = field(default_factory=list)
     volume_slots: int = _UNLIMITED
     has_environment: bool = False
+    is_releasable: bool = False
 
     @property
     def agent_id(self) -> AgentId:
@@ -199,6 +202,8 @@ class Snapshot:
             running=self.running_on(agent_id),
             is_failing=agent_id in self._failing,
             has_environment=agent_id in self._warm,
+            is_releasable=agent_id in cluster.registry.pool_machines
+            and _is_idle(cluster, agent_id),
             status=cluster.agents.status(agent_id),
             is_too_old=link is not None and link.runs_release_1_0 and self._reads_from_agents,
             can_bridge=link is None or link.can_bridge,
@@ -367,8 +372,19 @@ def eligible_agents(cluster: Cluster, job: JobInfo) -> Iterator[AgentId]:
     return (agent_id for _, agent_ids in _eligible_agents(cluster, job) for agent_id in agent_ids)
 
 
-def candidate_agents(cluster: Cluster, job: JobInfo) -> Iterator[AgentId]:
-    """Yield the ready agents that may have room now. `unschedulable_reason` has the last word."""
+def _is_idle(cluster: Cluster, agent_id: AgentId) -> bool:
+    account = cluster.ledger.accounts[agent_id]
+    return account.free == account.total
+
+
+def candidate_agents(
+    cluster: Cluster, job: JobInfo, *, only_idle: bool = False
+) -> Iterator[AgentId]:
+    """Yield the ready agents that may have room now. `unschedulable_reason` has the last word.
+
+    Agents with scarce resources that the job does not need come last.
+    """
+    needed = job.run.template.resources
     index = cluster.jobs.agents
     accounts = cluster.ledger.accounts
     agents = cluster.registry.agents
@@ -381,10 +397,16 @@ def candidate_agents(cluster: Cluster, job: JobInfo) -> Iterator[AgentId]:
             return agents[agent_id].satisfies(job)
         return False
 
+    def is_idle_and_fits(agent_id: AgentId) -> bool:
+        return _is_idle(cluster, agent_id) and fits(agent_id)
+
+    accepts = is_idle_and_fits if only_idle else fits
     selected = index.select(job.policy.constraints)
     if selected is not None:
-        return filter(fits, selected)
-    return index.search((job.run.template.resources, job.run.ports, job.policy.constraints), fits)
+        ranked = sorted(selected, key=lambda agent: count_unneeded(needed, selected[agent].total))
+        return filter(accepts, ranked)
+    key = (needed, job.run.ports, job.policy.constraints, only_idle)
+    return index.search(key, accepts, scarce_names(needed))
 
 
 def _eligible_agents(cluster: Cluster, job: JobInfo) -> list[tuple[int, list[AgentId]]]:

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator
 from copy import copy
 from typing import Final, NamedTuple
 
+from trimast.master.leader.allocator.scarcity import count_unneeded
 from trimast.master.leader.jobs.feasibility import Room, Snapshot, count_placeable
 from trimast.master.leader.jobs.interfaces import PlanContext
 from trimast.master.leader.jobs.memory.outlooks import NEVER_MS, Outlook, Slot
@@ -87,9 +88,10 @@ class AgentForecast:
         latest = likely
         if any(use.end.latest_ms != use.end.likely_ms for use in self._uses):
             latest = self._list_times(limit, lambda use: use.end.latest_ms)
+        unneeded = count_unneeded(self._job.run.template.resources, self._room.total)
         missing = missing_share(self._job, self._room)
         return [
-            Slot(likely_ms, latest_ms, missing, self.agent_id)
+            Slot(likely_ms, latest_ms, unneeded, missing, self.agent_id)
             for likely_ms, latest_ms in zip(likely, latest, strict=True)
             if likely_ms < NEVER_MS
         ]

@@ -4,6 +4,7 @@ from collections.abc import Iterable, Sequence
 from heapq import heapify, heappop, heappush
 from typing import Final
 
+from trimast.master.leader.allocator.scarcity import count_unneeded, measure_stranding, scarce_names
 from trimast.master.leader.jobs.feasibility import (
     Room,
     Snapshot,
@@ -35,7 +36,7 @@ class Placer:
         self._fitting: list[tuple[Score, Room]] = []
         for room in rooms:
             if unschedulable_reason(job, room) is None:
-                self._fitting.append((score(job.policy.strategy, room), room))
+                self._fitting.append((score(job, room), room))
         heapify(self._fitting)
 
     def place(self, count: int) -> dict[AgentId, int]:
@@ -48,8 +49,9 @@ class Placer:
         is_packing = self._job.policy.strategy is Strategy.PACK
         while count > 0 and self._fitting:
             _, room = heappop(self._fitting)
-            # The best agent to pack stays the best until it is full.
-            taken = count_placeable(self._job, room, count) if is_packing else 1
+            # The best agent to pack stays the best until it is full, unless that strands something.
+            stays_best = not self._fitting or (is_packing and not scarce_names(room.total))
+            taken = count_placeable(self._job, room, count) if stays_best else 1
             self._take(room, taken)
             placed[room.agent_id] = placed.get(room.agent_id, 0) + taken
             count -= taken
@@ -95,9 +97,10 @@ class Placer:
             room.free -= as_resources(picked)
             room.ports += picked
         room.running += count
+        room.is_releasable = False
         room.volume_slots -= count
         if unschedulable_reason(self._job, room) is None:
-            heappush(self._fitting, (score(self._job.policy.strategy, room), room))
+            heappush(self._fitting, (score(self._job, room), room))
 
 
 def place_with_volumes(
@@ -145,23 +148,42 @@ def find_home(registry: RegistryState, job: JobInfo, number: int) -> AgentId | N
 
 
 _LEFT: Final = (EndReason.MOVED, EndReason.NEVER_STARTED)
-Score = tuple[int, int, int, AgentId]
+Score = tuple[int, tuple[int, ...], AgentId]
 """The agent id breaks ties, so that placement is deterministic."""
 
 _WHOLE: Final = 1 << 20
+_CORE_MILLI: Final = 1_000
 
 
-def score(placement: Strategy, room: Room) -> Score:
-    """Return the rank of an agent for the next instance. The lowest is the best."""
+def score(job: JobInfo, room: Room) -> Score:
+    """Return the rank of an agent that has room for the next instance. The lowest is the best."""
+    unneeded = 0
+    stranded = 0
+    if scarce_names(room.total):
+        unneeded = count_unneeded(job.run.template.resources, room.total)
+        stranded = measure_stranding(job.run.template.resources, room.total, room.free)
+    return unneeded, _rank_by_strategy(job, room, stranded), room.agent_id
+
+
+def _rank_by_strategy(job: JobInfo, room: Room, stranded: int) -> tuple[int, ...]:
     free = scarcest_free(room.total, room.free)
     must_build = not room.has_environment
-    match placement:
+    match job.policy.strategy:
         case Strategy.PACK:
-            return must_build, free, 0, room.agent_id
+            return stranded, must_build, free
         case Strategy.SPREAD:
-            return room.running, -free, must_build, room.agent_id
+            return room.running, stranded, -free, must_build
         case Strategy.BALANCE:
-            return -free, must_build, 0, room.agent_id
+            if _lacks_core(job, room):
+                return True, -free, must_build
+            # A trickle of instances must not keep every machine of a pool in use.
+            return False, room.is_releasable, stranded, -free, must_build
+
+
+def _lacks_core(job: JobInfo, room: Room) -> bool:
+    """Return whether no core is free if each instance of the job uses at least a whole one."""
+    unreserved_milli = max(0, _CORE_MILLI - job.run.template.resources.scalar_milli("cpus"))
+    return room.free.scalar_milli("cpus") - room.running * unreserved_milli < _CORE_MILLI
 
 
 def missing_share(job: JobInfo, room: Room) -> int:

@@ -10,10 +10,17 @@ from itertools import islice, takewhile
 from typing import Final, Protocol
 
 from trimast.master.leader.allocator.ledger import holder_of
+from trimast.master.leader.allocator.scarcity import count_unneeded
 from trimast.master.leader.effects import LeaderEffect, SendOrder, propose
 from trimast.master.leader.events import CommandDecided
 from trimast.master.leader.interfaces import Proposer
-from trimast.master.leader.jobs.feasibility import Snapshot, assess, jobs_of
+from trimast.master.leader.jobs.feasibility import (
+    Snapshot,
+    assess,
+    candidate_agents,
+    count_placeable,
+    jobs_of,
+)
 from trimast.master.leader.jobs.interfaces import Cluster, PlanContext, PlanMemory
 from trimast.master.leader.jobs.memory.pace import Pace
 from trimast.master.leader.jobs.memory.proposals import PendingPrefetches
@@ -39,7 +46,10 @@ from trimast.model.refusal import Refused
 WAIT_MAX_MS: Final = 2_000
 """A prefetched task that has not started after this time is revoked."""
 RIVALS_MAX: Final = 20
-"""A role with more waiting jobs than this is assumed to have one that fits."""
+"""A role with more waiting jobs than this is assumed to have one that fits.
+
+It is also the most agents that are examined for a better place.
+"""
 REVOKED_MAX: Final = 500
 """The most tasks to revoke in one event loop iteration. The others start shortly."""
 
@@ -177,7 +187,7 @@ def _is_next(state: PlanContext, job: JobRecord, task: TaskRecord, now_ms: int) 
     # One failure is enough: a broken agent would fail a whole queue before any backoff.
     if agent_id in state.jobs.failing.streaks.get(info.name, {}):
         return False
-    if not _could_follow(state, info, task):
+    if not _could_follow(state, info, task) or _has_plainer_agent(state, info, agent_id):
         return False
     # A prefetch bypasses the allocation, so it must win both of its contests: this one within the
     # role, and the one among roles and frameworks below.
@@ -204,6 +214,18 @@ def _is_next(state: PlanContext, job: JobRecord, task: TaskRecord, now_ms: int) 
         now_ms=now_ms,
         offered=offered,
     )
+
+
+def _has_plainer_agent(cluster: Cluster, job: JobInfo, agent_id: AgentId) -> bool:
+    """Return whether an agent with fewer unneeded scarce resources has room for an instance."""
+    needed = job.run.template.resources
+    unneeded = count_unneeded(needed, cluster.ledger.accounts[agent_id].total)
+    if not unneeded:
+        return False
+    snapshot = Snapshot(cluster, job)
+    rooms = map(snapshot.add, islice(candidate_agents(cluster, job), RIVALS_MAX))
+    plainer = takewhile(lambda room: count_unneeded(needed, room.total) < unneeded, rooms)
+    return any(count_placeable(job, room, 1) for room in plainer)
 
 
 def _could_follow(cluster: Cluster, job: JobInfo, task: TaskRecord) -> bool:

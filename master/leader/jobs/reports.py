@@ -7,11 +7,11 @@ from msgspec.structs import replace
 
 from trimast.master.leader.effects import LeaderEffect, SendOrder, propose
 from trimast.master.leader.events import CommandDecided
-from trimast.master.leader.jobs.feasibility import eligible_agents
 from trimast.master.leader.jobs.interfaces import Cluster, QueueContext
 from trimast.master.leader.jobs.memory.pace import Pace
 from trimast.master.leader.jobs.memory.rollouts import Rollouts
 from trimast.master.leader.jobs.prefetch import prefetch_behind
+from trimast.master.leader.jobs.probes import judge_failure
 from trimast.master.leader.jobs.queue_updates import on_services_changed, update_jobs
 from trimast.master.leader.jobs.replacements import keep_room_for_replacements
 from trimast.master.leader.jobs.stops import kill_tasks, stop_if_cancelled
@@ -148,7 +148,7 @@ def _record_result(
     """Note agents on which all instances of a job fail."""
     name = instance_id.job
     if update.state is TaskState.FINISHED:
-        cluster.jobs.failing.record_success(name, update.agent_id)
+        cluster.jobs.failing.record_success(name, update.agent_id, instance_id.number)
         _record_work_done(cluster.registry.jobs, rollouts, instance_id, update)
     job = cluster.registry.jobs.records.get(name)
     if update.state is not TaskState.FAILED or job is None:
@@ -158,11 +158,7 @@ def _record_result(
     is_current = instance is None or instance.version == job.version
     if rollout is not None and update.message and is_current:
         rollout.last_error = update.message
-    if cluster.jobs.failing.record_failure(name, update.agent_id, now_ms):
-        failing = cluster.jobs.failing.of(name)
-        # If every agent fails the job, the job is to blame, and avoiding agents cannot help.
-        if all(agent_id in failing for agent_id in eligible_agents(cluster, job.info)):
-            cluster.jobs.failing.faulty_jobs.add(name)
+    judge_failure(cluster, job.info, instance_id.number, update.agent_id, now_ms)
 
 
 def _record_work_done(

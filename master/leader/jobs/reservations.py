@@ -13,6 +13,7 @@ from functools import cache
 from typing import Final
 
 from trimast.master.leader.allocator.role_tree import RoleTree
+from trimast.master.leader.allocator.scarcity import count_unneeded
 from trimast.master.leader.allocator.shares import WHOLE_CLUSTER, dominant_share
 from trimast.master.leader.effects import LeaderEffect, propose
 from trimast.master.leader.jobs import preemption
@@ -424,6 +425,9 @@ def find_next_slots(cluster: Cluster, job: JobInfo, wanted: int) -> Counter[Agen
         return Counter()
     able = [room.agent_id for room in best_case.rooms.values() if count_placeable(job, room, 1)]
     able.sort(key=lambda agent_id: (missing_share(job, rooms[agent_id]), agent_id))
+    able.sort(
+        key=lambda agent_id: count_unneeded(job.run.template.resources, rooms[agent_id].total)
+    )
     if _lacks_quota(cluster, job):
         return Counter(able[:wanted])  # Further slots would idle at the expense of other roles.
     return Counter(able[:SLOTS_MAX])

@@ -104,6 +104,11 @@ class JobScheduler:
         """Return the number of a job's instances that are running or proposed."""
         return self.jobs.number_running(name) + self.starts.count(name)
 
+    def is_proposed(self, name: JobName, number: int) -> bool:
+        """Return whether a start or a prefetch of this instance is in flight."""
+        is_starting = number in self.starts.numbers.get(name, ())
+        return is_starting or number in self.prefetches.numbers.get(name, ())
+
     def is_down_in_update(self, name: JobName) -> bool:
         """Return whether an instance of a service waits during its rolling update or restart."""
         return name in self.rollouts.by_job and name in self.jobs.waiting

@@ -5,6 +5,7 @@ then chooses among all agents.
 """
 
 from collections.abc import Collection, Mapping, Sequence
+from itertools import islice
 from typing import Final, NamedTuple, Protocol
 
 from trimast.master.leader.allocator.ledger import OfferLedger
@@ -26,6 +27,7 @@ from trimast.master.leader.jobs.feasibility import (
 from trimast.master.leader.jobs.interfaces import Cluster, QueueContext, QueueMemory
 from trimast.master.leader.jobs.memory.pace import Pace
 from trimast.master.leader.jobs.placement import Placer, find_home, place_with_volumes
+from trimast.master.leader.jobs.probes import choose_probe
 from trimast.master.leader.jobs.queue_updates import quota_left, requeue, update_jobs, withdraw
 from trimast.master.leader.jobs.volume_pins import PINNED_MAX
 from trimast.master.leader.run_orders import run_task
@@ -34,7 +36,7 @@ from trimast.master.registry.jobs.records import Instance, JobRecord
 from trimast.master.registry.jobs.starts import AgentAssignment, StartInstances, limits_on
 from trimast.master.registry.jobs.targets import split_by_version
 from trimast.master.registry.records import TaskRecord
-from trimast.model.ids import AgentId
+from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.choices import Strategy
 from trimast.model.jobs.info import JobInfo
 from trimast.model.jobs.validation import count_copied_parts
@@ -65,6 +67,8 @@ class StartMemory(QueueMemory, Protocol):
     """Adds the choice of ports and the record of a proposed start."""
 
     ports: PortPicker
+
+    def is_proposed(self, name: JobName, number: int) -> bool: ...
 
     def begin_start(self, job: JobInfo, start: StartInstances) -> None: ...
 
@@ -217,6 +221,9 @@ def _search(snapshot: Snapshot, count: int) -> None:
             missing -= 1
         if not missing:
             break
+    if not missing and job.policy.strategy is Strategy.BALANCE:
+        for agent_id in islice(candidate_agents(snapshot.cluster, job, only_idle=True), count):
+            snapshot.add(agent_id)
 
 
 def _place(
@@ -247,7 +254,9 @@ def _place(
     # Only a success clears a failing agent, so it must get an instance now and then.
     is_probing = bool(new) or not placed
     if is_probing and (agent_id := _probe_failing_agent(state.jobs, snapshot, now_ms)) is not None:
-        probe = new.pop(0) if new else numbers[0]
+        streak = state.jobs.failing.long_streaks[job.name][agent_id]
+        probe = _take_probe(state, job, new, len(streak.probes)) if new else numbers[0]
+        streak.probes.add(probe)
         placed.setdefault(agent_id, []).append(probe)
     for agent_id, count in placer.place(len(new)).items():
         placed.setdefault(agent_id, []).extend(new[:count])
@@ -276,9 +285,19 @@ def _probe_failing_agent(scheduler: StartMemory, snapshot: Snapshot, now_ms: int
         found = Placer(job, [room], scheduler.ports).place(1)
         room.is_failing = True
         if found:
-            scheduler.failing.delay_next_try(streak, now_ms)
+            streak.back_off(now_ms)
             return agent_id
     return None
+
+
+def _take_probe(state: StartContext, job: JobInfo, new: list[int], earlier_probes: int) -> int:
+    """Return an instance for a failing agent, and shorten `new` by one to stay within limits."""
+    record = state.registry.jobs.records[job.name]
+    probe = choose_probe(state.registry, record, new[0], earlier_probes)
+    if state.jobs.is_proposed(job.name, probe) or find_home(state.registry, job, probe):
+        probe = new[0]
+    new.remove(probe if probe in new else new[-1])
+    return probe
 
 
 def _place_gang(
@@ -319,6 +338,8 @@ def _promise(
         needed = _times(info.run.template.resources, len(started), assignment.ports)
         state.ledger.promise(agent_id, jobs_of(info.policy.role), needed)
         starts.append(assignment)
+        if info.policy.strategy is Strategy.BALANCE and len(snapshot.rooms) >= SAMPLE:
+            state.jobs.agents.mark_freed(agent_id)  # The next sample has other agents.
     # The command carries the version and the limits that it was planned with, so that it is refused
     # if they change before it is applied.
     limits = limits_on(state.registry, info.policy.role)

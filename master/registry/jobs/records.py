@@ -585,6 +585,11 @@ class JobRecord(Value):
         bit = 1 << number
         return replace(self, again=self.again & ~bit, withdrawn=self.withdrawn | bit)
 
+    def unstarted_below(self, end: int) -> int:
+        """Return the bit set of the unstarted instances below `end`, which is at most `count`."""
+        new = (-1 << self.next) & ~self.withdrawn
+        return (self.again | new) & ((1 << end) - 1)
+
     def is_unstarted(self, number: int) -> bool:
         """Return whether this instance has no result and no open attempt, and is still to run."""
         is_new = number >= self.next and not self.withdrawn >> number & 1

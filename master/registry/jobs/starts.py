@@ -212,6 +212,11 @@ def with_attempt(job: JobRecord, task: TaskRecord) -> JobRecord:
     return replace(job, highest_attempt=attempt)
 
 
+def can_skip_ahead(state: RegistryState, job: JobRecord) -> bool:
+    """Return whether a new instance may start before those with lower numbers, as a probe does."""
+    return state.has_rules_of_1_2 and not job.info.policy.is_service and not job.has_mixed_versions
+
+
 def open_instances(
     state: RegistryState, job: JobRecord, numbers: Iterable[int]
 ) -> tuple[JobRecord, dict[int, Instance]]:
@@ -233,6 +238,8 @@ def open_instances(
                     job = job.starting_at(job.highest_attempt + 1)
             elif number == job.first_new < job.info.count:
                 job = replace(job, next=number + 1)
+            elif job.is_unstarted(number) and can_skip_ahead(state, job):
+                job = replace(job, next=number + 1, again=job.unstarted_below(number))
             else:
                 continue  # It has a result.
             instance = Instance(attempt=job.first_attempt - 1, is_running=False)

@@ -678,7 +678,7 @@ def _validate_change(job: JobRecord, info: JobInfo) -> str | None:
     if not info.runs_like(job.info):
         return f"there is another job {name}, and only services can be updated; {hint}"
     if info.count < job.next:
-        return f"count: {job.next} instances of {name} have started already"
+        return f"count: instance {job.next - 1} of {name} has started already"
     if info.count < job.withdrawn.bit_length():
         return f"count: must include the cancelled instance {job.withdrawn.bit_length() - 1}"
     return None

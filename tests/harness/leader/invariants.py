@@ -218,14 +218,24 @@ def check_strategy(
     instances = registry.jobs.instances.get(job.name, {})
     avoided = {number: each.avoid for number, each in instances.items() if each.avoid}
     for on in (on for on in start.starts if on.agent_id not in failing):
+        kinds = _count_scarce(registry, on.agent_id)
+        shunned = {each for agents in avoided.values() for each in agents}
+        better = [each for each in set(spare) - shunned if _count_scarce(registry, each) < kinds]
+        require(not better, "strategy", f"{job.name} wastes {on.agent_id} and not {better}")
         if job.policy.strategy is Strategy.SPREAD and avoided.keys().isdisjoint(start.numbers):
-            better = [each for each in spare if running[each] < running[on.agent_id] - 1]
+            alike = [each for each in spare if _count_scarce(registry, each) <= kinds]
+            better = [each for each in alike if running[each] < running[on.agent_id] - 1]
             require(not better, "strategy", f"{job.name} crowds {on.agent_id} and not {better}")
         for number in () if job.policy.is_gang else on.numbers:
             if on.agent_id in avoided.get(number, ()):
                 better = [each for each in spare if each not in avoided[number]]
                 detail = f"{job.name}.{number} returns to {on.agent_id} and not to {better}"
                 require(not better, "strategy", detail)
+
+
+def _count_scarce(registry: RegistryState, agent_id: AgentId) -> int:
+    scalars = registry.agents[agent_id].info.resources.scalars
+    return sum(name not in ("cpus", "mem", "disk") for name, _ in scalars)
 
 
 def check_availability(state: LeaderState, stop: StopInstances, clock_ms: ClusterMs) -> None:

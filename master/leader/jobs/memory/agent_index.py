@@ -3,9 +3,11 @@
 from bisect import bisect_left
 from collections.abc import Callable, Hashable, Iterable, Iterator
 from dataclasses import dataclass, field
+from heapq import merge
 from itertools import filterfalse
 from typing import Final, NamedTuple
 
+from trimast.master.leader.allocator.scarcity import scarce_names
 from trimast.model.attributes import Attribute
 from trimast.model.ids import AgentId
 from trimast.model.jobs.info import Constraint
@@ -44,13 +46,51 @@ class EligibleAgents:
 
 
 @dataclass(slots=True)
-class AgentIndex:
-    """The ready agents by capacity, and in the order in which their resources were freed.
+class _FreeList:
+    """Agents with free resources, in the order in which these were freed.
 
     Invariants:
-        - `_freed` is sorted by position, and has at most one current entry for each agent.
+        - `entries` is sorted by position. An entry is outdated unless `position_of` agrees with it.
         - No agent before the cursor of a search fits. Freeing resources moves an agent behind all
           cursors, so no search misses it.
+    """
+
+    entries: list[tuple[int, AgentId]] = field(default_factory=list)
+    position_of: dict[AgentId, int] = field(default_factory=dict)
+    cursors: dict[Hashable, int] = field(default_factory=dict)
+
+    def append(self, position: int, agent_id: AgentId) -> None:
+        # Compacting only when half of the entries are outdated takes amortized constant time.
+        if len(self.entries) > 2 * len(self.position_of) + 16:
+            self.entries = [entry for entry in self.entries if self._is_current(*entry)]
+        self.entries.append((position, agent_id))
+        self.position_of[agent_id] = position
+
+    def search(
+        self, key: Hashable, fits: Callable[[AgentId], bool]
+    ) -> Iterator[tuple[int, AgentId]]:
+        if len(self.cursors) >= CURSORS_MAX:
+            self.cursors.clear()  # A search without a cursor is slower, but finds the same.
+        entries = self.entries
+        last_position, _ = entries[-1]
+        has_found = False
+        for at in range(bisect_left(entries, (self.cursors.get(key, 0),)), len(entries)):
+            position, agent_id = entries[at]
+            if self._is_current(position, agent_id) and fits(agent_id):
+                if not has_found:
+                    has_found = True
+                    self.cursors[key] = position
+                yield position, agent_id
+        if not has_found:
+            self.cursors[key] = last_position + 1
+
+    def _is_current(self, position: int, agent_id: AgentId) -> bool:
+        return self.position_of.get(agent_id) == position
+
+
+@dataclass(slots=True)
+class AgentIndex:
+    """The ready agents by capacity, and in the order in which their resources were freed.
 
     Attributes:
         groups: The attributes of the agents with each capacity.
@@ -68,15 +108,13 @@ class AgentIndex:
     scanned: int = 0
     _by_attribute: dict[_AttributeKey, dict[AgentId, None]] = field(default_factory=dict)
     _capacity_of: dict[AgentId, Capacity] = field(default_factory=dict)
-    _freed: list[tuple[int, AgentId]] = field(default_factory=list)
-    """Entries whose position differs from that in `_position_of` are outdated."""
-    _position_of: dict[AgentId, int] = field(default_factory=dict)
-    _cursors: dict[Hashable, int] = field(default_factory=dict)
+    _free: dict[frozenset[str], _FreeList] = field(default_factory=dict)
+    """The agents with each combination of scarce resources. No list is empty."""
 
     @property
     def has_free(self) -> bool:
         """Whether any agent may have free resources."""
-        return bool(self._position_of)
+        return bool(self._free)
 
     def add(self, agent_id: AgentId, capacity: Capacity, attributes: tuple[Attribute, ...]) -> None:
         self.remove(agent_id)
@@ -127,46 +165,50 @@ class AgentIndex:
         self.added.clear()
 
     def mark_freed(self, agent_id: AgentId) -> None:
+        """Move an agent to the end of every search."""
         if agent_id not in self._capacity_of:
             return
-        # Compacting only when half of the entries are outdated takes amortized constant time.
-        if len(self._freed) > 2 * len(self._position_of) + 16:
-            self._freed = [entry for entry in self._freed if self._is_current(*entry)]
-        self._freed.append((self.position, agent_id))
-        self._position_of[agent_id] = self.position
+        scarce = scarce_names(self._capacity_of[agent_id].total)
+        if scarce not in self._free:
+            self._free[scarce] = _FreeList()
+        self._free[scarce].append(self.position, agent_id)
         self.position += 1
 
     def mark_full(self, agent_id: AgentId) -> None:
-        self._position_of.pop(agent_id, None)
+        if agent_id not in self._capacity_of:
+            return
+        scarce = scarce_names(self._capacity_of[agent_id].total)
+        if (free_list := self._free.get(scarce)) is not None:
+            free_list.position_of.pop(agent_id, None)
+            if not free_list.position_of:
+                del self._free[scarce]
 
-    def search(self, key: Hashable, fits: Callable[[AgentId], bool]) -> Iterator[AgentId]:
-        """Yield the agents that fit, those that have been free for longest first.
+    def search(
+        self, key: Hashable, fits: Callable[[AgentId], bool], needed: frozenset[str] = frozenset()
+    ) -> Iterator[AgentId]:
+        """Yield the agents that fit, those with the fewest kinds of scarce resources first.
+
+        Among equals, those that have been free for longest come first.
 
         Args:
             key: Identifies `fits`, whose result may turn true only when resources are freed. The
                 next search with this key resumes at the first agent that did fit.
+            needed: The scarce resources without which no agent fits.
         """
-        if len(self._cursors) >= CURSORS_MAX:
-            self._cursors.clear()  # A search without a cursor is slower, but finds the same.
-        freed = self._freed
-        has_found = False
-        for at in range(bisect_left(freed, (self._cursors.get(key, 0),)), len(freed)):
-            position, agent_id = freed[at]
-            if self._is_current(position, agent_id) and fits(agent_id):
-                if not has_found:
-                    has_found = True
-                    self._cursors[key] = position
+        by_kinds: dict[int, list[_FreeList]] = {}
+        for scarce, free_list in self._free.items():
+            if needed <= scarce:
+                by_kinds.setdefault(len(scarce), []).append(free_list)
+        for kinds in sorted(by_kinds):
+            searches = [free_list.search(key, fits) for free_list in by_kinds[kinds]]
+            for _, agent_id in merge(*searches):
                 yield agent_id
-        if not has_found:
-            self._cursors[key] = self.position
 
     def prune_cursors(self, unfinished_jobs: int) -> None:
         """Drop the cursors if most of them must belong to jobs that have finished."""
-        if len(self._cursors) > CURSORS_PER_JOB_MAX * unfinished_jobs:
-            self._cursors.clear()
-
-    def _is_current(self, position: int, agent_id: AgentId) -> bool:
-        return self._position_of.get(agent_id) == position
+        for free_list in self._free.values():
+            if len(free_list.cursors) > CURSORS_PER_JOB_MAX * unfinished_jobs:
+                free_list.cursors.clear()
 
 
 def _keys_of(attributes: Iterable[Attribute]) -> set[_AttributeKey]:

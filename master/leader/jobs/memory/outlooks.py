@@ -12,11 +12,13 @@ class Slot(NamedTuple):
     """Future room for one instance. The best slots sort first. A time in the past means now.
 
     Attributes:
+        unneeded: The kinds of scarce resources on the agent that the job does not need.
         missing_share: What the agent lacks for an instance at present.
     """
 
     likely_ms: int
     latest_ms: int
+    unneeded: int
     missing_share: int
     agent_id: AgentId
 

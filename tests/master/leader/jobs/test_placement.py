@@ -3,9 +3,11 @@
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
-from tests.harness.leader.job_cluster import an_agent
+from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.leader.stepped_cluster import with_agents
+from trimast.master.leader.jobs import starts
 from trimast.master.leader.jobs.feasibility import Room
 from trimast.master.leader.jobs.placement import Placer, find_home
 from trimast.master.registry.jobs.records import StopReason
@@ -16,6 +18,7 @@ from trimast.model.jobs.choices import ENVIRONMENT_ARCHIVE
 from trimast.model.jobs.info import JobInfo
 from trimast.model.jobs.parser import job_from_fields
 from trimast.model.ports import PortPicker, as_resources, ports_in
+from trimast.model.resource_syntax import resources_from_text
 from trimast.model.resources import Resources
 from trimast.model.task_lifecycle import TaskState
 
@@ -132,3 +135,83 @@ def test_an_agent_with_the_environment_is_preferred(strategy: str, digit: str, c
     cluster.end("first.0.0")
     cluster.submit(name="second", strategy=strategy, **with_environment(digit * 64))
     assert list(cluster.running[AgentId(chosen)]) == ["second.0.0"]
+
+
+def with_machines(*machines: str) -> JobCluster:
+    cluster = JobCluster()
+    for number, text in enumerate(machines):
+        resources = resources_from_text(f"mem:100000;{text}")
+        cluster.connect(f"a{number}", replace(an_agent(), resources=resources))
+    return cluster
+
+
+def loads(cluster: JobCluster) -> list[int]:
+    return [len(tasks) for tasks in cluster.running.values()]
+
+
+@pytest.fixture
+def small_sample(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(starts, "SAMPLE", 2)
+    monkeypatch.setattr(starts, "STARTED_MAX", 2)
+
+
+@pytest.mark.usefixtures("small_sample")
+@pytest.mark.parametrize("strategy", ["pack", "spread", "balance"])
+@pytest.mark.parametrize("kind", [{}, {"gang": True}, {"service": True}])
+def test_work_takes_scarce_machines_last(strategy: str, kind: dict[str, bool]) -> None:
+    cluster = with_machines(*["cpus:2;gpus:1", "cpus:8;fpga:1"] * 3, "cpus:2", "cpus:2")
+    cluster.submit(count=5, strategy=strategy, **kind)
+    cluster.wait(100)
+    assert loads(cluster)[6:] == [2, 2]
+    assert len(cluster.all_running) == 5
+
+
+def test_short_instances_leave_a_gpu_machine_when_another_has_room() -> None:
+    cluster = with_machines("cpus:1;gpus:1")
+    cluster.set_role("team", limit="cpus:1")
+    cluster.submit(count=5_000, role="team")
+    for _ in range(50):
+        cluster.end(*cluster.all_running, wait_ms=10)
+    assert cluster.prefetched
+    cluster.connect("plain")
+    for _ in range(100):
+        cluster.end(*cluster.all_running, wait_ms=10)
+    cluster.wait(100)
+    assert loads(cluster) == [0, 1]
+
+
+@pytest.mark.parametrize("strategy", ["pack", "spread", "balance"])
+def test_free_gpus_keep_their_cpus(strategy: str) -> None:
+    cluster = with_machines("cpus:4;gpus:2", "cpus:8;gpus:2")
+    cluster.submit(name="large", cpus=4, gpus=1, strategy=strategy)
+    cluster.submit(name="small", cpus=2, gpus=1, count=3)
+    assert loads(cluster) == [2, 2]
+
+
+@pytest.mark.usefixtures("small_sample")
+def test_an_array_without_cpus_uses_idle_machines_first() -> None:
+    cluster = with_machines(*["cpus:2"] * 6)
+    cluster.submit(name="other", count=4, cpus=0.1, max_per_agent=1)
+    cluster.submit(name="few", count=2, cpus=None)
+    assert loads(cluster) == [1] * 6
+    cluster.submit(name="many", count=18, cpus=None)
+    cluster.wait(200)
+    assert loads(cluster) == [4] * 6
+
+
+@pytest.mark.parametrize(("count", "used"), [(2, 1), (3, 2), (16, 3)])
+def test_an_array_without_cpus_leaves_spare_machines_of_a_pool_idle(count: int, used: int) -> None:
+    rooms = [a_room(name, 2, cpus=2) for name in ("a1", "a2", "a3")]
+    for room in rooms:
+        room.is_releasable = True
+    assert len(a_placer(a_job(cpus=None, count=count), rooms).place(count)) == used
+
+
+def test_a_starving_job_reserves_a_plain_machine_if_that_is_as_early() -> None:
+    cluster = with_machines("cpus:2;gpus:1", "cpus:2")
+    cluster.submit(name="holder", count=2, cpus=2, time_limit="1h")
+    for task_id in cluster.all_running:
+        cluster.run(task_id)
+    name = cluster.submit(cpus=2)
+    cluster.wait(310_000)
+    assert list(cluster.leader.state.jobs.reservations.by_job[name].agents) == ["a1"]

@@ -103,7 +103,7 @@ def test_an_agent_is_failing_after_some_failures_in_a_row() -> None:
 
 def test_a_success_clears_it() -> None:
     agents = failing(FAILURES_MAX)
-    agents.record_success(JOB, AGENT)
+    agents.record_success(JOB, AGENT, 0)
     assert agents.of(JOB) == {}
     assert not agents.record_failure(JOB, AGENT, now_ms=0)
 
