@@ -17,6 +17,9 @@ from trimast.master.leader.periodic import ON_DEMAND, PeriodicTask
 from trimast.master.leader.settings import LeaderSettings
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.clock import ClusterMs
+from trimast.master.registry.jobs.cohorts import Cohort
+from trimast.master.registry.jobs.dependencies import pending_dependencies
+from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.jobs.targets import split_by_version
 from trimast.master.registry.records import Participant
 from trimast.master.registry.state import RegistryState
@@ -27,6 +30,8 @@ from trimast.model.resources import NOTHING
 
 RESUMED_MAX: Final = 100
 """The most jobs to read in one event loop iteration."""
+SKIPPED_PER_JOB: Final = 10
+"""Skipping this many dormant cohorts costs about as much as reading one job."""
 REMAINDER_AFTER_MS: Final = 500
 REMAINDER_PAUSE_MS: Final = 15
 """The jobs that cannot be next are read later, and with pauses, to leave the CPU to the starts."""
@@ -169,12 +174,36 @@ def _read_next_job(state: LeaderState, now_ms: int) -> None:
     if inheritance.individuals:
         _resume_individual(state, inheritance.individuals.popleft(), now_ms)
     elif inheritance.cohorts:
-        if head := inheritance.open_cohort(jobs.census, inheritance.cohorts.popleft()):
-            update_jobs(state, (head,), now_ms)
+        _read_next_head(state, now_ms)
     else:
         name = inheritance.remainder.popleft()
         if name not in jobs.finished:
             update_jobs(state, (name,), now_ms)
+
+
+def _read_next_head(state: LeaderState, now_ms: int) -> None:
+    inheritance = state.jobs.inheritance
+    jobs = state.registry.jobs
+    for _ in range(min(SKIPPED_PER_JOB, len(inheritance.cohorts))):
+        cohort = inheritance.cohorts.popleft()
+        if not _is_dormant(jobs, cohort):
+            if head := inheritance.open_cohort(jobs.census, cohort):
+                update_jobs(state, (head,), now_ms)
+            return
+
+
+def _is_dormant(jobs: JobsState, cohort: Cohort) -> bool:
+    """Return whether all members wait for a release or a dependency, which will requeue them."""
+    if cohort.is_held:
+        return True
+    if not cohort.policy.after:
+        return False
+    indexes = jobs.census.cohorts.get(cohort)
+    if indexes is None:
+        return True
+    # A dependency may have been submitted again, and then holds up only the younger members.
+    oldest = min(indexes, key=indexes.__getitem__)
+    return bool(pending_dependencies(jobs, jobs.records[oldest]))
 
 
 def _resume_individual(state: LeaderState, name: JobName, now_ms: int) -> None:

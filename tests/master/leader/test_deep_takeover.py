@@ -22,6 +22,7 @@ VARIANTS: list[dict[str, Any]] = [
     {"priority": -5, "cpus": 2},
     {"count": 2, "gang": True},
     {"after": ["blocker"]},
+    {"after": ["blocker"], "priority": 7},
     {"constraints": ["rack=none"]},
     {"time_limit": "1h"},
 ]
