@@ -79,6 +79,9 @@ def schedule_review(state: LeaderState, now_ms: int) -> None:
 
 def maintain_reservations(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Take one step of the pass that drops, moves and makes reservations."""
+    if not state.jobs.inheritance.is_order_known:  # An unread job may have the first claim.
+        state.reschedule(PeriodicTask.MAINTAIN_RESERVATIONS, now_ms, is_more=False)
+        return []
     reservations = state.jobs.reservations
     reservations.now_ms = now_ms
     if reservations.maintenance is None:

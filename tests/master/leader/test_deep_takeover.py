@@ -8,6 +8,8 @@ import pytest
 from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.registry.census import check_census
 from trimast.master.leader import takeover
+from trimast.master.leader.jobs.reservations import RESERVE_AFTER_MS
+from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.registry.jobs.submission import ControlJob, JobAction
 from trimast.model.ids import JobName
 
@@ -69,3 +71,26 @@ def test_the_order_of_starts_does_not_depend_on_how_much_was_read(
     monkeypatch.setattr(takeover, "RESUMED_MAX", 1)
     monkeypatch.setattr(takeover, "REMAINDER_AFTER_MS", 3_600_000)
     assert list_starts_after_takeover(seed) == expected
+
+
+@pytest.mark.parametrize("blocker_cpus", [1, 4])
+def test_no_job_gets_room_before_a_more_urgent_one_has_been_read(
+    blocker_cpus: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(takeover, "RESUMED_MAX", 2)
+    cluster = JobCluster()
+    agent_id = cluster.connect("a1", AGENT_INFO)
+    cluster.submit(name="blocker", cpus=blocker_cpus)
+    cluster.disconnect(agent_id)
+    cluster.submit(name="older", cpus=4)
+    cluster.submit(name="urgent", cpus=4, priority=5)
+    cluster.now_ms += RESERVE_AFTER_MS
+    cluster.elect()
+    state = cluster.leader.state
+    state.due_ms[PeriodicTask.RESUME_JOBS] += 3_000  # As if many cohorts lay between the two.
+    cluster.connect("a1", AGENT_INFO)
+    cluster.wait(2_900)
+    assert cluster.all_running == ["blocker.0.0"]
+    assert not state.jobs.reservations.by_job
+    cluster.wait(3_000)
+    assert "urgent.0.0" in cluster.all_running or "urgent" in state.jobs.reservations.by_job
