@@ -6,10 +6,10 @@ from typing import Final
 from trimast.master.leader.allocator.allocator import is_worth_offering
 from trimast.master.leader.allocator.ledger import holder_of
 from trimast.master.leader.allocator.pacing import Prospect
-from trimast.master.leader.effects import LeaderEffect
+from trimast.master.leader.effects import LeaderEffect, propose
 from trimast.master.leader.frameworks.offers import open_offer, send_offers
+from trimast.master.leader.job_turns import CHECKS_MAX, take_turn
 from trimast.master.leader.jobs.queue_updates import wake_for_changes
-from trimast.master.leader.jobs.starts import CHECKS_MAX, take_turn
 from trimast.master.leader.jobs.volume_pins import keep_room_on
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.state import LeaderState
@@ -48,7 +48,8 @@ def allocate(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
             offers.append(open_offer(state, step, now_ms))
             continue
         turn = take_turn(state, step.role, CHECKS_MAX - checks, now_ms)
-        effects += turn.effects
+        if turn.start is not None:
+            effects.append(propose(state, turn.start, now_ms))
         checks += turn.checks
         if checks >= CHECKS_MAX:
             break

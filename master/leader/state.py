@@ -137,7 +137,7 @@ class LeaderState:
         self.brake = Brake(self.registry, self.agents)
         self.allocator.order = RoleTree(roles=self.registry.roles)
         self.jobs = JobScheduler(self.registry.jobs)
-        self.jobs.queue = JobQueue(self.settings.job_order, self.allocator.order.cluster)
+        self.jobs.queue = JobQueue(self.settings.job_order)
         self.allocator.reserved_quota = self.jobs.reservations.quota_against
 
     def update_shares(self) -> None:

@@ -6,7 +6,7 @@ No other module of the leader has a rule about where or when an instance may run
 
 import copy
 from collections import Counter
-from collections.abc import Container, Iterable, Iterator, Mapping
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Final, NamedTuple
@@ -149,6 +149,7 @@ class Snapshot:
     Args:
         may_backfill: Whether the instances would start at once, and so may use reserved room that
             they leave in time.
+        is_barred: Returns whether the job must leave all free resources of an agent alone.
 
     Attributes:
         rooms: The agents that are under consideration.
@@ -166,6 +167,7 @@ class Snapshot:
         agent_ids: Iterable[AgentId] = (),
         *,
         may_backfill: bool = True,
+        is_barred: Callable[[AgentId], bool] | None = None,
     ) -> None:
         self.cluster: Final = cluster
         self.job: Final = job
@@ -178,6 +180,7 @@ class Snapshot:
         if job.run.claims:
             self.consider(list_next_starts(cluster, job))
         self._may_backfill = may_backfill
+        self._is_barred = is_barred
         self._running = cluster.registry.jobs.running_on(job.name)
         self._starting = cluster.jobs.starts.on_agents.get(job.name) or Counter()
         self._reads_from_agents = reads_from_agents(cluster.registry.jobs, job)
@@ -195,6 +198,8 @@ class Snapshot:
         cluster = self.cluster
         link = cluster.agents.active_link(agent_id)
         free = usable_free(cluster, agent_id)
+        if self._is_barred is not None and self._is_barred(agent_id):
+            free = NOTHING
         room = Room(
             cluster.registry.agents[agent_id],
             usable_total(cluster, agent_id),
@@ -285,6 +290,22 @@ def assess(snapshot: Snapshot, wanted: int) -> Verdict:
         return Verdict(fitting)
     # A lasting obstacle comes first, because removing any other would not help.
     return Verdict(0, find_lasting_obstacle(snapshot) or obstacle or Obstacle.BUSY)
+
+
+def find_obstacle(snapshot: Snapshot) -> Obstacle | None:
+    """Return what keeps a job from starting now. This adds only as many agents as it takes."""
+    job = snapshot.job
+    if obstacle := assess_limits(snapshot, job.min_started).obstacle:
+        return obstacle
+    missing = job.min_started - fill_agents(snapshot, job.min_started).total()
+    agent_ids = candidate_agents(snapshot.cluster, job)
+    while missing:
+        agent_id = next(agent_ids, None)
+        if agent_id is None:
+            return Obstacle.BUSY
+        if agent_id not in snapshot.rooms:
+            missing -= count_placeable(job, snapshot.add(agent_id), missing)
+    return None
 
 
 def fill_agents(snapshot: Snapshot, count: int) -> Counter[AgentId]:
@@ -390,6 +411,7 @@ def candidate_agents(
     agents = cluster.registry.agents
 
     def fits(agent_id: AgentId) -> bool:
+        index.examined += 1
         free = accounts[agent_id].free
         if not free.scalar_milli("cpus"):  # Every job needs some.
             index.mark_full(agent_id)

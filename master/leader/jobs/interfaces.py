@@ -16,7 +16,7 @@ from trimast.master.leader.jobs.memory.proposals import PendingStarts
 from trimast.master.leader.jobs.memory.queue import JobQueue
 from trimast.master.leader.jobs.memory.reservations import Reservations
 from trimast.master.leader.jobs.memory.rollouts import Rollouts
-from trimast.master.leader.jobs.memory.rounds import Rounds
+from trimast.master.leader.jobs.memory.searches import Searches
 from trimast.master.leader.jobs.memory.waiting_jobs import RequeueBacklog, WaitingJobs
 from trimast.master.leader.jobs.memory.warm_agents import WarmAgents
 from trimast.master.leader.settings import LeaderSettings
@@ -58,6 +58,9 @@ class PlanMemory(ClusterMemory, Protocol):
     rollouts: Rollouts
     inheritance: Inheritance
 
+    @property
+    def is_order_known(self) -> bool: ...
+
     def startable(self, job: JobRecord, limit: int, clock_ms: ClusterMs) -> list[int]: ...
 
     def next_numbers(self, job: JobRecord, limit: int, clock_ms: ClusterMs) -> list[int]: ...
@@ -77,8 +80,7 @@ class PlanContext(Cluster, Clocks, Protocol):
 class QueueMemory(PlanMemory, Protocol):
     """Adds the bookkeeping for a job that enters or leaves the queue."""
 
-    rounds: Rounds
-    uncompared: list[JobName]
+    searches: Searches
 
     def track(self, name: JobName) -> None: ...
 

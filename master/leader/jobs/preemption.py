@@ -76,7 +76,7 @@ def _find_claimants(state: PlanContext, now_ms: int) -> Iterator[JobName]:
     scheduler = state.jobs
     jobs = state.registry.jobs
     order = state.allocator.order
-    if not scheduler.queue or not scheduler.inheritance.is_order_known:
+    if not scheduler.queue or not scheduler.is_order_known:
         return
     lowest: dict[str, int] = {}
     for job in filter(None, map(jobs.records.get, jobs.running)):

@@ -6,15 +6,25 @@ part in fair sharing, reservations or preemption, and costs nothing until the cl
 
 from collections.abc import Iterable
 from itertools import islice
+from math import isclose
 from typing import Final
+
+from msgspec.structs import replace
 
 from trimast.master.leader.effects import LeaderEffect, propose
 from trimast.master.leader.interfaces import Timers
-from trimast.master.leader.jobs.feasibility import Snapshot, find_lasting_obstacle, jobs_of
+from trimast.master.leader.jobs.feasibility import (
+    Snapshot,
+    find_lasting_obstacle,
+    jobs_of,
+    needs_bridge,
+)
 from trimast.master.leader.jobs.interfaces import Cluster, PlanContext, PlanMemory, QueueContext
 from trimast.master.leader.jobs.memory.batches import take_batch
+from trimast.master.leader.jobs.memory.needs import UNKNOWN_NEED, Need
+from trimast.master.leader.jobs.memory.queue import Profile
 from trimast.master.leader.jobs.memory.reservations import Purpose
-from trimast.master.leader.jobs.memory.rounds import QuotaLeft
+from trimast.master.leader.jobs.memory.searches import QuotaLeft
 from trimast.master.leader.jobs.memory.waiting_jobs import RequeueBacklog
 from trimast.master.leader.jobs.ready_agents import update_agent_index, update_usage_outside
 from trimast.master.leader.jobs.starvation import find_wait_start
@@ -23,6 +33,7 @@ from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.dependencies import (
     is_blocked,
     pending_inputs,
+    reads_from_agents,
     validate_dependencies,
 )
 from trimast.master.registry.jobs.records import JobRecord
@@ -30,11 +41,14 @@ from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.jobs.submission import ControlJob, JobAction
 from trimast.master.registry.jobs.targets import split_by_version
 from trimast.model.ids import JobName
+from trimast.model.jobs.info import host_volumes_of
 
-REQUEUED_MAX: Final = 200
+REQUEUED_MAX: Final = 50
 """The most jobs to reassess, and the most to cancel, in one event loop iteration."""
 SCANNED_MAX: Final = 2_000
 """The most agents to compare with these jobs."""
+DRIFT_MAX: Final = 0.1
+"""Many classes are ordered anew only when a total of the cluster has changed by this fraction."""
 RECLAIM_OFFERS_AFTER_MS: Final = 100
 """How long a new job waits for free resources before it is compared with open offers."""
 
@@ -52,11 +66,13 @@ def update_jobs(state: QueueContext, names: Iterable[JobName], now_ms: int) -> N
         if job is not None and name in scheduler.queue:
             wake(state, job.info.policy.role, now_ms)
             if not was_queued:
-                scheduler.uncompared.append(name)
                 due_ms = now_ms + RECLAIM_OFFERS_AFTER_MS
                 state.schedule_by(PeriodicTask.RECLAIM_OFFERS, due_ms, now_ms)
         if (job is None or job.ended_at_ms is not None) and name in jobs.dependents:
             requeue_soon(state, state.jobs.backlog, jobs.dependents[name], now_ms)
+        if job is not None and job.ended_at_ms is not None and scheduler.queue:
+            # No other job is prefetched behind it, so its room would idle until the next offers.
+            state.schedule_by(PeriodicTask.MAKE_OFFERS, now_ms, now_ms)
     if scheduler.reservations.has_released:
         state.offer_soon((), now_ms)
 
@@ -94,11 +110,16 @@ def requeue(state: QueueContext, name: JobName, now_ms: int) -> None:
         # Running instances count toward the user's share, whether or not others wait.
         scheduler.queue.count_use(job.info, job.owner, running)
         is_wanted = _is_schedulable(state, job, now_ms)
+        if is_wanted or name in scheduler.waiting.unschedulable:
+            profile = _classify(state, job)
+            scheduler.queue.add(
+                job.info, job.owner, job.index, running, profile, is_schedulable=is_wanted
+            )
         if is_wanted:
-            scheduler.queue.add(job.info, job.owner, job.index, running)
             _begin_wait(state, job, now_ms)
     if not is_wanted:
-        scheduler.queue.remove(name)
+        if name not in scheduler.waiting.unschedulable:
+            scheduler.queue.remove(name)
         scheduler.waiting.end_wait(name)
         if role is not None and not scheduler.queue.has_role(role):
             withdraw(state, role, now_ms)
@@ -139,7 +160,7 @@ def _is_schedulable(state: QueueContext, job: JobRecord, now_ms: int) -> bool:
         # The due instances may wait for their data, while a later one has room on its own agent.
         scheduler.wake_for_retry(job, from_ms=state.clock_ms(now_ms) + 1)
     else:
-        scheduler.waiting.retry_at_ms.pop(name, None)
+        scheduler.waiting.clear_retry(name)
     if not due:
         return False
     # During an update, one version that services leave no room for must not block the others.
@@ -148,6 +169,28 @@ def _is_schedulable(state: QueueContext, job: JobRecord, now_ms: int) -> bool:
         scheduler.waiting.unschedulable[name] = None
         return False
     return True
+
+
+def _classify(state: PlanContext, job: JobRecord) -> Profile:
+    """Return all that `feasibility.py` reads from a job, apart from its role and its reservation.
+
+    Source: the equivalence classes in Verma et al., "Large-scale cluster management at Google with
+    Borg", EuroSys 2015, section 3.4.
+    """
+    jobs = state.registry.jobs
+    info = job.info
+    if job.has_mixed_versions or (info.run.claims and info.policy.is_service):
+        # It has several needs, or may use room that is kept from all other jobs.
+        return Profile(UNKNOWN_NEED, info.name)
+    need = Need.of(info)
+    if info.policy.is_gang:
+        waiting = job.unstarted + jobs.number_idle(info.name)
+        need = replace(need, instances=min(need.instances, waiting))
+    has_attempts = job.next or info.name in jobs.running or state.jobs.starts.count(info.name)
+    if has_attempts or info.run.claims or info.name in state.jobs.waiting.blocked_by_services:
+        return Profile(need, info.name)  # Its own past decides which agents it can use.
+    volumes = tuple(host_volumes_of(info.run.template))
+    return Profile(need, (needs_bridge(info), reads_from_agents(jobs, info), volumes))
 
 
 def first_in_line(state: PlanContext, job: JobRecord, now_ms: int) -> JobRecord:
@@ -185,18 +228,20 @@ def _needs_reservation(jobs: JobsState, scheduler: PlanMemory, job: JobRecord | 
 
 def wake(state: QueueContext, role: str, now_ms: int) -> None:
     """Give a role a turn in the next allocation."""
-    state.jobs.rounds.wake(role)
+    state.jobs.searches.over_quota.pop(role, None)
+    if search := state.jobs.searches.for_room.get(role):
+        search.tried_holders.clear()  # A changed class is examined again in any case.
     state.allocator.wake(jobs_of(role))
     state.offer_soon((), now_ms)
 
 
 def withdraw(state: QueueContext, role: str, now_ms: int) -> None:
     """Take the jobs of a role out of fair sharing, so that others may borrow its guarantee."""
-    state.jobs.rounds.forget(role)
+    state.jobs.searches.forget(role)
     if jobs_of(role) in state.allocator.order:
         state.allocator.remove([jobs_of(role)])
         # Roles that wait for a quota may now borrow the guarantee.
-        if state.jobs.rounds.over_quota:
+        if state.jobs.searches.over_quota:
             state.offer_soon((), now_ms)
 
 
@@ -206,8 +251,15 @@ def wake_for_changes(state: QueueContext, now_ms: int) -> None:
     scheduler.reservations.now_ms = now_ms
     state.update_shares()
     update_agent_index(state)
+    _rescale_if_due(state)
     _reassess_if_due(state, now_ms)
     _requeue_outdated(state, now_ms)  # Dependent jobs compete for what their dependency has freed.
+    wake_for_room(state)
+
+
+def wake_for_room(state: QueueContext) -> None:
+    """Wake the roles that freed resources, released reservations or larger quotas may help."""
+    scheduler = state.jobs
     freed = state.ledger.take_freed()
     for agent_id in freed:
         scheduler.agents.mark_freed(agent_id)
@@ -215,62 +267,102 @@ def wake_for_changes(state: QueueContext, now_ms: int) -> None:
             update_usage_outside(state.allocator, state.ledger, agent_id)
     has_released = scheduler.reservations.has_released
     state.allocator.reconsider(scheduler.reservations.released)
+    searches = scheduler.searches
+    has_freed = has_released or bool(freed) or searches.woken_at != scheduler.agents.position
+    searches.woken_at = scheduler.agents.position
+    if has_freed:
+        for search in searches.for_room.values():
+            search.is_outdated = True
+            search.released.update(scheduler.reservations.released)
+            search.tried_holders.clear()
     scheduler.reservations.clear_released()
-    rounds = scheduler.rounds
-    has_freed = has_released or bool(freed) or rounds.woken_at != scheduler.agents.position
-    rounds.woken_at = scheduler.agents.position
-    if not has_freed and not rounds.over_quota:
+    if not has_freed and not searches.over_quota:
         return
     for role in scheduler.queue.roles:
-        quota_before = rounds.over_quota.get(role)
+        quota_before = searches.over_quota.get(role)
         if quota_before is None:
             # The freed resources may suit none of its jobs. The turn finds that out.
             is_helped = has_freed
         else:
             quota_now = quota_left(state, role)
-            rounds.over_quota[role] = quota_now
+            searches.over_quota[role] = quota_now
             # Reservations count against quotas too, but `quota_left` does not include them.
-            is_helped = has_released or _has_grown(quota_before, quota_now)
+            is_helped = has_released or has_grown(quota_before, quota_now)
         if is_helped:
-            rounds.wake(role)
+            searches.over_quota.pop(role, None)
             state.allocator.wake(jobs_of(role))
 
 
 def quota_left(cluster: Cluster, role: str) -> QuotaLeft:
     """Return what limits and guarantees allow a role. Its jobs wait for an amount to grow."""
     order = cluster.allocator.order
+    if not order.has_quotas:
+        return {}
     cluster.update_shares()
     parts = {"limit": order.headroom(role, ()), "guarantee": order.unguaranteed(jobs_of(role))}
     return {(kind, name): milli for kind, part in parts.items() for name, milli in part.items()}
 
 
-def _has_grown(before: QuotaLeft, after: QuotaLeft) -> bool:
+def has_grown(before: QuotaLeft, after: QuotaLeft) -> bool:
     # An amount that is absent has become unlimited.
     return any(key not in after or after[key] > milli for key, milli in before.items())
 
 
+def _rescale_if_due(state: PlanContext) -> None:
+    """Let the shares of users and jobs follow the size of the cluster."""
+    queue = state.jobs.queue
+    totals = state.allocator.order.cluster
+    if totals == queue.cluster:
+        return
+    # No job starts while the order is restored, so that must not follow every agent that joins.
+    is_similar = all(
+        isclose(totals.get(name, 0), queue.cluster.get(name, 0), rel_tol=DRIFT_MAX)
+        for name in totals | queue.cluster
+    )
+    if len(queue.classes) <= REQUEUED_MAX or not is_similar:
+        state.jobs.backlog.add(queue.rescale(totals))
+
+
 def _reassess_if_due(state: PlanContext, now_ms: int) -> None:
-    """Reassess all waiting jobs after agents or quotas have changed; many jobs only once a tick."""
+    """Reassess all classes after agents or quotas have changed; many classes only once a tick."""
     backlog = state.jobs.backlog
-    waiting = state.jobs.waiting
     if not backlog.is_cluster_changed:
         return
-    has_many_jobs = len(waiting.unschedulable) + len(state.jobs.queue) > REQUEUED_MAX
-    if has_many_jobs and (backlog.outdated or now_ms < backlog.reassess_ms):
+    classes = state.jobs.queue.classes
+    if len(classes) > REQUEUED_MAX and (backlog.unassessed or now_ms < backlog.reassess_ms):
         return  # The change stays recorded, and `retry_instances` brings it up again.
-    backlog.begin_reassessment(waiting, next_ms=now_ms + state.settings.tick_ms)
+    state.jobs.waiting.blocked_by_services.clear()
+    backlog.begin_reassessment(classes, next_ms=now_ms + state.settings.tick_ms)
 
 
 def _requeue_outdated(state: QueueContext, now_ms: int) -> None:
-    scheduler = state.jobs
-    scanned_max = scheduler.agents.scanned + SCANNED_MAX
-    for name in list(islice(scheduler.backlog.outdated, REQUEUED_MAX)):
-        if scheduler.agents.scanned >= scanned_max:
+    backlog = state.jobs.backlog
+    agents = state.jobs.agents
+    scanned_max = agents.scanned + SCANNED_MAX
+    names = list(islice(backlog.outdated, REQUEUED_MAX))
+    for name in names:
+        if agents.scanned >= scanned_max:
             break
-        del scheduler.backlog.outdated[name]
+        del backlog.outdated[name]
         update_jobs(state, (name,), now_ms)
-    if scheduler.backlog.outdated:
+    for _ in range(REQUEUED_MAX - len(names)):
+        if agents.scanned >= scanned_max or not backlog.unassessed:
+            break
+        _reassess_next_class(state, now_ms)
+    if backlog.outdated or backlog.unassessed:
         state.reschedule(PeriodicTask.REQUEUE_JOBS, now_ms, is_more=True)
+
+
+def _reassess_next_class(state: QueueContext, now_ms: int) -> None:
+    """Requeue the first job of a class. The others follow only if that job leaves the class."""
+    unassessed = state.jobs.backlog.unassessed
+    job_class = unassessed.pop()
+    if not job_class.members:
+        return
+    head = job_class.head
+    update_jobs(state, (head,), now_ms)
+    if job_class.members and job_class.head != head:
+        unassessed.append(job_class)
 
 
 def requeue_jobs(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
@@ -308,7 +400,7 @@ def retry_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     requeue_soon(state, state.jobs.backlog, due[REQUEUED_MAX:], now_ms)
     # Losing an agent or a framework changes quotas without freeing anything.
     update_agent_index(state)
-    if scheduler.rounds.over_quota or (
+    if scheduler.searches.over_quota or (
         scheduler.backlog.is_cluster_changed and scheduler.has_waiting
     ):
         state.offer_soon((), now_ms)

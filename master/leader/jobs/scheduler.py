@@ -19,8 +19,8 @@ from trimast.master.leader.jobs.memory.proposals import (
 from trimast.master.leader.jobs.memory.queue import JobQueue
 from trimast.master.leader.jobs.memory.reservations import Reservations
 from trimast.master.leader.jobs.memory.rollouts import Rollouts, SurgeClocks
-from trimast.master.leader.jobs.memory.rounds import Rounds
 from trimast.master.leader.jobs.memory.scaling_history import ScalingHistory
+from trimast.master.leader.jobs.memory.searches import Searches
 from trimast.master.leader.jobs.memory.stops import LostAgents, StopBacklog
 from trimast.master.leader.jobs.memory.waiting_jobs import RequeueBacklog, WaitingJobs
 from trimast.master.leader.jobs.memory.warm_agents import WarmAgents
@@ -50,7 +50,6 @@ class JobScheduler:
     Attributes:
         jobs: The registry's jobs. Only `apply` changes them.
         paces: The measured instance duration of each running job.
-        uncompared: A stack of the jobs that the current pass has not compared with open offers.
         scaling: The services with `scale`, in the order of their next examination.
         peers: The fence and the addresses of the most recently started gang.
         inputs: The inputs of recently started jobs.
@@ -65,7 +64,7 @@ class JobScheduler:
     inheritance: Inheritance = field(default_factory=Inheritance)
 
     # Placement.
-    rounds: Rounds = field(default_factory=Rounds)
+    searches: Searches = field(default_factory=Searches)
     agents: AgentIndex = field(default_factory=AgentIndex)
     failing: FailingAgents = field(default_factory=FailingAgents)
     warm: WarmAgents = field(default_factory=WarmAgents)
@@ -80,7 +79,6 @@ class JobScheduler:
     # Room for jobs that find none.
     reservations: Reservations = field(default_factory=Reservations)
     preemption: PreemptionSearch = field(default_factory=PreemptionSearch)
-    uncompared: list[JobName] = field(default_factory=list)
 
     # Stops and replacements.
     stops: StopBacklog = field(default_factory=StopBacklog)
@@ -99,6 +97,11 @@ class JobScheduler:
     @property
     def has_waiting(self) -> bool:
         return bool(self.queue or self.waiting.unschedulable)
+
+    @property
+    def is_order_known(self) -> bool:
+        """Whether every job that might be the next to start is at its place in the queue."""
+        return self.inheritance.is_order_known and not self.backlog.outdated
 
     def number_running(self, name: JobName) -> int:
         """Return the number of a job's instances that are running or proposed."""
@@ -216,11 +219,11 @@ class JobScheduler:
         retries_ms = (self.jobs.instances[name][number].not_before_ms for number in waiting)
         due = [retry_ms for retry_ms in retries_ms if retry_ms >= from_ms]
         if not due or job.held or job.cancelled:
-            self.waiting.retry_at_ms.pop(name, None)
+            self.waiting.clear_retry(name)
         elif job.info.policy.is_gang:
-            self.waiting.retry_at_ms[name] = max(due)  # A gang waits for its last instance.
+            self.waiting.set_retry(name, max(due))  # A gang waits for its last instance.
         else:
-            self.waiting.retry_at_ms[name] = min(due)
+            self.waiting.set_retry(name, min(due))
 
 
 def _is_backing_off(instance: Instance, clock_ms: ClusterMs) -> bool:

@@ -1,17 +1,13 @@
-"""Starts instances of jobs when fair sharing gives their role a turn.
-
-The allocator decides which role is next and how many instances it may start. The role's next job
-then chooses among all agents.
-"""
+"""Places the instances of one job on agents, and handles the outcome of their start."""
 
 from collections.abc import Collection, Mapping, Sequence
 from itertools import islice
-from typing import Final, NamedTuple, Protocol
+from typing import Final, Protocol
 
 from trimast.master.leader.allocator.ledger import OfferLedger
 from trimast.master.leader.allocator.role_tree import RoleTree
 from trimast.master.leader.allocator.shares import WHOLE_CLUSTER, dominant_share
-from trimast.master.leader.effects import LeaderEffect, propose
+from trimast.master.leader.effects import LeaderEffect
 from trimast.master.leader.events import CommandDecided
 from trimast.master.leader.jobs.feasibility import (
     Obstacle,
@@ -28,39 +24,28 @@ from trimast.master.leader.jobs.interfaces import Cluster, QueueContext, QueueMe
 from trimast.master.leader.jobs.memory.pace import Pace
 from trimast.master.leader.jobs.placement import Placer, find_home, place_with_volumes
 from trimast.master.leader.jobs.probes import choose_probe
-from trimast.master.leader.jobs.queue_updates import quota_left, requeue, update_jobs, withdraw
+from trimast.master.leader.jobs.queue_updates import requeue, update_jobs, wake
 from trimast.master.leader.jobs.volume_pins import PINNED_MAX
 from trimast.master.leader.run_orders import run_task
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.records import Instance, JobRecord
 from trimast.master.registry.jobs.starts import AgentAssignment, StartInstances, limits_on
-from trimast.master.registry.jobs.targets import split_by_version
 from trimast.master.registry.records import TaskRecord
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.choices import Strategy
 from trimast.model.jobs.info import JobInfo
-from trimast.model.jobs.validation import count_copied_parts
 from trimast.model.ports import PortPicker, as_resources, ports_in
 from trimast.model.refusal import Refused
 from trimast.model.resources import Resources
 
 STARTED_MAX: Final = 50
 """The most instances in one command, except for a gang."""
-CHECKS_MAX: Final = 700
-"""The approximate limit of job-to-agent comparisons in one event loop iteration."""
-CHECKS_PER_JOB: Final = 3
-CHECKS_PER_START: Final = 7
-"""The costs of examining one job and of starting one instance, in comparisons."""
-PARTS_PER_CHECK: Final = 25
-"""Copying this many variables or arguments into a task counts as one comparison."""
-URIS_PER_CHECK: Final = 8
 SAMPLE: Final = 64
 """A search ends when it has found this many agents with room, or one for each instance."""
 TURNS_PER_CLUSTER: Final = 64
 """While others wait, a role starts at most this fraction of the cluster in one turn."""
 AVOID_MS: Final = 60_000
 """How long an instance waits for another agent before it returns to one that it avoids."""
-_QUOTAS: Final = {Obstacle.QUOTA, Obstacle.GUARANTEES}
 
 
 class StartMemory(QueueMemory, Protocol):
@@ -80,83 +65,7 @@ class StartContext(QueueContext, Protocol):
     def jobs(self) -> StartMemory: ...
 
 
-class Turn(NamedTuple):
-    """The effects of a role's turn, and its cost in job-to-agent comparisons."""
-
-    effects: list[LeaderEffect]
-    checks: int
-
-
-def take_turn(state: LeaderState, role: str, checks_max: int, now_ms: int) -> Turn:
-    """Start instances of the role's first job that can start, and return the checks that it took.
-
-    Jobs that cannot start are skipped for the rest of the round, which may take several turns.
-    The role stays awake until a round finds nothing to start.
-    """
-    scheduler = state.jobs
-    checks = 1
-    if not scheduler.agents.has_free:
-        scheduler.rounds.end(role)
-        return Turn([], checks)
-    current = scheduler.rounds.resume(role, now_ms)
-    for name in scheduler.queue.of(role):
-        # A job may have been removed by a command that was applied, but not announced yet.
-        job = state.registry.jobs.records.get(name)
-        if name in current.skipped or job is None:
-            continue
-        if checks >= checks_max:
-            state.allocator.wake(jobs_of(role))
-            return Turn([], checks)
-        result, job_checks = _try_each_version(state, job, now_ms)
-        checks += job_checks
-        if isinstance(result, StartInstances):
-            # While later jobs keep starting, the round does not end. Restart it after a tick, so
-            # that the skipped jobs get their precedence back.
-            if current.is_outdated and now_ms - current.began_ms > state.settings.tick_ms:
-                scheduler.rounds.end(role)
-            if scheduler.queue.has_role(role):
-                state.allocator.wake(jobs_of(role))
-            start_checks = CHECKS_PER_START + count_copied_parts(job.info) // PARTS_PER_CHECK
-            start_checks += len(job.info.run.template.command.uris) // URIS_PER_CHECK
-            checks += start_checks * len(result.numbers)
-            return Turn([propose(state, result, now_ms)], checks)
-        current.skipped.add(name)
-        if result not in _QUOTAS:
-            current.is_over_quota = False
-    scheduler.rounds.end(role)
-    if current.is_outdated:
-        state.allocator.wake(jobs_of(role))
-    elif current.is_over_quota and current.skipped:
-        # Free resources cannot help the role, so it sleeps until a quota grows.
-        withdraw(state, role, now_ms)
-        scheduler.rounds.over_quota[role] = quota_left(state, role)
-    return Turn([], checks)
-
-
-class _Trial(NamedTuple):
-    """The result of trying to start a job, and its cost in job-to-agent comparisons."""
-
-    result: StartInstances | Obstacle
-    checks: int
-
-
-def _try_each_version(state: StartContext, job: JobRecord, now_ms: int) -> _Trial:
-    """Start instances of the first version that has room, and count the checks that it took."""
-    checks = 0
-    obstacles: list[Obstacle] = []
-    for version in split_by_version(state.registry.jobs, job):
-        snapshot = Snapshot(state, version.info)
-        limit = _quantum(state.allocator.order, version.info)
-        result = try_to_start(state, snapshot, version, limit, now_ms)
-        checks += CHECKS_PER_JOB + len(snapshot.rooms)
-        if isinstance(result, StartInstances):
-            return _Trial(result, checks)
-        obstacles.append(result)
-    # The job waits for a quota only if all of its versions do.
-    return _Trial(min(obstacles, key=lambda obstacle: obstacle in _QUOTAS), checks)
-
-
-def _quantum(order: RoleTree, job: JobInfo) -> int:
+def find_quantum(order: RoleTree, job: JobInfo) -> int:
     """Return how many instances a job may start before the order of roles is decided again."""
     if len(order) == 1:
         # No other participant competes, so a shorter turn would be no fairer.
@@ -178,10 +87,6 @@ def try_to_start(
     allowed, obstacle = assess_limits(snapshot, wanted)
     if obstacle is not None:
         return obstacle
-    if wanted > STARTED_MAX and state.jobs.starts.has_larger_than(STARTED_MAX):
-        # Large gangs start one at a time, since the log may apply them in one iteration.
-        state.jobs.waiting.back_off(info.name)
-        return Obstacle.BUSY
     _search(snapshot, allowed)
     # The sample may have missed the agents that hold the data of these instances.
     for home in filter(None, (find_home(state.registry, info, number) for number in numbers)):
@@ -368,6 +273,9 @@ def on_instances_started(
         state.offer_soon([assignment.agent_id for assignment in command.starts], now_ms)
     state.jobs.paces.setdefault(command.job, Pace(now_ms))
     update_jobs(state, (command.job,), now_ms)
+    for role in state.jobs.searches.behind_gang:
+        wake(state, role, now_ms)
+    state.jobs.searches.behind_gang.clear()
     effects: list[LeaderEffect] = []
     for task in tasks:
         link = state.agents.active_link(task.agent_id)

@@ -4,9 +4,11 @@ The hypothesis is that all requested machines have arrived. Every rule comes fro
 """
 
 import math
+from bisect import bisect_right
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from heapq import heappop, heappush
 from itertools import islice
 from typing import Final, NamedTuple
 
@@ -48,6 +50,7 @@ class _Trial:
         taken: What the instances would use of each agent.
         planned: What they would use of each role's quota.
         spare: How many more machines each pool may have.
+        can_help: Whether the latest job was placed, or only waits for the delay of a pool.
     """
 
     demand: Demand
@@ -55,6 +58,7 @@ class _Trial:
     taken: dict[AgentId, Resources] = field(default_factory=dict)
     planned: dict[str, Resources] = field(default_factory=dict)
     spare: Counter[str] = field(default_factory=Counter)
+    can_help: bool = False
 
 
 class PoolFit(NamedTuple):
@@ -106,11 +110,30 @@ def measure_demand(state: LeaderState, demand: Demand) -> Iterator[int]:
         if _is_coming(state, machine):
             trial.coming.append(_imagine(state, machine.id, machine.pool, machine.shape))
         yield 1
-    for name in {**scheduler.waiting.since_ms, **scheduler.waiting.unschedulable}:
-        yield from _place_job(state, trial, name, is_update=False)
+    yield from _place_classes(state, trial)
     for name in sorted(scheduler.rollouts.without_room):
         if name not in demand.since_ms:
             yield from _place_job(state, trial, name, is_update=True)
+
+
+def _place_classes(state: LeaderState, trial: _Trial) -> Iterator[int]:
+    """Place the waiting jobs, oldest first. Skip the rest of a class that no pool can help."""
+    classes = list(state.jobs.queue.classes)
+    heap: list[tuple[tuple[int, JobName], int]] = []
+    for at, job_class in enumerate(classes):
+        if job_class.members:
+            heappush(heap, (job_class.members[0], at))
+        yield 1
+    while heap:
+        member, at = heappop(heap)
+        _, name = member
+        trial.can_help = False
+        yield from _place_job(state, trial, name, is_update=False)
+        members = classes[at].members
+        following = bisect_right(members, member)
+        has_left = following == 0 or members[following - 1] != member
+        if following < len(members) and (trial.can_help or has_left):
+            heappush(heap, (members[following], at))
 
 
 def _is_coming(state: LeaderState, machine: PoolMachine) -> bool:
@@ -204,6 +227,7 @@ def _place_version(
     for pool, per_machine in pools:
         info = pool.info
         if now_ms - since_ms < info.delay_ms or clock_ms < pool.retry_at_ms:
+            trial.can_help |= trial.spare[info.name] > 0
             continue
         for _ in range(min(trial.spare[info.name], math.ceil(left / per_machine))):
             room = _imagine(state, _NEW, info.name, info.shape_of(_NEW))
@@ -234,4 +258,5 @@ def _place_version(
         demand.new[pool_name] += 1
         demand.first_job.setdefault(pool_name, name)
     if placed:
+        trial.can_help = True
         trial.coming = [room for room in trial.coming if room.free.scalar_milli("cpus")]

@@ -67,8 +67,31 @@ class RegistryMonitor:
         invariants.check_results(registry, self.starts)
 
 
-class MonitoredLeader(Leader):
-    """Checks availability, strategy and backfill at proposals, and liveness when it is quiescent.
+class OrderedLeader(Leader):
+    """Checks the order at every start. This is cheap enough for deep queues."""
+
+    def __init__(self, state: LeaderState) -> None:
+        super().__init__(state)
+        self._undecided: list[Command] = []
+
+    def handle(self, event: LeaderEvent, now_ms: int) -> list[LeaderEffect]:
+        state = self.state
+        if isinstance(event, CommandDecided) and event.command in self._undecided:
+            self._undecided.remove(event.command)
+        reserved = {name: set(held.agents) for name, held in state.jobs.reservations.by_job.items()}
+        effects = super().handle(event, now_ms)
+        commands = [effect.entry.command for effect in effects if isinstance(effect, Propose)]
+        proposed = [command for command in commands if isinstance(command, StartInstances)]
+        if proposed and state.epoch == state.registry.epoch:
+            invariants.check_order(
+                state, proposed, self._undecided, reserved, state.clock_ms(now_ms)
+            )
+        self._undecided += commands
+        return effects
+
+
+class MonitoredLeader(OrderedLeader):
+    """Also checks availability, strategy and backfill at proposals, and liveness when quiescent.
 
     Args:
         patience_ms: How long work conservation and progress may be violated.

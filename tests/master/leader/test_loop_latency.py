@@ -59,6 +59,9 @@ GROWTH_MAX: Final = 1.1
 SLACK_LINES: Final = 50
 """Two full batches may differ by this factor plus these lines, because their items differ."""
 
+TREE_GROWTH_MAX: Final[dict[Scenario, float]] = {inherit_a_deep_queue: 3 / 2}
+"""A change of the queue takes logarithmic time. Its tree has three levels there instead of two."""
+
 KNOWN_GROWTH: Final = {
     # `take_over` walks over the agents for their absences, phases and ports.
     "takeover": 6,
@@ -112,12 +115,6 @@ KNOWN_GROWTH_UNDER_LOAD: Final[dict[Scenario, dict[str, int]]] = {
 }
 """Like `KNOWN_GROWTH`, but for one scenario. Several exceed `LINES_MAX` in a large cluster."""
 
-KNOWN_LONG: Final[dict[Scenario, dict[str, int]]] = {
-    # A full batch of `CHECKS_MAX` takes 150,000 lines if each job has only one instance.
-    run_cron_jobs: {"MAKE_OFFERS": 200_000},
-}
-"""The iterations that exceed `LINES_MAX` with the real batch sizes, and their own bounds."""
-
 
 class BatchSize(NamedTuple):
     """Two values for a constant that limits a batch or a rate.
@@ -153,7 +150,7 @@ BATCH_SIZES: Final = {
     "leader.frameworks.subscription.RETIRED_MAX": BatchSize(small=10, verified=100),
     "leader.jobs.eviction.EVICTED_MAX": BatchSize(small=5, verified=50),
     "leader.jobs.eviction.STEPS_MAX": BatchSize(small=5, verified=1_000),
-    "leader.jobs.queue_updates.REQUEUED_MAX": BatchSize(small=20, verified=200),
+    "leader.jobs.queue_updates.REQUEUED_MAX": BatchSize(small=20, verified=50),
     "leader.jobs.reservations.RESERVED_MAX": BatchSize(small=10, verified=200),
     "leader.jobs.scheduler.WAITING_CHECKED": BatchSize(small=20, verified=1_000),
     "leader.jobs.starts.SAMPLE": BatchSize(small=10, verified=64),
@@ -185,11 +182,12 @@ def find_growing_iterations(
     """Return the kinds of iteration that are longer in the large cluster, with both peaks."""
     added_agents = LARGE.agents - SMALL.agents
     known_growth = KNOWN_GROWTH | KNOWN_GROWTH_UNDER_LOAD.get(scenario, {})
+    growth_max = TREE_GROWTH_MAX.get(scenario, GROWTH_MAX)
     growing = {}
     for kind, large_lines in large_peaks.items():
         small_lines = small_peaks.get(kind, 0)
         known_lines = known_growth.get(kind, 0) * added_agents
-        if large_lines > GROWTH_MAX * small_lines + SLACK_LINES + known_lines:
+        if large_lines > growth_max * small_lines + SLACK_LINES + known_lines:
             growing[kind] = (small_lines, large_lines)
     return growing
 
@@ -224,9 +222,6 @@ def test_every_periodic_task_is_measured() -> None:
 @pytest.mark.parametrize("scenario", FULL_SIZES)
 def test_no_iteration_of_a_leader_takes_long_at_full_size(scenario: Scenario) -> None:
     peaks = scenario(count_lines, FULL_SIZES[scenario])
-    for kind, lines_max in KNOWN_LONG.get(scenario, {}).items():
-        lines = peaks.pop(kind)
-        assert lines <= lines_max
     assert find_long_iterations(peaks) == {}
 
 

@@ -99,6 +99,7 @@ class AgentIndex:
         added: The agents that have arrived while the cache had entries.
         position: A number that grows whenever resources are freed.
         scanned: The number of agents that were examined to fill `eligible`, to bound such work.
+        examined: Likewise, the number of agents whose free resources searches have read.
     """
 
     groups: dict[Capacity, dict[AgentId, tuple[Attribute, ...]]] = field(default_factory=dict)
@@ -106,6 +107,7 @@ class AgentIndex:
     added: list[tuple[AgentId, Capacity]] = field(default_factory=list)
     position: int = 0
     scanned: int = 0
+    examined: int = 0
     _by_attribute: dict[_AttributeKey, dict[AgentId, None]] = field(default_factory=dict)
     _capacity_of: dict[AgentId, Capacity] = field(default_factory=dict)
     _free: dict[frozenset[str], _FreeList] = field(default_factory=dict)
@@ -173,6 +175,10 @@ class AgentIndex:
             self._free[scarce] = _FreeList()
         self._free[scarce].append(self.position, agent_id)
         self.position += 1
+
+    def is_freed_since(self, agent_id: AgentId, position: int) -> bool:
+        positions = (free_list.position_of.get(agent_id, -1) for free_list in self._free.values())
+        return max(positions, default=-1) >= position
 
     def mark_full(self, agent_id: AgentId) -> None:
         if agent_id not in self._capacity_of:

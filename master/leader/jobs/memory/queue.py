@@ -1,14 +1,21 @@
-"""Orders the jobs that have waiting instances."""
+"""Orders the jobs that have waiting instances, and groups them into classes."""
 
 from bisect import bisect_left, insort
-from collections.abc import Iterator, Mapping
+from collections import Counter
+from collections.abc import Collection, Hashable, Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
+from heapq import heappop, heappush
+from typing import NamedTuple
 
 from trimast.master.leader.allocator.role_tree import PAST_USAGE_SCALE
 from trimast.master.leader.allocator.shares import dominant_share
+from trimast.master.leader.jobs.memory.need_tree import END, Key, Node
+from trimast.master.leader.jobs.memory.needs import Need
+from trimast.master.registry.collections import add_to, drop_key
 from trimast.model.ids import JobName
 from trimast.model.jobs.info import JobInfo
+from trimast.model.resources import NOTHING, Resources
 
 
 class QueuePolicy(StrEnum):
@@ -21,146 +28,287 @@ class QueuePolicy(StrEnum):
     """The job with the smallest instances first."""
 
 
-_Level = tuple[int, str]
-"""The negated priority and the user."""
-_Position = tuple[int, int, JobName]
-"""The share or need, the log index of the submission, and the job name."""
+class Profile(NamedTuple):
+    """All that decides whether a job of some role can start.
+
+    Attributes:
+        traits: What `need` does not express. It is the job's name if no other job is like it.
+    """
+
+    need: Need
+    traits: Hashable = None
+
+
+class _LaneId(NamedTuple):
+    """Identifies the classes that move together when the share of their user changes."""
+
+    role: str
+    user: str
+    priority: int
+    is_schedulable: bool
+
+
+@dataclass(slots=True, eq=False, kw_only=True)
+class JobClass(Node):
+    """Jobs of one user with the same profile. If the first cannot start, none can.
+
+    Attributes:
+        rank: The share or need of each job, by the `QueuePolicy`.
+        members: The log index of each job's submission and its name, in ascending order.
+    """
+
+    lane_id: _LaneId
+    profile: Profile
+    rank: int = 0
+    members: list[tuple[int, JobName]] = field(default_factory=list)
+
+    @property
+    def head(self) -> JobName:
+        _, name = self.members[0]
+        return name
+
+
+class _Use(NamedTuple):
+    """The running instances of a job."""
+
+    role: str
+    user: str
+    per_instance: Resources
+    instances: int
 
 
 @dataclass(slots=True)
 class JobQueue:
-    """The waiting jobs of each role. A change costs O(log n).
+    """The waiting jobs of each role, by priority, their user's share, their rank, and their age.
+
+    A role has a tree of lanes, and a lane is a tree of classes, so a change costs O(log n).
+    Unschedulable jobs are ordered likewise in a second tree. They do not count as queued.
 
     Invariants:
-        - A queued job has one position, in one sorted list. No list and no role is empty.
-        - A user's current share is the sum of the shares of that user's jobs, queued or not.
+        - A job is in one class. No class, lane or tree is empty.
+        - A user's usage is the sum over that user's jobs, queued or not.
 
     Attributes:
-        cluster: The total of each resource over all agents, in thousandths.
+        cluster: The totals to which shares refer, in thousandths; see `rescale`.
     """
 
     ordering: QueuePolicy = QueuePolicy.SHARE
     cluster: dict[str, int] = field(default_factory=dict)
-    _waiting: dict[str, dict[_Level, list[_Position]]] = field(default_factory=dict)
-    _position_of: dict[JobName, tuple[str, _Level, _Position]] = field(default_factory=dict)
-    _user_shares: dict[tuple[str, str], int] = field(default_factory=dict)
-    """The current shares, by role and user."""
+    _trees: dict[tuple[str, bool], Node] = field(default_factory=dict)
+    """The trees, by role and by whether their jobs are schedulable."""
+    _lanes: dict[tuple[str, str], dict[_LaneId, Node]] = field(default_factory=dict)
+    """The lanes, by role and user."""
+    _classes: dict[tuple[_LaneId, Profile], JobClass] = field(default_factory=dict)
+    _entries: dict[JobName, tuple[JobClass, int]] = field(default_factory=dict)
+    """The class and the log index of each job."""
+    _queued: int = 0
+    _uses: dict[JobName, _Use] = field(default_factory=dict)
+    _usage: dict[tuple[str, str], Counter[str]] = field(default_factory=dict)
+    """The thousandths that are in use, by role and user."""
     _past_shares: dict[tuple[str, str], int] = field(default_factory=dict)
-    _job_shares: dict[JobName, int] = field(default_factory=dict)
-    _user_of: dict[JobName, tuple[str, str]] = field(default_factory=dict)
 
     def __len__(self) -> int:
-        return len(self._position_of)
+        return self._queued
 
     def __contains__(self, job: JobName) -> bool:
-        return job in self._position_of
+        return self.role_of(job) is not None
 
     @property
     def roles(self) -> list[str]:
-        """The roles that have waiting jobs."""
-        return list(self._waiting)
+        """The roles that have queued jobs."""
+        return [role for role, is_schedulable in self._trees if is_schedulable]
+
+    @property
+    def classes(self) -> Collection[JobClass]:
+        """The classes of all roles, including the unschedulable ones, oldest first."""
+        return self._classes.values()
 
     def has_role(self, role: str) -> bool:
-        return role in self._waiting
+        return (role, True) in self._trees
+
+    def tree_of(self, role: str, *, is_schedulable: bool = True) -> Node:
+        """Return a tree whose leaves are the role's classes."""
+        return self._trees.get((role, is_schedulable)) or Node()
 
     def role_of(self, job: JobName) -> str | None:
         """Return the role in which a job is queued, or None if it is not."""
-        found = self._position_of.get(job)
-        if found is None:
+        if job not in self._entries:
             return None
-        role, _, _ = found
-        return role
+        job_class, _ = self._entries[job]
+        return job_class.lane_id.role if job_class.lane_id.is_schedulable else None
 
-    def add(self, job: JobInfo, user: str, index: int, running: int) -> None:
-        """Add a job with `running` running instances, or update its position."""
-        self.remove(job.name)
-        level = self._level_of(job, user)
-        place = (self._rank(job, running), index, job.name)
-        insort(self._waiting.setdefault(job.policy.role, {}).setdefault(level, []), place)
-        self._position_of[job.name] = job.policy.role, level, place
+    def key_of(self, job: JobName) -> Key:
+        """Return the position of a waiting job in the tree of its role."""
+        job_class, index = self._entries[job]
+        lane_id = job_class.lane_id
+        lane = self._lanes[lane_id.role, lane_id.user][lane_id]
+        return *lane.prefix, job_class.rank, index, job
+
+    def add(
+        self,
+        job: JobInfo,
+        user: str,
+        index: int,
+        running: int,
+        profile: Profile | None = None,
+        *,
+        is_schedulable: bool = True,
+    ) -> None:
+        """Add a job with `running` running instances, or update its position.
+
+        Args:
+            profile: What the job shares with its class, or None for a class of its own.
+        """
+        profile = profile or Profile(Need.of(job), job.name)
+        lane_id = _LaneId(
+            job.policy.role, self._lane_user(user), job.policy.priority, is_schedulable
+        )
+        job_class = self._classes.get((lane_id, profile))
+        if job_class is None or self._entries.get(job.name) != (job_class, index):
+            self.remove(job.name)
+            job_class = self._classes.get((lane_id, profile))
+            if job_class is None:
+                job_class = JobClass(bounds=(profile.need,), lane_id=lane_id, profile=profile)
+                self._classes[lane_id, profile] = job_class
+            insort(job_class.members, (index, job.name))
+            self._entries[job.name] = job_class, index
+            self._queued += is_schedulable
+        if job_class.head == job.name:
+            job_class.rank = self._rank(job, running)
+            self._move_class(job_class)
 
     def remove(self, job: JobName) -> None:
-        found = self._position_of.pop(job, None)
-        if found is None:
+        if job not in self._entries:
             return
-        role, level, place = found
-        levels = self._waiting[role]
-        places = levels[level]
-        del places[bisect_left(places, place)]
-        if not places:
-            del levels[level]
-        if not levels:
-            del self._waiting[role]
+        job_class, index = self._entries.pop(job)
+        self._queued -= job_class.lane_id.is_schedulable
+        at = bisect_left(job_class.members, (index, job))
+        del job_class.members[at]
+        if at == 0:
+            self._move_class(job_class)
 
     def count_use(self, job: JobInfo, user: str, running: int) -> None:
         """Update the user's share with the number of running instances of a job."""
-        self.forget_use(job.name)
-        if share := running * self._share_of_one(job):
-            key = job.policy.role, user
-            self._user_of[job.name] = key
-            self._job_shares[job.name] = share
-            self._user_shares[key] = self._user_shares.get(key, 0) + share
+        use = _Use(job.policy.role, user, job.run.template.resources, running)
+        self._set_use(job.name, use if running else None)
 
     def forget_use(self, job: JobName) -> None:
         """Remove a job's instances from the share of its user."""
-        key = self._user_of.pop(job, None)
-        if key is not None:
-            self._user_shares[key] -= self._job_shares.pop(job)
-            if not self._user_shares[key]:
-                del self._user_shares[key]
+        self._set_use(job, None)
 
     def set_past(self, past: Mapping[tuple[str, str], Mapping[str, float]]) -> None:
         """Set the average past usage in thousandths, by role and user."""
+        before = self._past_shares
         self._past_shares = {}
         for key, used in past.items():
             finer = ((name, round(milli * PAST_USAGE_SCALE)) for name, milli in used.items())
             self._past_shares[key] = dominant_share(finer, self.cluster) // PAST_USAGE_SCALE
+        for role, user in before | self._past_shares:
+            self._move_user(role, user)
+
+    def rescale(self, cluster: Mapping[str, int]) -> list[JobName]:
+        """Let shares refer to other totals. Return the jobs to add again to restore the order."""
+        self.cluster = dict(cluster)
+        if self.ordering is QueuePolicy.NEED:
+            return [job_class.head for job_class in self.classes]
+        names = sorted(self._uses.keys() & self._entries.keys())
+        for key in sorted(self._usage.keys() & self._lanes.keys()):
+            names += (lane.key[-1] for lane in self._lanes[key].values())
+        return names
 
     def of(self, role: str) -> Iterator[JobName]:
-        """Yield the waiting jobs of a role in order. Do not change the queue while iterating."""
-        levels = self._waiting.get(role, {})
-
-        def sort_key(level: _Level) -> tuple[int, int, _Position]:
-            priority, user = level
-            return priority, self._share_of(role, user), levels[level][0]
-
-        for level in sorted(levels, key=sort_key):
-            yield from (name for _, _, name in levels[level])
+        """Yield the queued jobs of a role in order. Do not change the queue while iterating."""
+        tree = self.tree_of(role)
+        # An entry has a unique key, the prefix above a node, the node, and a position in a class.
+        heap: list[tuple[Key, Key, Node, int]] = [(tree.key, (), tree, 0)]
+        while heap:
+            key, prefix, node, at = heappop(heap)
+            prefix += node.prefix
+            for child in node.children:
+                heappush(heap, (prefix + child.key, prefix, child, 0))
+            if isinstance(node, JobClass):
+                yield key[-1]
+                at += 1
+                if at < len(node.members):
+                    heappush(heap, ((*prefix, node.rank, *node.members[at]), prefix, node, at))
 
     def is_next(self, job: JobInfo, user: str, index: int) -> bool:
         """Return whether the job would be first in its role with one running instance fewer."""
-        first = next(self.of(job.policy.role), None)
-        if first in (None, job.name):
+        role = job.policy.role
+        first = self.tree_of(role).key
+        if first == END or first[-1] == job.name:
             return True
-        if self._is_fair:
-            freed_share = self._share_of_one(job)
-            rank = self._job_shares.get(job.name, 0) - freed_share
+        use = self._uses.get(job.name)
+        running = use.instances if use else 0
+        rival, _ = self._entries[first[-1]]
+        user = self._lane_user(user)
+        # The exit would lower the share of a rival of the same user too.
+        freed = NOTHING if rival.lane_id.user == user else job.run.template.resources
+        share = self._share_of(role, user, freed)
+        return (-job.policy.priority, share, self._rank(job, running - 1), index, job.name) < first
+
+    def _set_use(self, job: JobName, use: _Use | None) -> None:
+        before = self._uses.get(job)
+        if use == before or self.ordering is not QueuePolicy.SHARE:
+            return
+        if before is not None:
+            del self._uses[job]
+            self._add_usage(before, -1)
+        if use is not None:
+            self._uses[job] = use
+            self._add_usage(use, 1)
+        for changed in filter(None, (before, use)):
+            self._move_user(changed.role, changed.user)
+
+    def _add_usage(self, use: _Use, sign: int) -> None:
+        for name, milli in use.per_instance.scalars:
+            add_to(self._usage, (use.role, use.user), name, sign * use.instances * milli)
+
+    def _move_class(self, job_class: JobClass) -> None:
+        """Put a class where its first job belongs, or drop it if it has none."""
+        lane_id = job_class.lane_id
+        lanes = self._lanes.setdefault((lane_id.role, lane_id.user), {})
+        tree = self._trees.setdefault((lane_id.role, lane_id.is_schedulable), Node())
+        lane = lanes.setdefault(lane_id, Node())
+        if lane.children:
+            tree.remove(lane)
+        if job_class.key != END:
+            lane.remove(job_class)
+        if job_class.members:
+            job_class.key = job_class.rank, *job_class.members[0]
+            job_class.revision += 1
+            lane.insert(job_class)
         else:
-            freed_share = 0
-            rank = self._rank(job, 0)
-        place = (rank, index, job.name)
-        level = self._level_of(job, user)
-        _, rival_level, rival_place = self._position_of[first]
-        if level == rival_level:
-            return place < rival_place
-        priority, level_user = level
-        rival_priority, rival_user = rival_level
-        share = self._share_of(job.policy.role, level_user) - freed_share
-        rival_share = self._share_of(job.policy.role, rival_user)
-        return (priority, share, place) < (rival_priority, rival_share, rival_place)
+            del self._classes[lane_id, job_class.profile]
+        if lane.children:
+            lane.prefix = -lane_id.priority, self._share_of(lane_id.role, lane_id.user)
+            lane.update_key()
+            tree.insert(lane)
+            return
+        drop_key(self._lanes, (lane_id.role, lane_id.user), lane_id)
+        if not tree.children:
+            del self._trees[lane_id.role, lane_id.is_schedulable]
 
-    def _level_of(self, job: JobInfo, user: str) -> _Level:
-        if self._is_fair:
-            return -job.policy.priority, user
-        return -job.policy.priority, ""  # The other policies do not tell users apart.
+    def _move_user(self, role: str, user: str) -> None:
+        """Put the lanes of a user where the user's share belongs."""
+        share = self._share_of(role, user)
+        for lane_id, lane in self._lanes.get((role, user), {}).items():
+            prefix = -lane_id.priority, share
+            if prefix != lane.prefix:
+                self._trees[role, lane_id.is_schedulable].move(lane, prefix)
 
-    def _share_of(self, role: str, user: str) -> int:
-        key = role, user
-        return self._user_shares.get(key, 0) + self._past_shares.get(key, 0)
+    def _lane_user(self, user: str) -> str:
+        if self.ordering is QueuePolicy.SHARE:
+            return user
+        return ""  # The other policies do not tell users apart.
 
-    @property
-    def _is_fair(self) -> bool:
-        return self.ordering is QueuePolicy.SHARE
+    def _share_of(self, role: str, user: str, freed: Resources = NOTHING) -> int:
+        usage = self._usage.get((role, user))
+        share = self._past_shares.get((role, user), 0)
+        if usage is None:
+            return share
+        held = ((name, milli - freed.scalar_milli(name)) for name, milli in usage.items())
+        return share + dominant_share(held, self.cluster)
 
     def _rank(self, job: JobInfo, running: int) -> int:
         match self.ordering:

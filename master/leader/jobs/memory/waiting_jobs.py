@@ -1,9 +1,12 @@
 """Records since when jobs wait, what they wait for, and which ones to examine again."""
 
+from bisect import bisect_left, insort
 from collections.abc import Iterable
 from dataclasses import dataclass, field
+from operator import itemgetter
 
 from trimast.master.leader.jobs.memory.batches import take_batch
+from trimast.master.leader.jobs.memory.queue import JobClass
 from trimast.master.leader.jobs.memory.starving_jobs import StarvingJobs
 from trimast.master.registry.clock import ClusterMs
 from trimast.model.ids import AgentId, JobName
@@ -31,6 +34,8 @@ class WaitingJobs:
     unschedulable: dict[JobName, None] = field(default_factory=dict)
     blocked_by_services: dict[JobName, None] = field(default_factory=dict)
     retry_at_ms: dict[JobName, int] = field(default_factory=dict)
+    _retries: list[tuple[int, JobName]] = field(default_factory=list)
+    """The entries of `retry_at_ms`, earliest first."""
     backing_off: dict[JobName, None] = field(default_factory=dict)
     starving: StarvingJobs = field(default_factory=StarvingJobs)
 
@@ -46,15 +51,26 @@ class WaitingJobs:
         """Examine a job again at the next tick, even if no event wakes it."""
         self.backing_off[name] = None
 
+    def set_retry(self, name: JobName, retry_ms: int) -> None:
+        self.clear_retry(name)
+        self.retry_at_ms[name] = retry_ms
+        insort(self._retries, (retry_ms, name))
+
+    def clear_retry(self, name: JobName) -> None:
+        retry_ms = self.retry_at_ms.pop(name, None)
+        if retry_ms is not None:
+            del self._retries[bisect_left(self._retries, (retry_ms, name))]
+
     def take_due(self, clock_ms: ClusterMs, backing_off_max: int) -> list[JobName]:
         """Return the jobs whose retry is due, followed by a batch of those that back off."""
-        due = [name for name, retry_ms in self.retry_at_ms.items() if retry_ms <= clock_ms]
+        end = bisect_left(self._retries, (clock_ms + 1,))
+        due: list[JobName] = list(map(itemgetter(1), self._retries[:end]))
         return due + take_batch(self.backing_off, backing_off_max)
 
     def forget(self, name: JobName) -> None:
         """Forget what a finished job was waiting for."""
         self.blocked_by_services.pop(name, None)
-        self.retry_at_ms.pop(name, None)
+        self.clear_retry(name)
 
 
 @dataclass(slots=True)
@@ -65,7 +81,8 @@ class RequeueBacklog:
         - An entry is only a hint. The job is looked up and judged again when its batch is due.
 
     Attributes:
-        outdated: The jobs to requeue.
+        outdated: The jobs to requeue. No job starts meanwhile, since the order is unknown.
+        unassessed: The classes that may have become schedulable or unschedulable, last first.
         doomed: The jobs to cancel, because a dependency has not succeeded.
         is_cluster_changed: Whether agents or quotas have changed since jobs were last reassessed.
         reassess_ms: The earliest time of the next reassessment, if there are many jobs.
@@ -73,10 +90,16 @@ class RequeueBacklog:
     """
 
     outdated: dict[JobName, None] = field(default_factory=dict)
+    unassessed: list[JobClass] = field(default_factory=list)
     doomed: dict[JobName, None] = field(default_factory=dict)
     is_cluster_changed: bool = False
     reassess_ms: int = 0
     unexamined_agents: dict[AgentId, None] | None = None
+
+    @property
+    def is_reassessing(self) -> bool:
+        """Whether a job may wrongly count as unschedulable."""
+        return self.is_cluster_changed or bool(self.unassessed)
 
     def add(self, names: Iterable[JobName]) -> None:
         self.outdated.update(dict.fromkeys(names))
@@ -90,10 +113,8 @@ class RequeueBacklog:
         if self.unexamined_agents is not None:
             self.unexamined_agents.update(dict.fromkeys(agent_ids))
 
-    def begin_reassessment(self, waiting: WaitingJobs, next_ms: int) -> None:
-        """Mark all waiting jobs as outdated. A change may also make a queued job unschedulable."""
+    def begin_reassessment(self, classes: Iterable[JobClass], next_ms: int) -> None:
         self.is_cluster_changed = False
         self.reassess_ms = next_ms
-        waiting.blocked_by_services.clear()
-        self.outdated |= waiting.unschedulable
-        self.add(waiting.since_ms)
+        self.unassessed = list(classes)
+        self.unassessed.reverse()

@@ -1,6 +1,5 @@
 """Frameworks that do not use their offers cannot keep jobs waiting, whatever else they do."""
 
-import math
 from collections.abc import Callable
 
 import pytest
@@ -11,13 +10,10 @@ from tests.harness.leader.stepped_cluster import with_agents
 from trimast.master.leader import events as ev
 from trimast.master.leader.effects import Propose
 from trimast.master.leader.jobs.offer_reclaim import reclaim_offers
-from trimast.master.leader.jobs.queue_updates import RECLAIM_OFFERS_AFTER_MS
-from trimast.master.leader.jobs.starts import CHECKS_MAX, CHECKS_PER_JOB
-from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.presence import StreamId
 from trimast.master.registry.jobs.starts import StartInstances
 from trimast.model.framework import Offer
-from trimast.model.ids import AgentId, FrameworkId, JobName, TaskId
+from trimast.model.ids import AgentId, FrameworkId, TaskId
 from trimast.model.resources import Resources
 
 FRAMEWORKS = 8
@@ -154,29 +150,15 @@ def test_a_framework_that_responds_now_and_then_keeps_its_offers() -> None:
     assert len(cluster.all_running) == 8
 
 
-def test_a_long_list_of_jobs_is_compared_in_steps_that_follow_each_other_closely() -> None:
-    crowd = Crowd()
-    crowd.submit(name="large", cpus=3)
-    crowd.wait(PROMPT_MS)
-    state = crowd.leader.state
-    per_step = math.ceil(CHECKS_MAX / CHECKS_PER_JOB)
-    state.jobs.uncompared = [JobName(f"removed{number}") for number in range(per_step + 1)]
-    state.due_ms.clear()
-    assert reclaim_offers(state, crowd.now_ms) == []
-    assert state.jobs.uncompared == ["removed0"]
-    assert state.due_ms[PeriodicTask.RECLAIM_OFFERS] == crowd.now_ms + RECLAIM_OFFERS_AFTER_MS
-
-
 def test_a_step_ends_with_the_first_job_that_starts() -> None:
     crowd = Crowd()
     crowd.wait(100)
     crowd.submit(name="first")
     crowd.submit(name="second")
     state = crowd.leader.state
-    state.jobs.uncompared.clear()
     effects = reclaim_offers(state, crowd.now_ms + PROMPT_MS)
     assert isinstance(effects[-1], Propose)
-    assert state.jobs.uncompared == ["first"]
+    assert list(state.jobs.starts.numbers) == ["first"]
 
 
 @pytest.mark.parametrize("limit", [3, 4])

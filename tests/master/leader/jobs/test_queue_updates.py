@@ -30,7 +30,7 @@ A1 = AgentId("a1")
     ("jobs", "has_backlog", "due_in_ms", "is_postponed"),
     [(1, True, 1, False), (2, False, 0, False), (2, False, 1, True), (2, True, 0, True)],
 )
-def test_many_jobs_are_reassessed_once_a_tick_and_after_the_backlog(
+def test_many_classes_are_reassessed_once_a_tick_and_after_the_backlog(
     monkeypatch: pytest.MonkeyPatch,
     jobs: int,
     has_backlog: bool,
@@ -38,13 +38,14 @@ def test_many_jobs_are_reassessed_once_a_tick_and_after_the_backlog(
     is_postponed: bool,
 ) -> None:
     cluster = with_agents(1)
-    names = [cluster.submit(name=f"job{number}", cpus=2) for number in range(jobs)]
+    for number in range(jobs):
+        cluster.submit(name=f"job{number}", cpus=2 + number)
     monkeypatch.setattr(queue_updates, "REQUEUED_MAX", 1)
     backlog = cluster.scheduler.backlog
     backlog.is_cluster_changed = True
     backlog.reassess_ms = cluster.now_ms + due_in_ms
     if has_backlog:
-        backlog.add(names)
+        backlog.unassessed += cluster.scheduler.queue.classes
     cluster.step(wake_for_changes)
     assert backlog.is_cluster_changed == is_postponed
 
@@ -110,10 +111,10 @@ def test_a_role_at_its_limit_sleeps_until_it_may_use_more(change: str) -> None:
     assert PeriodicTask.MAKE_OFFERS in state.due_ms
     cluster.scheduler.reservations.has_released = change == "release"
     if change == "unlimited":
-        cluster.scheduler.rounds.over_quota["team"]["limit", "gpus"] = 0
+        cluster.scheduler.searches.over_quota["team"]["limit", "gpus"] = 0
     cluster.step(wake_for_changes)
     assert (jobs_of("team") in state.allocator.jobs) == (change != "nothing")
-    assert ("team" in cluster.scheduler.rounds.over_quota) == (change == "nothing")
+    assert ("team" in cluster.scheduler.searches.over_quota) == (change == "nothing")
 
 
 @pytest.mark.parametrize("is_reserved", [False, True])
@@ -148,7 +149,7 @@ def test_a_job_is_queued_only_while_an_agent_could_run_it() -> None:
     large = cluster.connect("large")
     cluster.step(wake_for_changes)
     assert not cluster.scheduler.waiting.unschedulable
-    assert JOB in cluster.scheduler.uncompared
+    assert PeriodicTask.RECLAIM_OFFERS in cluster.leader.state.due_ms
     cluster.disconnect(large)
     cluster.step(wake_for_changes)
     assert JOB not in cluster.scheduler.queue
@@ -176,9 +177,9 @@ def test_waking_or_withdrawing_a_role_ends_its_sleep_and_allocates(
 ) -> None:
     cluster = with_agents(1)
     cluster.submit(role="team", count=2)
-    cluster.scheduler.rounds.over_quota = {"team": {}, "other": {}}
+    cluster.scheduler.searches.over_quota = {"team": {}, "other": {}}
     cluster.step(lambda state, now_ms: change(state, "team", now_ms))
-    assert list(cluster.scheduler.rounds.over_quota) == ["other"]
+    assert list(cluster.scheduler.searches.over_quota) == ["other"]
     assert PeriodicTask.MAKE_OFFERS in cluster.leader.state.due_ms
 
 

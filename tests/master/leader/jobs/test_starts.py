@@ -7,8 +7,10 @@ import pytest
 from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.leader.led_cluster import WALL_OFFSET_MS, a_task
 from tests.harness.leader.stepped_cluster import SteppedCluster, with_agents
+from trimast.master.leader import allocation
 from trimast.master.leader.effects import LeaderEffect, propose
 from trimast.master.leader.events import CommandDecided
+from trimast.master.leader.job_turns import CHECKS_MAX, take_turn
 from trimast.master.leader.jobs import starts, stops
 from trimast.master.leader.jobs.feasibility import Snapshot, jobs_of
 from trimast.master.leader.jobs.memory.failing_agents import FAILURES_MAX, Streak
@@ -221,7 +223,7 @@ def test_large_jobs_start_in_separate_iterations(monkeypatch: pytest.MonkeyPatch
         iterations.append(state.allocation_runs)
         return propose(state, start, now_ms)
 
-    monkeypatch.setattr(starts, "propose", record)
+    monkeypatch.setattr(allocation, "propose", record)
     cluster = JobCluster()
     for name in ("a", "b"):
         cluster.submit(name=name, command=["true"] * 25_000)
@@ -240,9 +242,9 @@ def before_a_turn(*cpus: int, **fields: Any) -> SteppedCluster:
     return cluster
 
 
-def starts_in_turn(cluster: SteppedCluster, checks_max: int = starts.CHECKS_MAX) -> bool:
-    effects, _ = starts.take_turn(cluster.leader.state, "team", checks_max, cluster.now_ms)
-    return bool(effects)
+def starts_in_turn(cluster: SteppedCluster, checks_max: int = CHECKS_MAX) -> bool:
+    turn = take_turn(cluster.leader.state, "team", checks_max, cluster.now_ms)
+    return turn.start is not None
 
 
 def test_a_role_that_runs_out_of_checks_stays_awake() -> None:
@@ -255,43 +257,25 @@ def test_a_turn_passes_over_a_job_that_was_just_removed() -> None:
     cluster = before_a_turn(1)
     del cluster.registry.jobs.records[JOB]
     assert not starts_in_turn(cluster)
-    assert not cluster.scheduler.rounds.over_quota
+    assert not cluster.scheduler.searches.over_quota
 
 
-def test_an_outdated_round_is_followed_by_one_for_the_skipped_jobs() -> None:
-    cluster = before_a_turn(1)
-    current = cluster.scheduler.rounds.resume("team", cluster.now_ms)
-    current.skipped.add(JOB)
-    current.is_outdated = True
-    assert not starts_in_turn(cluster)
-    assert jobs_of("team") in cluster.leader.state.allocator.jobs
-    assert starts_in_turn(cluster)
-    assert JOB not in cluster.scheduler.queue
-
-
-@pytest.mark.parametrize(
-    ("is_outdated", "late_ms", "continues"), [(True, 0, True), (True, 1, False), (False, 1, True)]
-)
-def test_an_outdated_round_restarts_after_a_tick(
-    is_outdated: bool, late_ms: int, continues: bool
+def test_large_gangs_start_one_at_a_time_and_are_not_overtaken(
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    cluster = before_a_turn(1, count=2)
-    current = cluster.scheduler.rounds.resume("team", cluster.now_ms)
-    current.is_outdated = is_outdated
-    cluster.now_ms += cluster.settings.tick_ms + late_ms
-    assert starts_in_turn(cluster)
-    assert (cluster.scheduler.rounds.resume("team", cluster.now_ms) is current) == continues
-    assert jobs_of("team") in cluster.leader.state.allocator.jobs
-
-
-def test_only_large_gangs_start_one_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(starts, "STARTED_MAX", 2)
-    cluster = before_a_turn(8, count=3, gang=True)
-    assert starts_in_turn(cluster)
-    large = cluster.submit(name="large", count=3, gang=True)
-    cluster.submit(name="small", count=2, gang=True)
-    assert cluster.all_running == ["small.0.0", "small.1.0"]
-    assert large in cluster.scheduler.waiting.backing_off
+    monkeypatch.setattr("trimast.master.leader.job_turns.STARTED_MAX", 2)
+    cluster = with_agents(6)
+    cluster.submit(cpus=6)
+    cluster.submit(name="first", count=3, gang=True)
+    cluster.submit(name="second", count=3, gang=True)
+    cluster.submit(name="small")
+    cluster.end("job.0.0", wait_ms=0)
+    cluster.holds_log = True
+    cluster.wait(50)
+    assert list(cluster.scheduler.starts.numbers) == ["first"]
+    cluster.release_log()
+    cluster.wait(50)
+    assert cluster.state("second") is JobState.RUNNING
 
 
 @pytest.mark.parametrize(("strategy", "on_first"), [("spread", 1), ("pack", 2)])
@@ -338,7 +322,9 @@ def test_a_retry_returns_to_an_avoided_agent_after_a_delay() -> None:
 
 def test_a_refused_start_returns_its_resources_and_is_repeated() -> None:
     cluster = before_a_turn(1)
-    [start] = cluster.step(lambda state, now_ms: starts.take_turn(state, "team", 9, now_ms)[0])
+    start = take_turn(cluster.leader.state, "team", CHECKS_MAX, cluster.now_ms).start
+    assert start is not None
+    cluster.leader.state.due_ms.clear()
     cluster.feed(CommandDecided(start, 0, Refused(RefusalReason.OVERLOADED, ""), 0))
     cluster.wait(30)
     assert cluster.all_running == ["job.0.0"]
