@@ -49,6 +49,8 @@ class Inheritance:
     def open_cohort(self, census: JobCensus, cohort: Cohort) -> JobName | None:
         """Return the head of a cohort, or None if it has become empty."""
         indexes = census.cohorts.get(cohort, {})
+        if len(indexes) == 1:
+            return next(iter(indexes))  # It needs no successor.
         members = list(zip(indexes.values(), indexes, strict=True))
         heapq.heapify(members)
         return self._choose_head(census, _Line(cohort, members), starting=())
