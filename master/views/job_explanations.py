@@ -302,7 +302,7 @@ def _list_ahead(state: LeaderState, job: JobRecord) -> tuple[list[JobRecord], bo
     if job.info.name not in queue:  # It has no position yet, so this is an estimate.
         rank = (-job.info.policy.priority, job.index)
         ahead = [other for other in ahead if (-other.info.policy.priority, other.index) < rank]
-    return ahead, len(names) == AHEAD_COUNTED_MAX
+    return ahead, len(names) == AHEAD_COUNTED_MAX or not state.jobs.inheritance.is_complete
 
 
 def _queue_before(state: LeaderState, job: JobRecord) -> Queue:

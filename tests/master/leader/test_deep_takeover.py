@@ -11,6 +11,7 @@ from trimast.master.leader import takeover
 from trimast.master.leader.jobs.reservations import RESERVE_AFTER_MS
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.registry.jobs.submission import ControlJob, JobAction
+from trimast.master.views.job_explanations import explanation
 from trimast.model.ids import JobName
 
 JOB_COUNT = 40
@@ -87,10 +88,24 @@ def test_no_job_gets_room_before_a_more_urgent_one_has_been_read(
     cluster.now_ms += RESERVE_AFTER_MS
     cluster.elect()
     state = cluster.leader.state
-    state.due_ms[PeriodicTask.RESUME_JOBS] += 3_000  # As if many cohorts lay between the two.
+    state.due_ms[PeriodicTask.RESUME_JOBS] += 20_000  # As if many cohorts lay between the two.
     cluster.connect("a1", AGENT_INFO)
-    cluster.wait(2_900)
+    cluster.wait(19_900)
     assert cluster.all_running == ["blocker.0.0"]
     assert not state.jobs.reservations.by_job
     cluster.wait(3_000)
     assert "urgent.0.0" in cluster.all_running or "urgent" in state.jobs.reservations.by_job
+
+
+def test_the_position_of_a_job_is_a_lower_bound_until_all_jobs_are_read(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(takeover, "RESUMED_MAX", 5)
+    cluster = fill_queue(random.Random(0), [{}])
+    last = cluster.job(f"job{JOB_COUNT - 1}")
+    cluster.elect()
+    cluster.connect("a1", AGENT_INFO)
+    cluster.wait(50)
+    assert "in the queue: at least " in str(explanation(cluster.leader.state, last))
+    cluster.wait(5_000)
+    assert f"in the queue: {JOB_COUNT - 1} jobs" in str(explanation(cluster.leader.state, last))
