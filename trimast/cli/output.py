@@ -4,6 +4,8 @@ import json
 import os
 import sys
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from itertools import islice
 from operator import itemgetter
 from types import NoneType
 from typing import Any, Final
@@ -70,7 +72,7 @@ def print_rows(
         wraps: Whether a terminal continues the last column in further lines, or truncates it.
     """
     if as_json:
-        print(_format_json([{name: row[name] for name in columns} for row in rows]))
+        print(_format_json(rows, columns))
         return
     if not rows:
         click.echo(empty_message, err=True)
@@ -88,12 +90,16 @@ def format_empty_listing(what: str, *, completed: bool) -> str:
     return f"no current {what} (--completed lists earlier ones)"
 
 
-def _format_json(rows: Sequence[Row]) -> str:
-    if len(rows) < _MANY_ROWS:
-        return json.dumps(rows, indent=2)
-    import msgspec
+def _format_json(rows: Sequence[Row], columns: Sequence[str]) -> str:
+    if len(rows) >= _MANY_ROWS:
+        import msgspec
 
-    return msgspec.json.format(json.dumps(rows), indent=2)
+        item = msgspec.defstruct("Item", columns, gc=False)
+        values = [map(itemgetter(name), rows) for name in columns]
+        with suppress(UnicodeError):  # Only `json` escapes the characters outside ASCII.
+            encoded = msgspec.json.encode(list(map(item, *values)))
+            return msgspec.json.format(encoded, indent=2).decode("ascii")
+    return json.dumps([{name: row[name] for name in columns} for row in rows], indent=2)
 
 
 def _print_table(rows: Sequence[Row], columns: Sequence[str], *, wraps: bool) -> None:
@@ -111,7 +117,8 @@ def _print_table(rows: Sequence[Row], columns: Sequence[str], *, wraps: bool) ->
         return
     # In a pipe, lines are not wrapped or truncated.
     layout = "  ".join(map(_build_placeholder, texts, are_numbers))
-    print("\n".join(layout % line for line in lines))
+    while batch := list(islice(lines, _MANY_ROWS)):
+        print("\n".join(layout % line for line in batch))
 
 
 def _format_column(values: Sequence[object], kinds: set[type]) -> Iterator[str]:

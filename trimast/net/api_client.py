@@ -12,7 +12,8 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from copy import copy
 from pathlib import Path
-from typing import Any, Final, Self
+from types import GenericAlias
+from typing import Any, Final, Self, TypedDict
 from urllib.parse import quote, urlencode
 
 from trimast.model.identity import IdentityKind
@@ -177,7 +178,7 @@ class ApiClient:
 
     def get(self, path: str, /, **query: Any) -> Document:
         """Return the response to a GET request. `wait_ms` in the query extends the timeout."""
-        return _decode(self._read("GET", path, query).body)
+        return json.loads(self._read("GET", path, query).body)
 
     def get_bytes(self, path: str, /, **query: Any) -> bytes:
         """Return the response to a GET request without decoding it."""
@@ -187,11 +188,19 @@ class ApiClient:
         """Return the response to a POST request that changes nothing."""
         return json.loads(self._read("POST", path, query, body).body)
 
-    def list(self, path: str, /, **query: Any) -> Iterator[Document]:
-        """Yield the items of all pages of a listing."""
+    def list(self, path: str, keys: Sequence[str] = (), /, **query: Any) -> Iterator[Document]:
+        """Yield the items of all pages of a listing.
+
+        Args:
+            keys: If given, the items may lack all other keys, which speeds up a long listing.
+        """
         after = None
         while True:
-            page = self.get(path, **{"limit": PAGE_ITEMS, **query, "after": after})
+            page_query = {"limit": PAGE_ITEMS, **query, "after": after}
+            if keys:
+                page = _decode_page(self.get_bytes(path, **page_query), keys)
+            else:
+                page = self.get(path, **page_query)
             yield from page["items"]
             if (after := page["next"]) is None:
                 return
@@ -550,12 +559,15 @@ class ApiClient:
         return None
 
 
-def _decode(body: bytes) -> Document:
+def _decode_page(body: bytes, keys: Sequence[str]) -> Document:
     if len(body) < LARGE_JSON_BYTES:
         return json.loads(body)
     import msgspec
 
-    return msgspec.json.decode(body)
+    define: Any = TypedDict
+    item = define("Item", dict.fromkeys(keys, Any), total=False)
+    page = define("Page", {"items": GenericAlias(list, item), "next": Any})
+    return msgspec.json.decode(body, type=page)
 
 
 def _leaders_failed(leaders: list[str], *, is_known: bool) -> ClusterError:

@@ -49,7 +49,7 @@ def jobs(target: Target, shows_all: bool, completed: bool, as_json: bool, **filt
         if sys.stdout.isatty() and not (shows_all or as_json):
             found, footer = _fetch_screenful(api, query)
         else:
-            found = list(api.list("/v1/jobs", **query))
+            found = list(api.list("/v1/jobs", JSON_COLUMNS, **query))
         if not as_json:
             waiting = (job for job in found if job["state"] == "waiting" and not job["reason"])
             for job in islice(waiting, EXPLAINED_MAX):
