@@ -393,12 +393,9 @@ class BodyBudget:
             BodyRefused: It took too long (408), or the budget was exceeded (503).
             HTTPRequestEntityTooLarge
         """
-        if request.content.is_eof():  # A small body arrives with its headers.
-            data = request.content.read_nowait()
-            if len(data) > request.client_max_size:
-                raise web.HTTPRequestEntityTooLarge(request.client_max_size, len(data))
-            return data
-        body = _Body(asyncio.timeout(self._body_max_s))
+        # A small body arrives with its headers, and needs no timer.
+        timeout_s = None if request.content.is_eof() else self._body_max_s
+        body = _Body(asyncio.timeout(timeout_s))
         try:
             async with body.deadline:
                 self._unfinished[body] = None
