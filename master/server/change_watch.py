@@ -180,8 +180,13 @@ def _list_changed(registry: RegistryState) -> Iterator[Subject]:
     yield CLUSTER
     jobs = registry.jobs
     changes = registry.changes
-    by_name: dict[JobName, Any]
-    for by_name in (jobs.records, jobs.past, jobs.survivors_of, jobs.attempts.lost):
+    parts: list[dict[JobName, Any]] = [
+        jobs.records,
+        jobs.past,
+        jobs.survivors_of,
+        jobs.attempts.lost,
+    ]
+    for by_name in parts:
         yield from map(job_subject, changes.find_replaced(by_name))
     for framework_id in changes.find_replaced(registry.frameworks):
         yield ("frameworks", framework_id)
