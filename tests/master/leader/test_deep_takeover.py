@@ -78,7 +78,7 @@ def test_the_order_of_starts_does_not_depend_on_how_much_was_read(
 def test_no_job_gets_room_before_a_more_urgent_one_has_been_read(
     blocker_cpus: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(takeover, "RESUMED_MAX", 2)
+    monkeypatch.setattr(takeover, "RESUMED_MAX", 1)
     cluster = JobCluster()
     agent_id = cluster.connect("a1", AGENT_INFO)
     cluster.submit(name="blocker", cpus=blocker_cpus)
@@ -90,6 +90,8 @@ def test_no_job_gets_room_before_a_more_urgent_one_has_been_read(
     state = cluster.leader.state
     state.due_ms[PeriodicTask.RESUME_JOBS] += 20_000  # As if many cohorts lay between the two.
     cluster.connect("a1", AGENT_INFO)
+    cluster.decide(ControlJob(JobName("older"), JobAction.HOLD))
+    cluster.decide(ControlJob(JobName("older"), JobAction.RELEASE))  # Now it has been read.
     cluster.wait(19_900)
     assert cluster.all_running == ["blocker.0.0"]
     assert not state.jobs.reservations.by_job
