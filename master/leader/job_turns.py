@@ -123,7 +123,8 @@ class _JobFinder:
 
     def _count_index_checks(self) -> int:
         agents = self._state.jobs.agents.examined // AGENTS_PER_CHECK
-        return agents + self._search.classes.visited // NODES_PER_CHECK
+        nodes = self._search.classes.visited // NODES_PER_CHECK
+        return agents + nodes + self._state.jobs.queue.work
 
     def _list_holders(self) -> list[tuple[Key, JobName]]:
         """Return the untried jobs with a reservation, last first. Their classes have less room."""

@@ -10,7 +10,7 @@ from trimast.master.leader.agents.manifests import notice_new_manifests
 from trimast.master.leader.allocator.ledger import Accounts, AgentAccount
 from trimast.master.leader.effects import LeaderEffect
 from trimast.master.leader.jobs.eviction import schedule_eviction
-from trimast.master.leader.jobs.queue_updates import SCANNED_MAX, update_jobs
+from trimast.master.leader.jobs.queue_updates import SCANNED_MAX, count_scanned, update_jobs
 from trimast.master.leader.jobs.stops import restart_instances, stop_later
 from trimast.master.leader.jobs.stored_reservations import resume_reservation
 from trimast.master.leader.periodic import ON_DEMAND, PeriodicTask
@@ -151,9 +151,9 @@ def resume_jobs(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Read a batch of the inherited jobs, beginning with all that might be the next to start."""
     inheritance = state.jobs.inheritance
     was_order_known = inheritance.is_order_known
-    scanned_max = state.jobs.agents.scanned + SCANNED_MAX
+    scanned_max = count_scanned(state.jobs) + SCANNED_MAX
     for _ in range(RESUMED_MAX):
-        if inheritance.is_complete or state.jobs.agents.scanned >= scanned_max:
+        if inheritance.is_complete or count_scanned(state.jobs) >= scanned_max:
             break
         _read_next_job(state, now_ms)
     if inheritance.is_order_known and not was_order_known:

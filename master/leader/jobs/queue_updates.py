@@ -47,6 +47,8 @@ REQUEUED_MAX: Final = 50
 """The most jobs to reassess, and the most to cancel, in one event loop iteration."""
 SCANNED_MAX: Final = 2_000
 """The most agents to compare with these jobs."""
+AGENTS_PER_NEED: Final = 3
+"""Reading a need in the queue counts as comparing this many agents."""
 DRIFT_MAX: Final = 0.1
 """Many classes are ordered anew only when a total of the cluster has changed by this fraction."""
 RECLAIM_OFFERS_AFTER_MS: Final = 100
@@ -335,18 +337,22 @@ def _reassess_if_due(state: PlanContext, now_ms: int) -> None:
     backlog.begin_reassessment(classes, next_ms=now_ms + state.settings.tick_ms)
 
 
+def count_scanned(scheduler: PlanMemory) -> int:
+    """Return a running total of the effort of requeuing, in the unit of `SCANNED_MAX`."""
+    return scheduler.agents.scanned + AGENTS_PER_NEED * scheduler.queue.work
+
+
 def _requeue_outdated(state: QueueContext, now_ms: int) -> None:
     backlog = state.jobs.backlog
-    agents = state.jobs.agents
-    scanned_max = agents.scanned + SCANNED_MAX
+    scanned_max = count_scanned(state.jobs) + SCANNED_MAX
     names = list(islice(backlog.outdated, REQUEUED_MAX))
     for name in names:
-        if agents.scanned >= scanned_max:
+        if count_scanned(state.jobs) >= scanned_max:
             break
         del backlog.outdated[name]
         update_jobs(state, (name,), now_ms)
     for _ in range(REQUEUED_MAX - len(names)):
-        if agents.scanned >= scanned_max or not backlog.unassessed:
+        if count_scanned(state.jobs) >= scanned_max or not backlog.unassessed:
             break
         _reassess_next_class(state, now_ms)
     if backlog.outdated or backlog.unassessed:

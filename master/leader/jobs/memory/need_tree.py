@@ -48,19 +48,20 @@ class Node:
     revision: int = 0
     is_loose: bool = False
 
-    def insert(self, item: "Node") -> None:
-        """Add an item with a unique key to the tree of which this is the root."""
-        self._insert(item)
+    def insert(self, item: "Node") -> int:
+        """Add an item with a unique key below this root. Return about how many needs were read."""
+        work = self._insert(item)
         if len(self.children) > CHILDREN_MAX:
             self.children = self._split()
             self.height += 1
+        return work
 
-    def move(self, item: "Node", prefix: Key) -> None:
-        """Give an item another prefix."""
+    def move(self, item: "Node", prefix: Key) -> int:
+        """Give an item another prefix. Return the same as `insert`."""
         self.remove(item)
         item.prefix = prefix
         item.update_key()
-        self.insert(item)
+        return self.insert(item)
 
     def remove(self, item: "Node") -> None:
         at = bisect_right(self.children, item.key, key=_KEY) - 1
@@ -86,12 +87,13 @@ class Node:
         self.bounds = find_bounds(chain.from_iterable(map(_BOUNDS, self.children)))
         self.is_loose = False
 
-    def _insert(self, item: "Node") -> None:
+    def _insert(self, item: "Node") -> int:
+        work = len(item.bounds)
         at = bisect_right(self.children, item.key, key=_KEY)
         if self.height:
             at = max(0, at - 1)
             child = self.children[at]
-            child._insert(item)
+            work += child._insert(item)
             if len(child.children) > CHILDREN_MAX:
                 self.children[at : at + 1] = child._split()
         else:
@@ -99,9 +101,11 @@ class Node:
         if not self.bounds:
             self.bounds = item.bounds
         elif not all(map(self._is_bounded, item.bounds)):
+            work += 2 * len(self.bounds)
             self.bounds = find_bounds(self.bounds + item.bounds)
             self.is_loose = True
         self.update_key()
+        return work
 
     def _is_bounded(self, need: Need) -> bool:
         return need in self.bounds or any(bound.is_within(need) for bound in self.bounds)

@@ -90,10 +90,12 @@ class JobQueue:
 
     Attributes:
         cluster: The totals to which shares refer, in thousandths; see `rescale`.
+        work: The number of needs that changes have read, to bound batches of changes.
     """
 
     ordering: QueuePolicy = QueuePolicy.SHARE
     cluster: dict[str, int] = field(default_factory=dict)
+    work: int = field(default=0, compare=False)
     _trees: dict[tuple[str, bool], Node] = field(default_factory=dict)
     """The trees, by role and by whether their jobs are schedulable."""
     _lanes: dict[tuple[str, str], dict[_LaneId, Node]] = field(default_factory=dict)
@@ -277,13 +279,13 @@ class JobQueue:
         if job_class.members:
             job_class.key = job_class.rank, *job_class.members[0]
             job_class.revision += 1
-            lane.insert(job_class)
+            self.work += lane.insert(job_class)
         else:
             del self._classes[lane_id, job_class.profile]
         if lane.children:
             lane.prefix = -lane_id.priority, self._share_of(lane_id.role, lane_id.user)
             lane.update_key()
-            tree.insert(lane)
+            self.work += tree.insert(lane)
             return
         drop_key(self._lanes, (lane_id.role, lane_id.user), lane_id)
         if not tree.children:
@@ -295,7 +297,7 @@ class JobQueue:
         for lane_id, lane in self._lanes.get((role, user), {}).items():
             prefix = -lane_id.priority, share
             if prefix != lane.prefix:
-                self._trees[role, lane_id.is_schedulable].move(lane, prefix)
+                self.work += self._trees[role, lane_id.is_schedulable].move(lane, prefix)
 
     def _lane_user(self, user: str) -> str:
         if self.ordering is QueuePolicy.SHARE:
