@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from trimast.master.registry.jobs.attempts import Attempt, EndReason, Whereabouts
+from trimast.master.registry.jobs.history import version_of_attempt
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.state import RegistryState
 from trimast.master.views.agent_names import agent_name_of, hostname_of
@@ -45,6 +46,7 @@ class AttemptRow:
         agent_name: The host name of the agent's machine if that is known, and otherwise `hostname`.
         is_failure: Whether it neither succeeded nor was stopped on purpose, as by a drain.
         start_error: Why it has failed to start, or null. Releases before 1.2 do not record this.
+        version: The version of the job that it ran, or null for a service that has been updated.
     """
 
     number: int
@@ -66,6 +68,7 @@ class AttemptRow:
     agent_name: str
     is_failure: bool
     start_error: StartError | None = None
+    version: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -214,6 +217,7 @@ def attempt_row(
         agent_name=agent_name_of(registry, attempt.agent_id),
         is_failure=attempt.is_failure,
         start_error=attempt.start_error,
+        version=version_of_attempt(job, attempt.attempt),
     )
 
 

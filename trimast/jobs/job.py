@@ -85,6 +85,7 @@ class Attempt:
         reason: Why it ended: exited, signalled, out_of_memory, time_limit, lost, ...
         started_at_ms, ended_at_ms: In milliseconds since the Unix epoch.
         peak_memory_bytes, cpu_ms: None if the agent could not measure them.
+        version: The version of the job that it ran, or None if that is not known.
     """
 
     number: int
@@ -102,6 +103,7 @@ class Attempt:
     last_error_line: str
     is_stored: bool
     start_error: str | None = None
+    version: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -468,6 +470,7 @@ def _to_attempts(rows: Iterable[AttemptRow]) -> list[Attempt]:
             last_error_line=row["last_error_line"],
             is_stored=row["is_stored"],
             start_error=row.get("start_error"),
+            version=row.get("version"),
         )
         for row in rows
     ]

@@ -113,6 +113,7 @@ class AttemptRow(TypedDict):
     agent_name: NotRequired[str]
     is_failure: bool
     start_error: NotRequired[str | None]
+    version: NotRequired[int | None]
 
 # trimast.master.api.access_routes.AuditCheck
 class AuditCheck(TypedDict):

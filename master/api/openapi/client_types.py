@@ -39,7 +39,7 @@ ADDED_KEYS: Final[Mapping[str, set[str]]] = {
         "without_disk_quotas",
         "without_limits",
     },
-    "AttemptRow": {"agent_name", "start_error"},
+    "AttemptRow": {"agent_name", "start_error", "version"},
     "Enrollment": {"names", "replaced_login"},
     "ClusterSummary": {
         "autopilot",

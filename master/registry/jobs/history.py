@@ -35,6 +35,16 @@ def find_version(job: JobRecord, number: int) -> VersionRecord | None:
     return next((version for version in history_of(job) if version.number == number), None)
 
 
+def version_of_attempt(job: JobRecord, attempt: int) -> int | None:
+    """Return the version that attempts with this number run, or None for an updated service."""
+    if job.newest_version == 1:
+        return 1
+    if job.info.policy.is_service:
+        return None  # A rollout starts several versions side by side.
+    begun = (version for version in reversed(job.history) if version.first_attempt <= attempt)
+    return next((version.number for version in begun), None)
+
+
 def find_rollback_target(job: JobRecord) -> int | None:
     """Return the newest proven version before the current one, or None."""
     proven = (version.number for version in history_of(job) if version.is_proven)

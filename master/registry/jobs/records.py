@@ -210,7 +210,7 @@ class RolloutProgress(Value):
 
 
 class VersionRecord(Value):
-    """One entry in the history of a service; see `history.py`. An unknown time is None.
+    """One entry in the history of a job; see `history.py`. An unknown time is None.
 
     Attributes:
         info: The definition as it was last in force. For the current version, see the job.
@@ -219,6 +219,7 @@ class VersionRecord(Value):
         replaced_at_ms: When it last ceased to be the current version.
         error: Why its rollout has failed, or "".
         failures: The latest of the `failure_count` attempts that have failed, oldest first.
+        first_attempt: In a batch job, the lowest attempt number that runs this version.
     """
 
     number: int
@@ -230,6 +231,7 @@ class VersionRecord(Value):
     error: str = ""
     failure_count: int = 0
     failures: tuple[Attempt, ...] = ()
+    first_attempt: int = 0
 
 
 class ImagePin(Value):
@@ -320,7 +322,7 @@ class JobRecord(Value):
         progress: None without a rollout, and for one that follows the rules of release 1.0.
         superseded: The versions of unfinished earlier updates that instances still had when the
             current update began.
-        history: The recent versions of a service, oldest first.
+        history: The recent versions of a service, or all of an updated batch job, oldest first.
         image_pins: The images of the recent versions that name a tag.
         slurm_ids: The numbers for its instances, in their order; see `slurm_ids.py`.
         updated_index: See `modify_index`. It is 0 until `info` changes under the rules of 1.2.
