@@ -22,6 +22,7 @@ from trimast.master.api.drill_routes import DrillRoutes
 from trimast.master.api.file_routes import FileRoutes
 from trimast.master.api.framework_routes import FrameworkRoutes
 from trimast.master.api.handover_routes import HandoverRoutes
+from trimast.master.api.jobs.retry_routes import RetryRoutes
 from trimast.master.api.jobs.routes import JobRoutes
 from trimast.master.api.lockout_routes import LockoutRoutes
 from trimast.master.api.log_routes import LogRoutes
@@ -415,6 +416,7 @@ def _add_content_service(
         2 * config.disk_reserve_bytes,
         lambda: registry_log.state.jobs,
         bytes_max=config.content_bytes_max,
+        clock_ms=lambda: registry_log.state.clock_ms,
     )
     replicator = ContentReplicator(
         content,
@@ -549,6 +551,7 @@ def _mount_api(
         AgentRoutes(),
         FrameworkRoutes(),
         JobRoutes(changes, content_quorum.hold, config.default_store),
+        RetryRoutes(content_quorum.hold),
         VersionRoutes(content_quorum.hold),
         ReportRoutes(registry_log.history),
         LogRoutes(sandboxes),

@@ -61,7 +61,7 @@ class ServiceVersions:
 
     Attributes:
         name: The name of the service.
-        versions: Up to ten versions, newest first.
+        versions: Up to ten versions of a service, or all of a batch job, newest first.
         rollback_target: The last version before the current one that was rolled out, or null.
     """
 
@@ -96,7 +96,7 @@ class VersionRoutes:
 
     @route("GET", "/v1/jobs/{name}/versions", Verb.VIEW)
     async def list_versions(self, call: Call, name: str) -> ServiceVersions:
-        """List the recent versions of a service, each with its own failures.
+        """List the recent versions of a service, each with its own failures, or of a batch job.
 
         Args:
             name: The name of the service, or `last`.

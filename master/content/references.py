@@ -5,6 +5,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Final
 
+from trimast.master.registry.clock import ClusterMs
+from trimast.master.registry.jobs.needs import awaits_retry
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.state import JobsState
 from trimast.model.ids import JobName
@@ -24,12 +26,14 @@ class ContentReferences:
         earlier: The files in the histories of unfinished services. They are charged to nobody and
             evicted last, so that a history never keeps its service from being updated.
         retryable: The files of finished jobs. A retry can use them until they expire.
+        failed: The files of jobs that await a retry, each with the last of these jobs to finish.
     """
 
     owners: dict[str, set[str]] = field(default_factory=dict)
     required: set[str] = field(default_factory=set)
     earlier: set[str] = field(default_factory=set)
     retryable: set[str] = field(default_factory=set)
+    failed: dict[str, JobRecord] = field(default_factory=dict)
 
     def list_jobs(self, jobs: JobsState, name: str) -> list[JobName]:
         """Return the unfinished jobs that cannot run without a needed file."""
@@ -39,7 +43,9 @@ class ContentReferences:
         return found
 
 
-def _scan(jobs: JobsState, references: ContentReferences) -> Iterator[int]:
+def _scan(
+    jobs: JobsState, references: ContentReferences, at_ms: ClusterMs | None = None
+) -> Iterator[int]:
     """Fill in the references, and yield the number of items that each step has visited.
 
     The files of a job are needed while it is unfinished, and while such a job reads its results,
@@ -61,6 +67,13 @@ def _scan(jobs: JobsState, references: ContentReferences) -> Iterator[int]:
     for job in finished:
         uris = job.stored_uris
         references.retryable.update(uri.content_name for uri in uris)
+        if at_ms is not None and awaits_retry(job, at_ms):
+            for uri in uris:
+                if (
+                    references.failed.get(uri.content_name, job).ended_clock_ms
+                    <= job.ended_clock_ms
+                ):
+                    references.failed[uri.content_name] = job
         readers = jobs.readers.get(job.info.name, ())
         if any(jobs.records[reader].owner == job.owner for reader in readers):
             pending.append(job)
@@ -81,11 +94,15 @@ def _scan(jobs: JobsState, references: ContentReferences) -> Iterator[int]:
         yield 1 + len(uris)
 
 
-async def find_references(jobs: JobsState) -> ContentReferences:
-    """Return the references of these jobs, without blocking the event loop."""
+async def find_references(jobs: JobsState, at_ms: ClusterMs | None = None) -> ContentReferences:
+    """Return the references of these jobs, without blocking the event loop.
+
+    Args:
+        at_ms: The current time, without which `failed` stays empty.
+    """
     references = ContentReferences()
     visited = 0
-    for count in _scan(jobs, references):
+    for count in _scan(jobs, references, at_ms):
         visited += count
         if visited >= ITEMS_PER_BATCH:
             visited = 0

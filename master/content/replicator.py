@@ -15,6 +15,7 @@ from trimast.master.content.references import files_of, find_references
 from trimast.master.content.store import ContentStore, NoSpace
 from trimast.master.content.survey import NAMES_MAX, Holdings, Survey, Surveyor, split_names
 from trimast.master.registry.command import Entry
+from trimast.master.registry.jobs.retries import RetryWithVersion
 from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
 from trimast.master.server.peers import PeerDirectory
@@ -117,7 +118,7 @@ class ContentReplicator:
 
     def on_applied(self, entry: Entry) -> None:
         command = entry.command
-        if isinstance(command, SubmitJob) and self._is_watching:
+        if isinstance(command, SubmitJob | RetryWithVersion) and self._is_watching:
             names = list(files_of(command.info))
             self._store.on_submitted(names)
             missing = [name for name in names if not self._store.has(name)]

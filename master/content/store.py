@@ -13,16 +13,18 @@ from collections import Counter
 from collections.abc import AsyncIterable, AsyncIterator, Callable, Collection, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
+from enum import IntEnum, auto
 from itertools import islice
 from pathlib import Path
 from threading import Lock
-from typing import Final
+from typing import Final, NamedTuple
 
 import structlog
 
 from trimast.auth.principal import Principal, current_user
 from trimast.master.config import CONTENT_BYTES_MAX
 from trimast.master.content.references import ITEMS_PER_BATCH, ContentReferences, find_references
+from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.jobs.state import JobsState
 from trimast.model.command import content_name
 from trimast.model.units import MIB, format_mib
@@ -62,8 +64,8 @@ class ContentBudget:
 
 
 UNUSED_MAX_S: Final = 3600.0
-"""How long a file is kept that no unfinished job needs. Its job may still be submitted or
-retried.
+"""How long a file is kept that no unfinished job needs, unless a job with it has failed. Its
+job may still be submitted or retried.
 """
 SUBMITTED_WITHIN_S: Final = 60.0
 """How long a new file is protected from eviction while its job has not been submitted."""
@@ -84,6 +86,25 @@ def is_name_of(name: str, sha256: str) -> bool:
 
 class NoSpace(Exception):
     """A file does not fit. The message names the limit, and the usage or the remedy."""
+
+
+class _Claim(IntEnum):
+    """The use for a file that no job needs now. Files with lower claims are evicted first."""
+
+    NONE = auto()
+    RETRY_BEYOND_LIMIT = auto()
+    """Its job has failed, but the needed and the newer files of its user fill that user's share."""
+    ROLLBACK = auto()
+    RETRY = auto()
+
+
+class _Evictable(NamedTuple):
+    """A file, in the order of eviction. Times are comparable only within one claim."""
+
+    claim: _Claim
+    used_at: float
+    name: str
+    size: int
 
 
 class _PartialFile:
@@ -135,6 +156,7 @@ class ContentStore:
         free_bytes_min: The disk space to keep free for the log.
         jobs: Returns the current jobs, whose owners are charged for their files.
         bytes_max: The limit for all files together.
+        clock_ms: Returns the cluster time, which unlike that of this process survives a restart.
 
     Attributes:
         held_bytes: The size of all files, including partial uploads. It is exact after each
@@ -149,6 +171,7 @@ class ContentStore:
         jobs: Callable[[], JobsState] = JobsState,
         *,
         bytes_max: int = CONTENT_BYTES_MAX,
+        clock_ms: Callable[[], ClusterMs] = lambda: ClusterMs(0),
     ) -> None:
         self.bytes_max: Final = bytes_max
         self._share_bytes = bytes_max // USER_SHARES
@@ -156,6 +179,7 @@ class ContentStore:
         self._free_bytes_min = free_bytes_min
         self._free_bytes = 0  # It is measured before each chunk of an upload.
         self._jobs = jobs
+        self._clock_ms = clock_ms
         self._uploading: Counter[str] = Counter()  # Bytes of partial uploads, by user.
         self._uploads: dict[str, tuple[str, float]] = {}  # Uploader and time of each new file.
         self._charged: Counter[str] = Counter()  # Bytes by user; an upper bound between counts.
@@ -386,7 +410,7 @@ class ContentStore:
         """Remove the files that have been unused for too long."""
         async with self._counting.hold(""):  # A file that was just renewed must not be removed.
             scanned_s = time.monotonic()
-            references = await find_references(self._jobs())
+            references = await find_references(self._jobs(), self._clock_ms())
             await self._writers.run(self._remove_expired, references, scanned_s)
         self.held_bytes = await self._writers.run(self._count_bytes)
 
@@ -394,7 +418,7 @@ class ContentStore:
         gone = set(self._used_s)
         for name, _ in self._files():
             gone.discard(name)
-            if name in references.owners or name in references.earlier:
+            if name in references.owners or name in references.earlier or name in references.failed:
                 self._used_s[name] = scanned_s
             elif self._used_s.setdefault(name, scanned_s) < scanned_s - UNUSED_MAX_S:
                 self._evict(name, scanned_s)
@@ -486,19 +510,18 @@ class ContentStore:
         unused = await self._recount()
         excess = self._excess(more, budget)
         if excess > 0:
-            # Make room for further chunks too, so that not each of them triggers a scan.
-            excess += min(EVICTED_AHEAD_BYTES, self._share_bytes)
             removed_bytes = await self._writers.run(self._remove, unused, excess, scanned_s)
             self.held_bytes -= removed_bytes
             await self._measure_free_space()
 
-    async def _recount(self) -> list[tuple[float, str, int]]:
+    async def _recount(self) -> list[_Evictable]:
         """Recount the bytes of each user, and return the unused files in the order of eviction."""
         self._counts += 1
-        references = await find_references(self._jobs())
+        references = await find_references(self._jobs(), self._clock_ms())
         files = await self._writers.run(lambda: list(self._files()))
         charged = Counter(self._uploading)
-        unused = list[tuple[float, str, int]]()
+        unused = list[_Evictable]()
+        retryable = list[_Evictable]()
         held = charged.total()
         for number, (name, file_stat) in enumerate(files, 1):
             if number % ITEMS_PER_BATCH == 0:
@@ -508,12 +531,29 @@ class ContentStore:
             held += _size_of(file_stat)
             users = references.owners.get(name, set()) | self._pending_uploader(name)
             charged.update(dict.fromkeys(users, _size_of(file_stat)))
-            if not users:
-                used_s = self._used_s.get(name, self._started_s)
-                unused.append((used_s, name, _size_of(file_stat)))
+            if users:
+                continue
+            size = _size_of(file_stat)
+            if job := references.failed.get(name):
+                retryable.append(_Evictable(_Claim.RETRY, job.ended_clock_ms, name, size))
+            else:
+                claim = _Claim.ROLLBACK if name in references.earlier else _Claim.NONE
+                unused.append(
+                    _Evictable(claim, self._used_s.get(name, self._started_s), name, size)
+                )
         self._charged = charged
         self.held_bytes = held
-        return sorted(unused, key=lambda file: (file[1] in references.earlier, file))
+        taken = charged.copy()
+        for number, file in enumerate(sorted(retryable, reverse=True), 1):
+            if number % ITEMS_PER_BATCH == 0:
+                await asyncio.sleep(0)
+            owner = references.failed[file.name].owner
+            taken[owner] += file.size
+            if taken[owner] > self._share_bytes:
+                unused.append(file._replace(claim=_Claim.RETRY_BEYOND_LIMIT))
+            else:
+                unused.append(file)
+        return sorted(unused)
 
     def _pending_uploader(self, name: str) -> set[str]:
         """Return the user who has just uploaded the file and not yet submitted its job, if any."""
@@ -522,13 +562,14 @@ class ContentStore:
             return {user}
         return set()
 
-    def _remove(
-        self, oldest_first: Iterable[tuple[float, str, int]], excess: int, scanned_s: float
-    ) -> int:
+    def _remove(self, oldest_first: Iterable[_Evictable], excess: int, scanned_s: float) -> int:
         """Remove files until `excess` bytes are freed, and return the number of bytes removed."""
         removed = 0
-        for _, name, size in oldest_first:
-            if removed >= excess:
+        # Make room for further chunks too, so that not each of them triggers a scan.
+        ample = excess + min(EVICTED_AHEAD_BYTES, self._share_bytes)
+        for claim, _, name, size in oldest_first:
+            wanted = excess if claim is _Claim.RETRY else ample
+            if removed >= wanted:
                 break
             if self._evict(name, scanned_s):
                 removed += size

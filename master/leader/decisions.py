@@ -65,6 +65,7 @@ from trimast.master.registry.jobs.lost_results import MarkResultsLost
 from trimast.master.registry.jobs.progress import FinishRestart, RecordProgress
 from trimast.master.registry.jobs.records import size_of_info
 from trimast.master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
+from trimast.master.registry.jobs.retries import RetryWithVersion
 from trimast.master.registry.jobs.routes import validate_route_labels
 from trimast.master.registry.jobs.starts import PrefetchInstances, RecordReservation, StartInstances
 from trimast.master.registry.jobs.submission import (
@@ -117,10 +118,11 @@ def on_command_requested(
     by = event.by
     is_enrolled = event.is_enrolled
     budget = None
-    if isinstance(command, SubmitJob):
+    if isinstance(command, SubmitJob | RetryWithVersion):
         access = state.registry.access
         grant = access.grant_of(by) if is_enrolled else FULL_ACCESS
         budget = budget_for(state.settings, grant)
+    if isinstance(command, SubmitJob):
         error = command.validate_capacity(state.registry, by, budget, size_of_info(command.info))
         if error is not None:  # It would only fill the log.
             refusal = Refused(RefusalReason.OVERLOADED, error)

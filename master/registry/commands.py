@@ -29,6 +29,7 @@ from trimast.master.registry.jobs import (
     lost_results,
     progress,
     reports,
+    retries,
     starts,
     submission,
     surges,
@@ -48,6 +49,7 @@ _SUBJECTS: Final = (
     volume_commands,
     lockout,
     autopilot,
+    retries,
 )
 
 

@@ -14,6 +14,7 @@ from trimast.master.registry.frameworks import RemoveFramework
 from trimast.master.registry.jobs.command import validate_start
 from trimast.master.registry.jobs.records import StopReason
 from trimast.master.registry.jobs.reports import StopInstances
+from trimast.master.registry.jobs.retries import RetryWithVersion
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, ScaleJob, SubmitJob
 from trimast.master.registry.jobs.volume_commands import DeleteVolume
 from trimast.master.registry.secrets import DeleteSecret, SetSecret, validate_secret_access
@@ -61,7 +62,9 @@ def validate_access(
             error = validate_permission(user, grant, Verb.CONTROL, owner_of_job(state, command.job))
             job = state.jobs.records.get(command.job)
             if error is None and job is not None and _starts_tasks(command):
-                return validate_start(user, grant, job)
+                error = validate_start(user, grant, job)
+            if error is None and isinstance(command, RetryWithVersion):
+                return validate_stored_files(state, command.info, user)
             return error
         case RequestKill():
             owner = owner_of_task(state, command.framework_id, command.task_id)
@@ -78,16 +81,22 @@ def validate_access(
             return None
 
 
-def bind_stored_files(state: RegistryState, info: JobInfo, uploader: str) -> JobInfo:
+def bind_stored_files(
+    state: RegistryState, info: JobInfo, uploader: str, *, keeps_uploaders: bool = True
+) -> JobInfo:
     """Return a submitted job in which each stored file names the user who has uploaded it.
 
     A file that the job already has stays as it is, so that an operator can update or repeat the job
     of somebody else. `validate_access` decides whether the user may change that job.
+
+    Args:
+        keeps_uploaders: False if the user has sent all files, since earlier copies may be gone.
     """
     command = info.run.template.command
     if not any(uri.is_stored for uri in command.uris):
         return info
-    uploaders = {uri.checksum: uri.uploader for uri in _stored_uris_of(state, info.name)}
+    kept = _stored_uris_of(state, info.name) if keeps_uploaders else []
+    uploaders = {uri.checksum: uri.uploader for uri in kept}
     uris: list[Uri] = []
     for uri in command.uris:
         if uri.is_stored:

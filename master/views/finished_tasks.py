@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from trimast.master.registry.jobs.attempts import ROWS_PER_PAGE, Attempt, JobAttempts
+from trimast.master.registry.jobs.history import definition_of_attempt
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.retention import truncate_task
@@ -49,7 +50,7 @@ class FinishedTask(NamedTuple):
             name=f"{job.info.name}.{attempt.number}",
             framework_id=JOBS,
             agent_id=attempt.agent_id,
-            resources=str(job.info.run.template.resources),
+            resources=str(definition_of_attempt(job, attempt.attempt).run.template.resources),
             fence=0,
             launched_at_ms=attempt.ended_at_ms - attempt.run_ms,
             exit_code=attempt.shell_status,
@@ -62,7 +63,8 @@ class FinishedTask(NamedTuple):
         """Return the task as the Mesos APIs list it. All viewers read it, so it has no message."""
         job, attempt = self
         name = f"{job.info.name}.{attempt.number}"
-        info = replace(job.info.run.template, task_id=self.id, name=name, agent_id=attempt.agent_id)
+        template = definition_of_attempt(job, attempt.attempt).run.template
+        info = replace(template, task_id=self.id, name=name, agent_id=attempt.agent_id)
         status = StatusUpdate(
             framework_id=JOBS,
             task_id=self.id,

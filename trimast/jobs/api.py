@@ -17,9 +17,10 @@ from trimast.jobs.environments.summary import Summary
 from trimast.jobs.environments.summary_text import warn_about_differences
 from trimast.jobs.errors import JobFailed
 from trimast.jobs.provenance import collect_provenance
+from trimast.jobs.recipe import find_slurm_script, record_recipe
 from trimast.jobs.script_files import refuse_directives
 from trimast.model.identity import IdentityKind
-from trimast.model.jobs.choices import PROVENANCE_NOT_KEPT
+from trimast.model.jobs.choices import PROVENANCE_NOT_KEPT, RETRY_NEEDS_UPGRADE
 from trimast.model.jobs.names import LAST
 from trimast.net.api_client import (
     ABSENT_AGENT_STATES,
@@ -31,7 +32,7 @@ from trimast.net.api_client import (
     quote_name,
 )
 from trimast.net.compat import old_messages
-from trimast.net.errors import InvalidRequest, MasterOutdated, NoLeader, NotFound
+from trimast.net.errors import ErrorReason, InvalidRequest, MasterOutdated, NoLeader, NotFound
 from trimast.net.http_peer import HttpPeer
 from trimast.net.responses import (
     Address,
@@ -48,6 +49,8 @@ from trimast.net.responses import (
     JobRow,
     JobStates,
     OutputLocations,
+    RetryBase,
+    RetryResult,
     ServiceVersions,
     Submission,
 )
@@ -109,8 +112,11 @@ class JobApi:
         if body.get("provenance") is None:  # An engine has collected its own.
             inherits = inherits_environment(fields, is_local=self.is_local)
             runs_in_place = inherits and not fields.get("cwd")
-            if provenance := collect_provenance(summary, runs_in_place=runs_in_place):
-                body["provenance"] = provenance
+            provenance = collect_provenance(summary, runs_in_place=runs_in_place)
+            script = find_slurm_script(fields)
+            if provenance or script:
+                recipe = record_recipe(fields, sources, summary, script, is_local=self.is_local)
+                body["provenance"] = {**provenance, "recipe": recipe}
         return body, summary
 
     def _submit_once(
@@ -175,7 +181,7 @@ class JobApi:
 
     def attempts(self, name: str, number: int | None = None) -> list[AttemptRow]:
         """Return the `AttemptRow`s of the job, or of one instance."""
-        return list(self.api.list(f"{_path(self._resolve(name))}/attempts", instance=number))
+        return list(self.api.list(f"{_path(self.resolve(name))}/attempts", instance=number))
 
     def read_tail(self, name: str, number: int, attempt: int, path: str) -> str:
         """Return the last 64 KiB of a text file in the sandbox of an attempt."""
@@ -202,10 +208,10 @@ class JobApi:
         return lines[1:] if is_waiting else []
 
     def control(
-        self, name: str, action: str, reason: str = "", *, number: int | None = None, **details: Any
+        self, name: str, action: str, reason: str = "", *, number: int | None = None
     ) -> JobActionResult:
         """Apply an action such as "cancel" to a job or an instance; see `JobActionResult`."""
-        name = self._resolve(name)
+        name = self.resolve(name)
 
         def find_outcome(api: ApiClient) -> Document:
             if number is not None or action not in ("cancel", "forget"):
@@ -214,14 +220,30 @@ class JobApi:
             is_over = shown is None or (action == "cancel" and has_finished(shown["job"]))
             return is_over and JobActionResult(name=name, is_changed=True, item="")
 
-        body = {"reason": reason, **details} if number is None else None
+        body = {"reason": reason} if number is None else None
         path = f"{_path(name, number)}/{action}"
         result: JobActionResult = self.api.write("POST", path, body, find_outcome=find_outcome)
         return result
 
+    def retry_base(self, name: str, *, update: bool) -> RetryBase:
+        """Return the version that a retry would change, or raise why it cannot."""
+        try:
+            base: RetryBase = self.api.get(f"{_path(name)}/retry-base", update=update)
+        except NotFound as error:
+            if error.subcode is ErrorReason.JOB_UNKNOWN:
+                raise
+            raise MasterOutdated(RETRY_NEEDS_UPGRADE) from None
+        return base
+
+    def retry(self, name: str, body: dict[str, Any], check_index: int | None = None) -> RetryResult:
+        """Send a `RetryRequest` exactly once."""
+        path = f"{_path(name)}/retry"
+        result: RetryResult = self.api.write("POST", path, body, check_index=check_index)
+        return result
+
     def scale(self, name: str, count: int) -> Submission:
         """Change the count of a service, and return the `Submission`."""
-        name = self._resolve(name)
+        name = self.resolve(name)
 
         def find_outcome(api: ApiClient) -> Document:
             shown = JobApi(api).show(name)
@@ -240,13 +262,13 @@ class JobApi:
 
     def roll_back(self, name: str, version: int) -> Submission:
         """Submit an earlier version of a service again, and return the `Submission`."""
-        path = f"{_path(self._resolve(name))}/rollback"
+        path = f"{_path(self.resolve(name))}/rollback"
         submission: Submission = self.api.write("POST", path, {"version": version})
         return submission
 
     def pull_image(self, name: str) -> Submission:
         """Roll out the image that a service's tag stands for now, and return the `Submission`."""
-        path = f"{_path(self._resolve(name))}/pull"
+        path = f"{_path(self.resolve(name))}/pull"
         nonce = int.from_bytes(os.urandom(6), "big")
         submission: Submission = self.api.write("POST", path, {"nonce": nonce})
         return submission
@@ -263,7 +285,7 @@ class JobApi:
         """
         first: tuple[int, int] | None = None
         had_instances = False
-        path = _path(self._resolve(name))
+        path = _path(self.resolve(name))
         changes: Iterator[JobDetails] = self.api.watch(path, wait_ms=ROLLOUT_POLL_MS)
         for shown in changes:
             job = shown["job"]
@@ -317,7 +339,7 @@ class JobApi:
         if timeout_s is not None:
             deadline_s = time.monotonic() + timeout_s
         rows: dict[int, JobRow] = {}
-        pending = dict(enumerate(map(self._resolve, names)))
+        pending = dict(enumerate(map(self.resolve, names)))
         while pending:
             left_s = max(0.0, deadline_s - time.monotonic())
             client = JobApi(self.api.limited_to(left_s + ELECTION_MAX_S))
@@ -344,7 +366,7 @@ class JobApi:
 
         A single instance is reported as soon as it changes. An array changes too often for that.
         """
-        name = self._resolve(name)
+        name = self.resolve(name)
         changes: Iterator[JobDetails] = self.api.watch(
             _path(name), instance=number, wait_ms=round(interval_s * 1000)
         )
@@ -370,7 +392,7 @@ class JobApi:
     def list_agents(self) -> Iterator[AgentRow]:
         return self.api.list("/v1/agents")
 
-    def _resolve(self, name: str) -> str:
+    def resolve(self, name: str) -> str:
         """Resolve `last`, which could mean another job by the time a request is repeated."""
         if name == LAST:
             return self.show(name)["job"]["name"]

@@ -18,6 +18,7 @@ from trimast.jobs.environments.build_log import append_build_log, read_build_log
 from trimast.jobs.errors import (
     FailedInstances,
     JobFailed,
+    NeverStarts,
     PartialResults,
     warn_about,
     warn_about_inputs,
@@ -26,6 +27,7 @@ from trimast.jobs.failure_causes import REMEDIES, FailureCause, classify_failure
 from trimast.jobs.fields import JobFields
 from trimast.jobs.locations import Gaps, JobLocations, format_instances, locate
 from trimast.jobs.report import describe_instances, describe_report
+from trimast.jobs.retries import retry_job
 from trimast.jobs.store_locations import locate_in_store
 from trimast.model.jobs.spec import ClientJobSpec
 from trimast.model.specs import fields_of
@@ -303,22 +305,46 @@ class Job:
         """Stop all instances, without waiting for them. This does nothing to a finished job."""
         self._checked.cancel(self.name, reason)
 
-    def retry(self, *, lost: bool = False, like: int | None = None) -> bool:
-        """Start the failed and cancelled instances again, and return whether there were any.
+    def retry(
+        self,
+        *,
+        lost: bool = False,
+        like: int | None = None,
+        update: bool = False,
+        memory: float | str | None = None,
+        time_limit: str | None = None,
+    ) -> bool:
+        """Start the failed and cancelled instances again, and return whether anything changed.
 
-        Uploaded files and the function of a `map` stay as they were submitted.
+        Other code, memory or time make a new version of the job, which waiting instances get too.
+        Running attempts and finished results stay.
 
         Args:
             lost: Also start those that are done, but whose results are gone.
             like: Start only the instances that have failed like the one with this number.
+            update: Send the present files and packages, chosen as at the submission. This warns if
+                none has changed. The function of a `map` cannot be updated.
+            memory: The memory of each instance, in MiB or as a string such as "2G".
+            time_limit: The time limit of each attempt, such as "1h30m".
+
+        Raises:
+            ValueError: An argument is invalid, or the job was submitted from another directory.
+            Conflict: The job cannot be changed, or its files are gone.
         """
-        if like is not None:
-            if lost:
-                raise ValueError("like: cannot be combined with `lost`")
-            return self._checked.control(self.name, "retry", like=like)["is_changed"]
-        if lost:
-            return outputs.retry_lost(self._checked, self.name)[1]
-        return self._checked.control(self.name, "retry")["is_changed"]
+        outcome = retry_job(
+            self._checked,
+            self.name,
+            lost=lost,
+            like=like,
+            update=update,
+            memory=memory,
+            time_limit=time_limit,
+        )
+        if outcome.is_same_version:
+            warnings.warn(outcome.changes[0], stacklevel=2)
+        if obstacles := outcome.result.get("warnings"):
+            warnings.warn(f"{self.name}: {'; '.join(obstacles)}", NeverStarts, stacklevel=2)
+        return outcome.result["is_changed"]
 
     def scale(self, count: int) -> None:
         """Change the number of instances of a service, without waiting for them."""

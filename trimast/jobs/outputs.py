@@ -14,7 +14,6 @@ from typing import Final
 
 from trimast.jobs.api import JobApi
 from trimast.jobs.locations import Gaps, JobLocations, Location, locate, require_same_job
-from trimast.model.jobs.choices import LOST_MAX
 from trimast.model.jobs.patterns import escape_pattern
 from trimast.net.errors import ClusterError
 from trimast.net.responses import JobRow
@@ -233,11 +232,11 @@ def confirm_job(client: JobApi, found: JobLocations) -> None:
     require_same_job(found.job, client.states([found.job["name"]])[0])
 
 
-def retry_lost(client: JobApi, name: str) -> tuple[list[int], bool]:
-    """Retry a job, including its lost results. Return those, and whether anything will run.
+def find_lost(client: JobApi, name: str) -> list[tuple[int, int | None]]:
+    """Return the number and the deciding attempt of each instance whose results are lost.
 
     Raises:
-        ClusterError: It is not known whether some results still exist. Nothing was retried.
+        ClusterError: It is not known whether some results still exist.
     """
     found = locate(client, name).in_states("done")
     gaps = read_files(found, "stdout", lambda *_: None, is_listing=True)
@@ -255,11 +254,7 @@ def retry_lost(client: JobApi, name: str) -> tuple[list[int], bool]:
         for n in location.numbers
     )
     confirm_job(client, found)
-    results = [
-        client.control(found.job["name"], "retry", lost=lost[begin : begin + LOST_MAX])
-        for begin in range(0, len(lost) or 1, LOST_MAX)
-    ]
-    return sorted(gaps.lost), any(result["is_changed"] for result in results)
+    return lost
 
 
 def _find_cut_off(found: JobLocations) -> set[int]:

@@ -60,6 +60,11 @@ def collect_engine_provenance(summary: Summary, *, shares_interpreter: bool) -> 
     return provenance
 
 
+def has_commit(directory: Path, commit: str) -> bool:
+    """Return whether the Git repository of a directory has the commit with this id."""
+    return commit.isalnum() and _run_git(directory, "rev-parse", f"{commit}^{{commit}}") == [commit]
+
+
 def _find_common_directory(summary: Summary) -> Path:
     return Path(os.path.commonpath([os.path.dirname(entry.path) for entry in summary.files]))
 

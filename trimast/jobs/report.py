@@ -108,3 +108,10 @@ def _name_agent(row: AgentCount | Straggler) -> str:
     if name := row.get("agent_name", row["hostname"]):
         return f"agent {row['agent_id']} at {name}"
     return f"agent {row['agent_id']}"
+
+
+def advise_retry(job: JobRow) -> str:
+    """Return the command that repeats the failed instances of a job with a fix, or ""."""
+    if not job["failed"] or job["is_service"] or job["calls"]:
+        return ""
+    return f"after a fix, rerun what has failed: trimast job retry {job['name']} --update"

@@ -19,7 +19,7 @@ from trimast.jobs.environment import (
 )
 from trimast.jobs.script_files import has_directives
 from trimast.model.jobs.arrays import parse_array
-from trimast.model.jobs.choices import SLURM_IDS
+from trimast.model.jobs.choices import SLURM_IDS, SLURM_SCRIPT, SLURM_SIGNAL
 from trimast.model.jobs.threads import OPENMP_VARIABLE
 from trimast.model.strings import validate_argument
 from trimast.model.units import duration_ms, parse_size_mib
@@ -29,7 +29,7 @@ from trimast.slurm.terms import Precedence, Term, Untranslatable, read_directive
 
 SUFFIXES: Final = (".sbatch", ".slurm")
 _ENTRY: Final = ("/bin/bash", "-c", 'eval "$TRIMAST_SLURM_RUNTIME"', "slurm-job")
-_SCRIPT_VARIABLE: Final = "TRIMAST_SLURM_SCRIPT"
+_POSITION_VARIABLE: Final = "TRIMAST_SLURM_SCRIPT_POSITION"
 _SIGNAL_LEAD_S: Final = 60
 _ECHOED_OPTIONS: Final = {
     "account": "SLURM_JOB_ACCOUNT",
@@ -68,7 +68,7 @@ class Script(NamedTuple):
         if not self.text or validate_utf8(self.text):
             return False
         escaped = self.text.replace("{}", "{{}}")
-        return validate_argument(f"{_SCRIPT_VARIABLE}={escaped}") is None
+        return validate_argument(f"{SLURM_SCRIPT}={escaped}") is None
 
 
 class BatchJob:
@@ -125,8 +125,8 @@ class BatchJob:
         runtime = _load_runtime()
         literal = {"TRIMAST_SLURM_RUNTIME": runtime, **self._describe_job()}
         if script_position is not None:
-            literal[_SCRIPT_VARIABLE] = self._script.text
-            literal["TRIMAST_SLURM_SCRIPT_POSITION"] = str(script_position)
+            literal[SLURM_SCRIPT] = self._script.text
+            literal[_POSITION_VARIABLE] = str(script_position)
         variables = {name: escape_placeholders(job, value) for name, value in literal.items()}
         variables |= self._describe_resources()
         variables |= describe_array(self.fields)
@@ -278,7 +278,16 @@ class BatchJob:
         limit_s = duration_ms(self.fields["time_limit"]) // 1000
         delay_s = max(1, limit_s - int(found[3] or _SIGNAL_LEAD_S))
         target = "script" if "B" in (found[1] or "") else "task"
-        return {"TRIMAST_SLURM_SIGNAL": f"{delay_s} {names.get(found[2], found[2])} {target}"}
+        return {SLURM_SIGNAL: f"{delay_s} {names.get(found[2], found[2])} {target}"}
+
+
+def find_copied_script(job: Mapping[str, Any]) -> str:
+    """Return the path of the script that `BatchJob.wrap` has copied into a job, or ""."""
+    command = tuple(job.get("command") or ())
+    position = job["env"].get(_POSITION_VARIABLE)
+    if command[: len(_ENTRY)] != _ENTRY or position is None:
+        return ""
+    return str(command[len(_ENTRY) + int(position)])
 
 
 def describe_array(fields: Mapping[str, Any]) -> dict[str, str]:

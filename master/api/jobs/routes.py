@@ -60,7 +60,7 @@ from trimast.master.views.restore_hold import validate_job_release
 from trimast.model.access import Verb
 from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.ids import JobName
-from trimast.model.jobs.choices import LOST_MAX, PROVENANCE_NOT_KEPT
+from trimast.model.jobs.choices import PROVENANCE_NOT_KEPT
 from trimast.model.jobs.names import LAST, NAME_CHARS_MAX, TIME_CHARS
 from trimast.model.jobs.notes import list_notes
 from trimast.model.jobs.patterns import validate_pattern
@@ -86,20 +86,6 @@ class JobActionRequest(Body, frozen=True):
     """
 
     reason: Annotated[str, msgspec.Meta(max_length=1_000)] = ""
-
-
-class RetryRequest(JobActionRequest, frozen=True):
-    """The details of a retry.
-
-    Attributes:
-        reason: Ignored.
-        lost: Also start these instances again, which are done but whose results are gone. Each is
-            the number of an instance and that of its deciding attempt.
-        like: Retry only the failure group of the failed instance with this number.
-    """
-
-    like: Count | None = None
-    lost: Annotated[tuple[tuple[Count, Count], ...], msgspec.Meta(max_length=LOST_MAX)] = ()
 
 
 class ScaleRequest(Body, frozen=True):
@@ -383,18 +369,6 @@ class JobRoutes:
         """
         return await _control(call, name, JobAction.RELEASE, body)
 
-    @route("POST", "/v1/jobs/{name}/retry", Verb.CONTROL, replay=replay_action)
-    async def retry_job(self, call: Call, name: str, body: RetryRequest) -> JobActionResult:
-        """Start the failed and cancelled instances of a job again.
-
-        Args:
-            name: The name of the job, or `last`.
-        """
-        job = find_job(call, name)
-        retry = ControlJob(job.info.name, JobAction.RETRY, lost=body.lost)
-        async with require_files(self._hold_files, call, retry):
-            return await _control(call, job.info.name, JobAction.RETRY, body)
-
     @route("POST", "/v1/jobs/{name}/restart", Verb.CONTROL, replay=replay_action)
     async def restart_job(self, call: Call, name: str, body: JobActionRequest) -> JobActionResult:
         """Restart the running instances of a job. A service gets a rolling restart.
@@ -419,7 +393,7 @@ class JobRoutes:
         async with require_files(self._hold_files, call, command):
             response = await call.commit(command)
         is_changed = not isinstance(response.outcome, Refused)
-        return describe_submission(call, _find_revision(call, name), is_changed=is_changed)
+        return describe_submission(call, find_revision(call, name), is_changed=is_changed)
 
     @route("POST", "/v1/jobs/{name}/forget", Verb.CONTROL, replay=replay_action)
     async def forget_job(self, call: Call, name: str, body: JobActionRequest) -> JobActionResult:
@@ -518,7 +492,7 @@ async def commit_job(call: Call, command: SubmitJob, hold_files: HoldFiles) -> S
         if before.info.runs_like(job) and not (command.pulls or is_repeated):
             notes += warn_about_kept_image(stored)
         notes += warn_about_unpinned_image(before, stored)
-    revision = _find_revision(call, job.name)
+    revision = find_revision(call, job.name)
     is_changed = not isinstance(response.outcome, Refused)
     return describe_submission(call, revision, is_changed=is_changed, notes=tuple(notes))
 
@@ -533,7 +507,7 @@ def _check_owner(call: Call, command: SubmitJob) -> None:
         raise ApiError(409, error)
 
 
-def _find_revision(call: Call, name: JobName) -> JobRevision:
+def find_revision(call: Call, name: JobName) -> JobRevision:
     """Return the job as this request has left it. A later command may be applied already."""
     if call.outcome is None or call.outcome.job is None:  # A master runs release 1.0 or 1.1.
         job = find_job(call, name)
@@ -551,23 +525,13 @@ async def _control(
     if action is JobAction.FORGET and job.ended_at_ms is None:
         raise ApiError(409, f"{name} has not finished; first run: trimast cancel {name}")
     if name not in call.registry.jobs.records:
-        if action is JobAction.RETRY:
-            raise ApiError(409, f"only the result of {name} is still known; submit it again")
         return JobActionResult(name, is_changed=False)
     if action is JobAction.RELEASE and (error := validate_job_release(call.leader.state, job)):
         raise ApiError(409, f"{name} was not released: {error}")
-    lost = body.lost if isinstance(body, RetryRequest) else ()
-    only = bytearray()
-    if isinstance(body, RetryRequest) and body.like is not None:
-        if lost:
-            raise ApiError(400, "like: cannot be combined with `lost`")
-        only = bytearray(job.next // 8 + 1)
-        for number in await find_like(call, job, body.like):
-            only[number // 8] |= 1 << number % 8
     reason = body.reason
     if action is JobAction.HOLD and not call.registry.has_rules_of_1_2:
         reason = escape_hold_reason(reason)
-    response = await call.commit(ControlJob(name, action, reason, lost=lost, only=bytes(only)))
+    response = await call.commit(ControlJob(name, action, reason))
     log.info("job_action_requested", job=name, action=action, reason=body.reason)
     return JobActionResult(name, not isinstance(response.outcome, Refused))
 

@@ -3,6 +3,8 @@
 from collections.abc import AsyncIterator, Callable, Collection
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 
+from msgspec.structs import replace
+
 from trimast.auth.principal import current_principal
 from trimast.master.api.errors import ApiError, NotLeader
 from trimast.master.api.router import Call
@@ -12,6 +14,7 @@ from trimast.master.leader.events import CommandRequested
 from trimast.master.registry.jobs.dependencies import dependents_of
 from trimast.master.registry.jobs.needs import find_reader
 from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.jobs.retries import RetryWithVersion
 from trimast.master.registry.jobs.submission import ControlJob, ScaleJob, SubmitJob
 from trimast.master.registry.state import RegistryState
 from trimast.master.server.operator_requests import validate_request_access
@@ -87,7 +90,9 @@ def _find_files(registry: RegistryState, command: _Start) -> dict[str, JobName]:
 
 
 def _list_retried(registry: RegistryState, job: JobRecord, retry: ControlJob) -> list[JobRecord]:
-    if not (job.failed or job.cancelled or job.withdrawn or retry.lost):
+    if isinstance(retry, RetryWithVersion):
+        job = replace(job, info=retry.info)
+    elif not (job.failed or job.cancelled or job.withdrawn or retry.lost):
         return []
     retried = [job]
     for name in dependents_of(registry.jobs, retry.job):
@@ -107,4 +112,9 @@ def _advise(registry: RegistryState, name: JobName) -> str:
     steps = f"run `trimast job forget {name}` and submit it again"
     if reader := find_reader(registry, job):
         steps = f"cancel {reader}, which reads its results, then {steps}"
-    return f"masters keep the files of a finished job for up to an hour, so {steps}"
+    if not (job.info.policy.is_service or job.schedule or job.info.run.calls):
+        steps = f"send them again with `trimast job retry {name} --update`, or {steps}"
+    kept = "a finished job for up to an hour"
+    if job.failed or job.is_cancelled_by_dependency:
+        kept = "a failed job for a week, unless its user's limit on files forces the oldest out"
+    return f"masters keep the files of {kept}, so {steps}"

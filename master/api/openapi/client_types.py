@@ -40,6 +40,7 @@ ADDED_KEYS: Final[Mapping[str, set[str]]] = {
         "without_limits",
     },
     "AttemptRow": {"agent_name", "start_error", "version"},
+    "RetryResult": {"version", "warnings"},
     "Enrollment": {"names", "replaced_login"},
     "ClusterSummary": {
         "autopilot",

@@ -59,7 +59,8 @@ def write_manifests(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
         if write.due_ms <= now_ms and len(memory.awaited.get(write.destination, ())) < AWAITED_MAX:
             effects += _try(state, write, now_ms)
             spent += _TRY_COST + manifest.job.count
-            spent += len(manifest.provenance) // _PROVENANCE_BYTES_PER_COST
+            provenance_bytes = len(manifest.provenance) * (1 + len(manifest.versions))
+            spent += provenance_bytes // _PROVENANCE_BYTES_PER_COST
     if memory.finished:
         effects.append(propose(state, FinishManifests(tuple(memory.finished)), now_ms))
         memory.finished.clear()
@@ -97,9 +98,9 @@ def _try(state: LeaderState, write: ManifestWrite, now_ms: int) -> list[LeaderEf
     write.due_ms = now_ms + RESPONSE_TIMEOUT_MS
     state.retention.begin_wait(write, link.link_id)
     if _may_learn_definition(state, link.agent_id, manifest):
-        data = encoder.finish(manifest.command, manifest.provenance)
+        data = encoder.finish(manifest.command, manifest.provenance, manifest.versions)
     else:
-        data = encoder.finish()
+        data = encoder.finish(versions=[(first, b"") for first, _ in manifest.versions])
     order = WriteManifest(
         store=manifest.store,
         is_default_store=manifest.is_default_store,

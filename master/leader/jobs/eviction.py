@@ -19,11 +19,13 @@ from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.command import Command
 from trimast.master.registry.jobs.cron import is_pruned
 from trimast.master.registry.jobs.eviction import EvictJobs, EvictTombstones
-from trimast.master.registry.jobs.needs import is_needed
-from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.jobs.needs import awaits_retry, is_needed
+from trimast.master.registry.jobs.records import JobRecord, size_of_history
 from trimast.master.registry.jobs.state import FINISHED_JOBS_MAX, PAST_JOBS_MAX
 from trimast.master.registry.state import RegistryState
 
+RETRYABLE_JOBS_MAX: Final = 10_000
+"""How many further jobs stay listed, because they have failed within the last week."""
 UNSTORED_JOBS_MAX: Final = 10_000
 """How many further jobs stay in `past`, because only their records lead to their results."""
 UNSTORED_MS: Final = 7 * 24 * 3_600_000
@@ -127,8 +129,10 @@ def _trim_list(registry: RegistryState, at_ms: ClusterMs) -> Iterator[EvictJobs 
     _, unneeded = yield from _partition(finished, lambda job: is_needed(registry, job, at_ms))
     unneeded.sort(key=attrgetter("ended_clock_ms"))
     pruned, others = yield from _partition(unneeded, lambda job: is_pruned(registry.jobs, job))
+    retryable, others = yield from _partition(others, lambda job: awaits_retry(job, at_ms))
+    displaced, _ = yield from _split_surplus(retryable, RETRYABLE_JOBS_MAX)
     surplus, _ = yield from _split_surplus(pruned + others, FINISHED_JOBS_MAX)
-    yield from _batch(surplus, from_past=False)
+    yield from _batch(surplus + displaced, from_past=False)
 
 
 def _trim_past(registry: RegistryState, at_ms: ClusterMs) -> Iterator[EvictJobs | None]:
@@ -145,7 +149,11 @@ def _trim_past(registry: RegistryState, at_ms: ClusterMs) -> Iterator[EvictJobs 
     oversized, _ = yield from _split_surplus(
         spared + recent,
         PAST_BYTES_MAX,
-        lambda job: attempts.size_of(job.info.name) + len(job.info.provenance),
+        lambda job: (
+            attempts.size_of(job.info.name)
+            + len(job.info.provenance)
+            + size_of_history(job.history)
+        ),
     )
     yield from _batch(expired + displaced + oversized, from_past=True)
 

@@ -20,6 +20,7 @@ from trimast.master.leader.jobs.time_limits import (
     allowed_stop_ms,
     longest_stay_ms,
 )
+from trimast.master.registry.jobs.history import definition_of_attempt
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.records import TaskRecord
 from trimast.model.ids import AgentId, JobName, TaskKey
@@ -175,7 +176,7 @@ class AgentForecast:
         record = self._state.registry.jobs.records.get(task.instance_id.job)
         if record is None:
             return self._guess(task)
-        job = record.info
+        job = definition_of_attempt(record, task.instance_id.attempt)
         self._jobs[job.name] = record
         if task.kill is not None or record.cancelled:
             return self._predict_stop(job)

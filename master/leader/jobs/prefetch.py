@@ -29,6 +29,7 @@ from trimast.master.leader.liveness.tracker import AgentTracker
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.run_orders import run_task
 from trimast.master.leader.state import LeaderState
+from trimast.master.registry.jobs.history import version_of_attempt
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.starts import (
     PrefetchInstances,
@@ -163,6 +164,8 @@ def _missing(
     missing: dict[TaskId, int] = {}
     is_next: dict[AgentId, bool] = {}
     for task in running:
+        if version_of_attempt(job, task.instance_id.attempt) != job.version:
+            continue
         last = task.info.task_id
         queued = 0
         while last in state.registry.next_of:

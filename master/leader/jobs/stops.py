@@ -22,6 +22,7 @@ from trimast.master.registry.command import Command
 from trimast.master.registry.jobs.dependencies import dependents_of
 from trimast.master.registry.jobs.records import JobRecord, StopReason
 from trimast.master.registry.jobs.reports import StopInstances, is_awaited
+from trimast.master.registry.jobs.retries import RetryWithVersion
 from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, uses_rolling_restart
 from trimast.master.registry.jobs.surges import SurgeInstances, SurgeStep
@@ -72,8 +73,12 @@ def on_job_action_decided(
         restart_instances(state, command.job, now_ms)
     if command.action is JobAction.CANCEL:
         stop_later(state, command.job, now_ms)
+    has_new_version = isinstance(command, RetryWithVersion)
+    if has_new_version:  # It may fit and succeed where the previous version did not.
+        state.jobs.waiting.blocked_by_services.pop(command.job, None)
+        state.jobs.failing.forget(command.job)
     update_jobs(state, (command.job,), now_ms)
-    if command.action is JobAction.HOLD:
+    if command.action is JobAction.HOLD or has_new_version:
         return revoke_prefetched(state.agents, prefetched_tasks(state.registry, command.job))
     return []
 

@@ -1,4 +1,4 @@
-"""Keeps the recent versions of a service, for users to compare and to roll back to.
+"""Keeps the recent versions of a service to roll back to, and all versions of a batch job.
 
 No rollout depends on the history. An entry is stored only once something happens to its version,
 so services of release 1.0 need no conversion.
@@ -45,6 +45,14 @@ def version_of_attempt(job: JobRecord, attempt: int) -> int | None:
     return next((version.number for version in begun), None)
 
 
+def definition_of_attempt(job: JobRecord, attempt: int) -> JobInfo:
+    """Return the definition that an attempt runs, if known. An earlier one lacks the items."""
+    number = version_of_attempt(job, attempt)
+    if number in (None, job.version):
+        return job.info
+    return next(version.info for version in job.history if version.number == number)
+
+
 def find_rollback_target(job: JobRecord) -> int | None:
     """Return the newest proven version before the current one, or None."""
     proven = (version.number for version in history_of(job) if version.is_proven)
@@ -66,6 +74,19 @@ def note_submission(state: RegistryState, job: JobRecord, info: JobInfo) -> JobR
         if version.number != last_good:
             history.remove(version)
     return replace(job, history=tuple(history))
+
+
+def note_retry(state: RegistryState, job: JobRecord, info: JobInfo) -> JobRecord:
+    """Return a batch job with an entry for its next version, which begins at its `first_attempt`.
+
+    Entries omit the items, which all versions share. None is proven, since none can be rolled back.
+    """
+    replaced = job.info.with_run(items=())
+    job = _change(job, job.version, info=replaced, replaced_at_ms=state.at_ms, is_proven=False)
+    entry = VersionRecord(
+        job.version + 1, info.with_run(items=()), state.at_ms, first_attempt=job.first_attempt
+    )
+    return replace(job, history=(*job.history, entry))
 
 
 def note_verdict(state: RegistryState, job: JobRecord, error: str) -> JobRecord:

@@ -7,6 +7,7 @@ no digest. Its id is pinned instead, on the machines that have that image.
 
 from msgspec.structs import replace
 
+from trimast.master.registry.jobs.history import version_of_attempt
 from trimast.master.registry.jobs.records import ImagePin, JobRecord
 from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.state import RegistryState
@@ -134,7 +135,7 @@ def _pin_of_task(state: RegistryState, job: JobRecord, task: TaskRecord) -> Imag
 
 def _version_of_task(state: RegistryState, job: JobRecord, task: TaskRecord) -> int | None:
     if not job.info.policy.is_service:
-        return job.version
+        return version_of_attempt(job, task.instance_id.attempt)
     instance = state.jobs.instance(job.info.name, task.instance_id.number)
     if instance is None:
         return None

@@ -7,7 +7,7 @@ settings into the log entry, so that all masters reach the same decision.
 from collections.abc import Collection, Iterable
 from typing import Final
 
-from trimast.master.registry.jobs.needs import is_needed
+from trimast.master.registry.jobs.needs import awaits_retry, is_needed
 from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import JobName
@@ -129,9 +129,17 @@ def make_room(
 
 
 def _select_evictable(state: RegistryState, names: Iterable[JobName]) -> Iterable[JobName]:
-    return (
-        name for name in names if not is_needed(state, state.jobs.records[name], state.clock_ms)
-    )
+    """Yield the jobs that are not needed, and last those among them that await a retry."""
+    retryable: list[JobName] = []
+    for name in names:
+        job = state.jobs.records[name]
+        if is_needed(state, job, state.clock_ms):
+            continue
+        if state.has_rules_of_1_2 and awaits_retry(job, state.clock_ms):
+            retryable.append(name)
+        else:
+            yield name
+    yield from retryable
 
 
 def _retire(

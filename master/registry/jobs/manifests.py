@@ -15,7 +15,7 @@ from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.collections import add
 from trimast.master.registry.jobs.attempts import JobAttempts
 from trimast.master.registry.jobs.records import JobRecord, JobState
-from trimast.model.jobs.info import Constraint, JobInfo
+from trimast.model.jobs.info import Constraint
 from trimast.model.jobs.manifest import UNFINISHED, InstanceResult, InstanceState, JobSummary
 from trimast.model.jobs.provenance import summarize_command
 from trimast.model.value import Value
@@ -32,6 +32,7 @@ class PendingManifest(Value):
         skew_ms: The skew of the wall time in `job`; see `registry/clock.py`.
         command, provenance: What the job ran. Both are empty before the rules of release 1.2.
         constraints: Those of the job, which limit the agents that may learn what it ran.
+        versions: The first attempt number and the provenance of each version, if it has several.
     """
 
     job: JobSummary
@@ -45,14 +46,17 @@ class PendingManifest(Value):
     command: str = ""
     provenance: bytes = b""
     constraints: tuple[Constraint, ...] = ()
+    versions: tuple[tuple[int, bytes], ...] = ()
 
-    def with_definition(self, info: JobInfo) -> "PendingManifest":
+    def with_definition(self, job: JobRecord) -> "PendingManifest":
         """Return a manifest that also says what the job ran."""
+        info = job.info
         return replace(
             self,
             command=summarize_command(info.run.template.command),
             provenance=info.provenance,
             constraints=info.policy.constraints,
+            versions=tuple((entry.first_attempt, entry.info.provenance) for entry in job.history),
         )
 
     @property

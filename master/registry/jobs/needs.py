@@ -1,10 +1,24 @@
 """Decides whether the results of a job are still needed, so that it must not be evicted."""
 
+from typing import Final
+
 from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.pool_records import PoolMachine
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import JobName
+
+RETRY_WINDOW_MS: Final = 7 * 24 * 3_600_000
+
+
+def awaits_retry(job: JobRecord, at_ms: ClusterMs) -> bool:
+    """Return whether a finished job and its files are kept for a retry, while there is room.
+
+    This includes the jobs that the retry of a dependency would revive.
+    """
+    if job.info.policy.is_service or not (job.failed or job.is_cancelled_by_dependency):
+        return False
+    return at_ms < job.ended_clock_ms + RETRY_WINDOW_MS
 
 
 def keeps_machine(

@@ -10,6 +10,7 @@ from trimast.master.registry.command import Command, Commit
 from trimast.master.registry.jobs.attempt_numbers import record_attempt
 from trimast.master.registry.jobs.command import JobCommand, format_numbers, weight_of
 from trimast.master.registry.jobs.dependencies import is_blocked
+from trimast.master.registry.jobs.history import version_of_attempt
 from trimast.master.registry.jobs.lifecycle import is_whole_gang
 from trimast.master.registry.jobs.records import Instance, JobRecord, ReservedRoom
 from trimast.master.registry.jobs.slurm_ids import assign_slurm_ids
@@ -373,6 +374,8 @@ def _is_queue_tail(state: RegistryState, job: JobRecord, task: TaskRecord) -> bo
         and task.fence > job.index
         and task.instance_id.job == job.info.name
         and task.info.task_id not in state.next_of
+        # The successor takes over the resources, which differ between versions.
+        and version_of_attempt(job, task.instance_id.attempt) == job.version
     )
 
 

@@ -18,12 +18,13 @@ from trimast.master.registry.jobs.records import (
     JobRecord,
     JobState,
     Survivor,
+    VersionRecord,
     size_of,
     size_of_history,
 )
 from trimast.model.command import CommandInfo
 from trimast.model.ids import AgentId, JobName, TaskKey
-from trimast.model.jobs.info import InstanceId
+from trimast.model.jobs.info import InstanceId, JobInfo
 from trimast.model.jobs.provenance import summarize_command
 
 FINISHED_JOBS_MAX: Final = 1_000
@@ -191,6 +192,8 @@ class JobsState:
         has_finished = not open_instances and (bool(record.cancelled) or has_no_work_left)
         if has_finished and record.ended_at_ms is None:
             record = replace(record, ended_at_ms=at_ms, end_skew_ms=self.skew_ms)
+            if record.superseded and not record.info.policy.is_service:
+                record = replace(record, superseded=())  # Only running attempts had them.
         elif not has_finished and record.ended_at_ms is not None:
             record = replace(record, ended_at_ms=None)  # For example, the job was retried.
         if name not in self.records:
@@ -234,7 +237,7 @@ class JobsState:
             state = self.state_of(record)
             manifest = describe_job(record, state, attempts, self.commit_index, at_ms)
             if self.has_rules_of_1_2:
-                manifest = manifest.with_definition(info)
+                manifest = manifest.with_definition(record)
             skew_ms = record.end_skew_ms if record.ended_at_ms else self.skew_ms
             self.manifests.put(replace(manifest, skew_ms=skew_ms))
 
@@ -278,6 +281,9 @@ class JobsState:
             command = CommandInfo(summarize_command(record.info.run.template.command))
             template = replace(result.info.run.template, command=command)
             result = replace(result, info=result.info.with_run(template=template))
+        if not record.info.policy.is_service:  # Its results still name their versions.
+            history = tuple(_reduce_version(version, result.info) for version in record.history)
+            result = replace(result, history=history)
         self.put_past(result)
         self._unlist(job)
         self.attempts.earlier.pop(job, None)
@@ -430,6 +436,18 @@ class JobsState:
         """Count a task of the job as started (1) or finished (-1) on this agent."""
         add_to(self.running, job, agent_id, by)
         add_to(self.census.tasks_on, agent_id, job, by)
+
+
+def _reduce_version(version: VersionRecord, reduced: JobInfo) -> VersionRecord:
+    """Return a version of an evicted job with only its limits and its provenance."""
+    template = replace(
+        reduced.run.template,
+        resources=version.info.run.template.resources,
+        limits=version.info.run.template.limits,
+        max_completion_ms=version.info.run.template.max_completion_ms,
+    )
+    info = reduced.with_run(template=template, options=version.info.run.options, items=())
+    return replace(version, info=replace(info, provenance=version.info.provenance))
 
 
 @lru_cache(256)

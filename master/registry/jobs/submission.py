@@ -100,7 +100,7 @@ class SubmitJob(JobCommand):
         if self._is_repeated(state):
             return APPLIED
         known = state.jobs.records.get(name)
-        if refusal := _validate_index(name, known, self.check_index):
+        if refusal := validate_index(name, known, self.check_index):
             return refusal
         if known is not None and (error := _validate_reuse(state.jobs, known, self.info)):
             return refused(RefusalReason.JOB_EXISTS, error)
@@ -229,7 +229,7 @@ class SubmitJob(JobCommand):
         return find_required_version(self.info)
 
 
-def _validate_index(name: JobName, job: JobRecord | None, expected: int | None) -> Refused | None:
+def validate_index(name: JobName, job: JobRecord | None, expected: int | None) -> Refused | None:
     """Return a refusal if the precondition of an update does not hold."""
     actual = 0 if job is None else job.modify_index
     if expected in (None, actual):
@@ -574,7 +574,7 @@ class ScaleJob(JobCommand):
         job = state.jobs.records.get(self.job)
         if job is None:
             return refused(RefusalReason.JOB_UNKNOWN, f"there is no job {self.job}")
-        if refusal := _validate_index(self.job, job, self.check_index):
+        if refusal := validate_index(self.job, job, self.check_index):
             return refusal
         if error := self._validate(job):
             return refused(RefusalReason.JOB_EXISTS, f"{self.job} cannot be scaled: {error}")

@@ -21,6 +21,7 @@ from trimast.auth.principal import ANYBODY, Principal, acting_for
 from trimast.jobs.api import JobApi
 from trimast.master.api.agent_routes import AgentRoutes
 from trimast.master.api.handover_routes import HandoverRoutes
+from trimast.master.api.jobs.retry_routes import RetryRoutes
 from trimast.master.api.jobs.routes import JobRoutes
 from trimast.master.api.log_routes import LogRoutes
 from trimast.master.api.report_routes import ReportRoutes
@@ -66,6 +67,7 @@ class ServedCluster:
         reports = ReportRoutes(ClusterHistory(), lambda: self.core.now_ms + WALL_OFFSET_MS)
         routes = [
             JobRoutes(edge.changes, hold_no_file),
+            RetryRoutes(hold_no_file),
             VersionRoutes(hold_no_file),
             reports,
             AgentRoutes(),

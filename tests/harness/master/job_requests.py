@@ -10,6 +10,7 @@ from tests.harness.callers import authenticate_as
 from tests.harness.master.job_api import JobEdge, hold_no_file
 from trimast.auth.principal import ANYBODY
 from trimast.master.api.agent_routes import AgentRoutes
+from trimast.master.api.jobs.retry_routes import RetryRoutes
 from trimast.master.api.jobs.routes import JobRoutes
 from trimast.master.api.role_routes import RoleRoutes
 from trimast.master.api.router import Router
@@ -34,6 +35,7 @@ def served(story: Story) -> Callable[[], None]:
             app,
             [
                 JobRoutes(edge.changes, hold_no_file),
+                RetryRoutes(hold_no_file),
                 VersionRoutes(hold_no_file),
                 AgentRoutes(),
                 RoleRoutes(),

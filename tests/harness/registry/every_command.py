@@ -64,6 +64,7 @@ from trimast.master.registry.jobs.lost_results import FinishResultAudit, MarkRes
 from trimast.master.registry.jobs.progress import FinishRestart, RecordProgress
 from trimast.master.registry.jobs.records import ReservedRoom, StopReason, Survivor
 from trimast.master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
+from trimast.master.registry.jobs.retries import RetryWithVersion
 from trimast.master.registry.jobs.starts import (
     AgentAssignment,
     PrefetchInstances,
@@ -230,6 +231,7 @@ EVERY_COMMAND: Final[list[Command]] = [
     ControlJob(JOB, JobAction.CANCEL, "why"),
     ControlJob(JOB, JobAction.RETRY, lost=((1, 2),)),
     SetJobAside(JOB, JobAction.HOLD, "why"),
+    RetryWithVersion(JOB, JobAction.RETRY, info=FULL_JOB, check_index=3, has_new_code=True),
     FinishUpdate(JOB, 3, "why"),
     ScaleJob(JOB, 3, "why"),
     SurgeInstances(JOB, (1, 2), SurgeStep.BEGIN),

@@ -12,7 +12,18 @@ from trimast.cli.output import Row, json_option, print_rows
 from trimast.model.units import format_elapsed, format_mib
 from trimast.net.responses import AttemptRow
 
-COLUMNS: Final = ("task", "decides", "reason", "exit", "agent", "took", "cpu", "memory", "error")
+COLUMNS: Final = (
+    "task",
+    "version",
+    "decides",
+    "reason",
+    "exit",
+    "agent",
+    "took",
+    "cpu",
+    "memory",
+    "error",
+)
 
 
 @click.command()
@@ -49,6 +60,7 @@ def _row(attempt: AttemptRow) -> Row:
         error = attempt["message"]  # The agent has found the problem, so stderr does not name it.
     return {
         "task": attempt["task_id"],
+        "version": attempt.get("version"),
         "decides": attempt["is_deciding"],
         "reason": attempt["reason"],
         "exit": exit_status,

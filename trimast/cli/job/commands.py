@@ -15,7 +15,7 @@ from trimast.cli.job.provenance import describe_provenance
 from trimast.cli.lazy_group import LazyGroup
 from trimast.cli.output import Row, json_option
 from trimast.jobs.api import JobApi
-from trimast.jobs.report import describe_instances, describe_report
+from trimast.jobs.report import advise_retry, describe_instances, describe_report
 from trimast.model.strings import pluralize, printable
 from trimast.model.units import format_elapsed
 from trimast.net.errors import Conflict, Denied, InvalidRequest, NotFound
@@ -38,7 +38,11 @@ names_argument = click.argument(
             "logs": ("job.logs:logs", "Print or follow the output of a job."),
             "fetch": ("job.logs:fetch", "Copy the files that instances have written."),
             "attempts": ("job.attempts:attempts", "List the finished attempts of a job."),
-            "versions": ("job.versions:versions", "List the recent versions of a service."),
+            "retry": (
+                "job.retry:retry",
+                "Retry failed and cancelled instances, under their numbers.",
+            ),
+            "versions": ("job.versions:versions", "List the versions of a job or a service."),
             "pull": ("job.versions:pull", "Roll out the newest image of a service's tag."),
             "rollback": ("job.versions:rollback", "Return a service to an earlier version."),
             "explain": ("job.explain:explain_job", "Explain why a job is waiting."),
@@ -100,7 +104,7 @@ def wait(names: tuple[str, ...], rollout: bool, target: Target) -> None:
     """
     masters = resolve_masters(target, waits=True)
     with cli_errors(), masters.jobs() as client:
-        found = client.states([_require_job(name, "wait") for name in names])
+        found = client.states([require_job(name, "wait") for name in names])
         if rollout and (others := [row["name"] for row in found if not row["is_service"]]):
             raise InvalidUsage(f"{others[0]} is not a service; wait for it without --rollout")
         watches = [JobWatch(masters, client, row["name"]) for row in found]
@@ -120,7 +124,7 @@ def scale(name: str, count: int, waits: bool, target: Target) -> None:
     """Change the number of instances of a service, down to 0."""
     masters = resolve_masters(target, waits=waits)
     with cli_errors(), masters.jobs() as client:
-        result = client.scale(_require_job(name, "scale"), count)
+        result = client.scale(require_job(name, "scale"), count)
         verb = "is scaled to" if result["is_changed"] else "already has"
         click.echo(f"{result['name']} {verb} {pluralize(count, 'instance')}", err=True)
         for warning in result["warnings"]:
@@ -139,7 +143,8 @@ def parse_instance(text: str) -> tuple[str, int | None]:
     return name, int(number)
 
 
-def _require_job(text: str, action: str) -> str:
+def require_job(text: str, action: str) -> str:
+    """Return the name of a job, or raise InvalidUsage for that of an instance."""
     name, number = parse_instance(text)
     if number is not None:
         usage = f"trimast job {action} {name}"
@@ -152,12 +157,13 @@ def _require_job(text: str, action: str) -> str:
 _OPTION_HINTS: Final = {
     ("retry", "--failed"): "without options, it retries the failed and cancelled instances",
     ("retry", "--all"): "to repeat the instances that are done, submit the job again",
+    ("retry", "--time"): "use --time-limit, with a unit as in 90m",
     ("cancel", "--all"): "name the jobs, which `trimast jobs` lists",
 }
 """What to do instead of an option that users guess, by action and option."""
 
 
-class _ActionCommand(click.Command):
+class ActionCommand(click.Command):
     """A command that gives a hint for an option that users often guess."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
@@ -171,32 +177,20 @@ class _ActionCommand(click.Command):
 
 
 def _add_action(action: str, help_text: str, confirmation: str, if_unchanged: str) -> None:
-    @job.command(action, cls=_ActionCommand, help=help_text)
+    @job.command(action, cls=ActionCommand, help=help_text)
     @names_argument
     @masters_options
-    def command(
-        names: tuple[str, ...],
-        target: Target,
-        reason: str = "",
-        lost: bool = False,
-        like: int | None = None,
-    ) -> None:
-        if like is not None and (lost or names[1:]):
-            raise InvalidUsage("--like applies to one job, and cannot be combined with --lost")
+    def command(names: tuple[str, ...], target: Target, reason: str = "") -> None:
         if action == "move" and any(parse_instance(name)[1] is None for name in names):
             raise InvalidUsage("name the instance to move, as in: trimast job move web.3")
         if action not in ("cancel", "move"):
-            names = tuple(_require_job(name, action) for name in names)
+            names = tuple(require_job(name, action) for name in names)
         with open_jobs(target) as client:
-            if lost:
-                sys.exit(_retry_lost(client, names))
-            details = {} if like is None else {"like": like}
             exit_code = _apply(
                 client,
                 names,
                 action,
                 reason=reason,
-                details=details,
                 confirmation=confirmation,
                 if_unchanged=if_unchanged,
             )
@@ -205,24 +199,6 @@ def _add_action(action: str, help_text: str, confirmation: str, if_unchanged: st
     if action in ("cancel", "hold"):
         text = "The reason, which is shown with the job."
         command.params.insert(1, click.Option(["--reason"], default="", help=text))
-    if action == "retry":
-        text = "Also run the instances that are done, but whose results are gone or unreachable."
-        command.params.insert(1, click.Option(["--lost"], is_flag=True, help=text))
-        text = "Retry only the instances that have failed like the one with this number."
-        like = click.Option(["--like"], type=click.IntRange(0), metavar="NUMBER", help=text)
-        command.params.insert(1, like)
-
-
-def _retry_lost(client: JobApi, names: Sequence[str]) -> int:
-    from trimast.jobs.locations import format_instances
-    from trimast.jobs.outputs import retry_lost
-
-    for name in names:
-        lost, is_changed = retry_lost(client, name)
-        found = f"has lost {format_instances(lost)}" if lost else "has lost no results"
-        outcome = "it is being retried" if is_changed else "nothing is retried"
-        click.echo(f"{name} {found}; {outcome}", err=True)
-    return 0
 
 
 def _apply(
@@ -231,7 +207,6 @@ def _apply(
     action: str,
     *,
     reason: str,
-    details: Row,
     confirmation: str,
     if_unchanged: str,
 ) -> int:
@@ -240,7 +215,7 @@ def _apply(
     instances = [parse_instance(text) for text in names]
     for name, number in instances:
         try:
-            result = client.control(name, action, reason, number=number, **details)
+            result = client.control(name, action, reason, number=number)
         except (NotFound, Denied, Conflict, InvalidRequest) as error:
             click.echo(f"trimast: {printable(str(error))}", err=True)
             exit_code = 1
@@ -266,13 +241,6 @@ _add_action(
     "hold", "Stop starting new instances. Running instances continue.", "is held", "is already held"
 )
 _add_action("release", "Resume starting the instances of a held job.", "is released", "is not held")
-_add_action(
-    "retry",
-    "Retry failed and cancelled instances.\n\nUploaded files and Python functions stay as they "
-    "were submitted. To use changed ones, submit a new job.",
-    "is being retried; any uploaded code and files stay as they were submitted",
-    "has no failed or cancelled instances, so nothing is retried; for lost results, add --lost",
-)
 _add_action(
     "restart",
     "Restart all running instances. A service gets a rolling restart.",
@@ -354,6 +322,8 @@ def _print_report(row: JobRow, report: JobReport) -> None:
         number = groups[0]["number"] if groups else 0
         print(f"  see one failure: trimast logs {name}.{number}")
         print(f"  retry its group: trimast job retry {name} --like {number}")
+    if advice := advise_retry(row):
+        print(f"  {advice}")
 
 
 def _describe_instance(job_name: str, instance: InstanceRow) -> str:

@@ -15,7 +15,7 @@ from trimast.cli.output import print_message
 from trimast.jobs.api import JobApi
 from trimast.jobs.errors import JobFailed, ResultsMissing, validate_same_inputs
 from trimast.jobs.failure_causes import REMEDIES, FailureCause, classify_row, end_reason_of
-from trimast.jobs.report import describe_group, describe_time_left
+from trimast.jobs.report import advise_retry, describe_group, describe_time_left
 from trimast.model.strings import printable
 from trimast.net.compat import old_messages
 from trimast.net.responses import Calls, JobDetails, JobRow
@@ -273,6 +273,10 @@ class JobWatch:
         if job["reason"] and all(job["reason"] != failure["message"] for failure in failures):
             outcome = "was cancelled" if job["state"] == "cancelled" else "has failed"
             print_message(f"{self._name} {outcome}: {job['reason']}")
+        # Like ssh, `trimast run` adds nothing to the output of a single command.
+        is_single_run = self._cancels and job["count"] == 1
+        if not is_single_run and (advice := advise_retry(job)):
+            print_message(advice)
 
     def _print_build_log(self) -> None:
         from trimast.jobs.environments.build_log import read_build_log

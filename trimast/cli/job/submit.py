@@ -235,7 +235,7 @@ def _submit(
     check_index: int | None = None,
     owner: str | None = None,
 ) -> Submission:
-    submission = client.submit(fields, _print_summary, check_index=check_index, owner=owner)
+    submission = client.submit(fields, print_summary, check_index=check_index, owner=owner)
     name = submission["name"]
     if not submission["is_changed"]:
         click.echo(f"trimast: {name} is already waiting or running; nothing has changed", err=True)
@@ -248,7 +248,7 @@ def _submit(
     return submission
 
 
-def _print_summary(summary: Summary) -> None:
+def print_summary(summary: Summary) -> None:
     for line in describe_summary(summary):
         click.echo(f"trimast: {printable(line)}", err=True)
 
@@ -341,7 +341,7 @@ def run(
         return
     with cli_errors(), interrupt_on_signals(), masters.jobs() as client:
         try:
-            name = client.submit(fields, _print_summary)["name"]
+            name = client.submit(fields, print_summary)["name"]
         except KeyboardInterrupt:
             with suppress(Failed), cli_errors():  # The masters may not have the job yet.
                 client.cancel(fields["name"], "interrupted")

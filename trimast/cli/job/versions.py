@@ -22,7 +22,7 @@ _wait_option = click.option("--wait", "waits", is_flag=True, help="Wait until th
 @masters_options
 @json_option
 def versions(name: str, target: Target, as_json: bool) -> None:
-    """List the recent versions of a service.
+    """List the versions of a job or a service.
 
     With --json, each has its definition and its last failures.
     """

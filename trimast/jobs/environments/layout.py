@@ -121,7 +121,7 @@ def check_reserved_paths(
 
 def find_extracted_uris(fields: Mapping[str, Any]) -> list[str]:
     """Return the names of the archives among `uris`, which agents extract at the top."""
-    return [uri.path for uri in _list_uris(fields) if uri.extract and uri.path.endswith(_ARCHIVES)]
+    return [uri.path for uri in list_uris(fields) if uri.extract and uri.path.endswith(_ARCHIVES)]
 
 
 def _plan_links(fields: Mapping[str, Any], project: Path | None) -> dict[str, str]:
@@ -130,7 +130,7 @@ def _plan_links(fields: Mapping[str, Any], project: Path | None) -> dict[str, st
     if project is None or start == ".":
         return {}
     targets = _list_volume_paths(fields)
-    targets += [uri.path for uri in _list_uris(fields)]
+    targets += [uri.path for uri in list_uris(fields)]
     if fields.get("input_from"):
         targets.append("inputs")
     if fields.get("gang"):
@@ -141,7 +141,8 @@ def _plan_links(fields: Mapping[str, Any], project: Path | None) -> dict[str, st
     return {f"{start}/{target}": target for target in targets}
 
 
-def _list_uris(fields: Mapping[str, Any]) -> list["Uri"]:
+def list_uris(fields: Mapping[str, Any]) -> list["Uri"]:
+    """Return the `uris` of a job, as far as they decide the names in its sandbox."""
     uris = []
     for entry in list_task_uris(fields):
         from trimast.model.command import Uri  # It is slow to import, and few jobs have `uris`.

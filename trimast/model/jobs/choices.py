@@ -90,3 +90,11 @@ and of the instance, with a space between them. Masters of release 1.0 leave it 
 PROVENANCE_NOT_KEPT: Final = (
     "the commit, files and packages are not recorded until all masters run release 1.2"
 )
+SLURM_SCRIPT: Final = "TRIMAST_SLURM_SCRIPT"
+"""The variable with the copy of a Slurm script."""
+SLURM_SIGNAL: Final = "TRIMAST_SLURM_SIGNAL"
+"""The variable with the delay in seconds, the signal and the target of `#SBATCH --signal`."""
+RETRY_NEEDS_UPGRADE: Final = (
+    "a retry with other code, memory or time needs release 1.2 on all masters; upgrade them, or"
+    " submit a new job"
+)

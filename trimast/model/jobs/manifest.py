@@ -46,12 +46,21 @@ class JobSummary(Struct, frozen=True, omit_defaults=True):
     mixed_inputs: tuple[str, ...] = ()
 
 
+class JobVersion(Struct, frozen=True):
+    """A version of a job. All attempts from `first_attempt` up to the next version have run it."""
+
+    version: int
+    first_attempt: int
+    provenance: dict[str, Any] | None
+
+
 class JobManifest(Struct, frozen=True, omit_defaults=True):
     """A job, and the results of all its instances.
 
     Attributes:
         instances: From instance 0 on, the number of consecutive instances with each result.
         command, provenance: What the job ran, if that is known; see `provenance.py`.
+        versions: The versions of a job that has several, oldest first.
     """
 
     version: int
@@ -59,6 +68,7 @@ class JobManifest(Struct, frozen=True, omit_defaults=True):
     instances: list[tuple[_Count, InstanceResult]]
     command: str = ""
     provenance: dict[str, Any] | None = None
+    versions: tuple[JobVersion, ...] = ()
 
 
 class ManifestEncoder:
@@ -82,9 +92,19 @@ class ManifestEncoder:
             self._data += self._compressor.compress(separator + json.encode((length, result)))
             self.count += length
 
-    def finish(self, command: str = "", provenance: bytes = b"") -> bytes:
-        """Return the contents of the file. `provenance` is in its stored form."""
-        last_fields = json.encode({"command": command, "provenance": decode_provenance(provenance)})
+    def finish(
+        self, command: str = "", provenance: bytes = b"", versions: Iterable[tuple[int, bytes]] = ()
+    ) -> bytes:
+        """Return the contents of the file. Each provenance is in its stored form.
+
+        Args:
+            versions: The first attempt number and the provenance of each version.
+        """
+        fields: dict[str, Any] = {"command": command, "provenance": decode_provenance(provenance)}
+        for number, (first_attempt, stored) in enumerate(versions, 1):
+            version = JobVersion(number, first_attempt, decode_provenance(stored))
+            fields.setdefault("versions", []).append(version)
+        last_fields = json.encode(fields)
         self._data += self._compressor.compress(b"]," + last_fields.removeprefix(b"{") + b"\n")
         return bytes(self._data + self._compressor.flush())
 

@@ -1,6 +1,6 @@
 """The provenance of a job: the commit, the files and the packages that its client has reported.
 
-No decision depends on it, so masters store it as compressed JSON, which equal jobs share.
+Masters decide nothing by it, so they store it as compressed JSON, which equal jobs share.
 See docs/decisions/0138-provenance.md.
 """
 
@@ -47,6 +47,9 @@ class ProvenanceSpec(Spec, frozen=True, kw_only=True):
     is_truncated: Annotated[
         bool, doc("Whether `files` or `packages` was too long to keep.", option=None)
     ] = False
+    recipe: Annotated[
+        str, doc("How the client has chosen the files, for `job retry --update`.", option=None)
+    ] = ""
 
 
 def encode_provenance(spec: ProvenanceSpec | None) -> bytes:
@@ -70,6 +73,8 @@ def _truncate(spec: ProvenanceSpec) -> ProvenanceSpec:
     if spec.files:
         files = list(spec.files.items())
         return replace(spec, files=dict(files[: len(files) // 2]), is_truncated=True)
+    if len(spec.recipe) > sum(map(len, spec.packages)):
+        return replace(spec, recipe="")
     assert spec.packages, "the other fields always fit"
     return replace(spec, packages=spec.packages[: len(spec.packages) // 2], is_truncated=True)
 

@@ -6,6 +6,7 @@ from msgspec.structs import replace
 from tests.harness.leader.job_cluster import HEALTHY_MS, JobCluster, an_agent
 from trimast.master.registry.jobs.images import pinned_image_of
 from trimast.master.registry.jobs.records import ImagePin, StopReason
+from trimast.master.registry.jobs.retries import RetryWithVersion
 from trimast.master.registry.jobs.submission import FinishUpdate, JobAction, SubmitJob
 from trimast.master.views.job_definition import warn_about_kept_image, warn_about_unpinned_image
 from trimast.model.ids import JOBS, AgentId, TaskId, TaskKey
@@ -226,3 +227,23 @@ def test_a_version_from_release_1_0_adopts_the_image_that_it_runs(
     cluster.decide(FinishUpdate(cluster.job("web").info.name, 2, "it is unhealthy"))
     cluster.settle(3 * HEALTHY_MS)
     assert cluster.running_digests()[0] == pinned
+
+
+@pytest.mark.parametrize(("has_new_code", "digest"), [(True, NEW), (False, OLD)])
+def test_only_a_retry_with_new_code_looks_the_tag_up(has_new_code: bool, digest: str) -> None:
+    cluster = Pulling()
+    name = cluster.submit(image=IMAGE, count=2, retries=0)
+    cluster.run("job.0.0")
+    cluster.end("job.0.0", state=TaskState.FAILED)
+    cluster.pushed = NEW
+    job = cluster.job(name)
+    retry = RetryWithVersion(
+        name,
+        JobAction.RETRY,
+        info=job.info,
+        check_index=job.modify_index,
+        has_new_code=has_new_code,
+    )
+    cluster.decide(retry)
+    cluster.settle(1000)
+    assert cluster.digests == {"job.0.0": OLD, "job.1.0": OLD, "job.0.1": digest}

@@ -1,0 +1,201 @@
+"""Sends the present code and packages of a job, by following the recipe of its submission."""
+
+import os
+import shlex
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+from trimast.jobs.description import NONE, BadDescription, as_list, check_client_fields
+from trimast.jobs.environment import inherits_environment
+from trimast.jobs.environments.attachment import attach_sources
+from trimast.jobs.environments.sources import Sources, choose_for_command
+from trimast.jobs.environments.summary import Summary
+from trimast.jobs.project import find_project_root
+from trimast.jobs.provenance import collect_provenance, has_commit
+from trimast.jobs.recipe import (
+    SHEBANG,
+    Recipe,
+    digest_script,
+    find_checkout_path,
+    locate_project,
+    record_recipe,
+)
+from trimast.jobs.script_files import read_job_script
+from trimast.net.api_client import ApiClient
+from trimast.net.responses import RetryBase
+from trimast.slurm.batch import Script
+from trimast.slurm.request import Layout, Request
+from trimast.slurm.terms import read_directives
+
+_NAMES_SHOWN: Final = 5
+_LIMIT_OPTIONS: Final = {"mem": "memory", "time": "time_limit"}
+"""The `#SBATCH` options that a new version can change, with their fields."""
+
+
+class PreparedUpdate(NamedTuple):
+    """An update whose files are uploaded.
+
+    Attributes:
+        request: The fields for the body of the retry.
+        changes: A phrase for each kind of difference from the job's current version.
+    """
+
+    request: dict[str, Any]
+    changes: list[str]
+    summary: Summary
+
+
+def prepare_update(api: ApiClient, base: RetryBase) -> PreparedUpdate:
+    """Upload what the submission of a job would send now. Raises ValueError, ClusterError."""
+    before = base["fields"].get("provenance") or {}
+    has_image = "image" in base["fields"]
+    if not before.get("recipe"):
+        # The masters refuse this if anything was sent with the job.
+        return PreparedUpdate({"update": {"runs_in_place": not has_image}}, [], Summary())
+    recipe = Recipe.decode(before["recipe"])
+    check_client_fields(recipe.fields)
+    _check_directory(base, recipe)
+    fields = {**recipe.fields, "command": recipe.python_command}
+    sources = choose_for_command(fields, is_local=recipe.is_local)
+    _check_sources(base, recipe, sources)
+    shares_directory = not has_image and os.path.isabs(base["fields"].get("cwd", ""))
+    request: dict[str, Any] = {
+        "update": {"runs_in_place": shares_directory or _runs_in_place(recipe)}
+    }
+    changes = []
+    if recipe.slurm_script:
+        script = Script(recipe.slurm_script, read_job_script(recipe.slurm_script, fields))
+        request |= _read_new_limits(recipe, script)
+        request["update"]["script"] = script.text
+        if digest_script(script.text, script.path) != recipe.slurm_digests:
+            changes.append(f"script: {script.path}")
+
+    job, summary = _upload(api, base, recipe, sources)
+    after = collect_provenance(summary, runs_in_place=_runs_in_place(recipe))
+    after["recipe"] = record_recipe(
+        fields, sources, summary, recipe.slurm_script, is_local=recipe.is_local
+    )
+    download_count = len(recipe.fields.get("uris", ()))
+    request["update"] |= {
+        "uris": job.get("uris", [])[download_count:],
+        "environment": job.get("environment"),
+        "provenance": after,
+    }
+    edited = [file.name for file in summary.files if file.mtime_s > recipe.newest_mtime_s]
+    changes += _describe_changes(before, after, edited)
+    return PreparedUpdate(request, changes, summary)
+
+
+def _runs_in_place(recipe: Recipe) -> bool:
+    return inherits_environment(recipe.fields, is_local=recipe.is_local)
+
+
+def _upload(
+    api: ApiClient, base: RetryBase, recipe: Recipe, sources: Sources
+) -> tuple[dict[str, Any], Summary]:
+    # The job keeps its command, which is needed here only to find the tools that it calls.
+    fields = {**recipe.fields, "command": base["fields"].get("command")}
+    if sources.script_position is not None and not _runs_in_place(recipe):
+        fields["files"] = [*as_list(fields.get("files")), recipe.python_command[-1]]
+    sources = Sources(sources.project, sources.requirements)
+    return attach_sources(api, fields, sources, is_local=recipe.is_local)
+
+
+def _check_directory(base: RetryBase, recipe: Recipe) -> None:
+    """Accept the directory of the submission, and the same one in another checkout."""
+    if os.getcwd() == recipe.directory:
+        return
+    commit = base["fields"]["provenance"]["commit"]
+    is_same_path = bool(commit) and find_checkout_path() == recipe.checkout_path
+    has_absolute_paths = any(map(os.path.isabs, _list_paths(recipe)))
+    is_movable = not (_runs_in_place(recipe) or has_absolute_paths)
+    if is_same_path and is_movable and has_commit(Path.cwd(), commit):
+        return
+    raise BadDescription(
+        f"update: {base['name']} was submitted from another directory, so nothing was retried;"
+        f" first run: cd {shlex.quote(recipe.directory)}"
+    )
+
+
+def _list_paths(recipe: Recipe) -> list[str]:
+    """Return the entries of a recipe that may name files to send."""
+    entries = recipe.python_command[-1:]
+    for name in ("project", "files", "requirements"):
+        entries += as_list(recipe.fields.get(name))
+    return [os.path.expanduser(entry) for entry in entries if entry != NONE]
+
+
+def _check_sources(base: RetryBase, recipe: Recipe, sources: Sources) -> None:
+    name = base["name"]
+    for script in recipe.python_command[-1:]:
+        if not os.path.isfile(script):
+            raise BadDescription(f"update: {name} runs {script}, which is missing; restore it")
+    # The directory may have become a project, as by a new requirements.txt. That moves no file.
+    if locate_project(sources) not in (recipe.project, recipe.project or "."):
+        raise BadDescription(
+            f"update: the root of the project has moved since {name} was submitted, so its paths"
+            " would be wrong; restore the project, or submit a new job"
+        )
+    sends_files = sources != Sources() or recipe.fields.get("files")
+    if base["has_own_files"] or not sends_files:
+        return
+    # A former owner must not choose which other files of this machine are sent, or built.
+    root = find_project_root(Path.cwd())
+    for entry in _list_paths(recipe):
+        if root is None or not (
+            os.path.exists(entry) and Path(entry).resolve().is_relative_to(root)
+        ):
+            raise BadDescription(
+                f"update: another user has submitted {name} with {entry}, which is not in this"
+                " project; submit a new job"
+            )
+
+
+def _read_new_limits(recipe: Recipe, script: Script) -> dict[str, Any]:
+    """Return the fields for the edited `#SBATCH` lines, or raise ValueError if one cannot apply."""
+    if not (script.is_for_sbatch and script.can_be_copied):
+        raise BadDescription(
+            f"update: {script.path} is missing, too large or no longer a Slurm script; restore it,"
+            " or submit a new job"
+        )
+    digests = digest_script(script.text, script.path)
+    edited = {name for name, _ in digests.items() ^ recipe.slurm_digests.items() if name}
+    directives = read_directives(script.text, script.path, [])
+    terms = [term for term in directives if term.option.name in edited & _LIMIT_OPTIONS.keys()]
+    fields = Request(terms, {}, Layout.SINGLE).fields
+    for option in sorted(edited):
+        if _LIMIT_OPTIONS.get(option) not in fields:
+            line = option if option == SHEBANG else f"#SBATCH --{option}"
+            raise BadDescription(
+                f"update: the line {line} of {script.path} has changed, but a retry can only set"
+                " --mem and --time; restore the line, or submit a new job"
+            )
+    return {field: fields[field] for option, field in _LIMIT_OPTIONS.items() if option in edited}
+
+
+def _describe_changes(
+    before: Mapping[str, Any], after: Mapping[str, Any], edited: Sequence[str]
+) -> Iterator[str]:
+    files = set(edited)
+    packages = []
+    if not before["is_truncated"]:
+        files.update(name for name, _ in before["files"].items() ^ after.get("files", {}).items())
+        old = set(before["packages"])
+        new = set(after.get("packages", ()))
+        packages = [f"+{entry}" for entry in sorted(new - old)]
+        packages += [f"-{entry}" for entry in sorted(old - new)]
+    if files:
+        yield f"files: {_list_some(sorted(files))}"
+    if packages:
+        yield f"packages: {_list_some(packages)}"
+    for topic in ("python", "commit"):
+        if after.get(topic) not in (None, "", before[topic]):
+            yield f"{topic}: {after[topic]:.12}"
+
+
+def _list_some(names: Sequence[str]) -> str:
+    shown = ", ".join(names[:_NAMES_SHOWN])
+    if len(names) <= _NAMES_SHOWN:
+        return shown
+    return f"{shown}, and {len(names) - _NAMES_SHOWN} more"

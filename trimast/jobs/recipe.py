@@ -1,0 +1,133 @@
+"""Records how the files and packages of a job were chosen, so that a retry can choose them again.
+
+Every submission passes through here, so slow modules are imported only for jobs that need them.
+"""
+
+import json
+import os
+from collections.abc import Mapping
+from hashlib import sha256
+from pathlib import Path
+from typing import Any, Final, NamedTuple
+
+from trimast.jobs.description import as_list
+from trimast.jobs.environments.layout import list_uris
+from trimast.jobs.environments.programs import find_python_script
+from trimast.jobs.environments.sources import Sources
+from trimast.jobs.environments.summary import Summary
+from trimast.jobs.project import list_enclosing_directories
+from trimast.jobs.script_files import read_job_script
+from trimast.model.jobs.choices import SLURM_SCRIPT
+from trimast.model.strings import redact_urls
+
+SOURCE_FIELDS: Final = (
+    *("project", "files", "exclude", "requirements", "extras", "groups", "python_version"),
+    *("clean", "cwd", "image", "user", "volumes", "input_from", "gang"),
+)
+"""The fields that decide what is sent. A recipe has no arguments and no variables."""
+SHEBANG: Final = "#!"
+
+
+class Recipe(NamedTuple):
+    """The inputs of `attach_sources`. The provenance of a job has them as JSON.
+
+    Attributes:
+        directory: The absolute path from which the job was submitted.
+        checkout_path: That directory relative to the top of its Git checkout, or "".
+        project: The directory that was sent, relative to `directory`, or "".
+        fields: The `SOURCE_FIELDS`, and the file names of the `uris`.
+        python_command: The command up to its Python script, or [].
+        slurm_script: The path of the script of which the job has a copy, or "".
+        slurm_digests: See `digest_script`.
+        newest_mtime_s: The latest modification time of the files that were sent.
+    """
+
+    directory: str
+    checkout_path: str
+    is_local: bool
+    project: str
+    fields: dict[str, Any]
+    python_command: list[str]
+    slurm_script: str
+    slurm_digests: dict[str, str]
+    newest_mtime_s: float
+
+    def encode(self) -> str:
+        return json.dumps(self._asdict())
+
+    @classmethod
+    def decode(cls, text: str) -> "Recipe":
+        """Return the recipe, or raise ValueError."""
+        import msgspec
+
+        values = msgspec.convert(json.loads(text), dict[str, Any])
+        return msgspec.convert([values.get(name) for name in cls._fields], cls)
+
+
+def find_slurm_script(fields: Mapping[str, Any]) -> str:
+    """Return the path of the script of which a job has a copy, or ""."""
+    if SLURM_SCRIPT not in (fields.get("env") or {}):
+        return ""
+    from trimast.slurm.batch import find_copied_script
+
+    return find_copied_script(fields)
+
+
+def record_recipe(
+    fields: Mapping[str, Any],
+    sources: Sources,
+    summary: Summary,
+    slurm_script: str,
+    *,
+    is_local: bool,
+) -> str:
+    """Return the encoded recipe of a job, or "" if it would be incomplete or hold credentials."""
+    uris = list_uris(fields)
+    if fields.get("environment") or any(uri.is_stored for uri in uris):
+        return ""
+    if any(redact_urls(entry) != entry for entry in as_list(fields.get("requirements"))):
+        return ""
+    chosen = {name: fields[name] for name in SOURCE_FIELDS if fields.get(name)}
+    if uris:
+        chosen["uris"] = [{"value": uri.path, "output_file": uri.path} for uri in uris]
+    command = sources.command or as_list(fields.get("command"))
+    position = None if isinstance(fields.get("command"), str) else find_python_script(command)
+    digests = {}
+    if slurm_script:
+        digests = digest_script(read_job_script(slurm_script, fields), slurm_script)
+    recipe = Recipe(
+        directory=os.getcwd(),
+        checkout_path=find_checkout_path(),
+        is_local=is_local,
+        project=locate_project(sources),
+        fields=chosen,
+        python_command=[] if position is None else command[: position + 1],
+        slurm_script=slurm_script,
+        slurm_digests=digests,
+        newest_mtime_s=max((file.mtime_s for file in summary.files), default=0.0),
+    )
+    return recipe.encode()
+
+
+def locate_project(sources: Sources) -> str:
+    """Return the project relative to the current directory, or "" if none is sent."""
+    return os.path.relpath(sources.project) if sources.project else ""
+
+
+def find_checkout_path() -> str:
+    """Return the current directory relative to the top of its Git checkout, or ""."""
+    for directory in list_enclosing_directories(Path.cwd()):
+        if os.path.exists(directory / ".git"):
+            return os.path.relpath(".", directory)
+    return ""
+
+
+def digest_script(text: str, path: str) -> dict[str, str]:
+    """Return digests of a Slurm script (under ""), its `SHEBANG` and each `#SBATCH` option."""
+    from trimast.slurm.terms import read_directives
+
+    parts = {term.option.name: term.value for term in read_directives(text, path, [])}
+    parts[""] = text
+    if text.startswith(SHEBANG):
+        parts[SHEBANG] = text.partition("\n")[0]
+    return {name: sha256(os.fsencode(part)).hexdigest()[:8] for name, part in parts.items()}

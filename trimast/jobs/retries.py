@@ -1,0 +1,90 @@
+"""Retries a job, for `trimast job retry` and `Job.retry`."""
+
+from collections.abc import Callable, Mapping
+from typing import Any, NamedTuple
+
+from trimast.jobs.api import JobApi
+from trimast.jobs.environments.summary import Summary
+from trimast.jobs.environments.summary_text import warn_about_differences
+from trimast.jobs.outputs import find_lost
+from trimast.model.jobs.choices import LOST_MAX
+from trimast.model.strings import pluralize
+from trimast.net.responses import RetryBase, RetryResult
+
+
+class Retry(NamedTuple):
+    """The outcome of a retry.
+
+    Attributes:
+        lost: The numbers of the instances whose results were found to be lost.
+        changes: Lines that say what the retry has changed, if it was asked to change anything.
+        is_same_version: It was asked to, but has found no difference.
+    """
+
+    result: RetryResult
+    lost: list[int]
+    changes: list[str]
+    is_same_version: bool = False
+
+
+def retry_job(
+    client: JobApi,
+    name: str,
+    *,
+    lost: bool = False,
+    like: int | None = None,
+    update: bool = False,
+    memory: float | str | None = None,
+    time_limit: str | None = None,
+    notify: Callable[[Summary], None] = warn_about_differences,
+) -> Retry:
+    """Retry a job; see `Job.retry`. `notify` receives the summary of what an update sends."""
+    if lost and like is not None:
+        raise ValueError("like: cannot be combined with `lost`")
+    name = client.resolve(name)
+    given = {"like": like, "memory": memory, "time_limit": time_limit}
+    request: dict[str, Any] = {field: value for field, value in given.items() if value is not None}
+    base = None
+    if update or memory is not None or time_limit is not None:
+        base = client.retry_base(name, update=update)
+    # This may take long, so it precedes the uploads, which the masters protect only briefly.
+    attempts = find_lost(client, name) if lost else []
+    code_changes: list[str] = []
+    if base is not None and update:
+        from trimast.jobs.code_update import prepare_update
+
+        prepared = prepare_update(client.api, base)
+        notify(prepared.summary)
+        request = prepared.request | request
+        code_changes = prepared.changes
+
+    check_index = None if base is None else base["modify_index"]
+    result = client.retry(name, {**request, "lost": attempts[:LOST_MAX]}, check_index)
+    for begin in range(LOST_MAX, len(attempts), LOST_MAX):
+        batch = attempts[begin : begin + LOST_MAX]
+        result["is_changed"] |= client.retry(name, {"lost": batch})["is_changed"]
+    numbers = [number for number, _ in attempts]
+    if base is None or not result["is_changed"]:
+        return Retry(result, numbers, [])
+    if result["version"] == base["version"]:
+        line = f"nothing that is sent with {name} has changed, so it runs as before"
+        return Retry(result, numbers, [line], is_same_version=True)
+    return Retry(result, numbers, _describe_version(base, request, code_changes))
+
+
+def _describe_version(
+    base: RetryBase, request: Mapping[str, Any], code_changes: list[str]
+) -> list[str]:
+    lines = list(code_changes)
+    if "update" in request:
+        if "image" in base["fields"]:
+            lines.append("image: a tag is looked up again")
+        elif request["update"]["runs_in_place"]:
+            lines.append("code: tasks read it in place, as it is now")
+        elif not lines:
+            lines.append("code: the uploads differ, perhaps only in times or modes")
+    lines += [f"{name}: {request[name]}" for name in ("memory", "time_limit") if name in request]
+    if base["running"]:
+        running = pluralize(base["running"], "running instance")
+        lines.append(f"not restarted: {running}; if one fails, retry again")
+    return lines
