@@ -1,7 +1,7 @@
 """Keeps the recent versions of a service to roll back to, and all versions of a batch job.
 
-No rollout depends on the history. An entry is stored only once something happens to its version,
-so services of release 1.0 need no conversion.
+It also records the verdicts of rollouts. No rollout depends on the entries of the history. One is
+stored only once something happens to its version, so services of release 1.0 need no conversion.
 """
 
 from typing import Any, Final
@@ -10,6 +10,8 @@ from msgspec.structs import replace
 
 from trimast.master.registry.jobs.attempts import BLAME, Attempt, Blame
 from trimast.master.registry.jobs.records import JobRecord, VersionRecord, size_of_history
+from trimast.master.registry.jobs.stored_sentences import UPDATE_STOPPED, without_update_stopped
+from trimast.master.registry.jobs.targets import runs_other_version
 from trimast.master.registry.state import RegistryState
 from trimast.model.jobs.info import JobInfo
 
@@ -97,6 +99,33 @@ def note_verdict(state: RegistryState, job: JobRecord, error: str) -> JobRecord:
     if version is not None and version.is_proven:
         return job  # The job has rolled back to this version, which stays good even if that fails.
     return _change(job, job.version, is_proven=not error, decided_at_ms=state.at_ms, error=error)
+
+
+def with_update_error(
+    state: RegistryState, job: JobRecord, error: str, *, is_stopped: bool
+) -> JobRecord:
+    """Return the job with the error of its rollout.
+
+    Args:
+        is_stopped: Whether the rollout stays where it has failed, instead of rolling back.
+    """
+    if is_stopped:
+        error = f"{error}: {UPDATE_STOPPED}"
+    is_final = is_stopped if state.has_rules_of_1_2 else None
+    return replace(job, update_error=error, is_update_error_final=is_final)
+
+
+def without_stopped_rollout(state: RegistryState, job: JobRecord) -> JobRecord:
+    """Clear the verdict of a stopped rollout, unless a failed version still runs."""
+    if runs_other_version(job, state.jobs.instances.get(job.info.name, {}).values()):
+        return job
+    if job.rejected is None:
+        return replace(job, update_error="")
+    if not job.is_update_stopped:
+        return job
+    # The rest of the error explains why the rejected specification is refused.
+    error = without_update_stopped(job.update_error)
+    return with_update_error(state, job, error, is_stopped=False)
 
 
 def note_attempt(state: RegistryState, job: JobRecord, number: int, attempt: Attempt) -> JobRecord:

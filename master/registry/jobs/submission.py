@@ -16,7 +16,12 @@ from trimast.master.registry.jobs.dependencies import (
     validate_dependencies,
     validate_inputs,
 )
-from trimast.master.registry.jobs.history import note_submission, note_verdict
+from trimast.master.registry.jobs.history import (
+    note_submission,
+    note_verdict,
+    with_update_error,
+    without_stopped_rollout,
+)
 from trimast.master.registry.jobs.images import find_pin, pin_update, pinned_image_of, with_open_pin
 from trimast.master.registry.jobs.input_changes import note_if_reopened
 from trimast.master.registry.jobs.lifecycle import NEVER_AGAIN, reset_gang
@@ -46,7 +51,6 @@ from trimast.master.registry.jobs.targets import (
     must_move_instances,
     next_version,
 )
-from trimast.master.registry.jobs.verdicts import with_update_error, without_stopped_rollout
 from trimast.master.registry.jobs.volumes import validate_claims
 from trimast.master.registry.outcome import APPLIED, Applied, Outcome, refused
 from trimast.master.registry.records import TaskRecord
