@@ -140,6 +140,8 @@ class ProvenanceFields(TypedDict, total=False):
     """Packages, as requirements."""
     is_truncated: bool | None
     """Whether `files` or `packages` was too long to keep. Default: `false`."""
+    recipe: str | None
+    """How the client has chosen the files, for `job retry --update`."""
 
 
 class _CommonFields(TypedDict, total=False):

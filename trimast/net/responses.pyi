@@ -755,6 +755,23 @@ class ReservationRow(TypedDict):
     role: str
     resources: str
 
+# trimast.master.api.jobs.retry_routes.RetryBase
+class RetryBase(TypedDict):
+    name: str
+    version: int
+    modify_index: int
+    fields: dict[str, Any]
+    running: int
+    has_own_files: bool
+
+# trimast.master.api.jobs.retry_routes.RetryResult
+class RetryResult(TypedDict):
+    name: str
+    is_changed: bool
+    version: NotRequired[int]
+    warnings: NotRequired[list[str]]
+    item: str
+
 # trimast.master.api.role_routes.Role
 class Role(TypedDict):
     name: str
