@@ -22,8 +22,7 @@ from trimast.master.api.drill_routes import DrillRoutes
 from trimast.master.api.file_routes import FileRoutes
 from trimast.master.api.framework_routes import FrameworkRoutes
 from trimast.master.api.handover_routes import HandoverRoutes
-from trimast.master.api.jobs.retry_routes import RetryRoutes
-from trimast.master.api.jobs.routes import JobRoutes
+from trimast.master.api.jobs.assembly import build_job_routes
 from trimast.master.api.lockout_routes import LockoutRoutes
 from trimast.master.api.log_routes import LogRoutes
 from trimast.master.api.login_routes import LoginRoutes
@@ -38,7 +37,6 @@ from trimast.master.api.secret_routes import SecretRoutes
 from trimast.master.api.session_routes import SessionRoutes
 from trimast.master.api.status_routes import StatusRoutes
 from trimast.master.api.task_routes import TaskRoutes
-from trimast.master.api.version_routes import VersionRoutes
 from trimast.master.api.volume_routes import VolumeRoutes
 from trimast.master.api.web.routes import WebUi, is_from_web_ui
 from trimast.master.api.web.watch import WatchApi
@@ -550,9 +548,7 @@ def _mount_api(
         ),
         AgentRoutes(),
         FrameworkRoutes(),
-        JobRoutes(changes, content_quorum.hold, config.default_store),
-        RetryRoutes(content_quorum.hold),
-        VersionRoutes(content_quorum.hold),
+        *build_job_routes(changes, content_quorum.hold, config.default_store),
         ReportRoutes(registry_log.history),
         LogRoutes(sandboxes),
         RoleRoutes(),

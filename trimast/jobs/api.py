@@ -17,8 +17,8 @@ from trimast.jobs.environments.summary import Summary
 from trimast.jobs.environments.summary_text import warn_about_differences
 from trimast.jobs.errors import JobFailed
 from trimast.jobs.provenance import collect_provenance
-from trimast.jobs.recipe import find_slurm_script, record_recipe
-from trimast.jobs.script_files import refuse_directives
+from trimast.jobs.recipe import record_recipe
+from trimast.jobs.script_files import find_copied_script, refuse_directives
 from trimast.model.identity import IdentityKind
 from trimast.model.jobs.choices import PROVENANCE_NOT_KEPT, RETRY_NEEDS_UPGRADE
 from trimast.model.jobs.names import LAST
@@ -113,7 +113,7 @@ class JobApi:
             inherits = inherits_environment(fields, is_local=self.is_local)
             runs_in_place = inherits and not fields.get("cwd")
             provenance = collect_provenance(summary, runs_in_place=runs_in_place)
-            script = find_slurm_script(fields)
+            script = find_copied_script(fields)
             if provenance or script:
                 recipe = record_recipe(fields, sources, summary, script, is_local=self.is_local)
                 body["provenance"] = {**provenance, "recipe": recipe}

@@ -6,42 +6,43 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from trimast.jobs.description import NONE, BadDescription, as_list, check_client_fields
+from trimast.jobs.description import (
+    NONE,
+    BadDescription,
+    as_list,
+    check_client_fields,
+    validate_utf8,
+)
 from trimast.jobs.environment import inherits_environment
 from trimast.jobs.environments.attachment import attach_sources
 from trimast.jobs.environments.sources import Sources, choose_for_command
 from trimast.jobs.environments.summary import Summary
 from trimast.jobs.project import find_project_root
-from trimast.jobs.provenance import collect_provenance, has_commit
+from trimast.jobs.provenance import collect_provenance, describe_checkout, has_commit
 from trimast.jobs.recipe import (
-    SHEBANG,
     Recipe,
-    digest_script,
+    digest_header,
+    digest_text,
     find_checkout_path,
     locate_project,
     record_recipe,
 )
-from trimast.jobs.script_files import read_job_script
+from trimast.jobs.script_files import is_batch_script, read_job_script
 from trimast.net.api_client import ApiClient
 from trimast.net.responses import RetryBase
-from trimast.slurm.batch import Script
-from trimast.slurm.request import Layout, Request
-from trimast.slurm.terms import read_directives
 
 _NAMES_SHOWN: Final = 5
-_LIMIT_OPTIONS: Final = {"mem": "memory", "time": "time_limit"}
-"""The `#SBATCH` options that a new version can change, with their fields."""
 
 
 class PreparedUpdate(NamedTuple):
     """An update whose files are uploaded.
 
     Attributes:
-        request: The fields for the body of the retry.
+        update: The `CodeUpdate` of the HTTP API.
         changes: A phrase for each kind of difference from the job's current version.
     """
 
-    request: dict[str, Any]
+    update: dict[str, Any]
     changes: list[str]
     summary: Summary
 
@@ -52,7 +53,7 @@ def prepare_update(api: ApiClient, base: RetryBase) -> PreparedUpdate:
     has_image = "image" in base["fields"]
     if not before.get("recipe"):
         # The masters refuse this if anything was sent with the job.
-        return PreparedUpdate({"update": {"runs_in_place": not has_image}}, [], Summary())
+        return PreparedUpdate({"runs_in_place": not has_image}, [], Summary())
     recipe = Recipe.decode(before["recipe"])
     check_client_fields(recipe.fields)
     _check_directory(base, recipe)
@@ -60,31 +61,29 @@ def prepare_update(api: ApiClient, base: RetryBase) -> PreparedUpdate:
     sources = choose_for_command(fields, is_local=recipe.is_local)
     _check_sources(base, recipe, sources)
     shares_directory = not has_image and os.path.isabs(base["fields"].get("cwd", ""))
-    request: dict[str, Any] = {
-        "update": {"runs_in_place": shares_directory or _runs_in_place(recipe)}
-    }
+    update: dict[str, Any] = {"runs_in_place": shares_directory or _runs_in_place(recipe)}
     changes = []
     if recipe.slurm_script:
-        script = Script(recipe.slurm_script, read_job_script(recipe.slurm_script, fields))
-        request |= _read_new_limits(recipe, script)
-        request["update"]["script"] = script.text
-        if digest_script(script.text, script.path) != recipe.slurm_digests:
-            changes.append(f"script: {script.path}")
+        update["script"] = _read_slurm_script(recipe)
+        if digest_text(update["script"]) != recipe.script_digest:
+            changes.append(f"script: {recipe.slurm_script}")
 
     job, summary = _upload(api, base, recipe, sources)
-    after = collect_provenance(summary, runs_in_place=_runs_in_place(recipe))
+    after = collect_provenance(summary, runs_in_place=False)
+    if _runs_in_place(recipe):  # The state that submissions share may be from before the fix.
+        after |= describe_checkout(Path.cwd())
     after["recipe"] = record_recipe(
         fields, sources, summary, recipe.slurm_script, is_local=recipe.is_local
     )
     download_count = len(recipe.fields.get("uris", ()))
-    request["update"] |= {
+    update |= {
         "uris": job.get("uris", [])[download_count:],
         "environment": job.get("environment"),
         "provenance": after,
     }
     edited = [file.name for file in summary.files if file.mtime_s > recipe.newest_mtime_s]
     changes += _describe_changes(before, after, edited)
-    return PreparedUpdate(request, changes, summary)
+    return PreparedUpdate(update, changes, summary)
 
 
 def _runs_in_place(recipe: Recipe) -> bool:
@@ -152,26 +151,17 @@ def _check_sources(base: RetryBase, recipe: Recipe, sources: Sources) -> None:
             )
 
 
-def _read_new_limits(recipe: Recipe, script: Script) -> dict[str, Any]:
-    """Return the fields for the edited `#SBATCH` lines, or raise ValueError if one cannot apply."""
-    if not (script.is_for_sbatch and script.can_be_copied):
+def _read_slurm_script(recipe: Recipe) -> str:
+    path = recipe.slurm_script
+    text = read_job_script(path, recipe.fields)
+    if not (text and is_batch_script(path, text)) or validate_utf8(text):
+        raise BadDescription(f"update: {path} is missing, or no longer a Slurm script; restore it")
+    if digest_header(text) != recipe.header_digest:
         raise BadDescription(
-            f"update: {script.path} is missing, too large or no longer a Slurm script; restore it,"
-            " or submit a new job"
+            f"update: the #SBATCH or #! lines of {path} have changed, which a retry cannot apply;"
+            " restore them and pass --memory or --time-limit, or submit a new job"
         )
-    digests = digest_script(script.text, script.path)
-    edited = {name for name, _ in digests.items() ^ recipe.slurm_digests.items() if name}
-    directives = read_directives(script.text, script.path, [])
-    terms = [term for term in directives if term.option.name in edited & _LIMIT_OPTIONS.keys()]
-    fields = Request(terms, {}, Layout.SINGLE).fields
-    for option in sorted(edited):
-        if _LIMIT_OPTIONS.get(option) not in fields:
-            line = option if option == SHEBANG else f"#SBATCH --{option}"
-            raise BadDescription(
-                f"update: the line {line} of {script.path} has changed, but a retry can only set"
-                " --mem and --time; restore the line, or submit a new job"
-            )
-    return {field: fields[field] for option, field in _LIMIT_OPTIONS.items() if option in edited}
+    return text
 
 
 def _describe_changes(

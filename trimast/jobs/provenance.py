@@ -35,7 +35,7 @@ def collect_provenance(summary: Summary, *, runs_in_place: bool) -> dict[str, An
         provenance["file_count"] = len(sizes)
         provenance["file_bytes"] = sum(sizes.values())
         provenance["files"] = dict(_fold(sizes))
-        provenance |= _describe_checkout(summary.project or _find_common_directory(summary))
+        provenance |= describe_checkout(summary.project or _find_common_directory(summary))
     elif runs_in_place:
         provenance |= _describe_shared_checkout(Path.cwd(), int(time.monotonic()))
     if summary.requirements is not None:
@@ -69,7 +69,7 @@ def _find_common_directory(summary: Summary) -> Path:
     return Path(os.path.commonpath([os.path.dirname(entry.path) for entry in summary.files]))
 
 
-def _describe_checkout(directory: Path) -> dict[str, Any]:
+def describe_checkout(directory: Path) -> dict[str, Any]:
     """Return `commit` and `is_dirty` for a directory, as far as Git can tell them."""
     if not any(os.path.exists(path / ".git") for path in list_enclosing_directories(directory)):
         return {}
@@ -87,7 +87,7 @@ def _describe_checkout(directory: Path) -> dict[str, Any]:
 @lru_cache(1)
 def _describe_shared_checkout(directory: Path, _now_s: int) -> dict[str, Any]:
     """Run Git only once a second for files that tasks read in place, which may change anyway."""
-    return _describe_checkout(directory)
+    return describe_checkout(directory)
 
 
 def _run_git(directory: Path, *arguments: str) -> list[str]:

@@ -7,6 +7,7 @@ import json
 import os
 from collections.abc import Mapping
 from hashlib import sha256
+from itertools import takewhile
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -16,8 +17,7 @@ from trimast.jobs.environments.programs import find_python_script
 from trimast.jobs.environments.sources import Sources
 from trimast.jobs.environments.summary import Summary
 from trimast.jobs.project import list_enclosing_directories
-from trimast.jobs.script_files import read_job_script
-from trimast.model.jobs.choices import SLURM_SCRIPT
+from trimast.jobs.script_files import DIRECTIVE, is_comment_or_empty, read_job_script
 from trimast.model.strings import redact_urls
 
 SOURCE_FIELDS: Final = (
@@ -25,7 +25,6 @@ SOURCE_FIELDS: Final = (
     *("clean", "cwd", "image", "user", "volumes", "input_from", "gang"),
 )
 """The fields that decide what is sent. A recipe has no arguments and no variables."""
-SHEBANG: Final = "#!"
 
 
 class Recipe(NamedTuple):
@@ -38,7 +37,7 @@ class Recipe(NamedTuple):
         fields: The `SOURCE_FIELDS`, and the file names of the `uris`.
         python_command: The command up to its Python script, or [].
         slurm_script: The path of the script of which the job has a copy, or "".
-        slurm_digests: See `digest_script`.
+        script_digest, header_digest: Those of that script; see `digest_header`.
         newest_mtime_s: The latest modification time of the files that were sent.
     """
 
@@ -49,7 +48,8 @@ class Recipe(NamedTuple):
     fields: dict[str, Any]
     python_command: list[str]
     slurm_script: str
-    slurm_digests: dict[str, str]
+    script_digest: str
+    header_digest: str
     newest_mtime_s: float
 
     def encode(self) -> str:
@@ -61,16 +61,8 @@ class Recipe(NamedTuple):
         import msgspec
 
         values = msgspec.convert(json.loads(text), dict[str, Any])
-        return msgspec.convert([values.get(name) for name in cls._fields], cls)
-
-
-def find_slurm_script(fields: Mapping[str, Any]) -> str:
-    """Return the path of the script of which a job has a copy, or ""."""
-    if SLURM_SCRIPT not in (fields.get("env") or {}):
-        return ""
-    from trimast.slurm.batch import find_copied_script
-
-    return find_copied_script(fields)
+        recipe: Recipe = msgspec.convert([values.get(name) for name in cls._fields], cls)
+        return recipe
 
 
 def record_recipe(
@@ -92,9 +84,7 @@ def record_recipe(
         chosen["uris"] = [{"value": uri.path, "output_file": uri.path} for uri in uris]
     command = sources.command or as_list(fields.get("command"))
     position = None if isinstance(fields.get("command"), str) else find_python_script(command)
-    digests = {}
-    if slurm_script:
-        digests = digest_script(read_job_script(slurm_script, fields), slurm_script)
+    script = read_job_script(slurm_script, fields) if slurm_script else ""
     recipe = Recipe(
         directory=os.getcwd(),
         checkout_path=find_checkout_path(),
@@ -103,7 +93,8 @@ def record_recipe(
         fields=chosen,
         python_command=[] if position is None else command[: position + 1],
         slurm_script=slurm_script,
-        slurm_digests=digests,
+        script_digest=digest_text(script),
+        header_digest=digest_header(script),
         newest_mtime_s=max((file.mtime_s for file in summary.files), default=0.0),
     )
     return recipe.encode()
@@ -122,12 +113,11 @@ def find_checkout_path() -> str:
     return ""
 
 
-def digest_script(text: str, path: str) -> dict[str, str]:
-    """Return digests of a Slurm script (under ""), its `SHEBANG` and each `#SBATCH` option."""
-    from trimast.slurm.terms import read_directives
+def digest_header(script: str) -> str:
+    """Return a digest of the lines of a Slurm script that have become fields of its job."""
+    header = takewhile(is_comment_or_empty, script.split("\n"))
+    return digest_text("\n".join(line for line in header if line.startswith(("#!", DIRECTIVE))))
 
-    parts = {term.option.name: term.value for term in read_directives(text, path, [])}
-    parts[""] = text
-    if text.startswith(SHEBANG):
-        parts[SHEBANG] = text.partition("\n")[0]
-    return {name: sha256(os.fsencode(part)).hexdigest()[:8] for name, part in parts.items()}
+
+def digest_text(text: str) -> str:
+    return sha256(text.encode(errors="surrogateescape")).hexdigest()[:16]

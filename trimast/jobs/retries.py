@@ -55,7 +55,7 @@ def retry_job(
 
         prepared = prepare_update(client.api, base)
         notify(prepared.summary)
-        request = prepared.request | request
+        request["update"] = prepared.update
         code_changes = prepared.changes
 
     check_index = None if base is None else base["modify_index"]

@@ -8,6 +8,10 @@ from typing import Any, Final
 from trimast.jobs.description import BadDescription
 
 DIRECTIVE: Final = "#SBATCH"
+BATCH_SUFFIXES: Final = (".sbatch", ".slurm")
+BATCH_ENTRY: Final = ("/bin/bash", "-c", 'eval "$TRIMAST_SLURM_RUNTIME"', "slurm-job")
+SCRIPT_POSITION: Final = "TRIMAST_SLURM_SCRIPT_POSITION"
+"""The variable that says which word after `BATCH_ENTRY` stands for the copy of the script."""
 _HEAD_BYTES: Final = 256 * 1024
 SHELLS: Final = frozenset({"sh", "bash", "dash", "ksh", "zsh"})
 
@@ -66,6 +70,19 @@ def read_script(path: str) -> str:
     if b"\0" in head:
         return ""
     return head.decode(errors="surrogateescape")
+
+
+def find_copied_script(fields: Mapping[str, Any]) -> str:
+    """Return the path of the Slurm script of which a job has a copy, or ""."""
+    position = (fields.get("env") or {}).get(SCRIPT_POSITION)
+    command = fields.get("command") or ()
+    if position is None or tuple(command[: len(BATCH_ENTRY)]) != BATCH_ENTRY:
+        return ""
+    return str(command[len(BATCH_ENTRY) + int(position)])
+
+
+def is_batch_script(path: str, text: str) -> bool:
+    return path.endswith(BATCH_SUFFIXES) or has_directives(text)
 
 
 def has_directives(script: str) -> bool:

@@ -17,7 +17,7 @@ from trimast.jobs.environment import (
     is_job_array,
     stays_in_sandbox,
 )
-from trimast.jobs.script_files import has_directives
+from trimast.jobs.script_files import BATCH_ENTRY, SCRIPT_POSITION, is_batch_script
 from trimast.model.jobs.arrays import parse_array
 from trimast.model.jobs.choices import SLURM_IDS, SLURM_SCRIPT, SLURM_SIGNAL
 from trimast.model.jobs.threads import OPENMP_VARIABLE
@@ -27,9 +27,6 @@ from trimast.slurm.options import OPTIONS, Treatment
 from trimast.slurm.request import Layout, Request
 from trimast.slurm.terms import Precedence, Term, Untranslatable, read_directives, read_variables
 
-SUFFIXES: Final = (".sbatch", ".slurm")
-_ENTRY: Final = ("/bin/bash", "-c", 'eval "$TRIMAST_SLURM_RUNTIME"', "slurm-job")
-_POSITION_VARIABLE: Final = "TRIMAST_SLURM_SCRIPT_POSITION"
 _SIGNAL_LEAD_S: Final = 60
 _ECHOED_OPTIONS: Final = {
     "account": "SLURM_JOB_ACCOUNT",
@@ -53,7 +50,7 @@ class Script(NamedTuple):
 
     @property
     def is_for_sbatch(self) -> bool:
-        return self.path.endswith(SUFFIXES) or has_directives(self.text)
+        return is_batch_script(self.path, self.text)
 
     @property
     def uses_slurm(self) -> bool:
@@ -126,14 +123,14 @@ class BatchJob:
         literal = {"TRIMAST_SLURM_RUNTIME": runtime, **self._describe_job()}
         if script_position is not None:
             literal[SLURM_SCRIPT] = self._script.text
-            literal[_POSITION_VARIABLE] = str(script_position)
+            literal[SCRIPT_POSITION] = str(script_position)
         variables = {name: escape_placeholders(job, value) for name, value in literal.items()}
         variables |= self._describe_resources()
         variables |= describe_array(self.fields)
         variables |= self._describe_streams()
         variables |= self._request.parse("signal", self._schedule_signal) or {}
         job["env"] = variables | job.get("env", {}) | {SLURM_IDS: ""}
-        job["command"] = [*_ENTRY, *job["command"]]
+        job["command"] = [*BATCH_ENTRY, *job["command"]]
         job.pop("output", None)
         job.pop("error", None)
         used = set(re.findall(r"\$\{?(SLURM_\w+)\b(?!:?[-=+])", self._script.text))
@@ -279,15 +276,6 @@ class BatchJob:
         delay_s = max(1, limit_s - int(found[3] or _SIGNAL_LEAD_S))
         target = "script" if "B" in (found[1] or "") else "task"
         return {SLURM_SIGNAL: f"{delay_s} {names.get(found[2], found[2])} {target}"}
-
-
-def find_copied_script(job: Mapping[str, Any]) -> str:
-    """Return the path of the script that `BatchJob.wrap` has copied into a job, or ""."""
-    command = tuple(job.get("command") or ())
-    position = job["env"].get(_POSITION_VARIABLE)
-    if command[: len(_ENTRY)] != _ENTRY or position is None:
-        return ""
-    return str(command[len(_ENTRY) + int(position)])
 
 
 def describe_array(fields: Mapping[str, Any]) -> dict[str, str]:

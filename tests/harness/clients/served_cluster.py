@@ -21,14 +21,12 @@ from trimast.auth.principal import ANYBODY, Principal, acting_for
 from trimast.jobs.api import JobApi
 from trimast.master.api.agent_routes import AgentRoutes
 from trimast.master.api.handover_routes import HandoverRoutes
-from trimast.master.api.jobs.retry_routes import RetryRoutes
-from trimast.master.api.jobs.routes import JobRoutes
+from trimast.master.api.jobs.assembly import build_job_routes
 from trimast.master.api.log_routes import LogRoutes
 from trimast.master.api.report_routes import ReportRoutes
 from trimast.master.api.router import Router
 from trimast.master.api.sandbox_routes import SandboxRoutes
 from trimast.master.api.task_routes import TaskRoutes
-from trimast.master.api.version_routes import VersionRoutes
 from trimast.master.api.volume_routes import VolumeRoutes
 from trimast.master.views.history import ClusterHistory
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
@@ -66,9 +64,7 @@ class ServedCluster:
         app.middlewares.append(self._identify_caller)
         reports = ReportRoutes(ClusterHistory(), lambda: self.core.now_ms + WALL_OFFSET_MS)
         routes = [
-            JobRoutes(edge.changes, hold_no_file),
-            RetryRoutes(hold_no_file),
-            VersionRoutes(hold_no_file),
+            *build_job_routes(edge.changes, hold_no_file),
             reports,
             AgentRoutes(),
             VolumeRoutes(),

@@ -10,12 +10,10 @@ from tests.harness.callers import authenticate_as
 from tests.harness.master.job_api import JobEdge, hold_no_file
 from trimast.auth.principal import ANYBODY
 from trimast.master.api.agent_routes import AgentRoutes
-from trimast.master.api.jobs.retry_routes import RetryRoutes
-from trimast.master.api.jobs.routes import JobRoutes
+from trimast.master.api.jobs.assembly import build_job_routes
 from trimast.master.api.role_routes import RoleRoutes
 from trimast.master.api.router import Router
 from trimast.master.api.task_routes import TaskRoutes
-from trimast.master.api.version_routes import VersionRoutes
 from trimast.master.views.history import ClusterHistory
 from trimast.net.errors import DO_NOT_FORWARD
 from trimast.net.http_server import new_application
@@ -34,9 +32,7 @@ def served(story: Story) -> Callable[[], None]:
         Router(edge.leader_check, edge.cluster.registry, edge, edge.changes).mount(
             app,
             [
-                JobRoutes(edge.changes, hold_no_file),
-                RetryRoutes(hold_no_file),
-                VersionRoutes(hold_no_file),
+                *build_job_routes(edge.changes, hold_no_file),
                 AgentRoutes(),
                 RoleRoutes(),
                 TaskRoutes(ClusterHistory()),

@@ -12,6 +12,7 @@ from typing import Any
 
 import pytest
 from click.testing import CliRunner
+from msgspec.structs import replace
 
 from tests.harness.clients import served_cluster
 from tests.harness.clients.served_cluster import ServedCluster
@@ -133,10 +134,10 @@ def test_a_slurm_script_is_read_again(served: ServedCluster) -> None:
     Path("job.slurm").write_text(SCRIPT)
     fail_second(served, command=["job.slurm"], project="none")
     Path("job.slurm").write_text(SCRIPT.replace("0-1", "0-5"))
-    assert "#SBATCH --array" in run("retry", "job", "--update", exit_code=1)
-    fixed = SCRIPT.replace("old", "new").replace("100M -t 10", "200M -t 20")
+    assert "#SBATCH" in run("retry", "job", "--update", exit_code=1)
+    fixed = SCRIPT.replace("old", "new")
     Path("job.slurm").write_text(fixed)
-    assert "script: job.slurm" in run("retry", "job", "--update")
+    assert "script: job.slurm" in run("retry", "job", "--update", "--mem=200M", "--time-limit=20m")
     served.core.wait(100)
     variables = dict(served.core.started[-1].task.command.environment)
     assert variables["TRIMAST_SLURM_SCRIPT"] == fixed
@@ -198,8 +199,8 @@ def test_it_is_refused_during_an_upgrade(served: ServedCluster) -> None:
 
 
 def test_an_operator_may_change_only_the_limits(served: ServedCluster) -> None:
-    served.caller = Principal(IdentityKind.USER, "ann", Grant(Level.ADMIN))
     fail_second(served)
+    served.core.registry.jobs.put(replace(served.core.job("job"), owner="ann"), 0)
     served.caller = Principal(IdentityKind.USER, "bob", Grant(Level.ADMIN))
     assert "only its owner ann" in run("retry", "job", "--update", exit_code=1)
     assert JOB.retry(memory=300)

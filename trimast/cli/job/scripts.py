@@ -16,14 +16,20 @@ from trimast.jobs.environments.launchers import split_shell_words
 from trimast.jobs.environments.layout import find_sandbox_path, find_task_path
 from trimast.jobs.environments.programs import is_on_path, names_python
 from trimast.jobs.environments.sources import Sources, choose_for_command, choose_from_fields
-from trimast.jobs.script_files import find_script, has_directives, read_job_script, read_script
-from trimast.slurm.batch import SUFFIXES, BatchJob, Script, describe_array
+from trimast.jobs.script_files import (
+    BATCH_SUFFIXES,
+    find_script,
+    has_directives,
+    read_job_script,
+    read_script,
+)
+from trimast.slurm.batch import BatchJob, Script, describe_array
 from trimast.slurm.request import Layout, Request
 from trimast.slurm.terms import Term
 
 _ARRAY_INDEX: Final = "SLURM_ARRAY_TASK_ID"
 _ITEM_VARIABLES: Final = ("TRIMAST_ITEM", "TRIMAST_TASK_NUMBER")
-_SUFFIXES: Final = (".sh", *SUFFIXES)
+_SUFFIXES: Final = (".sh", *BATCH_SUFFIXES)
 
 
 class PreparedJob(NamedTuple):

@@ -46,7 +46,7 @@ def update(cluster: JobCluster) -> RetryWithVersion:
 @pytest.mark.parametrize("fields", [{"count": 80}, {"count": 3, "gang": True}])
 def test_each_attempt_runs_the_version_that_it_names(seed: int, fields: Any) -> None:
     random = Random(seed)
-    cluster = JobCluster()
+    cluster = StoreCluster()
     agent_id = cluster.connect("a1", an_agent(cpus=3))
     cluster.submit(memory=101, retries=seed % 2, **fields)
     reader = cluster.submit(name="reader", input_from=[JOB])
@@ -90,12 +90,12 @@ def test_all_versions_outlive_the_job(monkeypatch: pytest.MonkeyPatch) -> None:
         cluster.decide(update(cluster))  # A repeated command has no effect.
     cluster.end_stored("job.0.14")
     await_eviction(cluster)
+    _, order = cluster.orders[-1]
     cluster.fail_over()
 
     history = cluster.registry.jobs.past[JOB].history
     provenances = [decode_provenance(version.info.provenance) or {} for version in history]
     assert [int(provenance["commit"]) for provenance in provenances] == list(range(1, 16))
-    _, order = cluster.orders[-1]
     versions = decode_manifest(order.data, order.prefix).versions
     assert [(entry.first_attempt, entry.provenance) for entry in versions] == [
         *enumerate(provenances)
