@@ -29,7 +29,9 @@ def versions(name: str, target: Target, as_json: bool) -> None:
     with open_jobs(target) as client:
         history = client.versions(name)["versions"]
     rows = [dict(version) if as_json else _summarize(version) for version in history]
-    columns = ("version", "state", "submitted", "commit", "failures", "last_failure")
+    columns = ["version", "state", "submitted", "commit"]
+    if history[0]["fields"].get("service"):  # The failures of a batch job are in its attempts.
+        columns += ["failures", "last_failure"]
     print_rows(rows, columns, as_json=as_json, empty_message="no versions")
 
 

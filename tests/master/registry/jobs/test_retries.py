@@ -154,3 +154,18 @@ def test_the_files_of_failed_jobs_go_last_and_oldest_first(
     monkeypatch.setattr(needs, "RETRY_WINDOW_MS", 0)
     asyncio.run(store.collect())
     assert not list_kept()
+
+
+def test_a_retry_reads_an_input_that_has_left_the_list(monkeypatch: pytest.MonkeyPatch) -> None:
+    keep_few_jobs(monkeypatch, listed=0, past=5)
+    cluster = StoreCluster()
+    cluster.connect("a1")
+    source = cluster.submit(name="source")
+    cluster.submit(retries=0, input_from=[source])
+    cluster.end("source.0.0", wait_ms=200)
+    cluster.end("job.0.0", state=TaskState.FAILED)
+    await_eviction(cluster)
+    assert source in cluster.registry.jobs.past
+    update(cluster)
+    assert cluster.all_running == ["job.0.1"]
+    assert cluster.started[-1].inputs[0].job == source
