@@ -20,6 +20,7 @@ from trimast.model.disk_use import (
     summarize_disk_use,
 )
 from trimast.model.ids import validate_id
+from trimast.model.jobs.checkpoints import CopyOutcome
 from trimast.model.resources import Resources
 from trimast.model.strings import printable
 from trimast.net.message_map import Converter, Converters, MessageMap
@@ -99,6 +100,7 @@ _CHECKED: Final[Converters] = {
     "no_limits_reason": Converter(str, _displayable),
     float: Converter(float, _read_figure),
     tuple[BrokenGpu, ...]: Converter(_write_broken_gpus, _read_broken_gpus),
+    CopyOutcome: Converter(str, CopyOutcome),
     DiskUse: Converter(_DISK_USE.write, _read_disk_use),
     Resources: REPORTED_RESOURCES,
 }
@@ -114,6 +116,7 @@ NOTICES: Final = {
     "stop_announced": _notice(agent_link.StopAnnounced, pb.StopAnnounced),
     "results_verified": _notice(agent_link.ResultsVerified, pb.ResultsVerified),
     "manifest_written": _notice(agent_link.ManifestWritten, pb.ManifestWritten),
+    "checkpoint_copied": _notice(agent_link.CheckpointCopied, pb.CheckpointCopied),
     "disk_space": _notice(agent_link.DiskSpace, pb.DiskSpace),
     "stall": _notice(agent_link.Stall, pb.Stall),
     "broken_gpus": _notice(agent_link.BrokenGpus, pb.BrokenGpus),

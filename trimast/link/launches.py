@@ -14,6 +14,7 @@ from trimast.model.command import CommandInfo
 from trimast.model.container import CAPABILITIES, ContainerInfo, ImageInfo
 from trimast.model.framework import FrameworkInfo
 from trimast.model.ids import JOBS
+from trimast.model.jobs.checkpoints import CheckpointPlan
 from trimast.model.jobs.process_options import DEFAULT_OPTIONS, ProcessOptions
 from trimast.model.jobs.results import ResultPlan
 from trimast.model.resources import Resources
@@ -104,9 +105,10 @@ _TEMPLATE: Final = MessageMap(
     RunTask,
     agent_link_pb2.LaunchTemplate,
     {TaskInfo: _TASK, FrameworkInfo: FRAMEWORK},
-    exclude=("decode_error", "fence", "predecessor", "options", "results", "secrets"),
+    exclude=("decode_error", "fence", "predecessor", "options", "results", "secrets", "checkpoint"),
 )
 _RESULTS: Final = MessageMap(ResultPlan, agent_link_pb2.ResultPlan)
+_CHECKPOINT: Final = MessageMap(CheckpointPlan, agent_link_pb2.CheckpointPlan)
 _SECRET: Final = MessageMap(TaskSecret, agent_link_pb2.TaskSecret)
 
 
@@ -130,6 +132,8 @@ def put_launch(message: agent_link_pb2.Launch, order: RunTask) -> None:
         _OPTIONS.fill(message.options, order.options)
     if order.results is not None:
         message.results.CopyFrom(_RESULTS.write(order.results))
+    if order.checkpoint is not None:
+        _CHECKPOINT.fill(message.checkpoint, order.checkpoint)
     for secret in order.secrets:
         _SECRET.fill(message.secrets.add(), secret)
 
@@ -165,6 +169,8 @@ def launch_from_proto(message: agent_link_pb2.Launch) -> RunTask:
         order = replace(order, options=_OPTIONS.read(message.options))
     if message.HasField("results"):
         order = replace(order, results=_RESULTS.read(message.results))
+    if message.HasField("checkpoint"):
+        order = replace(order, checkpoint=_CHECKPOINT.read(message.checkpoint))
     if message.secrets:
         order = replace(order, secrets=tuple(map(_SECRET.read, message.secrets)))
     return order
@@ -192,6 +198,7 @@ def _template_of(order: RunTask) -> RunTask:
         options=DEFAULT_OPTIONS,
         results=None,
         secrets=(),
+        checkpoint=None,
     )
 
 

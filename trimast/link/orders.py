@@ -7,6 +7,7 @@ from trimast.model import agent_link
 from trimast.model.agent import HeldVolume, VolumeRecord
 from trimast.model.framework import FrameworkInfo
 from trimast.model.ids import validate_id
+from trimast.model.jobs.checkpoints import CheckpointId
 from trimast.net.message_map import Converter, MessageMap
 from trimast.net.messages import BadMessage
 from trimast.protos.trimast.v1 import agent_link_pb2 as pb
@@ -42,6 +43,7 @@ def kept_volume_from_proto(message: pb.KeptVolume) -> VolumeRecord:
     return VolumeRecord(held_volume_from_proto(message.volume), message.is_doomed)
 
 
+CHECKPOINT_ID: Final = MessageMap(CheckpointId, pb.CheckpointId)
 KILL: Final = MessageMap(agent_link.KillTask, pb.KillTask)
 PAUSE: Final = MessageMap(agent_link.PauseTask, pb.PauseTask)
 _VOLUMES: Final = {VolumeRecord: Converter(kept_volume_to_proto, kept_volume_from_proto)}
@@ -56,6 +58,7 @@ SINGLE_ORDERS: Final[dict[str, MessageMap[Any, Any]]] = {
     "ping": MessageMap(agent_link.Ping, pb.Ping),
     "verify_results": MessageMap(agent_link.VerifyResults, pb.VerifyResults),
     "write_manifest": MessageMap(agent_link.WriteManifest, pb.WriteManifest),
+    "copy_checkpoint": MessageMap(agent_link.CopyCheckpoint, pb.CopyCheckpoint),
     "rejected": MessageMap(agent_link.AgentRejected, pb.AgentRejected),
 }
 """The orders that are sent one per message, by field of `MasterMessage`. Others are batched."""

@@ -4,6 +4,7 @@ from sys import intern
 from typing import Final
 
 from trimast.link.values import LABELS, REPORTED_RESOURCES, Pairs
+from trimast.model.jobs.checkpoints import DIGEST_BYTES
 from trimast.model.jobs.start_error import StartError
 from trimast.model.resources import Resources
 from trimast.model.status_update import (
@@ -15,6 +16,7 @@ from trimast.model.status_update import (
     StatusUpdate,
     Upload,
 )
+from trimast.model.strings import printable
 from trimast.net.message_map import Converter, MessageMap
 from trimast.net.messages import BadMessage
 from trimast.protos.trimast.v1 import status_pb2, task_pb2
@@ -40,6 +42,8 @@ _REPORT: Final = MessageMap(
         "agent_id": Converter(str, intern),
         "timestamp_ms": Converter(int, lambda time_ms: min(max(time_ms, 0), TIMESTAMP_MS_MAX)),
         "last_error_line": Converter(str, lambda line: line[:ERROR_LINE_CHARS_MAX]),
+        "digest": Converter(bytes, lambda digest: digest[:DIGEST_BYTES]),
+        "error": Converter(str, lambda error: printable(error)[:ERROR_LINE_CHARS_MAX]),
         "labels": Converter(LABELS.write, _read_labels),
         Resources: REPORTED_RESOURCES,
         # A newer agent may know more of these, and the new state of its task must still arrive.

@@ -30,6 +30,12 @@ from trimast.model.ids import (
     TaskId,
     TaskKey,
 )
+from trimast.model.jobs.checkpoints import (
+    CheckpointId,
+    CheckpointPlan,
+    CheckpointSource,
+    CopyOutcome,
+)
 from trimast.model.jobs.process_options import DEFAULT_OPTIONS, ProcessOptions
 from trimast.model.jobs.results import JobInput, ResultPlan
 from trimast.model.status_update import CallCounts, StatusUpdate
@@ -95,6 +101,7 @@ class RunTask(Value):
             `task` contains little more than its id.
         results: Set for a task of a job with `outputs` or a result store.
         inputs: The results of the jobs in `input_from`.
+        checkpoint: Set for a task of a job with `checkpoint`.
     """
 
     framework_id: FrameworkId
@@ -112,6 +119,7 @@ class RunTask(Value):
     inputs: tuple[JobInput, ...] = ()
     secrets: tuple[TaskSecret, ...] = ()
     options: ProcessOptions = DEFAULT_OPTIONS
+    checkpoint: CheckpointPlan | None = None
 
     @property
     def key(self) -> TaskKey:
@@ -239,6 +247,17 @@ class WriteManifest(Value):
         return self.prefix.partition("/")[0]
 
 
+class CopyCheckpoint(Value):
+    """Asks to fetch a checkpoint and to keep it; see `CheckpointCopied`. It may be repeated.
+
+    Attributes:
+        owner: The user toward whose disk account the copy counts.
+    """
+
+    source: CheckpointSource
+    owner: str
+
+
 class AgentRejected(Value):
     """Rejects the registration of an agent.
 
@@ -266,6 +285,7 @@ Order = (
     | Ping
     | VerifyResults
     | WriteManifest
+    | CopyCheckpoint
     | AgentRejected
 )
 
@@ -288,6 +308,7 @@ class Hello(Value):
         job_volumes: The persistence ids of those that it has, which a restored registry may lack.
         moved_from: The incarnation whose disk this is according to an operator, or "".
         cluster_uuid: The id of the cluster that has registered it, or "" if it knows none.
+        keeps_checkpoints: Whether it can take, serve and fetch checkpoints.
     """
 
     link_id: LinkId
@@ -307,6 +328,7 @@ class Hello(Value):
     job_volumes: tuple[str, ...] = ()
     moved_from: str = ""
     cluster_uuid: str = ""
+    keeps_checkpoints: bool = False
 
 
 class StopAnnounced(Value):
@@ -333,6 +355,14 @@ class ManifestWritten(Value):
     prefix: str
     revision: int
     has_failed: bool
+
+
+class CheckpointCopied(Value):
+    """The response to `CopyCheckpoint`. A copy is verified and durable before it is reported."""
+
+    link_id: LinkId
+    id: CheckpointId
+    outcome: CopyOutcome
 
 
 class Stall(Value):
@@ -481,6 +511,7 @@ AgentMessage = (
     | StopAnnounced
     | ResultsVerified
     | ManifestWritten
+    | CheckpointCopied
     | MessageFromExecutor
     | ExecutorExited
     | VolumesDestroyed

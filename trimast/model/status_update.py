@@ -6,6 +6,7 @@ from typing import Final
 from trimast.model.checks import CheckResult
 from trimast.model.container import ContainerStatus
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, TaskId
+from trimast.model.jobs.checkpoints import TakenCheckpoint
 from trimast.model.jobs.start_error import StartError
 from trimast.model.resources import Resources
 from trimast.model.task_lifecycle import TaskState
@@ -118,6 +119,7 @@ class RunSummary(Value):
         run_ms: The time from the start of the process to its exit.
         peak_memory_bytes, cpu_ms: The totals for all processes of the task.
         last_error_line: The line of stderr that describes the failure, if the task has failed.
+        checkpoint: What became of its checkpoint directory, or None if that was not taken.
     """
 
     run_ms: int = 0
@@ -126,6 +128,7 @@ class RunSummary(Value):
     last_error_line: str = ""
     upload: Upload = Upload.NONE
     calls: CallCounts = NO_CALLS
+    checkpoint: TakenCheckpoint | None = None
 
 
 NO_SUMMARY: Final = RunSummary()

@@ -37,7 +37,7 @@ RUN_TASK: Final = MessageMap(
     agent_link.RunTask,
     pb.RunTask,
     {TaskInfo: Converter(task_info_to_proto, task_info_from_proto), **_FRAMEWORKS},
-    exclude=("decode_error", "options"),
+    exclude=("decode_error", "options", "checkpoint"),
 )
 FRAMEWORK_CHANGED: Final = MessageMap(agent_link.FrameworkChanged, pb.FrameworkChanged, _FRAMEWORKS)
 

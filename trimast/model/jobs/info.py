@@ -127,6 +127,7 @@ class JobRun(Value):
         calls: How many calls the instances make together, or 0 if they count none.
         routes: What the labels of a service mean for Traefik; None for other jobs.
         claims: The volumes that tie each instance to a machine.
+        checkpoint: The directory of the sandbox that follows an instance, or "".
     """
 
     template: TaskInfo
@@ -143,6 +144,7 @@ class JobRun(Value):
     secrets: tuple[SecretUse, ...]
     routes: Routes | None
     claims: Annotated[tuple[VolumeClaim, ...], Since(2)] = ()
+    checkpoint: Annotated[str, Since(3)] = ""
 
 
 class JobPolicy(Value):

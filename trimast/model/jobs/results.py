@@ -89,12 +89,14 @@ class InputRead(Value):
     Attributes:
         agent_id, key: The reader, and the SHA-256 of the public key in its certificate.
         job, index: The name and the log index of the job.
+        checkpoint_of: The instance whose checkpoints it reads instead of the results, or None.
     """
 
     agent_id: str
     key: bytes
     job: str
     index: int
+    checkpoint_of: int | None = None
 
 
 def describe_mixed_inputs(name: str, inputs: Sequence[str], *, is_service: bool) -> str:

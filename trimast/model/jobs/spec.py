@@ -403,6 +403,15 @@ class JobSpec(Spec, frozen=True, kw_only=True):
             example=["model.pt", "*.csv"],
         ),
     ] = []
+    checkpoint: Annotated[
+        str | None,
+        doc(
+            "A directory in the sandbox that follows each instance to its next attempt, on any"
+            " agent.",
+            metavar="DIRECTORY",
+            example="ckpt",
+        ),
+    ] = None
     input_from: Annotated[
         Dependencies,
         doc(

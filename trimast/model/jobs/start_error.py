@@ -13,3 +13,4 @@ class StartError(StrEnum):
     BUILD = "build"
     OUTPUT_FILE = "output_file"
     PROGRAM_MISSING = "program_missing"
+    CHECKPOINT_LOST = "checkpoint_lost"

@@ -1,0 +1,107 @@
+"""Checkpoints: a directory that is an output of one attempt, and an input of the next.
+
+A checkpoint never changes. The masters record where it is, and choose the one from which an
+attempt resumes. Its data goes from agent to agent, or through the job's result store.
+"""
+
+from enum import StrEnum
+from typing import Final
+
+from trimast.model.ids import JobName
+from trimast.model.value import Value
+
+CHECKPOINT_VARIABLE: Final = "TRIMAST_CHECKPOINT"
+DIGEST_BYTES: Final = 32
+
+
+class CheckpointId(Value):
+    """The attempt that has left a checkpoint.
+
+    Attributes:
+        job_index: The log index of the job's submission.
+        fence: The log index of the attempt's launch.
+    """
+
+    job: JobName
+    job_index: int
+    number: int
+    attempt: int
+    fence: int
+
+
+class CheckpointHolder(Value):
+    """An agent that has a checkpoint. The fields are those of `InputSource`."""
+
+    agent_id: str
+    address: str = ""
+    key: str | None = None
+
+
+class CheckpointSource(Value):
+    """A checkpoint, and the places from which an agent can get it.
+
+    Attributes:
+        digest, size_bytes: As in `TakenCheckpoint`.
+        store, prefix: Its directory in a result store, or "" if it is not stored.
+    """
+
+    id: CheckpointId
+    digest: bytes
+    size_bytes: int
+    holders: tuple[CheckpointHolder, ...] = ()
+    store: str = ""
+    prefix: str = ""
+
+
+class CheckpointPlan(Value):
+    """What an agent does with the checkpoint directory of one attempt.
+
+    Attributes:
+        directory: A path relative to the sandbox.
+        id: The id of the checkpoint that this attempt leaves.
+        resume: What the directory must contain before the process starts, or None.
+        is_taken_after_success: True in a gang, whose successful instances may have to restart.
+    """
+
+    directory: str
+    id: CheckpointId
+    resume: CheckpointSource | None = None
+    is_taken_after_success: bool = False
+
+
+class TakenCheckpoint(Value):
+    """The report that a checkpoint is durable on the agent of its attempt, unless it has `error`.
+
+    Attributes:
+        digest: A SHA-256 that covers the names and contents of its files.
+        is_stored: Whether it is also complete in the job's result store.
+        error: Why the attempt has left no checkpoint, or "".
+    """
+
+    digest: bytes = b""
+    size_bytes: int = 0
+    is_stored: bool = False
+    error: str = ""
+
+
+class CheckpointNeed(StrEnum):
+    """What the leader says about a checkpoint on an agent."""
+
+    NEEDED = "needed"
+    LEAVING = "leaving"
+    """Another agent is about to copy it, so a stopping agent should keep serving it."""
+    OBSOLETE = "obsolete"
+    """No attempt will ever resume from it."""
+
+
+class CopyOutcome(StrEnum):
+    COPIED = "copied"
+    FAILED = "failed"
+    """Another try, or another agent, may succeed."""
+    LOST = "lost"
+    """Every holder has responded, and none has an intact copy."""
+
+
+def checkpoint_prefix(attempt_prefix: str) -> str:
+    """Return the directory of a checkpoint in a store, given that of its attempt's results."""
+    return f"{attempt_prefix}.checkpoint"
