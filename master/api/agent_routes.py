@@ -9,6 +9,7 @@ from trimast.master.api.router import Body, Call, Count, has_labels, route
 from trimast.master.leader.agents.drain import validate_activation
 from trimast.master.leader.events import BrakeReleased
 from trimast.master.registry.agents import DrainAgent, RemoveAgent, TrustAgent
+from trimast.master.registry.checkpoints.copies import count_only_on
 from trimast.master.registry.records import AgentRecord, Drain
 from trimast.master.registry.request_outcomes import RequestOutcome
 from trimast.master.views.agents.health import LISTED_STATES, listed_state
@@ -18,7 +19,7 @@ from trimast.model.access import Verb
 from trimast.model.agent import AgentTraits
 from trimast.model.attributes import attributes_from_text, format_attributes
 from trimast.model.identity import IdentityKind
-from trimast.model.ids import AgentId
+from trimast.model.ids import AgentId, JobName
 from trimast.model.resource_syntax import resources_from_text
 from trimast.model.status import BRAKE_REMEDY
 
@@ -48,12 +49,15 @@ class AgentDetails:
         reservations: The resources that are reserved for each role.
         volumes: Its persistent volumes.
         results: For each job, how many successful instances have their results only here.
+        checkpoints: For each job, how many checkpoints depend on this agent. A drain is complete
+            when it has neither these nor tasks.
     """
 
     agent: AgentRow
     reservations: list[ReservationRow]
     volumes: list[VolumeRow]
     results: dict[str, int]
+    checkpoints: dict[JobName, int]
 
 
 @dataclass(frozen=True, slots=True)
@@ -141,6 +145,7 @@ class AgentRoutes:
             reservation_rows(registry, agent.agent_id),
             volume_rows(registry, agent.agent_id, disk_use_of(call.state, agent.agent_id)),
             registry.jobs.count_unstored(agent.agent_id),
+            count_only_on(registry, agent.agent_id),
         )
 
     @route("POST", "/v1/agents/{agent_id}/drain", Verb.OPERATE)

@@ -44,7 +44,7 @@ def _redact_row(row: _Row) -> _Row:
         return replace(row, message="", restart_reason="", last_error_line="", item="")
     if isinstance(row, FailureGroup):
         return replace(row, message=str(row.reason), last_error_line="", item="")
-    return replace(row, message=str(row.reason), last_error_line="")
+    return replace(row, message=str(row.reason), last_error_line="", resume_note="")
 
 
 def redact_task(row: TaskRow, owner: str) -> TaskRow:

@@ -30,6 +30,7 @@ from trimast.master.leader.agents.standby import (
     on_agents_standing_by,
     on_standby_hello,
 )
+from trimast.master.leader.checkpoints.evacuation import on_checkpoint_copied, schedule_evacuation
 from trimast.master.leader.decisions import on_command_decided, on_command_requested
 from trimast.master.leader.effects import CloseFrameworkStream, LeaderEffect, SendOrder
 from trimast.master.leader.events import FrameworkSubscribed, OffersAccepted, RequestRefused
@@ -96,6 +97,7 @@ class Leader:
             case ev.CommandDecided():
                 notice_new_manifests(state, now_ms)
                 schedule_eviction(state, now_ms)
+                schedule_evacuation(state, now_ms)
                 state.jobs.reservations.needs_review = True
                 hold = note_outcome(state, event, now_ms)
                 return hold + on_command_decided(state, event, now_ms)
@@ -147,6 +149,8 @@ class Leader:
                 return on_results_verified(state, event, now_ms)
             case agent_link.ManifestWritten():
                 return on_manifest_written(state, event, now_ms)
+            case agent_link.CheckpointCopied():
+                return on_checkpoint_copied(state, event, now_ms)
             case agent_link.Inventory():
                 return on_inventory_received(state, event, now_ms)
             case agent_link.DiskSpace():

@@ -51,6 +51,7 @@ class PeriodicTask(IntEnum):
     WRITE_MANIFESTS = auto()
     FORGET_DEAD_AGENTS = auto()
     RESUME_JOBS = auto()
+    EVACUATE_CHECKPOINTS = auto()
 
 
 ON_DEMAND: Final = {
@@ -63,5 +64,6 @@ ON_DEMAND: Final = {
     PeriodicTask.RESUME_JOBS,
     PeriodicTask.WRITE_MANIFESTS,
     PeriodicTask.FORGET_DEAD_AGENTS,
+    PeriodicTask.EVACUATE_CHECKPOINTS,
 }
 """The tasks that are scheduled only by the event that gives them work."""

@@ -4,6 +4,7 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
+from trimast.master.leader.checkpoints.queries import plan_checkpoint
 from trimast.master.leader.effects import SendOrder
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.images import pin_image, pin_local_image
@@ -28,7 +29,7 @@ from trimast.model.jobs.info import (
     task_id_of,
 )
 from trimast.model.jobs.process_options import ProcessOptions, VolumeMount
-from trimast.model.jobs.results import ResultPlan
+from trimast.model.jobs.results import ResultPlan, attempt_prefix
 from trimast.model.task import TaskInfo, has_image
 
 
@@ -114,6 +115,7 @@ def _order_for_job(state: LeaderState, task: TaskRecord) -> RunTask:
         ),
         secrets=_select_secrets(state.registry, job, version, task.info),
         options=_with_volumes(state.registry, task, options),
+        checkpoint=plan_checkpoint(state.registry, job, task),
     )
 
 
@@ -170,7 +172,7 @@ def _program_of(task: TaskInfo) -> tuple[object, ...]:
 def _plan_results(job: JobRecord, info: JobInfo, number: int, attempt: int) -> ResultPlan | None:
     if not (info.run.outputs or info.run.store):
         return None
-    prefix = f"{job.store_prefix}/{number}/{attempt}" if info.run.store else ""
+    prefix = attempt_prefix(job.store_prefix, number, attempt) if info.run.store else ""
     outputs = outputs_of(info, number)
     return ResultPlan(
         outputs, info.run.store, prefix, info.run.is_default_store, has_image(info.run.template)

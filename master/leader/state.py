@@ -8,6 +8,7 @@ from typing import Final
 from trimast.master.leader.allocator.allocator import Allocator
 from trimast.master.leader.allocator.ledger import OfferLedger, signed_offer_id, was_offered
 from trimast.master.leader.allocator.role_tree import RoleTree
+from trimast.master.leader.checkpoints.memory import EvacuationMemory
 from trimast.master.leader.failure_memory import FailureMemory
 from trimast.master.leader.frameworks.deliveries import Deliveries
 from trimast.master.leader.jobs.memory.queue import JobQueue
@@ -124,6 +125,7 @@ class LeaderState:
     days_to_count: list[int] = field(default_factory=list)
     pools: PoolMemory = field(default_factory=PoolMemory)
     retention: RetentionMemory = field(default_factory=RetentionMemory)
+    evacuation: EvacuationMemory = field(default_factory=EvacuationMemory)
     last_offers_ms: int = -1_000_000
     allocation_runs: int = 0
     uncounted_ms: int = 0

@@ -8,6 +8,7 @@ from trimast.master.leader.agents.absences import resume_absences
 from trimast.master.leader.agents.loss import continue_removal
 from trimast.master.leader.agents.manifests import notice_new_manifests
 from trimast.master.leader.allocator.ledger import Accounts, AgentAccount
+from trimast.master.leader.checkpoints.evacuation import schedule_evacuation
 from trimast.master.leader.effects import LeaderEffect
 from trimast.master.leader.jobs.eviction import schedule_eviction
 from trimast.master.leader.jobs.queue_updates import SCANNED_MAX, count_scanned, update_jobs
@@ -142,6 +143,7 @@ def _inherit_jobs(state: LeaderState, now_ms: int) -> None:
     resume_jobs(state, now_ms)
     notice_new_manifests(state, now_ms)
     schedule_eviction(state, now_ms)
+    schedule_evacuation(state, now_ms)
     for agent in state.registry.agents.values():
         if agent.last_port:
             state.jobs.ports.resume(agent.info, agent.last_port)

@@ -20,6 +20,7 @@ from trimast.master.leader.agents.pings import ping_agents
 from trimast.master.leader.agents.result_audit import audit_results
 from trimast.master.leader.agents.standby import invite_agents
 from trimast.master.leader.allocation import allocate
+from trimast.master.leader.checkpoints.evacuation import evacuate_checkpoints
 from trimast.master.leader.effects import LeaderEffect, SendHeartbeat, propose
 from trimast.master.leader.frameworks.accept_steps import resume_paused
 from trimast.master.leader.frameworks.offers import expire_filters, rescind_expired
@@ -144,6 +145,7 @@ _PERIODIC_TASKS: Final[Mapping[PeriodicTask, Callable[[LeaderState, int], list[L
     PeriodicTask.STOP_INSTANCES: stop_instances,
     PeriodicTask.REPLACE_LOST_INSTANCES: replace_lost_instances,
     PeriodicTask.DRAIN_AGENTS: drain_agents,
+    PeriodicTask.EVACUATE_CHECKPOINTS: evacuate_checkpoints,
     PeriodicTask.ADOPT_RULES: adopt_rules,
     PeriodicTask.FORGET_DEAD_AGENTS: forget_dead_agents,
     PeriodicTask.REMOVE_AGENTS: remove_agents,

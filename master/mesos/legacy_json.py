@@ -137,7 +137,8 @@ def drain_document(view: RegistryView, agent: AgentRecord) -> dict[str, Any]:
     """Return the drain fields. A deactivated agent has none, since its tasks may finish."""
     if agent.drain is None or agent.drain.deadline_ms is None:
         return {}
-    state = "DRAINED" if view.used_on(agent).is_empty else "DRAINING"
+    is_drained = view.used_on(agent).is_empty and agent.agent_id not in view.evacuating
+    state = "DRAINED" if is_drained else "DRAINING"
     config: dict[str, Any] = {"mark_gone": False}
     if agent.drain.grace_max_ms is not None:
         config["max_grace_period"] = {"nanoseconds": agent.drain.grace_max_ms * 1_000_000}

@@ -41,7 +41,13 @@ _Executor = master_pb2.Response.GetExecutors.Executor
 
 
 def agent_to_proto(
-    agent: AgentRecord, *, total: Resources, used: RoleShares, offered: RoleShares, connected: bool
+    agent: AgentRecord,
+    *,
+    total: Resources,
+    used: RoleShares,
+    offered: RoleShares,
+    connected: bool,
+    has_checkpoints: bool,
 ) -> _Agent:
     info = agent.info
     message = _Agent(
@@ -63,7 +69,7 @@ def agent_to_proto(
     if agent.changed_at_ms != agent.admitted_at_ms:
         message.reregistered_time.CopyFrom(_time(agent.changed_at_ms))
     if agent.drain is not None and agent.drain.deadline_ms is not None:
-        if used:
+        if used or has_checkpoints:
             message.drain_info.state = mesos_pb2.DRAINING
         else:
             message.drain_info.state = mesos_pb2.DRAINED

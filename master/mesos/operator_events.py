@@ -18,6 +18,7 @@ from trimast.master.mesos.operator_codec import (
     task_to_proto,
 )
 from trimast.master.registry.agents import AdmitAgent
+from trimast.master.registry.checkpoints.copies import count_only_on
 from trimast.master.registry.command import Command
 from trimast.master.registry.outcome import Outcome
 from trimast.master.server.streams import Outbox
@@ -260,6 +261,7 @@ def _agent_added(leader: LeaderState, agent_id: AgentId) -> _Event | None:
             used=shares_of_tasks(leader.registry, leader.registry.tasks_of_agent(agent_id)),
             offered=shares_of_offers(leader.ledger.offers_of(agent_id)),
             connected=leader.agents.status(agent_id).is_registered,
+            has_checkpoints=bool(count_only_on(leader.registry, agent_id)),
         )
     )
     return event

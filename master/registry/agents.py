@@ -4,6 +4,7 @@ from typing import ClassVar, Final
 
 from msgspec.structs import replace
 
+from trimast.master.registry.checkpoints.copies import count_only_on
 from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.collections import keep_newest
 from trimast.master.registry.command import Command, Commit
@@ -548,6 +549,8 @@ def is_agent_needed(state: RegistryState, agent_id: AgentId) -> bool:
     if any(is_awaited(state, task) for task in instances):
         return True
     jobs = state.jobs
+    if any(name not in jobs.finished for name in count_only_on(state, agent_id)):
+        return True
     for name in map(JobName, jobs.count_unstored(agent_id)):
         is_unfinished = name in jobs.records and name not in jobs.finished
         if is_unfinished or name in jobs.readers:

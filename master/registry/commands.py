@@ -21,6 +21,7 @@ from trimast.master.registry import (
     tasks,
     versions,
 )
+from trimast.master.registry.checkpoints import copies
 from trimast.master.registry.command import Command
 from trimast.master.registry.jobs import (
     cron,
@@ -50,6 +51,7 @@ _SUBJECTS: Final = (
     lockout,
     autopilot,
     retries,
+    copies,
 )
 
 

@@ -3,6 +3,7 @@
 from dataclasses import dataclass, field, fields
 
 from trimast.master.registry.auth_state import AccessState
+from trimast.master.registry.checkpoints.table import Lineage
 from trimast.master.registry.clock import ClockReading
 from trimast.master.registry.jobs.attempts import JobAttempts
 from trimast.master.registry.jobs.manifests import PendingManifest
@@ -63,6 +64,7 @@ class RegistrySnapshot:
     clock: ClockReading | None = None
     slurm_ids: IdCounter = field(default_factory=IdCounter)
     attempts: list[JobAttempts] = field(default_factory=list)
+    checkpoints: list[list[Lineage]] = field(default_factory=list)
     manifests: list[PendingManifest] = field(default_factory=list)
     unused_attempts: list[tuple[JobName, int]] = field(default_factory=list)
     survivors: list[tuple[AgentId, tuple[Survivor, ...]]] = field(default_factory=list)
@@ -104,6 +106,7 @@ def capture(state: RegistryState) -> RegistrySnapshot:
         clock=state.clock if state.has_rules_of_1_2 else None,
         slurm_ids=state.slurm_ids,
         attempts=[state.jobs.attempts.of(name) for name in state.jobs.attempts.jobs],
+        checkpoints=[list(job.values()) for job in state.jobs.checkpoints.lineages.values()],
         manifests=list(state.jobs.manifests.pending.values()),
         unused_attempts=list(state.jobs.unused_attempts.items()),
         survivors=list(state.jobs.survivors_on.items()),

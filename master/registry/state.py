@@ -144,7 +144,8 @@ class RegistryState:
 
     def __post_init__(self) -> None:
         jobs = self.jobs
-        for part in (self, jobs, jobs.attempts, jobs.manifests, jobs.census, self.requests):
+        tables = (jobs.attempts, jobs.checkpoints, jobs.manifests, jobs.census)
+        for part in (self, jobs, *tables, self.requests):
             for attribute in fields(part):
                 setattr(part, attribute.name, undoable(getattr(part, attribute.name), self.changes))
 

@@ -14,6 +14,7 @@ from msgspec import Raw, msgpack
 from msgspec.structs import astuple, force_setattr, replace
 
 from trimast.master.registry.auth_state import BrowserSession, LockoutRecord, LoginRecord
+from trimast.master.registry.checkpoints.table import Lineage
 from trimast.master.registry.clock import ClockReading
 from trimast.master.registry.command import Command, Entry
 from trimast.master.registry.commands import COMMANDS
@@ -209,6 +210,7 @@ _SECTION_TYPES: Final[dict[str, Any]] = {
     "jobs": list[_StoredJob],
     "instances": list[tuple[JobName, int, Instance]],
     "past_jobs": list[_StoredJob],
+    "checkpoints": list[Lineage],
     "unused_attempts": list[tuple[JobName, int]],
     "slurm_ids": list[IdCounter],
     "survivors": list[tuple[AgentId, tuple[Survivor, ...]]],
@@ -299,6 +301,7 @@ def _sections(snapshot: RegistrySnapshot) -> dict[str, Iterable[object]]:
             for number, instance in snapshot.instances.get(job.info.name, {}).items()
         ),
         "past_jobs": (_StoredJob.from_record(job, first_jobs) for job in snapshot.past_jobs),
+        "checkpoints": (lineage for job in snapshot.checkpoints for lineage in job),
         "unused_attempts": snapshot.unused_attempts,
         # Release 1.0 does not know this section, so an unused counter is left out.
         "slurm_ids": {snapshot.slurm_ids} - {IdCounter()},
@@ -448,6 +451,8 @@ class SnapshotDecoder:
                 state.jobs.restore(record.to_record(state.jobs, is_evicted=False))
             case "past_jobs":
                 state.jobs.put_past(record.to_record(state.jobs, is_evicted=True))
+            case "checkpoints":
+                state.jobs.checkpoints.put(record)
             case "unused_attempts":
                 name, attempt = record
                 state.jobs.unused_attempts[name] = attempt

@@ -1,13 +1,16 @@
-"""The gRPC service that tells agents which results are still needed, and by whom."""
+"""The gRPC service that tells agents which results and checkpoints are needed, and by whom."""
 
 from typing import Any, Final
 
 import grpc.aio
+from msgspec.structs import replace
 
+from trimast.link.orders import CHECKPOINT_ID
+from trimast.master.leader.checkpoints.queries import find_need, find_readable_checkpoints
 from trimast.master.leader.jobs.inputs import find_readable_input
 from trimast.master.server.grpc_status import abort
 from trimast.master.server.leader_check import LeaderCheck
-from trimast.model.ids import JobName
+from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.results import InputRead
 from trimast.protos.trimast.v1 import agent_link_pb2 as pb
 from trimast.protos.trimast.v1 import agent_link_pb2_grpc
@@ -41,7 +44,25 @@ class RunningJobsService(agent_link_pb2_grpc.RunningJobsServicer):
         if not await self._leader_check.is_confirmed():  # A deposed leader may miss a revocation.
             await self._leader_check.redirect(context)
         read = InputRead(request.agent_id, request.key, request.job, request.index)
-        job = find_readable_input(leader.state.registry, read)
+        if request.HasField("checkpoint_of"):
+            read = replace(read, checkpoint_of=request.checkpoint_of)
+            job = find_readable_checkpoints(leader.state, read)
+        else:
+            job = find_readable_input(leader.state.registry, read)
         if job is None:
             return pb.AuthorizeInputReply(is_allowed=False)
         return pb.AuthorizeInputReply(is_allowed=True, owner=job.owner)
+
+    async def FindCheckpoints(  # noqa: N802 - gRPC's name
+        self, request: pb.FindCheckpointsRequest, context: grpc.aio.ServicerContext[Any, Any]
+    ) -> pb.FindCheckpointsReply:
+        leader = await self._leader_check.leader_or_redirect(context)
+        if len(request.ids) > LAUNCHES_MAX:
+            message = f"ids: at most {LAUNCHES_MAX} are allowed"
+            await abort(context, grpc.StatusCode.INVALID_ARGUMENT, message)
+        if not await self._leader_check.is_confirmed():  # A deposed leader may not know the task.
+            await self._leader_check.redirect(context)
+        agent_id = AgentId(request.agent_id)
+        ids = map(CHECKPOINT_ID.read, request.ids)
+        needs = [find_need(leader.state, agent_id, checkpoint_id) for checkpoint_id in ids]
+        return pb.FindCheckpointsReply(needs=needs)

@@ -4,6 +4,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import Final
 
+from trimast.master.registry.checkpoints.table import UNKNOWN_RESUMPTION
 from trimast.master.registry.jobs.attempts import Attempt, EndReason, Whereabouts
 from trimast.master.registry.jobs.history import version_of_attempt
 from trimast.master.registry.jobs.records import JobRecord
@@ -47,6 +48,9 @@ class AttemptRow:
         is_failure: Whether it neither succeeded nor was stopped on purpose, as by a drain.
         start_error: Why it has failed to start, or null. Releases before 1.2 do not record this.
         version: The version of the job that it ran, or null for a service that has been updated.
+        resumed_from: The attempt whose checkpoint it was given, or null.
+        resume_note: Why it was given no checkpoint, an older one or an empty one. It is "" in a
+            job without `checkpoint`, and if the masters no longer know what the attempt was given.
     """
 
     number: int
@@ -69,6 +73,8 @@ class AttemptRow:
     is_failure: bool
     start_error: StartError | None = None
     version: int | None = None
+    resumed_from: int | None = None
+    resume_note: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -197,6 +203,10 @@ def attempt_row(
     registry: RegistryState, job: JobRecord, attempt: Attempt, *, is_deciding: bool
 ) -> AttemptRow:
     is_measured = bool(attempt.cpu_ms or attempt.peak_memory_bytes)
+    resumption = UNKNOWN_RESUMPTION
+    if job.info.run.checkpoint and job.info.name in registry.jobs.records:
+        lineage = registry.jobs.checkpoints.of(job.info.name, attempt.number)
+        resumption = lineage.resumption_of(attempt.attempt)
     return AttemptRow(
         number=attempt.number,
         attempt=attempt.attempt,
@@ -218,6 +228,8 @@ def attempt_row(
         is_failure=attempt.is_failure,
         start_error=attempt.start_error,
         version=version_of_attempt(job, attempt.attempt),
+        resumed_from=resumption.source,
+        resume_note=resumption.note,
     )
 
 

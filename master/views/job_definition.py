@@ -85,6 +85,7 @@ def define_job(job: JobRecord, *, may_read_output: bool) -> dict[str, Any]:
         "after": dependencies,
         "input_from": info.policy.input_from,
         "outputs": may_read_output and info.run.outputs,
+        "checkpoint": may_read_output and info.run.checkpoint,
         "results": info.run.store,
         "labels": dict(task.labels),
     }

@@ -9,6 +9,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from trimast.master.leader.state import LeaderState
+from trimast.master.registry.checkpoints.copies import count_only_on
 from trimast.master.registry.records import (
     AgentRecord,
     FrameworkRecord,
@@ -47,6 +48,7 @@ class RegistryView:
         held: The scalar resources of each framework's tasks and executors, by role.
         linked: The agents that are connected and registered.
         subscribed: The frameworks that are connected.
+        evacuating: The draining agents whose checkpoints are not elsewhere yet.
     """
 
     agents: dict[AgentId, AgentRecord]
@@ -62,6 +64,7 @@ class RegistryView:
     linked: frozenset[AgentId]
     subscribed: frozenset[FrameworkId]
     recent_jobs: RecentJobs = ()
+    evacuating: frozenset[AgentId] = frozenset()
 
     @property
     def known_agents(self) -> list[AgentRecord]:
@@ -115,6 +118,11 @@ def take_view(leader: LeaderState) -> RegistryView:
         ),
         subscribed=frozenset(subscribed),
         recent_jobs=recent_jobs,
+        evacuating=frozenset(
+            agent.agent_id
+            for agent in filter(None, map(registry.agents.get, registry.jobs.checkpoints.groups_on))
+            if agent.drain is not None and count_only_on(registry, agent.agent_id)
+        ),
     )
 
 

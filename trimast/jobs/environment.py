@@ -16,7 +16,7 @@ _TERMINAL_VARIABLES: Final = frozenset(
     ("_", "COLUMNS", "DISPLAY", "LINES", "OLDPWD", "PWD", "SHLVL", "TERM", "WINDOWID")
 )
 """Variables that differ between terminals, and would make a resubmitted job look changed."""
-_SANDBOX_FIELDS: Final = ("outputs", "input_from")
+_SANDBOX_FIELDS: Final = ("outputs", "input_from", "checkpoint")
 _EXCLUDED_PREFIXES: Final = ("TRIMAST_", "MESOS_", "SSH_", "XDG_SESSION_")
 
 

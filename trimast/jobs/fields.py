@@ -193,6 +193,9 @@ class _CommonFields(TypedDict, total=False):
     """Files and directories in the sandbox that are results, besides stdout and stderr. An attempt
     fails if a pattern matches nothing. Without any, all files that it writes are results. Example:
     `["model.pt", "*.csv"]`."""
+    checkpoint: str | None
+    """A directory in the sandbox that follows each instance to its next attempt, on any agent.
+    Example: `"ckpt"`."""
     input_from: list[str] | tuple[str, ...] | None
     """Jobs whose results are downloaded to `inputs/JOB/NUMBER/` in each sandbox. They must be
     yours, and they become dependencies."""

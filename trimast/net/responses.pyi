@@ -40,6 +40,7 @@ class AgentDetails(TypedDict):
     reservations: list[ReservationRow]
     volumes: list[VolumeRow]
     results: dict[str, int]
+    checkpoints: NotRequired[dict[str, int]]
 
 # trimast.master.views.rows.AgentRow
 class AgentRow(TypedDict):
@@ -114,6 +115,8 @@ class AttemptRow(TypedDict):
     is_failure: bool
     start_error: NotRequired[str | None]
     version: NotRequired[int | None]
+    resumed_from: NotRequired[int | None]
+    resume_note: NotRequired[str]
 
 # trimast.master.api.access_routes.AuditCheck
 class AuditCheck(TypedDict):

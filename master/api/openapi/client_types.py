@@ -21,6 +21,7 @@ STUB: Final = Path(responses.__file__).with_suffix(".pyi")
 ADDED_KEYS: Final[Mapping[str, set[str]]] = {
     "Access": {"accounts", "now_ms"},
     "AgentCount": {"agent_name"},
+    "AgentDetails": {"checkpoints"},
     "AgentRow": {
         "disk_users",
         "key",
@@ -39,7 +40,7 @@ ADDED_KEYS: Final[Mapping[str, set[str]]] = {
         "without_disk_quotas",
         "without_limits",
     },
-    "AttemptRow": {"agent_name", "start_error", "version"},
+    "AttemptRow": {"agent_name", "resume_note", "resumed_from", "start_error", "version"},
     "RetryResult": {"version", "warnings"},
     "Enrollment": {"names", "replaced_login"},
     "ClusterSummary": {

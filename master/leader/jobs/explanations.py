@@ -292,7 +292,7 @@ _TEXTS = {
     ),
     UnschedulableReason.TOO_OLD: (
         ("needs", "need"),
-        "an upgrade to take input from a job without a result store",
+        "an upgrade to take input from a job without a result store, or to keep checkpoints",
     ),
     UnschedulableReason.TOO_SMALL: (_ARE, "too small"),
     UnschedulableReason.MAX_PER_AGENT: (_HAVE, "reached `max_per_agent`"),

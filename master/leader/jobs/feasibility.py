@@ -21,7 +21,7 @@ from trimast.master.leader.jobs.volume_pins import Pins, keep_room_on, list_next
 from trimast.master.leader.liveness.availability import Unavailability, find_unavailability
 from trimast.master.leader.liveness.states import AgentStatus, Connection
 from trimast.master.leader.usable_resources import usable_free, usable_total
-from trimast.master.registry.jobs.dependencies import reads_from_agents
+from trimast.master.registry.jobs.dependencies import find_required_release
 from trimast.master.registry.jobs.starts import number_active
 from trimast.master.registry.records import AgentRecord, Participant, TaskRecord
 from trimast.model.attributes import Attribute
@@ -64,7 +64,7 @@ class UnschedulableReason(StrEnum):
     NO_DATA = "no_data"
     """The agent neither has nor can create free volumes for a waiting instance."""
     TOO_OLD = "too_old"
-    """The release of the agent cannot download the job's input from other agents."""
+    """The release of the agent cannot download the job's input or checkpoints."""
     TOO_SMALL = "too_small"
     """The agent could not run the instance even if it were idle."""
     MAX_PER_AGENT = "max_per_agent"
@@ -183,7 +183,7 @@ class Snapshot:
         self._is_barred = is_barred
         self._running = cluster.registry.jobs.running_on(job.name)
         self._starting = cluster.jobs.starts.on_agents.get(job.name) or Counter()
-        self._reads_from_agents = reads_from_agents(cluster.registry.jobs, job)
+        self._required_release = find_required_release(cluster.registry.jobs, job)
         self._failing = cluster.jobs.failing.of(job.name)
         self._warm: Container[AgentId] = ()
         environment = job.run.options.environment
@@ -210,7 +210,7 @@ class Snapshot:
             is_releasable=agent_id in cluster.registry.pool_machines
             and _is_idle(cluster, agent_id),
             status=cluster.agents.status(agent_id),
-            is_too_old=link is not None and link.runs_release_1_0 and self._reads_from_agents,
+            is_too_old=link is not None and link.release < self._required_release,
             can_bridge=link is None or link.can_bridge,
             volume_roots=("/",) if link is None else link.volume_roots,
         )
@@ -433,10 +433,10 @@ def candidate_agents(
 
 def _eligible_agents(cluster: Cluster, job: JobInfo) -> list[tuple[int, list[AgentId]]]:
     """Return groups of agents, each with the number of instances that one of them could run."""
-    needs_release_1_1 = reads_from_agents(cluster.registry.jobs, job)
+    required_release = find_required_release(cluster.registry.jobs, job)
 
     def suits(capacity: Capacity) -> bool:
-        is_too_old = needs_release_1_1 and capacity.runs_release_1_0
+        is_too_old = capacity.release < required_release
         return not is_too_old and _validate_capacity(job, capacity) is None
 
     update_agent_index(cluster)
@@ -456,7 +456,7 @@ def _eligible_agents(cluster: Cluster, job: JobInfo) -> list[tuple[int, list[Age
         job.run.ports,
         job.policy.constraints,
         needs_bridge(job),
-        needs_release_1_1,
+        required_release,
         volumes,
     )
     found = index.eligible.get(key)

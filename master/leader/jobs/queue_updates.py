@@ -31,9 +31,9 @@ from trimast.master.leader.jobs.starvation import find_wait_start
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.dependencies import (
+    find_required_release,
     is_blocked,
     pending_inputs,
-    reads_from_agents,
     validate_dependencies,
 )
 from trimast.master.registry.jobs.records import JobRecord
@@ -192,7 +192,7 @@ def _classify(state: PlanContext, job: JobRecord) -> Profile:
     if has_attempts or info.run.claims or info.name in state.jobs.waiting.blocked_by_services:
         return Profile(need, info.name)  # Its own past decides which agents it can use.
     volumes = tuple(host_volumes_of(info.run.template))
-    return Profile(need, (needs_bridge(info), reads_from_agents(jobs, info), volumes))
+    return Profile(need, (needs_bridge(info), find_required_release(jobs, info), volumes))
 
 
 def first_in_line(state: PlanContext, job: JobRecord, now_ms: int) -> JobRecord:

@@ -21,6 +21,7 @@ from trimast.master.leader.pools.memory import Demand, UnstoredResults
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.agent_lifecycle import AgentPhase
 from trimast.master.registry.agents import RemoveAgent
+from trimast.master.registry.checkpoints.copies import count_only_on
 from trimast.master.registry.jobs.needs import keeps_machine
 from trimast.master.registry.outcome import Outcome
 from trimast.master.registry.pool_records import PoolMachine, PoolRecord, Stage
@@ -41,6 +42,8 @@ HOOKS_MAX: Final = 8
 """The most hooks of one pool that run at a time."""
 SETTLE_MS: Final = 10_000
 """How long a new leader waits for missing agents before it concludes that machines are needed."""
+EVACUATION_MS: Final = 900_000
+"""How long a machine stays to pass on the checkpoints of jobs that no longer keep it."""
 RESULTS_AGAIN_MS: Final = 5_000
 RELEASE_AGAIN_MS: Final = 2_000
 RELEASE_AGAIN_MAX_MS: Final = 300_000
@@ -215,7 +218,7 @@ def _examine_agent(
     if not agent.is_reachable:
         if state.registry.job_volumes_on(machine.id):
             return []  # Its disk may be intact, and only a user gives data up.
-        jobs = _find_results(state, machine.id, now_ms)
+        jobs = _find_losses(state, machine.id, now_ms)
         # It may only be partitioned, so it gets as much time to return as it had to arrive.
         is_overdue = state.clock_ms(now_ms) - agent.changed_clock_ms >= info.boot_timeout_ms
         is_awaited = not is_overdue or _is_settling(state, now_ms)
@@ -229,7 +232,7 @@ def _examine_agent(
         total=link.info.resources,
         can_bridge=link.can_bridge,
         volume_roots=link.volume_roots,
-        runs_release_1_0=link.runs_release_1_0,
+        release=link.release,
     )
     serving = memory.serving[info.name]
     idle_ms = _measure_idle_ms(state, machine, now_ms)
@@ -250,9 +253,9 @@ def _examine_agent(
     is_wanted = machine.id in memory.demand.wanted or serving < info.min
     if machine.stage is Stage.DRAINING and serving < info.max and (is_needed or is_wanted):
         return _move(state, machine, Stage.ACTIVE, "it is needed again", now_ms)
-    if is_needed:
+    if is_needed or _keeps_checkpoints(state, machine, now_ms):
         return []
-    reason = f"drained and idle{_describe_loss(_find_results(state, machine.id, now_ms))}"
+    reason = f"drained and idle{_describe_loss(_find_losses(state, machine.id, now_ms))}"
     # A launch may be committed before this command, so the registry checks for tasks again.
     return _move(state, machine, Stage.RELEASING, reason, now_ms, if_idle=True)
 
@@ -264,7 +267,7 @@ def _explain_early_release(state: LeaderState, agent: AgentRecord, now_ms: int) 
     if agent_id in state.agents.link_of or has_data(registry, agent_id):
         return None
     if agent.phase is AgentPhase.STOPPED:
-        jobs = _find_results(state, agent_id, now_ms)
+        jobs = _find_losses(state, agent_id, now_ms)
         # It may only be rebooting, so its results keep it unless work waits.
         waiting = state.jobs.waiting
         if jobs and not (waiting.since_ms or waiting.unschedulable):
@@ -272,7 +275,7 @@ def _explain_early_release(state: LeaderState, agent: AgentRecord, now_ms: int) 
         return f"its agent has stopped{_describe_loss(jobs)}"
     # Its instances were given up, so they have waited for it as long as their jobs allow.
     is_given_up = agent_id in state.jobs.lost.given_up and registry.number_holding_on(agent_id) > 0
-    if is_given_up and agent.absence is not None and not _find_results(state, agent_id, now_ms):
+    if is_given_up and agent.absence is not None and not _find_losses(state, agent_id, now_ms):
         return "its agent is unreachable"
     return None
 
@@ -313,6 +316,25 @@ def _keeps_results(state: LeaderState, machine: PoolMachine, now_ms: int) -> boo
         for name in names
         if (job := state.registry.jobs.find(JobName(name))) is not None
     )
+
+
+def _keeps_checkpoints(state: LeaderState, machine: PoolMachine, now_ms: int) -> bool:
+    """Return whether a drained machine has checkpoints that must first be copied elsewhere."""
+    registry = state.registry
+    clock_ms = state.clock_ms(now_ms)
+    has_time = clock_ms < machine.changed_at_ms + EVACUATION_MS
+    for name in count_only_on(registry, machine.id):
+        if has_time and name not in state.evacuation.without_target:
+            return True
+        if keeps_machine(registry, registry.jobs.records[name], machine, clock_ms):
+            return True
+    return False
+
+
+def _find_losses(state: LeaderState, machine_id: AgentId, now_ms: int) -> list[str]:
+    """Return the jobs that would lose results or checkpoints with this machine."""
+    with_results = _find_results(state, machine_id, now_ms)
+    return list(dict.fromkeys([*with_results, *count_only_on(state.registry, machine_id)]))
 
 
 def _describe_loss(jobs: list[str]) -> str:

@@ -26,6 +26,7 @@ class Cohort(Value):
     max_completion_ms: int | None
     kill_grace_ms: int | None
     has_store: bool
+    has_checkpoint: bool
     is_held: bool
 
 
@@ -46,5 +47,6 @@ def find_cohort(job: JobRecord) -> Cohort | None:
         max_completion_ms=run.template.max_completion_ms,
         kill_grace_ms=run.template.kill_grace_ms,
         has_store=bool(run.store),
+        has_checkpoint=bool(run.checkpoint),
         is_held=bool(job.held),
     )

@@ -5,6 +5,7 @@ from typing import Final
 
 from trimast.master.registry.jobs.records import JobRecord, JobState
 from trimast.master.registry.jobs.state import JobsState
+from trimast.model.agent import AgentRelease
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import JobInfo
 from trimast.model.jobs.results import INPUT_INSTANCES_MAX, InputSource, JobInput
@@ -86,10 +87,14 @@ def pending_inputs(jobs: JobsState, job: JobRecord) -> list[JobName]:
     return [other.info.name for other in found if other and other.ended_at_ms is None]
 
 
-def reads_from_agents(jobs: JobsState, info: JobInfo) -> bool:
-    """Return whether a job has an input without a store, which agents of 1.0 cannot download."""
+def find_required_release(jobs: JobsState, info: JobInfo) -> AgentRelease:
+    """Return the oldest release whose agents can get the input and the checkpoints of a job."""
+    if info.run.checkpoint:
+        return AgentRelease.V1_2
     sources = filter(None, map(jobs.find, info.policy.input_from))
-    return any(not source.info.run.store for source in sources)
+    if any(not source.info.run.store for source in sources):
+        return AgentRelease.V1_1
+    return AgentRelease.V1_0
 
 
 def locate_input(jobs: JobsState, job: JobRecord, name: JobName) -> JobInput:

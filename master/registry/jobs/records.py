@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from msgspec.structs import astuple, replace
 
+from trimast.master.registry.checkpoints.table import LINEAGE_BYTES
 from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.jobs import stored_sentences
 from trimast.master.registry.jobs.attempts import BYTES_PER_INSTANCE, Attempt
@@ -650,6 +651,8 @@ def size_of_info(info: JobInfo) -> int:
     instance_bytes = BYTES_PER_INSTANCE
     if info.run.calls:
         instance_bytes += _CALLS.size
+    if info.run.checkpoint:
+        instance_bytes += LINEAGE_BYTES
     return size_of_strings(info) + instance_bytes * info.count
 
 

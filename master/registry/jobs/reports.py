@@ -5,6 +5,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from trimast.master.registry.checkpoints.resumption import record_end
 from trimast.master.registry.command import Commit
 from trimast.master.registry.jobs.attempts import Attempt, EndReason
 from trimast.master.registry.jobs.command import JobCommand, format_numbers, weight_of
@@ -209,8 +210,12 @@ def _finish_attempt(
             reason_of_loss = explain_loss(update, is_inherited=state.is_inherited(task))
             record = replace(record, reason=reason_of_loss)
         finished = replace(finished, reason=record.reason)
-    calls = (update.summary or NO_SUMMARY).calls
+    summary = update.summary or NO_SUMMARY
+    calls = summary.calls
     if attempt != instance.attempt or not instance.is_running:
+        if attempt == instance.attempt and summary.checkpoint is not None:
+            # It was given up, but has no successor yet whose work it could overwrite.
+            record_end(state, job, record, fence=task.fence, taken=summary.checkpoint)
         return _finish_replaced_attempt(
             state, job.counting_calls(number, calls), instance, record, at_ms, fence=task.fence
         )
@@ -262,6 +267,7 @@ def _finish_attempt(
     if job.info.policy.is_gang and waiting is not None and instance.stopping is None:
         job = reset_gang(state.jobs, job)
         stopped = stop_all(state, job, StopReason.GANG)
+    record_end(state, job, record, fence=task.fence, taken=summary.checkpoint)
     state.jobs.put(job, at_ms)
     return stopped
 
@@ -293,6 +299,7 @@ def _finish_replaced_attempt(
         stopped.append(stop_task(state, replacement))
     state.jobs.attempts.add(job.info.name, record)
     state.jobs.set_instance(job.info.name, record.number, None)
+    record_end(state, job, record, fence=fence)
     state.jobs.put(job.with_success(record.number, fence), at_ms)
     return stopped
 
@@ -433,6 +440,7 @@ def _replace_lost(
         message=message,
     )
     state.jobs.attempts.add(job.info.name, record)
+    record_end(state, job, record, fence=task.fence)
     if step is Result.FAILED and _keeps_failure(job, number, instance):
         return fail(job, record, is_invalid=False)
     if instance.stopping is StopReason.WITHDRAWN:

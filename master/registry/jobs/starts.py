@@ -6,6 +6,7 @@ from typing import ClassVar
 
 from msgspec.structs import replace
 
+from trimast.master.registry.checkpoints.resumption import choose_checkpoints
 from trimast.master.registry.command import Command, Commit
 from trimast.master.registry.jobs.attempt_numbers import record_attempt
 from trimast.master.registry.jobs.command import JobCommand, format_numbers, weight_of
@@ -102,6 +103,7 @@ class StartInstances(JobCommand):
                 claim_volumes(state, planned.info, task)
                 started.append(task)
                 job = with_attempt(job, task)
+        choose_checkpoints(state, job, started)
         state.jobs.put(job, commit.at_ms)
         return Applied(tasks=tuple(started))
 
@@ -349,7 +351,7 @@ def can_prefetch(job: JobInfo) -> bool:
 
     They must all need the same resources, with no ports, GPUs or volumes of their own. Containers
     start too slowly to benefit. If an agent is lost, nobody knows which prefetched instances had
-    started. A prefetched instance would miss a change of its secrets.
+    started. A prefetched instance would miss a change of its secrets, or a move of its checkpoint.
     """
     container = job.run.template.container
     has_image = container is not None and container.image is not None
@@ -363,6 +365,7 @@ def can_prefetch(job: JobInfo) -> bool:
         or has_own
         or has_image
         or job.run.claims
+        or job.run.checkpoint
     )
 
 

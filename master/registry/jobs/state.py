@@ -9,6 +9,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from trimast.master.registry.checkpoints.table import CheckpointTable
 from trimast.master.registry.collections import add, add_key, add_to, drop_key
 from trimast.master.registry.jobs.attempts import ROWS_PER_PAGE, Attempt, AttemptTable
 from trimast.master.registry.jobs.census import JobCensus
@@ -90,6 +91,7 @@ class JobsState:
     survivors_of: dict[JobName, dict[int, dict[Survivor, None]]] = field(default_factory=dict)
     unused_attempts: dict[JobName, int] = field(default_factory=dict)
     manifests: ManifestQueue = field(default_factory=ManifestQueue)
+    checkpoints: CheckpointTable = field(default_factory=CheckpointTable)
     census: JobCensus = field(default_factory=JobCensus)
     skew_ms: int = field(default=0, repr=False, compare=False)
     commit_index: int = field(default=0, repr=False, compare=False)
@@ -258,6 +260,7 @@ class JobsState:
     def _unlist(self, job: JobName) -> None:
         """Remove a job from `records`. If it succeeded, its dependents record that in `met`."""
         self._account(job, None)
+        self.checkpoints.forget(job)
         record = self.records.pop(job)
         drop_key(self.blocks, record.index // INDEXES_PER_BLOCK, job)
         self.finished.pop(job, None)

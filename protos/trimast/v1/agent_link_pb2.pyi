@@ -31,6 +31,53 @@ else:
 DESCRIPTOR: _descriptor.FileDescriptor
 
 @_typing.final
+class FindCheckpointsRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    AGENT_ID_FIELD_NUMBER: _builtins.int
+    IDS_FIELD_NUMBER: _builtins.int
+    agent_id: _builtins.str
+    @_builtins.property
+    def ids(self) -> _containers.RepeatedCompositeFieldContainer[Global___CheckpointId]:
+        """At most 1,000."""
+
+    def __init__(
+        self,
+        *,
+        agent_id: _builtins.str = ...,
+        ids: _abc.Iterable[Global___CheckpointId] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "ids", b"ids"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___FindCheckpointsRequest: _TypeAlias = FindCheckpointsRequest  # noqa: Y015
+
+@_typing.final
+class FindCheckpointsReply(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NEEDS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def needs(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """A value of CheckpointNeed for each id; see trimast/model/jobs/checkpoints.py."""
+
+    def __init__(
+        self,
+        *,
+        needs: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["needs", b"needs"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___FindCheckpointsReply: _TypeAlias = FindCheckpointsReply  # noqa: Y015
+
+@_typing.final
 class AuthorizeInputRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -38,12 +85,15 @@ class AuthorizeInputRequest(_message.Message):
     KEY_FIELD_NUMBER: _builtins.int
     JOB_FIELD_NUMBER: _builtins.int
     INDEX_FIELD_NUMBER: _builtins.int
+    CHECKPOINT_OF_FIELD_NUMBER: _builtins.int
     agent_id: _builtins.str
     """The reader, and the SHA-256 of the public key in its certificate."""
     key: _builtins.bytes
     job: _builtins.str
     """The name and the log index of the job."""
     index: _builtins.int
+    checkpoint_of: _builtins.int
+    """The instance whose checkpoints are read, instead of the job's results."""
     def __init__(
         self,
         *,
@@ -51,12 +101,15 @@ class AuthorizeInputRequest(_message.Message):
         key: _builtins.bytes = ...,
         job: _builtins.str = ...,
         index: _builtins.int = ...,
+        checkpoint_of: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_checkpoint_of", b"_checkpoint_of", "checkpoint_of", b"checkpoint_of"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "index", b"index", "job", b"job", "key", b"key"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_checkpoint_of", b"_checkpoint_of", "agent_id", b"agent_id", "checkpoint_of", b"checkpoint_of", "index", b"index", "job", b"job", "key", b"key"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__checkpoint_of: _TypeAlias = _typing.Literal["checkpoint_of"]  # noqa: Y015
+    _WhichOneofArgType__checkpoint_of: _TypeAlias = _typing.Literal["_checkpoint_of", b"_checkpoint_of"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__checkpoint_of) -> _WhichOneofReturnType__checkpoint_of | None: ...
 
 Global___AuthorizeInputRequest: _TypeAlias = AuthorizeInputRequest  # noqa: Y015
 
@@ -169,6 +222,7 @@ class AgentMessage(_message.Message):
     RESULTS_VERIFIED_FIELD_NUMBER: _builtins.int
     STANDBY_FIELD_NUMBER: _builtins.int
     MANIFEST_WRITTEN_FIELD_NUMBER: _builtins.int
+    CHECKPOINT_COPIED_FIELD_NUMBER: _builtins.int
     REPORTS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def hello(self) -> Global___Hello: ...
@@ -201,6 +255,8 @@ class AgentMessage(_message.Message):
     @_builtins.property
     def manifest_written(self) -> Global___ManifestWritten: ...
     @_builtins.property
+    def checkpoint_copied(self) -> Global___CheckpointCopied: ...
+    @_builtins.property
     def reports(self) -> Global___StatusReports:
         """Only in version 1."""
 
@@ -222,13 +278,14 @@ class AgentMessage(_message.Message):
         results_verified: Global___ResultsVerified | None = ...,
         standby: Global___Standby | None = ...,
         manifest_written: Global___ManifestWritten | None = ...,
+        checkpoint_copied: Global___CheckpointCopied | None = ...,
         reports: Global___StatusReports | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["broken_gpus", b"broken_gpus", "disk_space", b"disk_space", "executor_ended", b"executor_ended", "from_executor", b"from_executor", "goodbye", b"goodbye", "hello", b"hello", "inventory", b"inventory", "manifest_written", b"manifest_written", "pong", b"pong", "reports", b"reports", "results_verified", b"results_verified", "stall", b"stall", "standby", b"standby", "stop_announced", b"stop_announced", "updates", b"updates", "volumes_destroyed", b"volumes_destroyed", "what", b"what"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["broken_gpus", b"broken_gpus", "checkpoint_copied", b"checkpoint_copied", "disk_space", b"disk_space", "executor_ended", b"executor_ended", "from_executor", b"from_executor", "goodbye", b"goodbye", "hello", b"hello", "inventory", b"inventory", "manifest_written", b"manifest_written", "pong", b"pong", "reports", b"reports", "results_verified", b"results_verified", "stall", b"stall", "standby", b"standby", "stop_announced", b"stop_announced", "updates", b"updates", "volumes_destroyed", b"volumes_destroyed", "what", b"what"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["broken_gpus", b"broken_gpus", "disk_space", b"disk_space", "executor_ended", b"executor_ended", "from_executor", b"from_executor", "goodbye", b"goodbye", "hello", b"hello", "inventory", b"inventory", "manifest_written", b"manifest_written", "pong", b"pong", "reports", b"reports", "results_verified", b"results_verified", "stall", b"stall", "standby", b"standby", "stop_announced", b"stop_announced", "updates", b"updates", "volumes_destroyed", b"volumes_destroyed", "what", b"what"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["broken_gpus", b"broken_gpus", "checkpoint_copied", b"checkpoint_copied", "disk_space", b"disk_space", "executor_ended", b"executor_ended", "from_executor", b"from_executor", "goodbye", b"goodbye", "hello", b"hello", "inventory", b"inventory", "manifest_written", b"manifest_written", "pong", b"pong", "reports", b"reports", "results_verified", b"results_verified", "stall", b"stall", "standby", b"standby", "stop_announced", b"stop_announced", "updates", b"updates", "volumes_destroyed", b"volumes_destroyed", "what", b"what"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["hello", "inventory", "updates", "pong", "from_executor", "executor_ended", "volumes_destroyed", "disk_space", "broken_gpus", "goodbye", "stall", "stop_announced", "results_verified", "standby", "manifest_written", "reports"]  # noqa: Y015
+    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["hello", "inventory", "updates", "pong", "from_executor", "executor_ended", "volumes_destroyed", "disk_space", "broken_gpus", "goodbye", "stall", "stop_announced", "results_verified", "standby", "manifest_written", "checkpoint_copied", "reports"]  # noqa: Y015
     _WhichOneofArgType_what: _TypeAlias = _typing.Literal["what", b"what"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_what) -> _WhichOneofReturnType_what | None: ...
 
@@ -253,6 +310,7 @@ class MasterMessage(_message.Message):
     FRAMEWORK_UPDATED_FIELD_NUMBER: _builtins.int
     VERIFY_RESULTS_FIELD_NUMBER: _builtins.int
     WRITE_MANIFEST_FIELD_NUMBER: _builtins.int
+    COPY_CHECKPOINT_FIELD_NUMBER: _builtins.int
     GREETING_FIELD_NUMBER: _builtins.int
     RUN_FIELD_NUMBER: _builtins.int
     FRAMEWORK_CHANGED_FIELD_NUMBER: _builtins.int
@@ -287,6 +345,8 @@ class MasterMessage(_message.Message):
     @_builtins.property
     def write_manifest(self) -> Global___WriteManifest: ...
     @_builtins.property
+    def copy_checkpoint(self) -> Global___CopyCheckpoint: ...
+    @_builtins.property
     def greeting(self) -> Global___Greeting: ...
     @_builtins.property
     def run(self) -> Global___RunTasks:
@@ -312,15 +372,16 @@ class MasterMessage(_message.Message):
         framework_updated: Global___FrameworkUpdated | None = ...,
         verify_results: Global___VerifyResults | None = ...,
         write_manifest: Global___WriteManifest | None = ...,
+        copy_checkpoint: Global___CopyCheckpoint | None = ...,
         greeting: Global___Greeting | None = ...,
         run: Global___RunTasks | None = ...,
         framework_changed: Global___FrameworkChanged | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "framework_changed", b"framework_changed", "framework_updated", b"framework_updated", "greeting", b"greeting", "keep_volumes", b"keep_volumes", "kill", b"kill", "launches", b"launches", "pause", b"pause", "ping", b"ping", "rejected", b"rejected", "run", b"run", "shutdown", b"shutdown", "taken", b"taken", "to_executor", b"to_executor", "verify_results", b"verify_results", "welcome", b"welcome", "what", b"what", "write_manifest", b"write_manifest"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "copy_checkpoint", b"copy_checkpoint", "framework_changed", b"framework_changed", "framework_updated", b"framework_updated", "greeting", b"greeting", "keep_volumes", b"keep_volumes", "kill", b"kill", "launches", b"launches", "pause", b"pause", "ping", b"ping", "rejected", b"rejected", "run", b"run", "shutdown", b"shutdown", "taken", b"taken", "to_executor", b"to_executor", "verify_results", b"verify_results", "welcome", b"welcome", "what", b"what", "write_manifest", b"write_manifest"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "epoch", b"epoch", "framework_changed", b"framework_changed", "framework_updated", b"framework_updated", "greeting", b"greeting", "keep_volumes", b"keep_volumes", "kill", b"kill", "launches", b"launches", "pause", b"pause", "ping", b"ping", "rejected", b"rejected", "run", b"run", "shutdown", b"shutdown", "taken", b"taken", "to_executor", b"to_executor", "verify_results", b"verify_results", "welcome", b"welcome", "what", b"what", "write_manifest", b"write_manifest"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "copy_checkpoint", b"copy_checkpoint", "epoch", b"epoch", "framework_changed", b"framework_changed", "framework_updated", b"framework_updated", "greeting", b"greeting", "keep_volumes", b"keep_volumes", "kill", b"kill", "launches", b"launches", "pause", b"pause", "ping", b"ping", "rejected", b"rejected", "run", b"run", "shutdown", b"shutdown", "taken", b"taken", "to_executor", b"to_executor", "verify_results", b"verify_results", "welcome", b"welcome", "what", b"what", "write_manifest", b"write_manifest"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["welcome", "launches", "kill", "taken", "ping", "rejected", "pause", "to_executor", "shutdown", "keep_volumes", "access", "framework_updated", "verify_results", "write_manifest", "greeting", "run", "framework_changed"]  # noqa: Y015
+    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["welcome", "launches", "kill", "taken", "ping", "rejected", "pause", "to_executor", "shutdown", "keep_volumes", "access", "framework_updated", "verify_results", "write_manifest", "copy_checkpoint", "greeting", "run", "framework_changed"]  # noqa: Y015
     _WhichOneofArgType_what: _TypeAlias = _typing.Literal["what", b"what"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_what) -> _WhichOneofReturnType_what | None: ...
 
@@ -417,6 +478,7 @@ class Hello(_message.Message):
     INCARNATION_FIELD_NUMBER: _builtins.int
     IS_STOPPING_FIELD_NUMBER: _builtins.int
     CLUSTER_UUID_FIELD_NUMBER: _builtins.int
+    KEEPS_CHECKPOINTS_FIELD_NUMBER: _builtins.int
     INFO_FIELD_NUMBER: _builtins.int
     BOOT_ID_FIELD_NUMBER: _builtins.int
     VERSION_FIELD_NUMBER: _builtins.int
@@ -444,6 +506,8 @@ class Hello(_message.Message):
     """See StopAnnounced."""
     cluster_uuid: _builtins.str
     """The id of the cluster that has registered the agent; empty if the agent knows none."""
+    keeps_checkpoints: _builtins.bool
+    """Whether the agent can take, serve and fetch checkpoints."""
     boot_id: _builtins.str
     version: _builtins.str
     @_builtins.property
@@ -483,13 +547,14 @@ class Hello(_message.Message):
         incarnation: Global___Incarnation | None = ...,
         is_stopping: _builtins.bool = ...,
         cluster_uuid: _builtins.str = ...,
+        keeps_checkpoints: _builtins.bool = ...,
         info: _mesos_pb2.AgentInfo | None = ...,
         boot_id: _builtins.str = ...,
         version: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["description", b"description", "incarnation", b"incarnation", "info", b"info"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "boot_id", b"boot_id", "broken_gpus", b"broken_gpus", "can_bridge", b"can_bridge", "cluster_uuid", b"cluster_uuid", "description", b"description", "epoch_seen", b"epoch_seen", "incarnation", b"incarnation", "info", b"info", "inventory_digest", b"inventory_digest", "is_short_of_space", b"is_short_of_space", "is_stopping", b"is_stopping", "job_volumes", b"job_volumes", "keeps_job_volumes", b"keeps_job_volumes", "link_version", b"link_version", "moved_from", b"moved_from", "stall", b"stall", "version", b"version", "volume_roots", b"volume_roots"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "boot_id", b"boot_id", "broken_gpus", b"broken_gpus", "can_bridge", b"can_bridge", "cluster_uuid", b"cluster_uuid", "description", b"description", "epoch_seen", b"epoch_seen", "incarnation", b"incarnation", "info", b"info", "inventory_digest", b"inventory_digest", "is_short_of_space", b"is_short_of_space", "is_stopping", b"is_stopping", "job_volumes", b"job_volumes", "keeps_checkpoints", b"keeps_checkpoints", "keeps_job_volumes", b"keeps_job_volumes", "link_version", b"link_version", "moved_from", b"moved_from", "stall", b"stall", "version", b"version", "volume_roots", b"volume_roots"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -816,6 +881,7 @@ class Launch(_message.Message):
     OPTIONS_FIELD_NUMBER: _builtins.int
     RESULTS_FIELD_NUMBER: _builtins.int
     SECRETS_FIELD_NUMBER: _builtins.int
+    CHECKPOINT_FIELD_NUMBER: _builtins.int
     template: _builtins.bytes
     """A serialized LaunchTemplate. The instances of a job mostly share it, so both sides cache its
     conversion. The other fields are those in which instances differ.
@@ -843,6 +909,8 @@ class Launch(_message.Message):
     def secrets(self) -> _containers.RepeatedCompositeFieldContainer[Global___TaskSecret]:
         """Agents keep secrets only in memory and on a tmpfs."""
 
+    @_builtins.property
+    def checkpoint(self) -> Global___CheckpointPlan: ...
     def __init__(
         self,
         *,
@@ -858,10 +926,11 @@ class Launch(_message.Message):
         options: _task_pb2.ProcessOptions | None = ...,
         results: Global___ResultPlan | None = ...,
         secrets: _abc.Iterable[Global___TaskSecret] | None = ...,
+        checkpoint: Global___CheckpointPlan | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["options", b"options", "results", b"results"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["checkpoint", b"checkpoint", "options", b"options", "results", b"results"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "arguments", b"arguments", "command", b"command", "environment", b"environment", "fence", b"fence", "name", b"name", "options", b"options", "predecessor", b"predecessor", "results", b"results", "secrets", b"secrets", "task_id", b"task_id", "template", b"template"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "arguments", b"arguments", "checkpoint", b"checkpoint", "command", b"command", "environment", b"environment", "fence", b"fence", "name", b"name", "options", b"options", "predecessor", b"predecessor", "results", b"results", "secrets", b"secrets", "task_id", b"task_id", "template", b"template"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1064,6 +1133,181 @@ class InputSource(_message.Message):
     def WhichOneof(self, oneof_group: _WhichOneofArgType__key) -> _WhichOneofReturnType__key | None: ...
 
 Global___InputSource: _TypeAlias = InputSource  # noqa: Y015
+
+@_typing.final
+class CheckpointId(_message.Message):
+    """For this and the next three messages, see trimast/model/jobs/checkpoints.py."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    JOB_FIELD_NUMBER: _builtins.int
+    JOB_INDEX_FIELD_NUMBER: _builtins.int
+    NUMBER_FIELD_NUMBER: _builtins.int
+    ATTEMPT_FIELD_NUMBER: _builtins.int
+    FENCE_FIELD_NUMBER: _builtins.int
+    job: _builtins.str
+    job_index: _builtins.int
+    number: _builtins.int
+    attempt: _builtins.int
+    fence: _builtins.int
+    def __init__(
+        self,
+        *,
+        job: _builtins.str = ...,
+        job_index: _builtins.int = ...,
+        number: _builtins.int = ...,
+        attempt: _builtins.int = ...,
+        fence: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attempt", b"attempt", "fence", b"fence", "job", b"job", "job_index", b"job_index", "number", b"number"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___CheckpointId: _TypeAlias = CheckpointId  # noqa: Y015
+
+@_typing.final
+class CheckpointHolder(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    AGENT_ID_FIELD_NUMBER: _builtins.int
+    ADDRESS_FIELD_NUMBER: _builtins.int
+    KEY_FIELD_NUMBER: _builtins.int
+    agent_id: _builtins.str
+    address: _builtins.str
+    key: _builtins.str
+    def __init__(
+        self,
+        *,
+        agent_id: _builtins.str = ...,
+        address: _builtins.str = ...,
+        key: _builtins.str | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_key", b"_key", "key", b"key"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_key", b"_key", "address", b"address", "agent_id", b"agent_id", "key", b"key"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__key: _TypeAlias = _typing.Literal["key"]  # noqa: Y015
+    _WhichOneofArgType__key: _TypeAlias = _typing.Literal["_key", b"_key"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__key) -> _WhichOneofReturnType__key | None: ...
+
+Global___CheckpointHolder: _TypeAlias = CheckpointHolder  # noqa: Y015
+
+@_typing.final
+class CheckpointSource(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ID_FIELD_NUMBER: _builtins.int
+    DIGEST_FIELD_NUMBER: _builtins.int
+    SIZE_BYTES_FIELD_NUMBER: _builtins.int
+    HOLDERS_FIELD_NUMBER: _builtins.int
+    STORE_FIELD_NUMBER: _builtins.int
+    PREFIX_FIELD_NUMBER: _builtins.int
+    digest: _builtins.bytes
+    size_bytes: _builtins.int
+    store: _builtins.str
+    prefix: _builtins.str
+    @_builtins.property
+    def id(self) -> Global___CheckpointId: ...
+    @_builtins.property
+    def holders(self) -> _containers.RepeatedCompositeFieldContainer[Global___CheckpointHolder]: ...
+    def __init__(
+        self,
+        *,
+        id: Global___CheckpointId | None = ...,
+        digest: _builtins.bytes = ...,
+        size_bytes: _builtins.int = ...,
+        holders: _abc.Iterable[Global___CheckpointHolder] | None = ...,
+        store: _builtins.str = ...,
+        prefix: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["id", b"id"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["digest", b"digest", "holders", b"holders", "id", b"id", "prefix", b"prefix", "size_bytes", b"size_bytes", "store", b"store"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___CheckpointSource: _TypeAlias = CheckpointSource  # noqa: Y015
+
+@_typing.final
+class CheckpointPlan(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    DIRECTORY_FIELD_NUMBER: _builtins.int
+    ID_FIELD_NUMBER: _builtins.int
+    RESUME_FIELD_NUMBER: _builtins.int
+    IS_TAKEN_AFTER_SUCCESS_FIELD_NUMBER: _builtins.int
+    directory: _builtins.str
+    is_taken_after_success: _builtins.bool
+    @_builtins.property
+    def id(self) -> Global___CheckpointId: ...
+    @_builtins.property
+    def resume(self) -> Global___CheckpointSource: ...
+    def __init__(
+        self,
+        *,
+        directory: _builtins.str = ...,
+        id: Global___CheckpointId | None = ...,
+        resume: Global___CheckpointSource | None = ...,
+        is_taken_after_success: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["id", b"id", "resume", b"resume"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["directory", b"directory", "id", b"id", "is_taken_after_success", b"is_taken_after_success", "resume", b"resume"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___CheckpointPlan: _TypeAlias = CheckpointPlan  # noqa: Y015
+
+@_typing.final
+class CopyCheckpoint(_message.Message):
+    """Asks to fetch a checkpoint from another agent, and to keep it. It may be repeated."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SOURCE_FIELD_NUMBER: _builtins.int
+    OWNER_FIELD_NUMBER: _builtins.int
+    owner: _builtins.str
+    @_builtins.property
+    def source(self) -> Global___CheckpointSource: ...
+    def __init__(
+        self,
+        *,
+        source: Global___CheckpointSource | None = ...,
+        owner: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["source", b"source"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["owner", b"owner", "source", b"source"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___CopyCheckpoint: _TypeAlias = CopyCheckpoint  # noqa: Y015
+
+@_typing.final
+class CheckpointCopied(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ID_FIELD_NUMBER: _builtins.int
+    OUTCOME_FIELD_NUMBER: _builtins.int
+    outcome: _builtins.str
+    """A value of CopyOutcome."""
+    @_builtins.property
+    def id(self) -> Global___CheckpointId: ...
+    def __init__(
+        self,
+        *,
+        id: Global___CheckpointId | None = ...,
+        outcome: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["id", b"id"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["id", b"id", "outcome", b"outcome"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___CheckpointCopied: _TypeAlias = CheckpointCopied  # noqa: Y015
 
 @_typing.final
 class AccessRules(_message.Message):

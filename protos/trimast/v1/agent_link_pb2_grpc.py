@@ -117,6 +117,11 @@ class RunningJobsStub(object):
                 request_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.AuthorizeInputRequest.SerializeToString,
                 response_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.AuthorizeInputReply.FromString,
                 _registered_method=True)
+        self.FindCheckpoints = channel.unary_unary(
+                '/trimast.v1.RunningJobs/FindCheckpoints',
+                request_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.FindCheckpointsRequest.SerializeToString,
+                response_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.FindCheckpointsReply.FromString,
+                _registered_method=True)
 
 
 class RunningJobsServicer(object):
@@ -136,6 +141,13 @@ class RunningJobsServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def FindCheckpoints(self, request, context):
+        """Which of its checkpoints an agent must keep.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_RunningJobsServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -148,6 +160,11 @@ def add_RunningJobsServicer_to_server(servicer, server):
                     servicer.AuthorizeInput,
                     request_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.AuthorizeInputRequest.FromString,
                     response_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.AuthorizeInputReply.SerializeToString,
+            ),
+            'FindCheckpoints': grpc.unary_unary_rpc_method_handler(
+                    servicer.FindCheckpoints,
+                    request_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.FindCheckpointsRequest.FromString,
+                    response_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.FindCheckpointsReply.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -204,6 +221,33 @@ class RunningJobs(object):
             '/trimast.v1.RunningJobs/AuthorizeInput',
             trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.AuthorizeInputRequest.SerializeToString,
             trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.AuthorizeInputReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def FindCheckpoints(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/trimast.v1.RunningJobs/FindCheckpoints',
+            trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.FindCheckpointsRequest.SerializeToString,
+            trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2.FindCheckpointsReply.FromString,
             options,
             channel_credentials,
             insecure,

@@ -40,6 +40,8 @@ class RunningJobsStub:
     """Which jobs are unfinished, so that an agent spares their results. Only the leader responds."""
     AuthorizeInput: _aio.UnaryUnaryMultiCallable[_agent_link_pb2.AuthorizeInputRequest, _agent_link_pb2.AuthorizeInputReply]
     """Whether another agent may read the results of a job, because one of its tasks needs them."""
+    FindCheckpoints: _aio.UnaryUnaryMultiCallable[_agent_link_pb2.FindCheckpointsRequest, _agent_link_pb2.FindCheckpointsReply]
+    """Which of its checkpoints an agent must keep."""
 
 class RunningJobsServicer(metaclass=_abc_1.ABCMeta):
     @_abc_1.abstractmethod
@@ -57,5 +59,13 @@ class RunningJobsServicer(metaclass=_abc_1.ABCMeta):
         context: _aio.ServicerContext[_agent_link_pb2.AuthorizeInputRequest, _abc.Awaitable[_agent_link_pb2.AuthorizeInputReply]],
     ) -> _abc.Awaitable[_agent_link_pb2.AuthorizeInputReply]:
         """Whether another agent may read the results of a job, because one of its tasks needs them."""
+
+    @_abc_1.abstractmethod
+    def FindCheckpoints(
+        self,
+        request: _agent_link_pb2.FindCheckpointsRequest,
+        context: _aio.ServicerContext[_agent_link_pb2.FindCheckpointsRequest, _abc.Awaitable[_agent_link_pb2.FindCheckpointsReply]],
+    ) -> _abc.Awaitable[_agent_link_pb2.FindCheckpointsReply]:
+        """Which of its checkpoints an agent must keep."""
 
 def add_RunningJobsServicer_to_server(servicer: RunningJobsServicer, server: _aio.Server) -> None: ...

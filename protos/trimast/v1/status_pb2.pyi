@@ -108,6 +108,35 @@ class StatusUpdate(_message.Message):
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
     @_typing.final
+    class TakenCheckpoint(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        DIGEST_FIELD_NUMBER: _builtins.int
+        SIZE_BYTES_FIELD_NUMBER: _builtins.int
+        IS_STORED_FIELD_NUMBER: _builtins.int
+        ERROR_FIELD_NUMBER: _builtins.int
+        IS_EMPTY_FIELD_NUMBER: _builtins.int
+        digest: _builtins.bytes
+        size_bytes: _builtins.int
+        is_stored: _builtins.bool
+        error: _builtins.str
+        is_empty: _builtins.bool
+        def __init__(
+            self,
+            *,
+            digest: _builtins.bytes = ...,
+            size_bytes: _builtins.int = ...,
+            is_stored: _builtins.bool = ...,
+            error: _builtins.str = ...,
+            is_empty: _builtins.bool = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["digest", b"digest", "error", b"error", "is_empty", b"is_empty", "is_stored", b"is_stored", "size_bytes", b"size_bytes"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+    @_typing.final
     class Summary(_message.Message):
         DESCRIPTOR: _descriptor.Descriptor
 
@@ -117,6 +146,7 @@ class StatusUpdate(_message.Message):
         LAST_ERROR_LINE_FIELD_NUMBER: _builtins.int
         UPLOAD_FIELD_NUMBER: _builtins.int
         CALLS_FIELD_NUMBER: _builtins.int
+        CHECKPOINT_FIELD_NUMBER: _builtins.int
         run_ms: _builtins.int
         peak_memory_bytes: _builtins.int
         cpu_ms: _builtins.int
@@ -124,6 +154,8 @@ class StatusUpdate(_message.Message):
         upload: _builtins.str
         @_builtins.property
         def calls(self) -> Global___StatusUpdate.CallCounts: ...
+        @_builtins.property
+        def checkpoint(self) -> Global___StatusUpdate.TakenCheckpoint: ...
         def __init__(
             self,
             *,
@@ -133,10 +165,11 @@ class StatusUpdate(_message.Message):
             last_error_line: _builtins.str = ...,
             upload: _builtins.str = ...,
             calls: Global___StatusUpdate.CallCounts | None = ...,
+            checkpoint: Global___StatusUpdate.TakenCheckpoint | None = ...,
         ) -> None: ...
-        _HasFieldArgType: _TypeAlias = _typing.Literal["calls", b"calls"]  # noqa: Y015
+        _HasFieldArgType: _TypeAlias = _typing.Literal["calls", b"calls", "checkpoint", b"checkpoint"]  # noqa: Y015
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["calls", b"calls", "cpu_ms", b"cpu_ms", "last_error_line", b"last_error_line", "peak_memory_bytes", b"peak_memory_bytes", "run_ms", b"run_ms", "upload", b"upload"]  # noqa: Y015
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["calls", b"calls", "checkpoint", b"checkpoint", "cpu_ms", b"cpu_ms", "last_error_line", b"last_error_line", "peak_memory_bytes", b"peak_memory_bytes", "run_ms", b"run_ms", "upload", b"upload"]  # noqa: Y015
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 

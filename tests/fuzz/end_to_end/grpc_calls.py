@@ -95,6 +95,9 @@ _MESSAGES: Final[Mapping[str, Callable[[KnownIds], Any]]] = {
     "RunningJobs/FindRunning": lambda _: agent_link_pb2.FindRunningRequest(
         launches=[agent_link_pb2.FindRunningRequest.Launch(job="job", fence=1)]
     ),
+    "RunningJobs/FindCheckpoints": lambda _: agent_link_pb2.FindCheckpointsRequest(
+        agent_id="a1", ids=[agent_link_pb2.CheckpointId(job="job", job_index=1, fence=2)]
+    ),
     "Content/Put": lambda _: content_pb2.ContentChunk(data=b"x"),
     "Content/Get": lambda _: content_pb2.GetContentRequest(name="0" * 64),
     "Content/Survey": lambda _: content_pb2.SurveyRequest(names=["0" * 64]),

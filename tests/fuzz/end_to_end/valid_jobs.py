@@ -72,7 +72,7 @@ JOBS: Final[tuple[Mapping[str, Any], ...]] = (
     },
     {"command": ["true"], "terminal": "80x24", "at_most_once": True},
     {"command": "true", "after": ["lasting:any"]},
-    {"command": "touch a", "outputs": ["a"], "results": "none"},
+    {"command": "touch a", "outputs": ["a"], "results": "none", "checkpoint": "ckpt"},
     {"command": "true", "input_from": ["lasting"]},
     {"command": "true", "calls": 3, "oom_policy": "continue", "final_exit_codes": [42]},
     {"command": "sleep 5", "service": True, "scale": {"min": 1, "max": 2, "cpu": 0.5}},

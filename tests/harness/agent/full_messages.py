@@ -1,4 +1,4 @@
-"""A hello and a status report that use all of their fields."""
+"""A hello, a status report and a checkpoint that use all of their fields."""
 
 from typing import Final
 
@@ -9,7 +9,8 @@ from trimast.model.agent import BrokenGpu
 from trimast.model.agent_link import Hello
 from trimast.model.attributes import Attribute
 from trimast.model.checks import CheckResult, ProbeKind
-from trimast.model.ids import ExecutorId
+from trimast.model.ids import ExecutorId, JobName
+from trimast.model.jobs.checkpoints import CheckpointHolder, CheckpointId, CheckpointSource
 from trimast.model.resource_syntax import resources_from_text
 from trimast.model.resources import Resources
 from trimast.model.status_update import CallCounts, RunSummary, StatusReason, Upload
@@ -29,6 +30,7 @@ FULL_HELLO: Final = Hello(
     cluster_uuid="blue",
     keeps_job_volumes=True,
     job_volumes=("data+0+7+ann",),
+    keeps_checkpoints=True,
     stall="its disk hangs",
 )
 FULL_REPORT: Final = replace(
@@ -43,4 +45,12 @@ FULL_REPORT: Final = replace(
     limitation=Resources.of({"disk(db)[v,data]": 64_000}),
     is_paused=True,
     summary=RunSummary(1, 2, 3, "error", upload=Upload.STORED, calls=CallCounts(4, 5)),
+)
+FULL_SOURCE: Final = CheckpointSource(
+    id=CheckpointId(JobName("train"), 7, 1, 2, 9),
+    digest=b"digest",
+    size_bytes=5,
+    holders=(CheckpointHolder("a1", "host:5051", "ab"),),
+    store="s3://bucket",
+    prefix="ann/train",
 )

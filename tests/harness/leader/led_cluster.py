@@ -202,7 +202,9 @@ class LedCluster:
         epoch_seen: int = 0,
     ) -> list[fx.LeaderEffect]:
         hello = agent_link.Hello(link_id, agent_id, info, inventory_digest(holding), epoch_seen)
-        return self.feed(replace(hello, volume_roots=("/srv",), keeps_job_volumes=True))
+        return self.feed(
+            replace(hello, volume_roots=("/srv",), keeps_job_volumes=True, keeps_checkpoints=True)
+        )
 
     def framework_subscribes(
         self,

@@ -37,16 +37,19 @@ from trimast.master.server import admission
 from trimast.model.access import AccessRules, Grant, Level
 from trimast.model.agent import HeldTask, inventory_digest
 from trimast.model.agent_link import (
+    CopyCheckpoint,
     Hello,
     Inventory,
     KillTask,
     LinkId,
     RunTask,
+    StopAnnounced,
     VerifyResults,
     Welcome,
     WriteManifest,
 )
 from trimast.model.ids import JOBS, JobName, TaskId
+from trimast.model.jobs.checkpoints import TakenCheckpoint
 from trimast.model.jobs.parser import job_from_fields
 from trimast.model.resources import Resources
 from trimast.model.status_update import RunSummary, StatusUpdate, Upload
@@ -278,6 +281,23 @@ def drain_all_agents(meter: Meter, size: Size) -> dict[str, int]:
     return cluster.peaks
 
 
+def evacuate_checkpoints(meter: Meter, size: Size) -> dict[str, int]:
+    """Stop half of the agents, each of which has the checkpoints of failed instances."""
+    cluster = MeteredCluster(meter, RegistryState())
+    info = an_agent(cpus=size.tasks_per_agent, mem_mib=size.tasks_per_agent)
+    for number in range(size.agents):
+        cluster.agent_connects(agent_id_of(number), link_id=LinkId(number), info=info)
+        cluster.wait(1)
+    _submit_job(cluster, cpus=1, memory=1, count=size.tasks, checkpoint="ckpt")
+    cluster.wait(10_000)
+    _report_instances(cluster, TaskState.FAILED, RunSummary(checkpoint=TakenCheckpoint(b"1", 1)))
+    for number in range(size.agents // 2):
+        cluster.feed(StopAnnounced(LinkId(number)))
+        cluster.wait(5)
+    _wait_until(cluster, lambda: cluster.sent[CopyCheckpoint] >= size.tasks // 4)
+    return cluster.peaks
+
+
 def run_cron_jobs(meter: Meter, size: Size) -> dict[str, int]:
     """Run a cron job for every fourth agent at once. The runs get manifests, and are evicted."""
     cluster = _create_connected_cluster(meter, size)
@@ -354,6 +374,7 @@ FULL_SIZES: Final[dict[Scenario, Size]] = {
     accept_an_offer: Size(agents=2_000, tasks_per_agent=2, frameworks=10),
     cancel_a_job: Size(agents=1_000, tasks_per_agent=2, frameworks=10),
     run_cron_jobs: Size(agents=1_000, tasks_per_agent=2, frameworks=10),
+    evacuate_checkpoints: Size(agents=1_000, tasks_per_agent=4, frameworks=0),
     grow_a_pool: Size(agents=1_000, tasks_per_agent=0, frameworks=0),
     reboot_all_agents: Size(agents=1_000, tasks_per_agent=2, frameworks=10),
     update_a_service: Size(agents=300, tasks_per_agent=20, frameworks=10),

@@ -31,6 +31,7 @@ CHOICES: Final[Mapping[str, Sequence[Any]]] = {
     "labels": (None, {"a": "b"}),
     "uris": (None, ["/data"]),
     "outputs": (None, None, ["out-{}"]),
+    "checkpoint": (*[None] * 7, "ckpt"),
     "results": (None, None, "s3://bucket"),
     "image": (*[None] * 4, "debian"),
     "args": (*[None] * 19, ["-v"]),

@@ -41,6 +41,7 @@ from trimast.master.registry.backups import (
     ReleaseHold,
     SetRecoveryKey,
 )
+from trimast.master.registry.checkpoints.copies import UpdateCheckpointHolders
 from trimast.master.registry.command import Command
 from trimast.master.registry.epochs import BeginEpoch, ConfirmQuorum, RecordInternalError
 from trimast.master.registry.failovers import (
@@ -119,6 +120,7 @@ from trimast.model.access import AuthorityRecord
 from trimast.model.agent import BrokenGpu, HeldVolume, Incarnation
 from trimast.model.command import CommandInfo
 from trimast.model.ids import AgentId, ExecutorId, JobName, MasterId, OperationId, TaskId, TaskKey
+from trimast.model.jobs.checkpoints import CheckpointId
 from trimast.model.jobs.info import JOBS
 from trimast.model.jobs.parser import job_from_fields
 from trimast.model.jobs.volumes import VolumeKey
@@ -318,5 +320,6 @@ EVERY_COMMAND: Final[list[Command]] = [
     EvictJobs(((JOB, 7),), from_past=True),
     EvictTombstones(((TaskKey(FRAMEWORK, TASK), 7),), (FRAMEWORK,)),
     FinishManifests((("ann/train.7.0000000000008", 9),)),
+    UpdateCheckpointHolders(CheckpointId(JOB, 7, 0, 1, 9), (AGENT,), (AgentId("a2"),)),
     RecordSurvivors(AGENT, (Survivor(JOB, 0, 1, AGENT, (31_000,)),)),
 ]

@@ -22,6 +22,7 @@ from tests.harness.leader.load_scenarios import (
     Size,
     accept_an_offer,
     drain_all_agents,
+    evacuate_checkpoints,
     fail_all_instances,
     forget_all_agents,
     grow_a_pool,
@@ -144,6 +145,7 @@ BATCH_SIZES: Final = {
     "leader.allocator.allocator.RECONSIDERED_MAX": BatchSize(small=20, verified=250),
     "leader.allocator.pacing.BURST": BatchSize(small=20, verified=500),
     "leader.allocator.pacing.OFFERS_PER_SECOND": BatchSize(small=10, verified=250),
+    "leader.checkpoints.evacuation.STEPS_MAX": BatchSize(small=10, verified=200),
     "leader.frameworks.accept_steps.STEPS_MAX": BatchSize(small=10, verified=100),
     "leader.frameworks.paced_responses.BATCH_EFFECTS_MAX": BatchSize(small=10, verified=100),
     "leader.frameworks.paced_responses.BATCH_ITEMS_MAX": BatchSize(small=20, verified=1_000),
@@ -209,6 +211,7 @@ def test_every_periodic_task_is_measured() -> None:
         invite_agents_and_share_rules,
         reboot_all_agents,
         run_cron_jobs,
+        evacuate_checkpoints,
         forget_all_agents,
         inherit_a_deep_queue,
     ):

@@ -8,6 +8,7 @@ from typing import Any, Final, get_args, get_type_hints
 from msgspec import Raw, msgpack
 from msgspec.structs import replace
 
+from tests.harness.agent.full_messages import FULL_SOURCE
 from tests.harness.leader.led_cluster import (
     AGENT,
     FRAMEWORK,
@@ -24,6 +25,7 @@ from trimast.framework.operations import create_volume, reserve, tracked
 from trimast.master.registry.agents import AdmitAgent, DrainAgent, MarkAgentUnreachable
 from trimast.master.registry.apply import apply
 from trimast.master.registry.auth_state import BrowserSession, LoginRecord
+from trimast.master.registry.checkpoints.table import Checkpoint, Lineage
 from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.command import Command, Entry
 from trimast.master.registry.commands import COMMANDS
@@ -84,6 +86,7 @@ from trimast.model.accounts import UnixAccount, choose_uid
 from trimast.model.agent import AgentInfo, HeldVolume, VolumeRecord
 from trimast.model.agent_link import (
     AgentRejected,
+    CopyCheckpoint,
     ExecutorMessage,
     ExpectedResult,
     FrameworkChanged,
@@ -113,6 +116,7 @@ from trimast.model.container import (
 )
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, JobName, MasterId, TaskId
+from trimast.model.jobs.checkpoints import TakenCheckpoint
 from trimast.model.jobs.info import JOBS, JobInfo
 from trimast.model.jobs.parser import job_from_fields
 from trimast.model.jobs.process_options import Environment, VolumeMount
@@ -151,6 +155,7 @@ ORDERS: Final[list[Order]] = [
     ReportsTaken((b"1", b"2")),
     Ping(2_000),
     VerifyResults(JobName("train"), 7, (ExpectedResult(0, 1),)),
+    CopyCheckpoint(FULL_SOURCE, "ann"),
     WriteManifest("s3://bucket", True, "ann/train.7.0000000000008", 9, b"data"),
     KeepVolumes(()),
     KeepVolumes((VolumeRecord(HeldVolume("db", "v", 7), is_doomed=True),)),
@@ -210,7 +215,7 @@ FULL_UPDATE: Final = replace(
     healthy=False,
     check=CheckResult(ProbeKind.HTTP, 1, 500, False),
     container=ContainerStatus("c", 7, "10.0.0.1"),
-    summary=RunSummary(1, 2, 3, "error", Upload.STORED),
+    summary=RunSummary(1, 2, 3, "error", Upload.STORED, checkpoint=TakenCheckpoint(b"digest", 5)),
 )
 ENTRIES: Final = [
     Entry(3, 4, LaunchTask(FRAMEWORK, FULL_TASK)),
@@ -329,6 +334,8 @@ def a_full_registry() -> RegistryState:
     state.slurm_ids = IdCounter(74, 5)
     state.identity = ClusterIdentity("blue", follows_restore=True)
     state.removed_agents[AgentId("a4")] = state.clock_ms
+    checkpoint = Checkpoint(0, 18, b"digest", 5, (AGENT,), is_stored=False, is_empty=False)
+    state.jobs.checkpoints.put(Lineage(batch, 1, (checkpoint,)))
     state.jobs.unused_attempts[JobName("past")] = 2
     state.jobs.set_survivors(AGENT, (Survivor(JobName("web"), 0, 1, AGENT, (31_000,)),))
     state.jobs.put_past(replace(failed, failures=(failure,), ended_at_ms=6))

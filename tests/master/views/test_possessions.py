@@ -37,7 +37,7 @@ DETAILS_OF_LISTED = """
     tasks used held volume_mib operations tasks_of_executor extra_bytes next_of states_of
     instances waiting prefetched postponed failing surging running finished dependents readers
     past_of sizes bytes_of open_of finished_of route_claims attempts survivors_on survivors_of
-    manifests blocks census identities login_expiries logins handovers
+    manifests checkpoints blocks census identities login_expiries logins handovers
 """
 HISTORY = """
     completed_tasks completed_frameworks usage requests unused_attempts revoked_users accounts

@@ -6,7 +6,7 @@ from typing import Any, Final, get_args
 import pytest
 from msgspec.structs import replace
 
-from tests.harness.agent.full_messages import FULL_HELLO, FULL_REPORT
+from tests.harness.agent.full_messages import FULL_HELLO, FULL_REPORT, FULL_SOURCE
 from tests.harness.agent.one_agent import KEY, LINK, RUNNING
 from tests.harness.recorded_bytes import assert_as_recorded
 from trimast.agent.server.link_codec import message_to_protos
@@ -16,12 +16,14 @@ from trimast.model import agent_link
 from trimast.model.agent import HeldTask, HeldVolume
 from trimast.model.attributes import Attribute
 from trimast.model.ids import ExecutorId
+from trimast.model.jobs.checkpoints import CopyOutcome, TakenCheckpoint
 from trimast.model.resources import SCALAR_MILLI_MAX, Resources
 from trimast.model.status_update import (
     ERROR_LINE_CHARS_MAX,
     EXIT_CODE_LABEL,
     TIMESTAMP_MS_MAX,
     CallCounts,
+    RunSummary,
     Upload,
 )
 from trimast.net.messages import RESOURCES_MAX, BadMessage
@@ -39,6 +41,7 @@ MESSAGES: Final[list[agent_link.AgentMessage]] = [
     agent_link.Goodbye(LINK),
     agent_link.StopAnnounced(LINK),
     agent_link.ResultsVerified(LINK, (0, 7)),
+    agent_link.CheckpointCopied(LINK, FULL_SOURCE.id, CopyOutcome.LOST),
     agent_link.ManifestWritten(LINK, "ann/train.7.0000000000008", 9, has_failed=True),
     agent_link.MessageFromExecutor(LINK, KEY.framework_id, ExecutorId("x"), b"data"),
     agent_link.ExecutorExited(LINK, KEY.framework_id, ExecutorId("x"), 256),
@@ -59,6 +62,13 @@ def received(sent: agent_link.AgentMessage, link_version: int) -> object:
 def test_every_message_arrives_unchanged(link_version: int) -> None:
     assert set(map(type, MESSAGES)) == set(get_args(agent_link.AgentMessage))
     assert [received(sent, link_version) for sent in MESSAGES] == list[object](MESSAGES)
+
+
+def test_a_report_carries_its_checkpoint() -> None:
+    taken = TakenCheckpoint(bytes(32), 6, is_stored=True, error="why", is_empty=True)
+    report = replace(FULL_REPORT, summary=RunSummary(checkpoint=taken))
+    sent = agent_link.StatusReports(LINK, (report,))
+    assert received(sent, 2) == sent
 
 
 def test_messages_are_written_as_recorded() -> None:

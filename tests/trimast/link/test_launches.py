@@ -9,6 +9,7 @@ from typing import Final
 import pytest
 from msgspec.structs import replace
 
+from tests.harness.agent.full_messages import FULL_SOURCE
 from tests.harness.agent.job_tasks import a_job, order_for, orders_in, over_the_link
 from tests.harness.agent.one_agent import run_order
 from tests.harness.master.agent_service import HELLO, Master
@@ -22,6 +23,7 @@ from trimast.model.checks import Check, Probe, ProbeKind
 from trimast.model.container import ContainerInfo, ImageInfo, Rlimit
 from trimast.model.framework import FrameworkInfo
 from trimast.model.ids import ExecutorId, FrameworkId, JobName, TaskId
+from trimast.model.jobs.checkpoints import CheckpointPlan
 from trimast.model.jobs.process_options import DEFAULT_OPTIONS, RESERVED_VARIABLES, ProcessOptions
 from trimast.model.jobs.results import JobInput, ResultPlan
 from trimast.model.task import NO_COMMAND, ExecutorInfo, ExecutorKind
@@ -74,6 +76,7 @@ def test_what_the_leader_adds_reaches_the_agent() -> None:
         results=ResultPlan(("*.csv",), "file:///srv", "j/0/0", True, False),
         inputs=(JobInput(JobName("first"), "file:///srv", "first", (0, 2)),),
         secrets=(TaskSecret("PASSWORD", "PW", "pw", b"value"),),
+        checkpoint=CheckpointPlan("ckpt", FULL_SOURCE.id, FULL_SOURCE, is_taken_after_success=True),
     )
     assert over_the_link([order]) == [order]
 

@@ -102,7 +102,9 @@ def _format_usage(usage: MachineUsage) -> str:
 
 @click.command()
 @click.argument("agent", shell_complete=complete_agent)
-@click.option("--wait", "waits", is_flag=True, help="Wait until the agent has no tasks left.")
+@click.option(
+    "--wait", "waits", is_flag=True, help="Wait until the agent has no tasks or checkpoints left."
+)
 @click.option(
     "--deadline", help="Kill remaining tasks after this duration, such as 10m.  [default: never]"
 )
@@ -125,21 +127,38 @@ def drain(agent: str, deadline: str | None, waits: bool, target: Target) -> None
         click.echo(f"{agent_id} accepts no new tasks; see: trimast agents", err=True)
         if waits:
             updates: Iterator[AgentDetails] = api.watch(_path(agent_id))
-            counts = (update["agent"]["tasks"] for update in updates)
-            # Print the count whenever it changes, and stop when it reaches zero.
-            for tasks, _ in groupby(takewhile(bool, counts)):
-                click.echo(f"tasks remaining: {tasks}", err=True)
+            # Print what remains whenever it changes, and stop when nothing does.
+            for remainder, _ in groupby(takewhile(bool, map(_describe_remainder, updates))):
+                click.echo(remainder, err=True)
             drained: AgentDetails = api.get(_path(agent_id))
             _warn_about_results(agent_id, drained["results"])
+
+
+def _describe_remainder(details: AgentDetails) -> str:
+    """Return what a drain still waits for, or "" if it is complete."""
+    if tasks := details["agent"]["tasks"]:
+        return f"tasks remaining: {tasks}"
+    if checkpoints := details.get("checkpoints"):
+        return (
+            f"checkpoints remaining: {sum(checkpoints.values())} ({_list_counts(checkpoints)}); "
+            "they need another active agent that meets the constraints of their job"
+        )
+    return ""
+
+
+def _list_counts(counts: dict[str, int]) -> str:
+    """Return the jobs with the highest counts."""
+    names = sorted(counts, key=lambda name: -counts[name])
+    jobs = ", ".join(f"{name}: {counts[name]}" for name in names[:5])
+    if len(names) > 5:
+        jobs += ", ..."
+    return jobs
 
 
 def _warn_about_results(agent_id: str, results: dict[str, int]) -> None:
     if results:
         total = sum(results.values())
-        names = sorted(results, key=lambda name: -results[name])
-        jobs = ", ".join(f"{name}: {results[name]}" for name in names[:5])
-        if len(names) > 5:
-            jobs += ", ..."
+        jobs = _list_counts(results)
         click.echo(
             f"{pluralize(total, 'result')} cannot be read while {agent_id} is down ({jobs}); "
             "to keep them: trimast job fetch NAME",

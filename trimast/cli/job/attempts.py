@@ -22,6 +22,7 @@ COLUMNS: Final = (
     "took",
     "cpu",
     "memory",
+    "resumed",
     "error",
 )
 
@@ -45,7 +46,7 @@ def attempts(name: str, as_json: bool, target: Target) -> None:
         COLUMNS,
         as_json=False,
         empty_message=f"no attempt has finished yet; see: trimast job show {name}",
-        optional_columns=("error",),
+        optional_columns=("resumed", "error"),
     )
 
 
@@ -68,5 +69,16 @@ def _row(attempt: AttemptRow) -> Row:
         "took": format_elapsed(attempt["ended_at_ms"] - attempt["started_at_ms"]),
         "cpu": None if cpu_ms is None else format_elapsed(cpu_ms),
         "memory": None if peak is None else format_mib(peak),
+        "resumed": _describe_resumption(attempt),
         "error": error,
     }
+
+
+def _describe_resumption(attempt: AttemptRow) -> str:
+    source = attempt.get("resumed_from")
+    note = attempt.get("resume_note")
+    if source is None:
+        return f"no: {note}" if note else ""
+    if note:
+        return f"from attempt {source}: {note}"
+    return f"from attempt {source}"

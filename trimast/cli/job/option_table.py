@@ -112,6 +112,13 @@ JOB_OPTIONS: Final = (
         metavar="PATTERN",
     ),
     JobOption(
+        "--checkpoint",
+        "checkpoint",
+        "A directory in the sandbox that follows each instance to its next attempt, on any "
+        "agent. Example: 'ckpt'.",
+        metavar="DIRECTORY",
+    ),
+    JobOption(
         "--input-from",
         "input_from",
         "Jobs whose results are downloaded to inputs/JOB/NUMBER/ in each sandbox. They must be "

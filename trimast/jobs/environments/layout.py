@@ -65,6 +65,10 @@ def translate_paths(fields: Mapping[str, Any], project: Path | None) -> dict[str
     if patterns := _read_strings(fields, "outputs"):
         prefix = glob.escape(changes["cwd"])
         changes["outputs"] = [os.path.normpath(os.path.join(prefix, text)) for text in patterns]
+    checkpoint = fields.get("checkpoint")
+    # The masters refuse ".", which would replace the code of the job.
+    if isinstance(checkpoint, str) and os.path.normpath(checkpoint) != ".":
+        changes["checkpoint"] = os.path.join(start, checkpoint)
     return changes
 
 

@@ -29,7 +29,7 @@ def downgrade_order(order: RunTask) -> RunTask:
     # a local image by its tag.
     options = replace(order.options, peers=(), local_image_id="")
     variables = _variables_from_options(options)
-    if options_from_variables(variables) != options:
+    if options_from_variables(variables) != options or order.checkpoint is not None:
         raise ValueError("the job uses a field that release 1.0 lacks; upgrade the agent")
     if any(wanted.sources for wanted in order.inputs):
         raise ValueError("release 1.0 takes input only from a result store; upgrade the agent")

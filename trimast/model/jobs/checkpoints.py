@@ -54,7 +54,7 @@ class CheckpointSource(Value):
 
 
 class CheckpointPlan(Value):
-    """What an agent does with the checkpoint directory of one attempt.
+    """The instructions for the checkpoint directory of one attempt.
 
     Attributes:
         directory: A path relative to the sandbox.
@@ -76,22 +76,26 @@ class TakenCheckpoint(Value):
         digest: A SHA-256 that covers the names and contents of its files.
         is_stored: Whether it is also complete in the job's result store.
         error: Why the attempt has left no checkpoint, or "".
+        is_empty: Whether the directory has no entries.
     """
 
     digest: bytes = b""
     size_bytes: int = 0
     is_stored: bool = False
     error: str = ""
+    is_empty: bool = False
 
 
 class CheckpointNeed(StrEnum):
-    """What the leader says about a checkpoint on an agent."""
+    """The verdict of the leader on a checkpoint on an agent."""
 
     NEEDED = "needed"
     LEAVING = "leaving"
     """Another agent is about to copy it, so a stopping agent should keep serving it."""
     OBSOLETE = "obsolete"
     """No attempt will ever resume from it."""
+    SUPERSEDED = "superseded"
+    """It is obsolete, and a later attempt has left a checkpoint or has succeeded."""
 
 
 class CopyOutcome(StrEnum):

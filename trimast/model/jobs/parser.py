@@ -1,5 +1,6 @@
 """Converts the fields of a job, as `JobSpec` defines them, to the `JobInfo` that masters store."""
 
+import posixpath
 from collections.abc import Mapping
 from typing import Any, Final
 
@@ -29,7 +30,7 @@ from trimast.model.jobs.patterns import normalize_output
 from trimast.model.jobs.placeholders import has_placeholder
 from trimast.model.jobs.process_options import Environment, ProcessOptions
 from trimast.model.jobs.provenance import encode_provenance
-from trimast.model.jobs.results import NO_STORE, normalize_store
+from trimast.model.jobs.results import INPUTS_DIRECTORY, NO_STORE, normalize_store
 from trimast.model.jobs.routes import Routes, check_route_size, parse_routes
 from trimast.model.jobs.secrets import validate_secret_name, validate_variable
 from trimast.model.jobs.spec import (
@@ -46,6 +47,7 @@ from trimast.model.jobs.spec import (
 from trimast.model.jobs.validation import check_job
 from trimast.model.jobs.volume_syntax import parse_volumes
 from trimast.model.jobs.volumes import VolumeClaim
+from trimast.model.operation import validate_container_path
 from trimast.model.ports import as_resources, number_of_ports, variable_of
 from trimast.model.resource_syntax import resources_from_text
 from trimast.model.resources import Resources
@@ -84,6 +86,8 @@ def job_from_fields(fields: Mapping[str, Any], default_store: str = "") -> JobIn
     template = _build_template(spec, container, health)
     with field_errors("outputs"):
         outputs = tuple(map(normalize_output, spec.outputs))
+    with field_errors("checkpoint"):
+        checkpoint = _build_checkpoint(spec, volumes.claims)
     with field_errors("results"):
         store = _choose_store(spec, default_store)
     items, array_limit = _build_items(spec)
@@ -109,6 +113,7 @@ def job_from_fields(fields: Mapping[str, Any], default_store: str = "") -> JobIn
         is_default_store=bool(store) and store == default_store,
         calls=spec.calls or 0,
         claims=volumes.claims,
+        checkpoint=checkpoint,
         secrets=_build_secrets(spec),
         routes=_build_routes(spec, template),
     )
@@ -230,6 +235,25 @@ def _choose_count(spec: JobSpec, items: tuple[str, ...], scale: Scale | None) ->
     if scale is not None:
         return scale.min
     return 1
+
+
+def _build_checkpoint(spec: JobSpec, claims: tuple[VolumeClaim, ...]) -> str:
+    if spec.checkpoint is None:
+        return ""
+    if spec.service:
+        raise ValueError("cannot be combined with `service`; use a volume (example: data:data)")
+    directory = posixpath.normpath(spec.checkpoint)
+    if error := validate_container_path(directory):
+        raise ValueError(f"{error} (example: ckpt)")
+    if "{" in directory:
+        raise ValueError("takes no placeholders, since each instance has its own (example: ckpt)")
+    occupied = [claim.path for claim in claims]
+    if spec.input_from:
+        occupied.append(INPUTS_DIRECTORY)
+    for path in occupied:
+        if f"{path}/".startswith(f"{directory}/") or directory.startswith(f"{path}/"):
+            raise ValueError(f"overlaps the volume or input at {path!r}; choose another directory")
+    return directory
 
 
 def _choose_store(spec: JobSpec, default_store: str) -> str:

@@ -142,6 +142,11 @@ def job_prefix(owner: str, name: str, index: int, submitted_at_ms: int) -> str:
     return f"{owner_directory(owner)}/{name}.{index}.{submitted_at_ms:013d}"
 
 
+def attempt_prefix(job_directory: str, number: int, attempt: int) -> str:
+    """Return the directory of an attempt in its store, given the result of `job_prefix`."""
+    return f"{job_directory}/{number}/{attempt}"
+
+
 class JobDirectory(NamedTuple):
     """The parts of the name of a job's directory."""
 

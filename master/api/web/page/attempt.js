@@ -81,6 +81,8 @@ export function attempt(state, actions) {
         ["exit code", record?.exit_code],
         ["address", running?.address],
         ["message", running?.message],
+        ["resumed from", typeof record?.resumed_from === "number" && `attempt ${record.resumed_from}`],
+        ["checkpoint", record?.resume_note],
         ["results", record?.is_stored && "in the result store"],
         ["task", running && link(may_control ? "pause or kill" : "its states", "task", task_id, { framework: "jobs" })],
       ])),

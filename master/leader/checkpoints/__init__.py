@@ -1,0 +1,1 @@
+"""Tells agents where checkpoints are, and moves them off agents that leave."""

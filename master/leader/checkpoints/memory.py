@@ -1,0 +1,59 @@
+"""The copies of checkpoints that a leader has ordered. Its successor orders them again."""
+
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from trimast.master.registry.collections import add
+from trimast.model.agent_link import CopyCheckpoint, LinkId
+from trimast.model.ids import AgentId, JobName
+from trimast.model.jobs.checkpoints import CheckpointId
+
+InstanceKey = tuple[JobName, int]
+Steps = Iterator[tuple[LinkId, CopyCheckpoint] | None]
+
+
+class OpenCopy(NamedTuple):
+    """An order to copy a checkpoint that has had no response."""
+
+    id: CheckpointId
+    holder: AgentId
+    target: AgentId
+    link_id: LinkId
+    expires_ms: int
+
+
+@dataclass(slots=True)
+class EvacuationMemory:
+    """The state of `evacuate_checkpoints`.
+
+    Attributes:
+        steps: The rest of the current round, or None between rounds.
+        now_ms: The time of the current step.
+        copies: The open orders; at most one for each instance.
+        load: The number of open orders in which each agent takes part.
+        paused_until_ms: The earliest time of the next order for recently copied instances.
+        without_target: The jobs whose checkpoints no agent could take in the last round.
+        searches: The number of agents that were considered as targets. It rotates the choice.
+    """
+
+    steps: Steps | None = None
+    now_ms: int = 0
+    copies: dict[InstanceKey, OpenCopy] = field(default_factory=dict)
+    load: Counter[AgentId] = field(default_factory=Counter)
+    paused_until_ms: dict[InstanceKey, int] = field(default_factory=dict)
+    without_target: set[JobName] = field(default_factory=set)
+    searches: int = 0
+
+    def open(self, copy: OpenCopy) -> None:
+        self.copies[copy.id.job, copy.id.number] = copy
+        self._count(copy, 1)
+
+    def close(self, copy: OpenCopy) -> None:
+        del self.copies[copy.id.job, copy.id.number]
+        self._count(copy, -1)
+
+    def _count(self, copy: OpenCopy, by: int) -> None:
+        for agent_id in (copy.holder, copy.target):
+            add(self.load, agent_id, by)

@@ -1,0 +1,135 @@
+"""Tells agents where checkpoints are, and who needs them."""
+
+from msgspec.structs import replace
+
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.checkpoints.copies import depends_on, find_checkpoint, has_expired
+from trimast.master.registry.checkpoints.table import Checkpoint, Group, Holders
+from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.records import TaskRecord
+from trimast.master.registry.state import RegistryState
+from trimast.model.identity import IdentityKind
+from trimast.model.ids import JOBS, AgentId, JobName, TaskKey
+from trimast.model.jobs.checkpoints import (
+    CheckpointHolder,
+    CheckpointId,
+    CheckpointNeed,
+    CheckpointPlan,
+    CheckpointSource,
+    checkpoint_prefix,
+)
+from trimast.model.jobs.info import task_id_of
+from trimast.model.jobs.results import InputRead, attempt_prefix
+from trimast.model.task_lifecycle import TaskState
+
+
+def plan_checkpoint(
+    registry: RegistryState, job: JobRecord, task: TaskRecord
+) -> CheckpointPlan | None:
+    """Return the part of a task's order that concerns checkpoints, if its job has any."""
+    directory = job.info.run.checkpoint
+    if not directory:
+        return None
+    number = task.instance_id.number
+    own_id = CheckpointId(job.info.name, job.index, number, task.instance_id.attempt, task.fence)
+    plan = CheckpointPlan(directory, own_id, is_taken_after_success=job.info.policy.is_gang)
+    lineage = registry.jobs.checkpoints.of(job.info.name, number)
+    source = lineage.resumption_of(own_id.attempt).source
+    if source is None:
+        return plan
+    checkpoint = lineage.find(source)
+    if checkpoint is None:
+        # It was lost after the choice. The agent declines the task, which leads to a new choice.
+        return replace(plan, resume=CheckpointSource(replace(own_id, attempt=source), b"", 0))
+    return replace(plan, resume=locate(registry, job, number, checkpoint, lineage.offered))
+
+
+def locate(
+    registry: RegistryState, job: JobRecord, number: int, checkpoint: Checkpoint, holders: Holders
+) -> CheckpointSource:
+    """Return a checkpoint with the addresses of these holders, unless they were removed."""
+    addressed: list[CheckpointHolder] = []
+    for agent in filter(None, map(registry.agents.get, holders)):
+        key = registry.access.key_of_agent(agent.agent_id)
+        if key != "":
+            addressed.append(CheckpointHolder(agent.agent_id, agent.info.http_address, key))
+    source = CheckpointSource(
+        id=CheckpointId(job.info.name, job.index, number, checkpoint.attempt, checkpoint.fence),
+        digest=checkpoint.digest,
+        size_bytes=checkpoint.size_bytes,
+        holders=tuple(addressed),
+    )
+    if not checkpoint.is_stored:
+        return source
+    prefix = checkpoint_prefix(attempt_prefix(job.store_prefix, number, checkpoint.attempt))
+    return replace(source, store=job.info.run.store, prefix=prefix)
+
+
+def find_need(state: LeaderState, agent_id: AgentId, checkpoint_id: CheckpointId) -> CheckpointNeed:
+    """Return whether an agent must keep a checkpoint."""
+    registry = state.registry
+    checkpoint = find_checkpoint(registry, checkpoint_id)
+    if checkpoint is None or has_expired(registry, checkpoint_id.job):
+        task_id = task_id_of(checkpoint_id.job, checkpoint_id.number, checkpoint_id.attempt)
+        is_report_pending = TaskKey(JOBS, task_id) in registry.tasks
+        # An operator may still restore a newer backup, which knows the checkpoint.
+        if is_report_pending or registry.restore.is_held:
+            return CheckpointNeed.NEEDED
+        if _is_superseded(registry, checkpoint_id):
+            return CheckpointNeed.SUPERSEDED
+        return CheckpointNeed.OBSOLETE
+    if checkpoint.is_stored or agent_id not in checkpoint.holders:
+        return CheckpointNeed.NEEDED
+    if _is_being_fetched(registry, agent_id, checkpoint_id):
+        return CheckpointNeed.LEAVING
+    has_target = checkpoint_id.job not in state.evacuation.without_target
+    if has_target and depends_on(registry, Group(checkpoint_id.job, checkpoint.holders), agent_id):
+        return CheckpointNeed.LEAVING
+    return CheckpointNeed.NEEDED
+
+
+def _is_superseded(registry: RegistryState, checkpoint_id: CheckpointId) -> bool:
+    jobs = registry.jobs
+    job = jobs.find(checkpoint_id.job)
+    if job is None or job.index != checkpoint_id.job_index:
+        return False
+    lineage = jobs.checkpoints.of(checkpoint_id.job, checkpoint_id.number)
+    if any(kept.attempt > checkpoint_id.attempt for kept in lineage.checkpoints):
+        return True
+    latest = jobs.attempts.latest(checkpoint_id.job, checkpoint_id.number)
+    return latest is not None and latest.is_success and latest.attempt > checkpoint_id.attempt
+
+
+def _is_being_fetched(
+    registry: RegistryState, holder: AgentId, checkpoint_id: CheckpointId
+) -> bool:
+    """Return whether an attempt that knows of no other holder has yet to start."""
+    task = _find_current_task(registry, checkpoint_id.job, checkpoint_id.number)
+    if task is None or task.state not in (TaskState.STAGING, TaskState.STARTING):
+        return False
+    lineage = registry.jobs.checkpoints.of(checkpoint_id.job, checkpoint_id.number)
+    return lineage.offered == (holder,)
+
+
+def find_readable_checkpoints(state: LeaderState, read: InputRead) -> JobRecord | None:
+    """Return the job, if the reader runs the instance or was ordered to copy its checkpoint."""
+    registry = state.registry
+    job = registry.jobs.records.get(JobName(read.job))
+    if job is None or job.index != read.index or read.checkpoint_of is None:
+        return None
+    if not registry.access.knows(IdentityKind.AGENT, read.agent_id, read.key):
+        return None
+    task = _find_current_task(registry, job.info.name, read.checkpoint_of)
+    if task is not None and task.agent_id == read.agent_id:
+        return job
+    copy = state.evacuation.copies.get((job.info.name, read.checkpoint_of))
+    if copy is not None and copy.target == read.agent_id and copy.id.job_index == job.index:
+        return job
+    return None
+
+
+def _find_current_task(registry: RegistryState, name: JobName, number: int) -> TaskRecord | None:
+    instance = registry.jobs.instance(name, number)
+    if instance is None or not instance.is_running:
+        return None
+    return registry.task_of_instance(name, number)

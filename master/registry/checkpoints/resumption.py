@@ -1,0 +1,176 @@
+"""Records the checkpoint that an attempt leaves, and chooses the one that the next attempt gets.
+
+The unit of both is a team: all instances of a gang, or else one instance. A team can resume from
+an attempt only if each member has its checkpoint of that attempt.
+"""
+
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from trimast.master.registry.checkpoints.copies import with_copies, without_holders
+from trimast.master.registry.checkpoints.table import Checkpoint, Holders, Lineage, Resumption
+from trimast.master.registry.jobs.attempts import EARLIER_MAX, Attempt, EndReason
+from trimast.master.registry.jobs.records import JobRecord, numbers_in
+from trimast.master.registry.records import AgentRecord, TaskRecord
+from trimast.master.registry.state import RegistryState
+from trimast.model.jobs.checkpoints import TakenCheckpoint
+from trimast.model.jobs.start_error import StartError
+
+HOLDER_AWAITED_MS: Final = 15 * 60_000
+"""How long an absent holder is awaited at least. That is enough for a reboot."""
+RESUMPTIONS_MIN: Final = 8
+
+
+def record_end(
+    state: RegistryState,
+    job: JobRecord,
+    record: Attempt,
+    *,
+    fence: int,
+    taken: TakenCheckpoint | None = None,
+) -> None:
+    """Record what an attempt has left. The instance and `job` must already reflect its end."""
+    if not job.info.run.checkpoint:
+        return
+    name = job.info.name
+    table = state.jobs.checkpoints
+    is_gang = job.info.policy.is_gang
+    if record.is_success and (not is_gang or job.done == job.info.count):
+        gap = f"its checkpoints were deleted when attempt {record.attempt} succeeded"
+        for lineage in _team_of(state, job, record):
+            table.put(replace(lineage, checkpoints=(), offered=(), gap=gap))
+        return
+    table.put(_with_end(table.of(name, record.number), record, fence, taken))
+    if not (is_gang and state.jobs.number_running(name)):
+        _prune(state, _team_of(state, job, record))
+
+
+def _with_end(
+    lineage: Lineage, record: Attempt, fence: int, taken: TakenCheckpoint | None
+) -> Lineage:
+    if record.start_error is StartError.CHECKPOINT_LOST:
+        source = lineage.find(lineage.resumption_of(record.attempt).source)
+        if source is None:
+            return lineage
+        # The agent has not tried the other holders, which may have intact copies.
+        source = without_holders(source, lineage.offered)
+        return with_copies(lineage, replace(source, is_stored=False))
+    if record.reason is EndReason.NEVER_STARTED:
+        return lineage
+    if taken is None or taken.error:
+        cause = record.reason if taken is None else taken.error
+        return replace(lineage, gap=f"attempt {record.attempt} left no checkpoint ({cause})")
+    checkpoint = Checkpoint(
+        attempt=record.attempt,
+        fence=fence,
+        digest=taken.digest,
+        size_bytes=taken.size_bytes,
+        holders=(record.agent_id,),
+        is_stored=taken.is_stored,
+        is_empty=taken.is_empty,
+    )
+    return replace(lineage, checkpoints=(*lineage.checkpoints, checkpoint), gap="")
+
+
+def _prune(state: RegistryState, team: Sequence[Lineage]) -> None:
+    """Keep the newest complete attempt of an idle team, and the newest stored one before it."""
+    newest = _find_newest(team, lambda _checkpoint: True)
+    fallback = _find_newest(team, lambda kept: kept.is_stored and kept.attempt != newest)
+    for lineage in team:
+        gap = lineage.gap
+        if lineage.checkpoints and lineage.checkpoints[-1].attempt != newest:
+            gap = _describe_incomplete(lineage.checkpoints[-1])
+        needed = tuple(kept for kept in lineage.checkpoints if kept.attempt in (newest, fallback))
+        state.jobs.checkpoints.put(replace(lineage, checkpoints=needed, gap=gap))
+
+
+def choose_checkpoints(state: RegistryState, job: JobRecord, started: Sequence[TaskRecord]) -> None:
+    """Decide what new attempts resume from. This is stored, so every leader sends the same."""
+    if job.info.name not in state.jobs.checkpoints.lineages:
+        return
+    if not job.info.policy.is_gang:
+        for task in started:
+            _choose_for_team(state, job, [task])
+    elif started:
+        _choose_for_team(state, job, started)
+
+
+def _choose_for_team(state: RegistryState, job: JobRecord, tasks: Sequence[TaskRecord]) -> None:
+    table = state.jobs.checkpoints
+    team = [table.of(job.info.name, task.instance_id.number) for task in tasks]
+    source = _find_newest(team, lambda checkpoint: _is_available(state, job, checkpoint))
+    # Often only one instance of a gang saves anything.
+    is_empty = all(kept.is_empty for member in team if (kept := member.find(source)))
+    for task, lineage in zip(tasks, team, strict=True):
+        note = _explain_choice(state, job, lineage, source)
+        if is_empty and not note:
+            note = f"it was empty; write to {job.info.run.checkpoint} in the sandbox"
+        resumptions = lineage.resumptions
+        if (source, note) != (resumptions[-1].source, resumptions[-1].note):
+            limit = RESUMPTIONS_MIN + EARLIER_MAX // job.info.count
+            resumption = Resumption(task.instance_id.attempt, source, note)
+            resumptions = (*resumptions, resumption)[-limit:]
+        checkpoint = lineage.find(source)
+        offered = () if checkpoint is None else _select_holders(state, job, checkpoint)
+        table.put(replace(lineage, resumptions=resumptions, offered=offered))
+
+
+def _explain_choice(
+    state: RegistryState, job: JobRecord, lineage: Lineage, source: int | None
+) -> str:
+    """Return why the checkpoint of `source` lacks the latest work of an instance, or ""."""
+    if not lineage.checkpoints or lineage.checkpoints[-1].attempt == source:
+        return lineage.gap
+    skipped = lineage.checkpoints[-1]
+    if _is_available(state, job, skipped):
+        return _describe_incomplete(skipped)
+    holders = ", ".join(skipped.holders)
+    return f"the checkpoint of attempt {skipped.attempt} was lost with agent {holders}"
+
+
+def _describe_incomplete(checkpoint: Checkpoint) -> str:
+    return f"another instance of the gang lacks its checkpoint of attempt {checkpoint.attempt}"
+
+
+def _team_of(state: RegistryState, job: JobRecord, record: Attempt) -> list[Lineage]:
+    """Return the instances that were started together with this attempt."""
+    name = job.info.name
+    numbers = [record.number]
+    if job.info.policy.is_gang:
+        numbers = list(range(job.info.count))
+        for number in numbers_in(job.failed):  # With `max_failed`, a gang restarts without these.
+            failure = state.jobs.attempts.latest(name, number)
+            if failure is not None and failure.attempt < record.attempt:
+                numbers.remove(number)
+    return [state.jobs.checkpoints.of(name, number) for number in numbers]
+
+
+def _find_newest(team: Sequence[Lineage], accepts: Callable[[Checkpoint], bool]) -> int | None:
+    """Return the newest attempt of which each member has an acceptable checkpoint, or None."""
+    attempts = [{kept.attempt for kept in member.checkpoints if accepts(kept)} for member in team]
+    return max(set.intersection(*attempts), default=None)
+
+
+def _is_available(state: RegistryState, job: JobRecord, checkpoint: Checkpoint) -> bool:
+    return checkpoint.is_stored or bool(_select_holders(state, job, checkpoint))
+
+
+def _select_holders(state: RegistryState, job: JobRecord, checkpoint: Checkpoint) -> Holders:
+    """Return the holders to fetch from, newest first. Absent ones are only a last resort."""
+    known = filter(None, map(state.agents.get, reversed(checkpoint.holders)))
+    trusted = [agent for agent in known if state.access.key_of_agent(agent.agent_id) != ""]
+    reachable = tuple(agent.agent_id for agent in trusted if agent.is_reachable)
+    if reachable or checkpoint.is_stored:
+        return reachable
+    return tuple(agent.agent_id for agent in trusted if _is_awaited(state, job, agent))
+
+
+def _is_awaited(state: RegistryState, job: JobRecord, absent: AgentRecord) -> bool:
+    if absent.is_removed:
+        return False
+    lost_after_ms = job.info.policy.lost_after_ms
+    if lost_after_ms is None:
+        return True
+    return state.clock_ms < absent.changed_clock_ms + max(HOLDER_AWAITED_MS, lost_after_ms)

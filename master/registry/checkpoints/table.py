@@ -1,0 +1,140 @@
+"""The records of checkpoints, and their index by agent."""
+
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+
+from trimast.master.registry.collections import add_key, drop_key
+from trimast.model.ids import AgentId, JobName
+from trimast.model.value import Value
+
+LINEAGE_BYTES: Final = 1_000
+"""The size that each instance of a job with `checkpoint` counts against its owner's budget."""
+
+Holders = tuple[AgentId, ...]
+
+
+class Checkpoint(Value):
+    """A checkpoint that was reported as durable. `TakenCheckpoint` describes the other fields.
+
+    Attributes:
+        attempt, fence: The attempt that has left it.
+        holders: The agents that have a copy, oldest first.
+    """
+
+    attempt: int
+    fence: int
+    digest: bytes
+    size_bytes: int
+    holders: Holders
+    is_stored: bool
+    is_empty: bool
+
+
+class Resumption(Value):
+    """The checkpoint that an attempt gets. It also applies to later ones, up to the next record.
+
+    Attributes:
+        source: The attempt whose checkpoint it gets, or None.
+        note: Why it gets no checkpoint, an older one or an empty one; otherwise "".
+    """
+
+    first_attempt: int
+    source: int | None
+    note: str
+
+
+UNKNOWN_RESUMPTION: Final = Resumption(0, None, "")
+_FIRST_START: Final = Resumption(0, None, "no earlier attempt has run")
+
+
+class Lineage(Value):
+    """The checkpoints of one instance. The defaults describe one that has left none.
+
+    Attributes:
+        checkpoints: Those from which an attempt may still resume, oldest first.
+        resumptions: The recent choices, oldest first.
+        offered: The holders from which the newest attempt fetches its checkpoint.
+        gap: Why the newest of `checkpoints` lacks the latest work, or "".
+    """
+
+    job: JobName
+    number: int
+    checkpoints: tuple[Checkpoint, ...] = ()
+    resumptions: tuple[Resumption, ...] = (_FIRST_START,)
+    offered: Holders = ()
+    gap: str = _FIRST_START.note
+
+    def find(self, attempt: int | None) -> Checkpoint | None:
+        """Return the checkpoint that this attempt has left, if it is still kept."""
+        return next((kept for kept in self.checkpoints if kept.attempt == attempt), None)
+
+    def resumption_of(self, attempt: int) -> Resumption:
+        for resumption in reversed(self.resumptions):
+            if resumption.first_attempt <= attempt:
+                return resumption
+        return UNKNOWN_RESUMPTION
+
+
+class Group(NamedTuple):
+    """The checkpoints of one job that are in no store, and on the same agents."""
+
+    job: JobName
+    holders: Holders
+
+
+@dataclass(slots=True)
+class CheckpointTable:
+    """The checkpoints of the listed jobs.
+
+    Attributes:
+        lineages: By job and number. An instance has an entry once an attempt has run and ended.
+        unstored: The instance number and the attempt of each member of each `Group`.
+        groups_on: The groups of each agent, so that a drain need not look at each checkpoint.
+    """
+
+    lineages: dict[JobName, dict[int, Lineage]] = field(default_factory=dict)
+    unstored: dict[JobName, dict[Holders, dict[tuple[int, int], None]]] = field(
+        default_factory=dict
+    )
+    groups_on: dict[AgentId, dict[Group, None]] = field(default_factory=dict)
+
+    def of(self, job: JobName, number: int) -> Lineage:
+        return self.lineages.get(job, {}).get(number) or Lineage(job, number)
+
+    def members_of(self, group: Group) -> dict[tuple[int, int], None]:
+        return self.unstored.get(group.job, {}).get(group.holders, {})
+
+    def put(self, lineage: Lineage) -> None:
+        before = self.of(lineage.job, lineage.number)
+        if lineage == before:
+            return
+        self.lineages.setdefault(lineage.job, {})[lineage.number] = lineage
+        for checkpoint in before.checkpoints:
+            if not checkpoint.is_stored and checkpoint not in lineage.checkpoints:
+                self._unindex(lineage, checkpoint)
+        for checkpoint in lineage.checkpoints:
+            if not checkpoint.is_stored and checkpoint not in before.checkpoints:
+                self._index(lineage, checkpoint)
+
+    def forget(self, job: JobName) -> None:
+        self.lineages.pop(job, None)
+        for holders in list(self.unstored.get(job, ())):
+            self._drop_group(Group(job, holders))
+
+    def _index(self, lineage: Lineage, checkpoint: Checkpoint) -> None:
+        groups = self.unstored.setdefault(lineage.job, {})
+        add_key(groups, checkpoint.holders, (lineage.number, checkpoint.attempt))
+        for agent_id in checkpoint.holders:
+            add_key(self.groups_on, agent_id, Group(lineage.job, checkpoint.holders))
+
+    def _unindex(self, lineage: Lineage, checkpoint: Checkpoint) -> None:
+        group = Group(lineage.job, checkpoint.holders)
+        members = self.members_of(group)
+        del members[lineage.number, checkpoint.attempt]
+        if not members:
+            self._drop_group(group)
+
+    def _drop_group(self, group: Group) -> None:
+        drop_key(self.unstored, group.job, group.holders)
+        for agent_id in group.holders:
+            drop_key(self.groups_on, agent_id, group)
