@@ -12,18 +12,21 @@ from trimast.local.processes import is_alive
 
 KILLS = 12
 SEED = 20
+WRITES_PER_KILL_MIN = 4
 
 
 async def write_while_masters_die(cluster: ClusterFile, random: Random) -> list[str]:
     """Writes while leaders and followers are killed at random times. A quorum always remains."""
     client = RegistryClient(cluster)
     killing_is_over = asyncio.Event()
+    acknowledgements = asyncio.Semaphore(0)
 
     async def write_on() -> None:
         for number in itertools.count():
             if killing_is_over.is_set():
                 return
-            await client.write(f"w-{number}")
+            if await client.write(f"w-{number}"):
+                acknowledgements.release()
 
     async def kill_on() -> None:
         for _ in range(KILLS):
@@ -33,6 +36,9 @@ async def write_while_masters_die(cluster: ClusterFile, random: Random) -> list[
             if dead:
                 start_one(current, dead[0].id)
             else:
+                # On a busy machine, the kills could otherwise outrun the restarts.
+                for _ in range(WRITES_PER_KILL_MIN):
+                    await acknowledgements.acquire()
                 kill_member(current, random.choice(current.masters).id)
         killing_is_over.set()
 
