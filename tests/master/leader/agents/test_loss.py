@@ -231,7 +231,7 @@ def test_a_framework_learns_that_its_task_is_gone() -> None:
     cluster.feed(AgentDisconnected(LINK))
     cluster.wait(LOST_MS)
     cluster.feed(CommandRequested(1, RemoveAgent(AGENT)))
-    cluster.wait(1_000)
+    cluster.wait(cluster.settings.tick_ms + 100)  # Tasks that are due together take turns.
     task = cluster.registry.tasks[TaskKey(FRAMEWORK, TASK)]
     assert [report.state for report in task.reports][-1] is TaskState.GONE_BY_OPERATOR
     assert AGENT not in cluster.registry.agents

@@ -7,6 +7,7 @@ import pytest
 from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.leader.led_cluster import SETTINGS
 from tests.harness.leader.stored_jobs import await_eviction, keep_few_jobs
+from trimast.master.leader.jobs import eviction
 from trimast.master.leader.jobs.preemption import PREEMPT_AFTER_MS
 from trimast.master.leader.jobs.reservations import RESERVE_AFTER_MS
 from trimast.master.registry.agents import DrainAgent
@@ -83,6 +84,7 @@ def test_the_result_of_a_job_outlives_its_place_in_the_list(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     keep_few_jobs(monkeypatch, listed=2, past=10)
+    monkeypatch.setattr(eviction, "RETRYABLE_JOBS_MAX", 0)
     cluster = JobCluster()
     cluster.connect("a1")
     for name in ("first", "second", "third", "fourth"):
