@@ -17,6 +17,7 @@ from trimast.master.api.router import Call, Count, route
 from trimast.master.api.sandbox_routes import SandboxRoutes
 from trimast.master.views.agent_names import agent_name_of, hostname_of
 from trimast.master.views.attempts import InstanceStates, locate_attempt
+from trimast.master.views.failure_groups import item_of
 from trimast.model.access import Verb
 from trimast.output.protocol import FileRange
 from trimast.process.fair_slots import FairSlots
@@ -68,6 +69,7 @@ class InstanceOutput:
         omitted_lines: The number of earlier (matching) lines that were read but are left out.
         unread_bytes: The number of bytes at the start of the file that were not read or searched.
         error: Why the file could not be read, or "".
+        item: The item or the parameters of its instance, as in the list of instances.
     """
 
     number: int
@@ -80,6 +82,7 @@ class InstanceOutput:
     omitted_lines: int
     unread_bytes: int
     error: str
+    item: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -234,6 +237,7 @@ class LogRoutes:
             omitted_lines=omitted,
             unread_bytes=unread,
             error=error,
+            item=item_of(found.job, location.numbers[0]),
         )
 
 

@@ -13,6 +13,7 @@ from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.state import RegistryState
 from trimast.master.views.attempts import AttemptRow
 from trimast.master.views.failure_groups import FailureGroup
+from trimast.master.views.job_report import JobReport
 from trimast.master.views.job_rows import (
     HIDDEN_FAILURES,
     InstanceRow,
@@ -41,16 +42,20 @@ def without_output(job: JobRecord, rows: list[_Row]) -> list[_Row]:
 
 def _redact_row(row: _Row) -> _Row:
     if isinstance(row, InstanceRow):
-        return replace(row, message="", restart_reason="", last_error_line="", item="")
+        return replace(
+            row, message="", restart_reason="", last_error_line="", item="", parameters={}
+        )
     if isinstance(row, FailureGroup):
         return replace(row, message=str(row.reason), last_error_line="", item="")
-    return replace(row, message=str(row.reason), last_error_line="", resume_note="")
+    return replace(
+        row, message=str(row.reason), last_error_line="", resume_note="", item="", parameters={}
+    )
 
 
 def redact_task(row: TaskRow, owner: str) -> TaskRow:
     if may_read_output(owner):
         return row
-    return replace(row, message="")
+    return replace(row, message="", item="")
 
 
 def redact_job(registry: RegistryState, job: JobRecord, row: JobRow) -> JobRow:
@@ -76,6 +81,17 @@ def redact_details(registry: RegistryState, job: JobRecord, details: JobDetails)
         attempts=without_output(job, details.attempts),
         rollout=rollout,
     )
+
+
+def redact_report(job: JobRecord, report: JobReport) -> JobReport:
+    if may_read_output(job.owner):
+        return report
+    durations = report.durations
+    if durations is not None:
+        stragglers = [replace(straggler, item="") for straggler in durations.stragglers]
+        durations = replace(durations, stragglers=stragglers)
+    groups = without_output(job, report.failure_groups)
+    return replace(report, failure_groups=groups, durations=durations)
 
 
 def redact_summary(summary: JobSummary) -> JobSummary:

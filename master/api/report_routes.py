@@ -14,7 +14,7 @@ from trimast.auth.principal import current_principal, current_user
 from trimast.master.api.errors import ApiError
 from trimast.master.api.jobs.routes import find_job, find_like, refresh_job
 from trimast.master.api.pages import Listing, PageRequest
-from trimast.master.api.redaction import may_read_output, without_output
+from trimast.master.api.redaction import may_read_output, redact_report, without_output
 from trimast.master.api.router import Call, Count, route
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.records import TaskRecord
@@ -28,6 +28,8 @@ from trimast.master.views.job_report import JobReport, report_job
 from trimast.master.views.job_rows import InstanceRow, count_calls, instance_row
 from trimast.master.views.timeline import Timeline, build_timeline
 from trimast.model.access import Verb
+from trimast.model.jobs.info import items_of
+from trimast.model.jobs.items import JobItems
 from trimast.model.status_update import CallCounts
 from trimast.process.clock import wall_ms
 from trimast.process.event_loop import run_in_slices
@@ -134,8 +136,7 @@ class ReportRoutes:
         timing = report.timing
         left_ms = timing.left_ms and max(0, timing.left_ms - age_ms)
         timing = dataclasses.replace(timing, elapsed_ms=timing.elapsed_ms + age_ms, left_ms=left_ms)
-        groups = without_output(job, report.failure_groups)
-        return dataclasses.replace(report, failure_groups=groups, timing=timing)
+        return redact_report(job, dataclasses.replace(report, timing=timing))
 
     @route("GET", "/v1/jobs/{name}/definition", Verb.VIEW)
     async def define_job(self, call: Call, name: str) -> JobDefinition:
@@ -148,6 +149,18 @@ class ReportRoutes:
         may_read = may_read_output(job.owner)
         may_control = current_principal().validate_permission(Verb.CONTROL, job.owner) is None
         return JobDefinition(define_job(job, may_read_output=may_read), may_read, may_control)
+
+    @route("GET", "/v1/jobs/{name}/items", Verb.VIEW)
+    async def show_job_items(self, call: Call, name: str) -> JobItems:
+        """Show the items or parameters of all instances, or none if you may not read their output.
+
+        Args:
+            name: The name of the job, or `last`.
+        """
+        job = find_job(call, name)
+        if not may_read_output(job.owner):
+            return JobItems()
+        return items_of(job.info)
 
     @route("GET", "/v1/jobs/{name}/instances", Verb.VIEW)
     async def list_instances(

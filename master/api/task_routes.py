@@ -67,7 +67,7 @@ class TaskDetails:
         hostname: The address of its agent, or "".
         agent_name: The host name of the agent's machine if that is known, and otherwise `hostname`.
         command: Its command, or "" if the caller may not read its output.
-        events: The latest changes of its state, oldest first.
+        events: The latest 200 changes of its state, oldest first.
         attempt: The record of a finished task of a job, or null.
         may_read_output: Whether the caller may read its output and files.
         may_control: Whether the caller may kill and pause it.

@@ -1,7 +1,7 @@
 """Views of the attempts of a job: their records, and where their output is."""
 
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from trimast.master.registry.checkpoints.table import UNKNOWN_RESUMPTION
@@ -10,8 +10,10 @@ from trimast.master.registry.jobs.history import version_of_attempt
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.state import RegistryState
 from trimast.master.views.agent_names import agent_name_of, hostname_of
+from trimast.master.views.failure_groups import item_of
 from trimast.model.ids import AgentId, TaskId
-from trimast.model.jobs.info import task_id_of
+from trimast.model.jobs.info import items_of, task_id_of
+from trimast.model.jobs.items import Parameter
 from trimast.model.jobs.start_error import StartError
 
 INSTANCES_SHOWN: Final = 100
@@ -51,6 +53,8 @@ class AttemptRow:
         resumed_from: The attempt whose checkpoint it was given, or null.
         resume_note: Why it was given no checkpoint, an older one or an empty one. It is "" in a
             job without `checkpoint`, and if the masters no longer know what the attempt was given.
+        item: The item or the parameters of its instance, as in the list of instances.
+        parameters: The parameters of its instance by name.
     """
 
     number: int
@@ -75,6 +79,8 @@ class AttemptRow:
     version: int | None = None
     resumed_from: int | None = None
     resume_note: str = ""
+    item: str = ""
+    parameters: dict[str, Parameter] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -230,6 +236,8 @@ def attempt_row(
         version=version_of_attempt(job, attempt.attempt),
         resumed_from=resumption.source,
         resume_note=resumption.note,
+        item=item_of(job, attempt.number),
+        parameters=items_of(job.info).values_of(attempt.number),
     )
 
 

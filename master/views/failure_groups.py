@@ -1,6 +1,5 @@
 """Groups the failed attempts of a job by their cause."""
 
-import re
 from collections import Counter
 from collections.abc import Generator, Hashable
 from dataclasses import dataclass, field
@@ -11,12 +10,12 @@ from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.state import RegistryState
 from trimast.master.views.agent_names import agent_name_of, hostname_of
 from trimast.model.ids import AgentId
+from trimast.model.jobs.error_lines import mask_varying_parts
+from trimast.model.jobs.info import items_of
 
 GROUPS_MAX: Final = 20
 AGENTS_SHOWN: Final = 5
 NUMBERS_SHOWN: Final = 20
-_VARIABLE: Final = re.compile(r"\b(?=[a-f]*[0-9])[0-9a-f]{8,}\b|0x[0-9a-f]+|[0-9]+")
-"""Matches the ids, addresses and numbers that differ between messages with the same cause."""
 _BY_MESSAGE: Final = (EndReason.NEVER_STARTED, EndReason.UPLOAD_FAILED, EndReason.OUTPUT_MISSING)
 
 
@@ -41,7 +40,7 @@ class AgentCount:
 class FailureGroup:
     """Attempts that ended for the same reason, with the same status and last line of stderr.
 
-    Numbers in that line may differ.
+    Numbers and temporary names in that line may differ.
 
     Attributes:
         count: The number of instances that have failed like this.
@@ -54,7 +53,7 @@ class FailureGroup:
             the job's output.
         number: The instance of an example. It is one that has failed, unless `count` is 0.
         attempt: The attempt of the example.
-        item: The item or array index of the example, or "" if the job has none.
+        item: The item, array index or parameters of the example, or "" if the job has none.
         numbers: The first 20 of the instances that have failed.
         agents: The five agents with the most of these attempts.
         agent_count: The number of agents with such attempts.
@@ -78,9 +77,9 @@ class FailureGroup:
 def cause_of(attempt: Attempt) -> Hashable:
     """Return a value that is equal for the attempts of one group."""
     if attempt.reason in (EndReason.EXITED, EndReason.SIGNALLED):
-        line = _VARIABLE.sub("0", attempt.last_error_line)
+        line = mask_varying_parts(attempt.last_error_line)
         return attempt.reason, attempt.exit_code, attempt.signal, line
-    message = attempt.reason in _BY_MESSAGE and _VARIABLE.sub("0", attempt.message)
+    message = attempt.reason in _BY_MESSAGE and mask_varying_parts(attempt.message)
     return attempt.reason, attempt.is_stopped_before_start, message
 
 
@@ -127,6 +126,10 @@ class FailureCounter:
         if is_deciding and len(tally.numbers) < NUMBERS_SHOWN:
             tally.numbers.append(number)
 
+    @property
+    def group_count(self) -> int:
+        return sum(1 for tally in self._by_cause.values() if tally.agents)
+
     def groups(self, registry: RegistryState, job: JobRecord) -> list[FailureGroup]:
         """Return the largest groups, largest first."""
         tallies = [tally for tally in self._by_cause.values() if tally.agents]
@@ -160,9 +163,7 @@ def _group(registry: RegistryState, job: JobRecord, tally: _Tally) -> FailureGro
 
 
 def item_of(job: JobRecord, number: int) -> str:
-    if number < len(job.info.run.items):
-        return job.info.run.items[number]
-    return ""
+    return items_of(job.info).describe(number)
 
 
 def select_like(
@@ -184,3 +185,10 @@ def select_like(
         found += (number for number, ending in failed if is_alike[ending])
         yield
     return found
+
+
+def name_instance(job: JobRecord, number: int) -> str:
+    """Return a phrase such as "instance 3 with rate=0.1"."""
+    if item := item_of(job, number):
+        return f"instance {number} with {item}"
+    return f"instance {number}"

@@ -15,6 +15,7 @@ from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.retention import truncate_task
 from trimast.master.registry.state import RegistryState
 from trimast.master.views.attempts import InstanceStates
+from trimast.master.views.failure_groups import item_of
 from trimast.master.views.rows import TaskRow
 from trimast.model.ids import TaskId
 from trimast.model.jobs.info import JOBS, InstanceId, task_id_of
@@ -57,6 +58,7 @@ class FinishedTask(NamedTuple):
             message="" if attempt.is_success else attempt.message,
             unacknowledged=0,
             paused=False,
+            item=item_of(job, attempt.number),
         )
 
     def to_record(self) -> TaskRecord:

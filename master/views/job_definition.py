@@ -8,7 +8,7 @@ from trimast.master.registry.jobs.images import current_image, find_pin, pinned_
 from trimast.master.registry.jobs.records import JobRecord, VersionRecord
 from trimast.model.jobs.choices import COUNT_MAX, KILL_GRACE_S, OomPolicy
 from trimast.model.jobs.image_reference import is_tag
-from trimast.model.jobs.info import JobInfo, JobPolicy
+from trimast.model.jobs.info import JobInfo, JobPolicy, items_of
 from trimast.model.jobs.parser import OPTION_FIELDS
 from trimast.model.jobs.process_options import DEFAULT_OPTIONS, ProcessOptions
 from trimast.model.jobs.provenance import decode_provenance
@@ -183,6 +183,7 @@ def _describe_command(info: JobInfo) -> dict[str, Any]:
     check = info.run.template.health_check
     probe = check and check.check.probe
     health = probe and {"http": probe.path, "command": probe.command and probe.command.value}
+    shown_items = range(min(len(info.run.items), ITEMS_SHOWN))
     command_key = "command" if command.value else "args"
     command_line = command.value if command.shell else list(command.arguments)
     return {
@@ -195,6 +196,7 @@ def _describe_command(info: JobInfo) -> dict[str, Any]:
             {"name": use.name, "env": use.variable or None, "file": use.file or None}
             for use in info.run.secrets
         ],
-        "items": [item[:CHARS_MAX] for item in info.run.items[:ITEMS_SHOWN]],
+        "items": [items_of(info).describe(number)[:CHARS_MAX] for number in shown_items],
+        "omitted_items": len(info.run.items) - len(shown_items),
         "health": health and ({key: value for key, value in health.items() if value} or "tcp"),
     }

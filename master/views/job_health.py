@@ -8,6 +8,7 @@ from trimast.master.leader.failure_memory import FailureMemory, Scope
 from trimast.master.registry.jobs.lifecycle import HEALTHY_MS
 from trimast.master.registry.jobs.records import CronState, Instance, JobRecord, JobState
 from trimast.master.registry.state import RegistryState
+from trimast.master.views.failure_groups import name_instance
 from trimast.master.views.orphans import is_forbidden
 from trimast.model.ids import JobName, TaskKey
 from trimast.model.jobs.info import JOBS, task_id_of
@@ -104,14 +105,16 @@ def describe_wait(registry: RegistryState, job: JobRecord, *, with_messages: boo
         if task.latest is None or task.kill is not None:
             continue
         if with_messages:
-            return f"{task.latest.message} (instance {task.instance_id.number} on {task.agent_id})"
+            which = name_instance(job, task.instance_id.number)
+            return f"{task.latest.message} ({which} on {task.agent_id})"
         return WAITING_TO_START if task.state is TaskState.STARTING else WAITING_TO_UPLOAD
     for number in islice(jobs.waiting.get(name, ()), _EXAMINED_MAX):
         instance = jobs.instances[name][number]
         if not instance.is_start_postponed:
             continue
         if with_messages:
-            return f"{instance.restart_reason} (instance {number}, which has returned to the queue)"
+            which = name_instance(job, number)
+            return f"{instance.restart_reason} ({which}, which has returned to the queue)"
         return WAITING_TO_START
     return ""
 

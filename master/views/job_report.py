@@ -19,7 +19,7 @@ from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.state import RegistryState
 from trimast.master.views.agent_names import agent_name_of, hostname_of
 from trimast.master.views.attempts import InstanceStates
-from trimast.master.views.failure_groups import FailureCounter, FailureGroup
+from trimast.master.views.failure_groups import FailureCounter, FailureGroup, item_of
 from trimast.model.ids import AgentId, TaskKey
 from trimast.model.jobs.info import JOBS, task_id_of
 from trimast.model.status_update import CallCounts
@@ -50,6 +50,7 @@ class Straggler:
         agent_name: The host name of the agent's machine if that is known, and otherwise `hostname`.
         run_ms: How long it took, or has run so far.
         is_running: Whether it still runs.
+        item: The item or the parameters of its instance, as in the list of instances.
     """
 
     number: int
@@ -59,6 +60,7 @@ class Straggler:
     agent_name: str
     run_ms: int
     is_running: bool
+    item: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,7 +77,8 @@ class Durations:
         max_ms: The longest run time.
         bounds_ms: The bounds of the bins of a histogram, which has one bin fewer.
         bins: The number of instances in each bin.
-        stragglers: The slowest attempts, including running ones, slowest first.
+        stragglers: The five slowest attempts, including running ones, slowest first.
+        has_more_stragglers: Whether `stragglers` leaves some out.
     """
 
     count: int
@@ -86,6 +89,7 @@ class Durations:
     bounds_ms: list[int]
     bins: list[int]
     stragglers: list[Straggler]
+    has_more_stragglers: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,6 +149,7 @@ class JobReport:
     Attributes:
         at_ms: The time of the summary, in milliseconds since the Unix epoch.
         failure_groups: The 20 largest groups of failures, largest first.
+        failure_group_count: The number of all groups.
         durations: The run times, or null if no instance is done.
         timing: The pace, and the time left.
         sizing: The requested and used resources.
@@ -157,6 +162,7 @@ class JobReport:
     timing: Timing
     sizing: Sizing
     grid: Grid
+    failure_group_count: int
 
 
 @dataclass(slots=True)
@@ -199,10 +205,10 @@ class _Totals:
         self.sample += times[-self.done % stride :: stride]
         self.done += len(times)
         self.shortest_ms = min(self.shortest_ms, *times)
-        if len(self.slowest) < STRAGGLERS_MAX or max(times) > self.slowest[0][0]:
+        if len(self.slowest) <= STRAGGLERS_MAX or max(times) > self.slowest[0][0]:
             for span in successes:
                 candidate = (span.run_ms, span.number, span.attempt, span.agent_id)
-                if len(self.slowest) < STRAGGLERS_MAX:
+                if len(self.slowest) <= STRAGGLERS_MAX:
                     heappush(self.slowest, candidate)
                 else:
                     heappushpop(self.slowest, candidate)
@@ -264,7 +270,8 @@ def report_job(
     return JobReport(
         at_ms=now_ms,
         failure_groups=groups,
-        durations=_describe_durations(registry, totals, list(zip(ages, running, strict=True))),
+        failure_group_count=failures.group_count,
+        durations=_describe_durations(registry, job, totals, list(zip(ages, running, strict=True))),
         timing=_describe_timing(
             job=job,
             totals=totals,
@@ -289,7 +296,10 @@ def started_at_ms(task: TaskRecord) -> int:
 
 
 def _describe_durations(
-    registry: RegistryState, totals: _Totals, running: Sequence[tuple[int, TaskRecord]]
+    registry: RegistryState,
+    job: JobRecord,
+    totals: _Totals,
+    running: Sequence[tuple[int, TaskRecord]],
 ) -> Durations | None:
     if not totals.done:
         return None
@@ -304,7 +314,7 @@ def _describe_durations(
         round(bisect_left(sample, bound - 0.5) * totals.done / len(sample)) for bound in bounds
     ]
     slowest = [(*finished, False) for finished in totals.slowest]
-    for age_ms, task in nlargest(STRAGGLERS_MAX, running, key=lambda pair: pair[0]):
+    for age_ms, task in nlargest(STRAGGLERS_MAX + 1, running, key=lambda pair: pair[0]):
         instance = task.instance_id
         slowest.append((age_ms, instance.number, instance.attempt, task.agent_id, True))
     stragglers = [
@@ -316,8 +326,9 @@ def _describe_durations(
             agent_name=agent_name_of(registry, agent),
             run_ms=round(run_ms),
             is_running=is_running,
+            item=item_of(job, number),
         )
-        for run_ms, number, attempt, agent, is_running in nlargest(STRAGGLERS_MAX, slowest)
+        for run_ms, number, attempt, agent, is_running in sorted(slowest, reverse=True)
         if run_ms >= max(2 * median, median + 1_000)
     ]
     bins = [high - low for low, high in pairwise(ranks)]
@@ -329,7 +340,8 @@ def _describe_durations(
         max_ms=longest,
         bounds_ms=bounds,
         bins=bins,
-        stragglers=stragglers,
+        stragglers=stragglers[:STRAGGLERS_MAX],
+        has_more_stragglers=len(stragglers) > STRAGGLERS_MAX,
     )
 
 

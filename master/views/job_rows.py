@@ -30,7 +30,8 @@ from trimast.master.views.job_report import started_at_ms
 from trimast.master.views.rollouts import Rollout, describe_rollout
 from trimast.master.views.service_addresses import InstanceAddress, address_of, serving_task
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
-from trimast.model.jobs.info import JOBS, ports_of, task_id_of
+from trimast.model.jobs.info import JOBS, items_of, ports_of, task_id_of
+from trimast.model.jobs.items import Parameter
 from trimast.model.jobs.results import describe_mixed_inputs
 from trimast.model.jobs.start_error import StartError
 from trimast.model.strings import pluralize
@@ -141,7 +142,9 @@ class InstanceRow:
             users who may not read the job's output.
         hostname: The address of its agent, or "".
         agent_name: The host name of the agent's machine if that is known, and otherwise `hostname`.
-        item: Its array index or item. It is "" without one, and for users who may not read output.
+        item: Its array index, its item, or its parameters as in `rate=0.1 seed=3`. It is ""
+            without any, and for users who may not read output.
+        parameters: Its parameters by name. They are hidden like `item`.
         started_at_ms: The start of its running or deciding attempt, or null.
         ended_at_ms: The end of its deciding attempt, or null.
         peak_memory_bytes: The most memory that its deciding attempt used, or null.
@@ -177,6 +180,7 @@ class InstanceRow:
     agent_key: str | None = None
     reason: EndReason | None = None
     start_error: StartError | None = None
+    parameters: dict[str, Parameter] = dataclasses.field(default_factory=dict)
 
 
 _QUEUED_ROW: Final = JobRow(
@@ -331,7 +335,16 @@ def open_instances(
     is_new = bool(job.unstarted) and job.is_unstarted(only) and not job.cancelled
     if not is_new:
         return []
-    return [InstanceRow(only, TaskId(""), "waiting", AgentId(""), item=item_of(job, only))]
+    return [
+        InstanceRow(
+            only,
+            TaskId(""),
+            "waiting",
+            AgentId(""),
+            item=item_of(job, only),
+            parameters=items_of(job.info).values_of(only),
+        )
+    ]
 
 
 def instance_row(registry: RegistryState, job: JobRecord, number: int) -> InstanceRow:
@@ -344,8 +357,15 @@ def instance_row(registry: RegistryState, job: JobRecord, number: int) -> Instan
     if state == "waiting" and job.schedule is None:  # It is beyond a lowered `count`.
         state = "cancelled"
     exit_code = 0 if state == "done" else None
-    item = item_of(job, number)
-    return InstanceRow(number, TaskId(""), state, AgentId(""), exit_code=exit_code, item=item)
+    return InstanceRow(
+        number,
+        TaskId(""),
+        state,
+        AgentId(""),
+        exit_code=exit_code,
+        item=item_of(job, number),
+        parameters=items_of(job.info).values_of(number),
+    )
 
 
 def _decided_row(registry: RegistryState, job: JobRecord, attempt: Attempt) -> InstanceRow:
@@ -364,6 +384,7 @@ def _decided_row(registry: RegistryState, job: JobRecord, attempt: Attempt) -> I
         hostname=hostname_of(registry, attempt.agent_id),
         agent_name=agent_name_of(registry, attempt.agent_id),
         item=item_of(job, attempt.number),
+        parameters=items_of(job.info).values_of(attempt.number),
         started_at_ms=attempt.ended_at_ms - attempt.run_ms,
         ended_at_ms=attempt.ended_at_ms,
         peak_memory_bytes=attempt.peak_memory_bytes or None,
@@ -423,7 +444,7 @@ class JobDetails:
     Attributes:
         job: The job, as in the list of jobs.
         instances: The unfinished instances with the lowest numbers, at most 100.
-        failures: The most recent failures, oldest first.
+        failures: The most recent failures, oldest first; at most 100.
         successes: Those of the first 100 instances that are done.
         attempts: The finished attempts, if the job or the request has only one instance.
         addresses: The `host:port` of each running, healthy instance.
@@ -431,6 +452,8 @@ class JobDetails:
         request_id: The `request_id` of the latest submission that took effect, or "".
         schedule: The runs of a cron job, or null.
         rollout: The rolling update of a service, or null.
+        omitted: How many entries `instances`, `failures` and `successes` each lack, if any. The
+            list of instances has all of them. A `brief` response counts nothing.
     """
 
     job: JobRow
@@ -443,6 +466,7 @@ class JobDetails:
     request_id: str
     schedule: Schedule | None
     rollout: Rollout | None
+    omitted: dict[str, int] = dataclasses.field(default_factory=dict)
 
 
 def job_details(
@@ -473,7 +497,7 @@ def job_details(
     attempts: Iterable[AttemptRow] = []
     if number is not None:
         attempts = attempt_rows(registry, job, range(number, number + 1))
-    return dataclasses.replace(
+    details = dataclasses.replace(
         brief_details(state, job, now_ms),
         instances=open_instances(registry, job, only),
         failures=[_decided_row(registry, job, attempt) for attempt in failures],
@@ -481,6 +505,21 @@ def job_details(
         attempts=list(attempts),
         addresses=[address.first for address in addresses if only in (None, address.number)],
     )
+    if only is not None:
+        return details
+    return dataclasses.replace(details, omitted=_count_omitted(details))
+
+
+def _count_omitted(details: JobDetails) -> dict[str, int]:
+    if details.job.is_cron:
+        return {}
+    row = details.job
+    counts = {
+        "instances": row.running + row.unreachable + row.waiting - len(details.instances),
+        "failures": row.failed - len(details.failures),
+        "successes": row.done - len(details.successes),
+    }
+    return {name: count for name, count in counts.items() if count > 0}
 
 
 def brief_details(state: LeaderState, job: JobRecord, now_ms: int) -> JobDetails:
@@ -516,6 +555,7 @@ def _open_row(
             message,
             restart_reason=instance.restart_reason,
             item=item_of(job, number),
+            parameters=items_of(job.info).values_of(number),
             failures=instance.failures,
         )
     if instance.stopping:
@@ -542,6 +582,7 @@ def _open_row(
         hostname=hostname_of(registry, task.agent_id),
         agent_name=agent_name_of(registry, task.agent_id),
         item=item_of(job, number),
+        parameters=items_of(job.info).values_of(number),
         started_at_ms=None if instance.is_prefetched else started_at_ms(task),
         address="" if address is None else address.first,
         version=instance.version,

@@ -7,12 +7,13 @@ from trimast.master.leader.state import LeaderState
 from trimast.master.registry.records import AgentRecord, FrameworkRecord, FrameworkState, TaskRecord
 from trimast.master.registry.state import RegistryState
 from trimast.master.views.agents.health import describe_health
+from trimast.master.views.failure_groups import item_of
 from trimast.model.agent import MachineUsage
 from trimast.model.agent_link import NO_MACHINE_REPORT, MachineReport
 from trimast.model.attributes import format_attributes
 from trimast.model.disk_use import DiskUse, UserDiskUse
 from trimast.model.framework import Offer
-from trimast.model.ids import AgentId, FrameworkId, OfferId, TaskId
+from trimast.model.ids import JOBS, AgentId, FrameworkId, OfferId, TaskId
 from trimast.model.resources import Resources
 from trimast.model.task_lifecycle import TaskState
 
@@ -134,6 +135,7 @@ class TaskRow:
         paused: Whether its agent last reported it as paused.
         unacknowledged: The number of status updates that its framework has not acknowledged.
         gpus: The numbers of its GPUs.
+        item: The item or the parameters of its instance, as in the list of instances.
     """
 
     id: TaskId
@@ -149,6 +151,7 @@ class TaskRow:
     unacknowledged: int
     paused: bool
     gpus: str = ""
+    item: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -266,4 +269,15 @@ def task_row(registry: RegistryState, task: TaskRecord) -> TaskRow:
         unacknowledged=len(task.reports),
         paused=state is TaskState.RUNNING and latest is not None and latest.is_paused,
         gpus=task.gpus,
+        item=_find_item(registry, task),
     )
+
+
+def _find_item(registry: RegistryState, task: TaskRecord) -> str:
+    if task.framework_id != JOBS:
+        return ""
+    instance = task.instance_id
+    job = registry.jobs.find(instance.job)
+    if job is None or job.index > task.fence:  # A later job has taken the name.
+        return ""
+    return item_of(job, instance.number)

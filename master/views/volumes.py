@@ -96,8 +96,11 @@ def explain_volumes(state: LeaderState, job: JobRecord) -> Iterator[str]:
     numbers = [number for number in islice(unfinished, PINNED_MAX) if number < info.count]
     blocked = Pins(state, info, numbers).blocked
     explained = (_explain_instance(state, job, number, blocked.get(number)) for number in numbers)
-    for lines in islice(filter(None, explained), EXPLAINED_MAX):
+    waiting = filter(None, explained)
+    for lines in islice(waiting, EXPLAINED_MAX):
         yield from lines
+    if any(waiting):
+        yield "more instances depend on their volumes; see: trimast volume list"
 
 
 def _explain_instance(

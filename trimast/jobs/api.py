@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from trimast.jobs.description import check_description
-from trimast.jobs.environment import inherits_environment
+from trimast.jobs.environment import inherits_environment, list_parameters
 from trimast.jobs.environments.attachment import attach_sources, detach_environment
 from trimast.jobs.environments.sources import (
     adopt_launcher_options,
@@ -21,6 +21,7 @@ from trimast.jobs.recipe import record_recipe
 from trimast.jobs.script_files import find_copied_script, refuse_directives
 from trimast.model.identity import IdentityKind
 from trimast.model.jobs.choices import PROVENANCE_NOT_KEPT, RETRY_NEEDS_UPGRADE
+from trimast.model.jobs.items import JobItems
 from trimast.model.jobs.names import LAST
 from trimast.net.api_client import (
     ABSENT_AGENT_STATES,
@@ -93,7 +94,7 @@ class JobApi:
         try:
             return self._submit_once(body, check_index, owner)
         except MasterOutdated as error:
-            if not body.get("environment"):
+            if not body.get("environment") or list_parameters(body):
                 raise
             if not is_environment_optional(fields):
                 raise InvalidRequest(f"requirements: {error}") from None
@@ -148,6 +149,8 @@ class JobApi:
         except InvalidRequest as error:
             if body.get("environment") and old_messages.is_environment_unknown(str(error)):
                 raise MasterOutdated("environments need release 1.1 on all masters") from None
+            if list_parameters(body) and old_messages.are_parameters_unknown(str(error)):
+                raise InvalidRequest("parameters need release 1.2 on all masters") from None
             if "provenance" not in body or not old_messages.is_provenance_unknown(str(error)):
                 raise
             older_body = {field: value for field, value in body.items() if field != "provenance"}
@@ -178,6 +181,24 @@ class JobApi:
     def instance(self, name: str, number: int) -> InstanceRow:
         row: InstanceRow = self.api.get(_path(name, number))
         return row
+
+    def list_failures(self, shown: JobDetails) -> list[InstanceRow]:
+        """Return all failures of a whole job, oldest first. `shown` has only the most recent."""
+        if len(shown["failures"]) >= shown["job"]["failed"]:
+            return shown["failures"]
+        path = f"{_path(shown['job']['name'])}/instances"
+        rows: Iterator[InstanceRow] = self.api.list(path, state="failed")
+        return sorted(rows, key=lambda row: row["ended_at_ms"] or 0)
+
+    def items(self, name: str) -> JobItems:
+        """Return the items or parameters of all instances. Masters before release 1.2 give none."""
+        try:
+            found = self.api.get(f"{_path(name)}/items")
+        except NotFound as error:
+            if error.subcode is ErrorReason.JOB_UNKNOWN:
+                raise
+            return JobItems()
+        return JobItems(found["parameters"], found["items"])
 
     def attempts(self, name: str, number: int | None = None) -> list[AttemptRow]:
         """Return the `AttemptRow`s of the job, or of one instance."""

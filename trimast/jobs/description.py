@@ -21,6 +21,7 @@ RESERVED_BY_MAP: Final = (
     "command",
     "count",
     "array",
+    "grid",
     "calls",
     "service",
     "gang",
@@ -28,7 +29,16 @@ RESERVED_BY_MAP: Final = (
     "oom_policy",
 )
 """The fields that `map` sets itself, or that do not apply to calls."""
-RESERVED_BY_DASK: Final = ("array", "count", "cron", "gang", "items", "kill_signal", "service")
+RESERVED_BY_DASK: Final = (
+    "array",
+    "count",
+    "cron",
+    "gang",
+    "grid",
+    "items",
+    "kill_signal",
+    "service",
+)
 """The fields that do not apply to Dask workers."""
 FILE_NAME_HINT: Final = (
     "if it is the name of a file, let a shell on the agent find it: sh -c 'cat caf?.txt'"
@@ -115,6 +125,10 @@ _CLIENT_RULES: Final[Mapping[str, tuple[Callable[[Any], bool], str]]] = {
     "name": (lambda value: isinstance(value, str), "a string"),
     "cwd": (lambda value: isinstance(value, str), "a string"),
     "env": (_is_environment, "a mapping of names to strings"),
+    "grid": (
+        lambda value: isinstance(value, dict),
+        "a mapping such as {'seed': [1, 2]} (for rows, use `items`)",
+    ),
     "uris": (lambda value: _is_list_of(value, str | dict), "a list of strings or mappings"),
     "files": (_is_paths, "a list of paths such as ['run.sh', 'data/']"),
     "exclude": (_is_paths, "a list of patterns such as ['.git', '*.pyc']"),

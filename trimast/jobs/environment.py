@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from trimast.jobs.description import NONE, validate_utf8
+from trimast.model.jobs.braces import escape
 from trimast.model.jobs.choices import ENVIRONMENT_ARCHIVE
 from trimast.model.jobs.threads import OPENMP_LIMIT, THREAD_VARIABLES
 from trimast.model.strings import validate_argument
@@ -79,6 +80,7 @@ def inherit_environment(fields: Mapping[str, Any]) -> Mapping[str, Any]:
         variables = _environment()
     # A variable from which a secret was set would store its value in the job.
     hidden = _names_in_secrets(fields)
+    hidden.update(list_parameters(fields))
     inherited = {
         name: escape_placeholders(fields, value)
         for name, value in variables.items()
@@ -127,13 +129,20 @@ def resolve_cwd(fields: Mapping[str, Any]) -> str:
 
 def is_job_array(fields: Mapping[str, Any]) -> bool:
     """Return whether the masters will substitute an item for `{}` in this job."""
-    return bool(fields.get("items") or fields.get("array")) or fields.get("count") not in (None, 1)
+    return any(map(fields.get, ("items", "array", "grid"))) or fields.get("count") not in (None, 1)
+
+
+def list_parameters(fields: Mapping[str, Any]) -> list[str]:
+    """Return the names of a job's parameters. Masters validate the fields."""
+    items = fields.get("items")
+    first = items[0] if items and isinstance(items, list) else None
+    return [name for part in (first, fields.get("grid")) if isinstance(part, dict) for name in part]
 
 
 def escape_placeholders(fields: Mapping[str, Any], text: str) -> str:
-    """Protect a `{}` that the user has not written from being taken for a placeholder."""
+    """Protect braces that the user has not written from being taken for a placeholder."""
     if is_job_array(fields):
-        return text.replace("{}", "{{}}")
+        return escape(text, {"", *list_parameters(fields)})
     return text
 
 

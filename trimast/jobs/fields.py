@@ -279,7 +279,7 @@ class JobFields(_CommonFields, total=False):
     """The fields that `submit` accepts besides its named parameters."""
 
     cpus: float | None
-    """CPU of each instance, in cores. Default: `0.1`."""
+    """CPU of each instance, in cores. Default: `0.1`; with parameters: `1`."""
     memory: float | str | None
     """Memory that is reserved for each instance, in MiB. Example: `"2G"`. Default: 128, and more
     while the machine has room."""
@@ -293,8 +293,11 @@ class JobFields(_CommonFields, total=False):
     array: str | None
     """Run one instance per index, which replaces `{}`. A range may have a step (`0-100:10`), and a
     final `%4` runs at most 4 instances at a time. Example: `"1-30,45"`."""
-    items: Iterable[str | SupportsFloat] | None
-    """One value per instance, which replaces `{}`."""
+    items: Iterable[str | SupportsFloat | Mapping[str, object]] | None
+    """One value per instance, which replaces `{}`; or one mapping of parameters."""
+    grid: Mapping[str, Iterable[str | SupportsFloat] | SupportsFloat] | None
+    """Run one instance per combination of parameters, such as `rate=0.1,0.01` and `seed=1-8`. Each
+    replaces `{NAME}`, and is a variable. Example: `{"rate": [0.1, 0.01], "seed": "1-8"}`."""
     calls: int | None
     """Number of calls that all instances make together, as in `trimast.jobs.map`. Each instance
     [counts its calls](python.md#counting-calls-in-your-own-programs). Range: 1 to 1000000000."""

@@ -8,12 +8,13 @@ from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from html import escape
 from pathlib import Path
-from typing import Any, Unpack
+from typing import Any, Final, Unpack
 
 from trimast.jobs import outputs
 from trimast.jobs.api import JobApi
 from trimast.jobs.connections import as_addresses, connect
 from trimast.jobs.description import BadDescription, new_name
+from trimast.jobs.destination import Destination
 from trimast.jobs.environments.build_log import append_build_log, read_build_log
 from trimast.jobs.errors import (
     FailedInstances,
@@ -26,13 +27,16 @@ from trimast.jobs.errors import (
 from trimast.jobs.failure_causes import REMEDIES, FailureCause, classify_failure, classify_row
 from trimast.jobs.fields import JobFields
 from trimast.jobs.locations import Gaps, JobLocations, format_instances, locate
-from trimast.jobs.report import describe_instances, describe_report
+from trimast.jobs.report import describe_instances, describe_report, validate_all_attempts
 from trimast.jobs.retries import retry_job
 from trimast.jobs.store_locations import locate_in_store
+from trimast.model.jobs.items import Parameter, label_instance
 from trimast.model.jobs.spec import ClientJobSpec
 from trimast.model.specs import fields_of
 from trimast.net.errors import ClusterError, MasterOutdated, NotFound
 from trimast.net.responses import AttemptRow, JobDetails, JobRow
+
+_FAILURES_NAMED: Final = 3
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,12 +74,15 @@ class Failure:
     Attributes:
         number: The instance number.
         exit_code: None if the task did not exit by itself.
+        item, parameters: Those of its `Instance`.
     """
 
     number: int
     message: str
     exit_code: int | None
     agent_id: str
+    item: str = ""
+    parameters: dict[str, Parameter] = field(default_factory=dict, hash=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,6 +95,7 @@ class Attempt:
         started_at_ms, ended_at_ms: In milliseconds since the Unix epoch.
         peak_memory_bytes, cpu_ms: None if the agent could not measure them.
         version: The version of the job that it ran, or None if that is not known.
+        item, parameters: Those of its `Instance`.
     """
 
     number: int
@@ -106,6 +114,8 @@ class Attempt:
     is_stored: bool
     start_error: str | None = None
     version: int | None = None
+    item: str = ""
+    parameters: dict[str, Parameter] = field(default_factory=dict, hash=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,7 +153,9 @@ class Job:
     def _explain_failure(self, row: JobRow) -> JobFailed:
         name = row["name"]
         failed = self._client.show(name)["failures"]
-        others = [failure for failure in failed[-3:] if failure["message"] != row["reason"]]
+        others = [
+            failure for failure in failed[-_FAILURES_NAMED:] if failure["message"] != row["reason"]
+        ]
         remedies = {REMEDIES.get(classify_row(failure)) for failure in failed}
         build_log = read_build_log(self._client, name)
 
@@ -152,8 +164,13 @@ class Job:
             reason = reason or f"{row['cancelled']} of its instances did not run to the end"
             return f"{row['state']}: {reason}\n{build_log}".rstrip()
 
-        named = describe(f"{name}.{failure['number']}: {failure['message']}" for failure in others)
-        error = JobFailed(f"{name} {named}")
+        named = [
+            f"{label_instance(name, failure['number'], failure['item'])}: {failure['message']}"
+            for failure in others
+        ]
+        if row["failed"] > _FAILURES_NAMED:
+            named.append(f"{row['failed']} instances have failed in all, see its `failures`")
+        error = JobFailed(f"{name} {describe(named)}")
         error.outcome = describe(failure["message"] for failure in others)
         return error
 
@@ -196,14 +213,16 @@ class Job:
 
     @property
     def failures(self) -> list[Failure]:
-        """The most recent failures, oldest first."""
-        rows = self._show()["failures"]
+        """The last attempt of each failed instance, oldest first."""
+        rows = self._client.list_failures(self._show())
         return [
             Failure(
                 number=row["number"],
                 message=row["message"],
                 exit_code=row["exit_code"],
                 agent_id=row["agent_id"],
+                item=row.get("item", ""),
+                parameters=row.get("parameters", {}),
             )
             for row in rows
         ]
@@ -211,7 +230,10 @@ class Job:
     @property
     def attempts(self) -> list[Attempt]:
         """The finished attempts, by instance. `pandas.DataFrame(job.attempts)` tabulates them."""
-        return _to_attempts(self._checked.attempts(self.name))
+        rows = self._checked.attempts(self.name)
+        if warning := validate_all_attempts(rows):
+            warnings.warn(warning, PartialResults, stacklevel=2)
+        return _to_attempts(rows)
 
     def _repr_html_(self) -> str:
         """Return the table that a notebook shows."""
@@ -235,7 +257,8 @@ class Job:
         count = self.progress.count
         if not 0 <= number < count:
             raise IndexError(f"{self.name} has {count} instances, from 0 to {count - 1}")
-        return Instance(self, number)
+        row = self._client.instance(self.name, number)
+        return Instance(self, number, row["item"], row.get("parameters", {}))
 
     def files(self, path: str, *, partial: bool = False) -> dict[int, bytes]:
         """Return a file of each instance's deciding attempt, if that has written it, by number.
@@ -259,7 +282,12 @@ class Job:
         return found
 
     def fetch(
-        self, directory: str | Path = "", pattern: str = "*", *, partial: bool = False
+        self,
+        directory: str | Path = "",
+        pattern: str = "*",
+        *,
+        partial: bool = False,
+        overwrite: bool = False,
     ) -> list[Path]:
         """Copy the files of the deciding attempts to `directory/<number>/`; return their paths.
 
@@ -267,23 +295,26 @@ class Job:
             directory: The target directory; by default, the name of the job.
             pattern: A glob pattern such as `*.npy`; `*` also stands for `/`.
             partial: See `outputs`.
+            overwrite: Also replace the files of other jobs, and those that you have changed.
 
         Raises:
             ResultsMissing: See `outputs`.
-            FileExistsError: The files were copied, but are mixed with others that were there.
+            FileExistsError: Other files would be replaced or mixed in. Nothing was copied.
         """
         found = self._locate()
+        if not self.results:
+            found = found.with_items(self._client)
         target = Path(directory or found.job["name"])
         decided = self._select_decided(found, is_partial=partial)
-        paths, gaps = outputs.fetch(decided, pattern, target)
+        with Destination(target, found.job, overwrites=overwrite, may_mix=partial) as destination:
+            fetched, gaps = outputs.download(decided, pattern, destination.staging)
+            self._confirm(found)
+            warning = outputs.deliver(found, pattern, destination, fetched, gaps)
         self._report(found, gaps, is_partial=partial)
         _warn_about_results(found, stacklevel=3)
-        stale = outputs.find_stale(found, pattern, target, paths)
-        if error := outputs.validate_not_stale(found.job, stale):
-            if not partial:
-                raise FileExistsError(error)
-            warnings.warn(error, PartialResults, stacklevel=2)
-        return paths
+        if warning:
+            warnings.warn(warning, PartialResults, stacklevel=2)
+        return [target / path for path in fetched]
 
     def outputs(self, file: str = "stdout", *, partial: bool = False) -> dict[int, bytes]:
         """Return the stdout or stderr of each instance's deciding attempt, by instance number.
@@ -401,9 +432,12 @@ class Job:
             found.undecided.report(found.job, is_partial=False)
         return found.in_states("done", "failed")
 
-    def _report(self, found: JobLocations, gaps: Gaps, *, is_partial: bool) -> None:
+    def _confirm(self, found: JobLocations) -> None:
         if not self.results:  # Jobs with the same name never share a directory.
             outputs.confirm_job(self._client, found)
+
+    def _report(self, found: JobLocations, gaps: Gaps, *, is_partial: bool) -> None:
+        self._confirm(found)
         gaps.merge(found.undecided)
         gaps.report(found.job, is_partial=is_partial)
 
@@ -426,10 +460,17 @@ class Job:
 
 @dataclass(frozen=True, slots=True)
 class Instance:
-    """One instance of a job, as in `job[3]`."""
+    """One instance of a job, as in `job[3]`.
+
+    Attributes:
+        item: Its item or array index, its parameters as in `rate=0.1 seed=3`, or "".
+        parameters: Its parameters by name.
+    """
 
     job: Job
     number: int
+    item: str = field(default="", compare=False)
+    parameters: dict[str, Parameter] = field(default_factory=dict, compare=False, repr=False)
 
     @property
     def state(self) -> str:
@@ -497,6 +538,8 @@ def _to_attempts(rows: Iterable[AttemptRow]) -> list[Attempt]:
             is_stored=row["is_stored"],
             start_error=row.get("start_error"),
             version=row.get("version"),
+            item=row.get("item", ""),
+            parameters=row.get("parameters", {}),
         )
         for row in rows
     ]
@@ -527,7 +570,8 @@ def submit(
 
     Keyword Args:
         count: The number of instances. The number of each replaces `{}` in the command.
-        items: One value per instance, which replaces `{}` instead.
+        items: One value per instance, which replaces `{}` instead; or one dict of parameters.
+        grid: The values of each parameter, which replaces `{NAME}`. All combinations run.
         cpus: The cores of each instance.
         memory: The memory of each instance, in MiB or as a string such as "2G".
         retries: How often a failed instance is retried, or "always".
@@ -590,6 +634,8 @@ def description(
     name = name or new_name(command, fields.get("image"))
     if fields.get("items") is not None:
         fields["items"] = _list_items(fields["items"])
+    if fields.get("grid") is not None:
+        fields["grid"] = _to_builtin(fields["grid"])
     return {"name": name, "command": command, **fields}
 
 
@@ -609,7 +655,11 @@ def _is_collection(value: Any) -> bool:
 
 
 def _to_builtin(item: Any) -> Any:
-    """Convert numpy and pandas scalars, which JSON cannot encode, to Python values."""
+    """Convert numpy and pandas values and ranges, which JSON cannot encode, to plain values."""
+    if isinstance(item, Mapping):
+        return {name: _to_builtin(value) for name, value in item.items()}
+    if _is_collection(item) and getattr(item, "ndim", 1) > 0:
+        return [_to_builtin(value) for value in item]
     if hasattr(item, "item"):
         return item.item()
     return item

@@ -10,6 +10,7 @@ from typing import Final
 from trimast.jobs.api import JobApi
 from trimast.jobs.errors import PartialResults, ResultsMissing
 from trimast.model.identity import IdentityKind
+from trimast.model.jobs.items import JobItems
 from trimast.net.http_peer import HttpPeer
 from trimast.net.responses import JobRow, OutputLocation
 
@@ -54,10 +55,18 @@ class Location:
 
 @dataclass(frozen=True, slots=True)
 class JobLocations:
-    """A job, and the locations of some or all of its instances."""
+    """A job, and the locations of some or all of its instances.
+
+    Attributes:
+        items: Those of all instances. `locate` leaves them out, since they may be large.
+    """
 
     job: JobRow
     locations: Sequence[Location]
+    items: JobItems = field(default_factory=JobItems)
+
+    def with_items(self, client: JobApi) -> "JobLocations":
+        return replace(self, items=client.items(self.job["name"]))
 
     @property
     def is_whole(self) -> bool:

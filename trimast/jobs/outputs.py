@@ -4,8 +4,9 @@ Every function returns what it has read together with the gaps, and the caller d
 gap is an error. An instance is either complete or has a gap.
 """
 
+import csv
 import os
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from fnmatch import fnmatchcase
@@ -13,7 +14,9 @@ from pathlib import Path, PurePosixPath
 from typing import Final
 
 from trimast.jobs.api import JobApi
+from trimast.jobs.destination import Destination, Origin, find_origins
 from trimast.jobs.locations import Gaps, JobLocations, Location, locate, require_same_job
+from trimast.model.jobs.items import JobItems
 from trimast.model.jobs.patterns import escape_pattern
 from trimast.net.errors import ClusterError
 from trimast.net.responses import JobRow
@@ -24,7 +27,7 @@ from trimast.output.reader import Reader
 from trimast.output.stored_job import StoredJob, wait_for_cache
 
 PARALLEL_AGENTS_MAX: Final = 16
-STALE_SHOWN: Final = 3
+ITEMS_FILE: Final = "instances.csv"
 TIMEOUT_S: Final = 30.0
 
 Consumer = Callable[[Location, Entry, Iterator[bytes]], None]
@@ -148,8 +151,11 @@ def collect(found: JobLocations, path: str) -> tuple[dict[int, bytes], Gaps]:
     return {number: contents[number] for number in sorted(contents.keys() - broken)}, gaps
 
 
-def fetch(found: JobLocations, pattern: str, directory: Path) -> tuple[list[Path], Gaps]:
-    """Copy each file to `directory/<number>/<its path in the sandbox>`, and return these paths.
+def download(found: JobLocations, pattern: str, directory: Path) -> tuple[list[str], Gaps]:
+    """Copy each file to `<number>/<its path in the sandbox>` in an empty directory.
+
+    Returns:
+        These relative paths for the complete instances, and the gaps.
 
     Raises:
         OSError: A file cannot be written.
@@ -171,44 +177,57 @@ def fetch(found: JobLocations, pattern: str, directory: Path) -> tuple[list[Path
 
     gaps = read_files(found, pattern, consume)
     broken = gaps.by_number.keys() - gaps.truncated
-    fetched = list[Path]()
-    for target, file in sorted(written.items(), key=lambda item: (item[1].number, item[1].path)):
+    fetched = list[str]()
+    for file in sorted(written.values(), key=lambda file: (file.number, file.path)):
         if file.number in broken:
-            target.unlink(missing_ok=True)
             continue
         if file.link:  # Links are created last, so that no file is written through one.
             _prepare_target(directory / str(file.number), file.path).symlink_to(file.link)
-        fetched.append(target)
+        fetched.append(os.path.normpath(f"{file.number}/{file.path}"))
     return fetched, gaps
 
 
-def find_stale(
-    found: JobLocations, pattern: str, directory: Path, fetched: Collection[Path]
-) -> list[Path]:
-    """Return the files in `directory/<number>/` that match the pattern, but were not fetched."""
+def deliver(
+    found: JobLocations,
+    pattern: str,
+    destination: Destination,
+    fetched: Sequence[str],
+    gaps: Gaps,
+) -> str | None:
+    """Move the result of `download` into place, with a table of the items; see `commit`."""
+    origins = find_origins(found)
+    staged = {path: origins[path.partition("/")[0]] for path in fetched}
+    if fetched and found.items.items:
+        _write_items(found.items, destination.staging / ITEMS_FILE)
+        staged[ITEMS_FILE] = Origin()
+    complete = find_origins(found.in_states("done", "failed"))
+    for incomplete in gaps.by_number:
+        complete.pop(str(incomplete), None)
+    existing = {
+        f"{number}/{path}": complete.get(number)
+        for number, path in _list_existing(found, destination.directory)
+        if fnmatchcase(path, pattern)
+    }
+    return destination.commit(staged, existing)
+
+
+def _list_existing(found: JobLocations, directory: Path) -> Iterator[tuple[str, str]]:
+    """Yield the number and the remaining path of each file in the directory of an instance."""
     numbers = {str(number) for location in found.locations for number in location.numbers}
-    known = set(fetched)
-    stale = list[Path]()
     is_whole = found.is_whole
     for root in directory.glob("[0-9]*"):
         if root.name in numbers or (is_whole and root.name.isdecimal()):
-            paths = (Path(parent, name) for parent, _, names in os.walk(root) for name in names)
-            others = (path for path in paths if path not in known)
-            stale += (path for path in others if fnmatchcase(str(path.relative_to(root)), pattern))
-    return stale
+            for parent, _, names in os.walk(root):
+                for name in names:
+                    yield root.name, str(Path(parent, name).relative_to(root))
 
 
-def validate_not_stale(job: JobRow, stale: Sequence[Path]) -> str | None:
-    """Return an error if there are stale files. They may be the user's own, so they are kept."""
-    if not stale:
-        return None
-    shown = ", ".join(map(str, sorted(stale)[:STALE_SHOWN]))
-    if len(stale) > STALE_SHOWN:
-        shown += f", ... ({len(stale):,} in all)"
-    return (
-        f"the output of {job['name']} was copied, but is mixed with files that were there before: "
-        f"{shown}; delete them, or use an empty directory"
-    )
+def _write_items(items: JobItems, path: Path) -> None:
+    with path.open("w", encoding="utf-8", newline="") as file:
+        writer = csv.writer(file, lineterminator="\n")
+        writer.writerow(["instance", *(items.parameters or ["item"])])
+        for number, item in enumerate(items.items):
+            writer.writerow([number, *(items.strings_of(number).values() or [item])])
 
 
 def _prepare_target(root: Path, path: str) -> Path:

@@ -1,12 +1,23 @@
 """Puts the report of a job into words, for the terminal and for notebooks."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Final, Literal
 
+from trimast.model.jobs.choices import EARLIER_MAX
+from trimast.model.jobs.items import label_instance
 from trimast.model.strings import pluralize
 from trimast.model.units import format_elapsed
-from trimast.net.responses import AgentCount, FailureGroup, JobReport, JobRow, Straggler, Timing
+from trimast.net.responses import (
+    AgentCount,
+    AttemptRow,
+    FailureGroup,
+    JobReport,
+    JobRow,
+    Straggler,
+    Timing,
+)
 
+_ITEM_CHARS_SHOWN: Final = 200
 _State = Literal["healthy", "done", "running", "unreachable", "waiting", "failed", "cancelled"]
 _STATES: Final[tuple[_State, ...]] = (
     "done",
@@ -60,7 +71,9 @@ def describe_group(name: str, group: FailureGroup) -> str:
             retried = "; retried"
     notes = f"{where}{retried}; example: {name}.{group['number']}"
     if group["item"] not in ("", str(group["number"])):
-        notes += f", item {group['item'][:60]}"
+        notes += f", item {group['item'][:_ITEM_CHARS_SHOWN]}"
+        if len(group["item"]) > _ITEM_CHARS_SHOWN:
+            notes += "..."
     return f"{group['count'] or total} x {': '.join(filter(None, cause))} ({notes})"
 
 
@@ -89,11 +102,32 @@ def describe_report(job: JobRow, report: JobReport) -> Iterator[tuple[str, str]]
         for straggler in durations["stragglers"]:
             verb = "has run" if straggler["is_running"] else "took"
             took = format_elapsed(straggler["run_ms"])
-            yield "slow", f"{name}.{straggler['number']} {verb} {took} on {_name_agent(straggler)}"
+            label = label_instance(name, straggler["number"], straggler.get("item", ""))
+            yield "slow", f"{label} {verb} {took} on {_name_agent(straggler)}"
+        if durations.get("has_more_stragglers"):
+            yield "slow", f"and more; see: trimast job attempts {name}"
     for hint in report["sizing"]["hints"]:
         yield "sizing", hint
-    for group in report["failure_groups"]:
-        yield "failures", describe_group(name, group)
+    for line in describe_failures(name, report):
+        yield "failures", line
+
+
+def describe_failures(name: str, report: JobReport, *, with_retried: bool = True) -> Iterator[str]:
+    """Yield a line for each group of failures, and one about the groups that the report lacks."""
+    groups = report["failure_groups"]
+    for group in groups:
+        if group["count"] or with_retried:
+            yield describe_group(name, group)
+    if omitted := report.get("failure_group_count", len(groups)) - len(groups):
+        yield f"and {pluralize(omitted, 'more group')}; see: trimast job attempts {name}"
+
+
+def validate_all_attempts(rows: Sequence[AttemptRow]) -> str | None:
+    """Return a warning if the masters may have dropped some of a job's attempts."""
+    earlier = len(rows) - len({row["number"] for row in rows})
+    if earlier < EARLIER_MAX:
+        return None
+    return f"only the latest attempt of each instance and {EARLIER_MAX} earlier ones are kept"
 
 
 def _format_rate(per_second: float) -> str:

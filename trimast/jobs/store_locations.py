@@ -13,6 +13,7 @@ from typing import Final
 
 from trimast.jobs.errors import ResultsMissing
 from trimast.jobs.locations import JobLocations, Location
+from trimast.model.jobs.items import JobItems
 from trimast.model.jobs.manifest import (
     JSON_BYTES_MAX,
     MANIFESTS_DIRECTORY,
@@ -55,7 +56,8 @@ def locate_in_store(url: str, name: str, number: int | None = None) -> JobLocati
         _warn_once_about_cache(job_url)
     except StoreError as error:
         raise ResultsMissing(f"cannot read {name} from {url}: {error}") from None
-    found = JobLocations(_describe(job_url, manifest), _group_instances(manifest))
+    items = JobItems(manifest.parameters, manifest.items)
+    found = JobLocations(_describe(job_url, manifest), _group_instances(manifest), items)
     if number is None:
         return found
     if number >= manifest.job.count:
@@ -86,6 +88,8 @@ def _find_job(url: str, name: str) -> str:
     if not candidates:
         delay = describe_listing_delay(url)
         lines = [f"there is no job {name} in {url}{delay}", *unreadable[:CANDIDATES_SHOWN]]
+        if len(unreadable) > CANDIDATES_SHOWN:
+            lines.append(f"nor were {len(unreadable) - CANDIDATES_SHOWN} more directories")
         raise NotFound("\n  ".join(lines))
     if len(candidates) == 1:
         return candidates[0][1]
@@ -93,6 +97,8 @@ def _find_job(url: str, name: str) -> str:
     for at_ms, job_url in sorted(candidates, reverse=True)[:CANDIDATES_SHOWN]:
         submitted = datetime.fromtimestamp(at_ms // 1000, UTC)
         lines.append(f"{job_url}  (submitted {submitted:%Y-%m-%d %H:%M:%S} UTC)")
+    if len(candidates) > CANDIDATES_SHOWN:
+        lines.append(f"and {len(candidates) - CANDIDATES_SHOWN} older ones")
     raise Conflict("\n  ".join(lines))
 
 

@@ -18,7 +18,14 @@ from trimast.model.strings import correct_typo
 
 SHOWN_CHARS_MAX: Final = 80
 """Limit of the length of an invalid value in an error."""
-_NOUNS: Final = {str: "string", int: "integer", float: "number", dict: "mapping"}
+_NOUNS: Final = {
+    str: "string",
+    int: "integer",
+    float: "number",
+    bool: "boolean",
+    list: "list",
+    dict: "mapping",
+}
 
 
 class Spec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -232,7 +239,7 @@ def _loader_of(spec: type[Spec], name: str) -> _Loader:
 
 
 def _check_utf8(value: Any) -> None:
-    """Check a string, or the strings directly in a list or mapping. No field nests deeper."""
+    """Check a string, or the strings directly in a list or mapping. `Grid` checks deeper ones."""
     if isinstance(value, dict):
         value = [*value, *value.values()]
     elif not isinstance(value, list):
@@ -299,6 +306,7 @@ def _describe_one(kind: Any, meta: Meta) -> str:
 
 
 def _noun(kind: Any) -> str:
+    kind = get_origin(kind) or kind
     if issubclass(kind, Spec):
         return _NOUNS[dict]
     return _NOUNS[kind]

@@ -117,6 +117,8 @@ class AttemptRow(TypedDict):
     version: NotRequired[int | None]
     resumed_from: NotRequired[int | None]
     resume_note: NotRequired[str]
+    item: NotRequired[str]
+    parameters: NotRequired[dict[str, str | int | float | bool]]
 
 # trimast.master.api.access_routes.AuditCheck
 class AuditCheck(TypedDict):
@@ -233,6 +235,7 @@ class Durations(TypedDict):
     bounds_ms: list[int]
     bins: list[int]
     stragglers: list[Straggler]
+    has_more_stragglers: NotRequired[bool]
 
 # trimast.master.api.login_routes.EndedLogin
 class EndedLogin(TypedDict):
@@ -355,6 +358,7 @@ class InstanceOutput(TypedDict):
     omitted_lines: int
     unread_bytes: int
     error: str
+    item: NotRequired[str]
 
 # trimast.master.views.job_rows.InstanceRow
 class InstanceRow(TypedDict):
@@ -382,6 +386,7 @@ class InstanceRow(TypedDict):
     agent_key: NotRequired[str | None]
     reason: NotRequired[str | None]
     start_error: NotRequired[str | None]
+    parameters: NotRequired[dict[str, str | int | float | bool]]
 
 # trimast.master.api.sandbox_routes.Isolation
 class Isolation(TypedDict):
@@ -412,12 +417,18 @@ class JobDetails(TypedDict):
     request_id: str
     schedule: Schedule | None
     rollout: Rollout | None
+    omitted: NotRequired[dict[str, int]]
 
 # trimast.master.views.job_explanations.JobExplanation
 class JobExplanation(TypedDict):
     lines: list[str]
     is_waiting: NotRequired[bool]
     needs: NotRequired[str | None]
+
+# trimast.model.jobs.items.JobItems
+class JobItems(TypedDict):
+    parameters: list[str]
+    items: list[str]
 
 # trimast.master.api.log_routes.JobLogs
 class JobLogs(TypedDict):
@@ -436,6 +447,7 @@ class JobReport(TypedDict):
     timing: Timing
     sizing: Sizing
     grid: Grid
+    failure_group_count: NotRequired[int]
 
 # trimast.master.views.job_rows.JobRow
 class JobRow(TypedDict):
@@ -840,6 +852,7 @@ class Straggler(TypedDict):
     agent_name: NotRequired[str]
     run_ms: int
     is_running: bool
+    item: NotRequired[str]
 
 # trimast.master.api.jobs.responses.Submission
 class Submission(TypedDict):
@@ -895,6 +908,7 @@ class TaskRow(TypedDict):
     unacknowledged: int
     paused: bool
     gpus: str
+    item: NotRequired[str]
 
 # trimast.master.api.sandbox_routes.TaskUsage
 class TaskUsage(TypedDict):

@@ -6,7 +6,7 @@ import re
 import signal
 from collections.abc import Iterable, Mapping
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from trimast.jobs.description import new_name, validate_utf8
 from trimast.jobs.environment import (
@@ -15,6 +15,7 @@ from trimast.jobs.environment import (
     inherit_environment,
     inherits_environment,
     is_job_array,
+    list_parameters,
     stays_in_sandbox,
 )
 from trimast.jobs.script_files import BATCH_ENTRY, SCRIPT_POSITION, is_batch_script
@@ -26,6 +27,9 @@ from trimast.model.units import duration_ms, parse_size_mib
 from trimast.slurm.options import OPTIONS, Treatment
 from trimast.slurm.request import Layout, Request
 from trimast.slurm.terms import Precedence, Term, Untranslatable, read_directives, read_variables
+
+if TYPE_CHECKING:
+    from trimast.model.jobs.grid import Grid
 
 _SIGNAL_LEAD_S: Final = 60
 _ECHOED_OPTIONS: Final = {
@@ -255,7 +259,7 @@ class BatchJob:
             if not can_collide or path in ("", os.devnull):
                 continue
             is_shared = os.path.isabs(path) or self._shares_directory()
-            if is_shared and not re.search(r"%[0-9]{0,9}[ajJ]|\{\}", path.replace("%%", "")):
+            if is_shared and not self._is_unique(path):
                 term = self._request.find(name)
                 origin = term.origin if term else f"--{name}={path}"
                 raise Untranslatable(
@@ -263,6 +267,12 @@ class BatchJob:
                     " path, or pass --open-mode=append"
                 )
         return {f"TRIMAST_SLURM_{name}": value for name, value in settings.items() if value}
+
+    def _is_unique(self, path: str) -> bool:
+        """Return whether the placeholders in a path give each instance its own file."""
+        if re.search(r"%[0-9]{0,9}[ajJ]|\{\}", path.replace("%%", "")):
+            return True
+        return bool(list_parameters(self.fields)) and _build_grid(self.fields).is_unique(path)
 
     def _schedule_signal(self, text: str) -> dict[str, str]:
         found = re.fullmatch(r"(?:([RB]{1,2}):)?(?:SIG)?(\w+)(?:@([0-9]{1,5}))?", text.upper())
@@ -283,6 +293,8 @@ def describe_array(fields: Mapping[str, Any]) -> dict[str, str]:
     if not is_job_array(fields):
         return {}
     variables = {"SLURM_ARRAY_TASK_ID": "{}"}
+    if list_parameters(fields):
+        return describe_array({"array": f"0-{_build_grid(fields).count - 1}"})
     if "items" in fields:
         return variables | {"SLURM_ARRAY_TASK_COUNT": str(len(fields["items"]))}
     indexes: list[int] | range = range(fields.get("count") or 1)
@@ -293,6 +305,12 @@ def describe_array(fields: Mapping[str, Any]) -> dict[str, str]:
         step = 1
     numbers = {"COUNT": len(indexes), "MIN": indexes[0], "MAX": indexes[-1], "STEP": step}
     return variables | {f"SLURM_ARRAY_TASK_{key}": str(value) for key, value in numbers.items()}
+
+
+def _build_grid(fields: Mapping[str, Any]) -> "Grid":
+    from trimast.model.jobs.grid import Grid  # It is slow to import.
+
+    return Grid(fields.get("items", ()), fields.get("grid", {}))
 
 
 def _split_exports(text: str) -> list[str]:

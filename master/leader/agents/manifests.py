@@ -18,6 +18,7 @@ from trimast.master.registry.jobs.manifests import PendingManifest
 from trimast.model.agent_link import ManifestWritten, WriteManifest
 from trimast.model.backoff import exponential_delay_ms
 from trimast.model.ids import AgentId
+from trimast.model.jobs.items import JobItems
 from trimast.model.jobs.manifest import ManifestEncoder
 
 AWAITED_MAX: Final = 64
@@ -58,7 +59,7 @@ def write_manifests(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
         _expire(state, write, now_ms)
         if write.due_ms <= now_ms and len(memory.awaited.get(write.destination, ())) < AWAITED_MAX:
             effects += _try(state, write, now_ms)
-            spent += _TRY_COST + manifest.job.count
+            spent += _TRY_COST * manifest.weight + manifest.job.count
             provenance_bytes = len(manifest.provenance) * (1 + len(manifest.versions))
             spent += provenance_bytes // _PROVENANCE_BYTES_PER_COST
     if memory.finished:
@@ -98,7 +99,8 @@ def _try(state: LeaderState, write: ManifestWrite, now_ms: int) -> list[LeaderEf
     write.due_ms = now_ms + RESPONSE_TIMEOUT_MS
     state.retention.begin_wait(write, link.link_id)
     if _may_learn_definition(state, link.agent_id, manifest):
-        data = encoder.finish(manifest.command, manifest.provenance, manifest.versions)
+        items = JobItems(manifest.parameters, manifest.items)
+        data = encoder.finish(manifest.command, manifest.provenance, manifest.versions, items)
     else:
         data = encoder.finish(versions=[(first, b"") for first, _ in manifest.versions])
     order = WriteManifest(

@@ -153,6 +153,7 @@ def _trim_past(registry: RegistryState, at_ms: ClusterMs) -> Iterator[EvictJobs 
             attempts.size_of(job.info.name)
             + len(job.info.provenance)
             + size_of_history(job.history)
+            + job.item_bytes
         ),
     )
     yield from _batch(expired + displaced + oversized, from_past=True)

@@ -2,6 +2,7 @@
 
 from collections import Counter
 from collections.abc import Iterable, Mapping
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -17,6 +18,7 @@ from trimast.master.leader.jobs.replacements import keep_room_for_replacements
 from trimast.master.leader.jobs.stops import kill_tasks, stop_if_cancelled
 from trimast.master.leader.liveness.tracker import AgentTracker
 from trimast.master.leader.state import LeaderState
+from trimast.master.registry.jobs.attempts import TEXTS_MAX
 from trimast.master.registry.jobs.end_reasons import MESSAGE_CHARS_MAX
 from trimast.master.registry.jobs.reports import UpdateInstanceStatuses
 from trimast.master.registry.jobs.state import JobsState
@@ -24,10 +26,14 @@ from trimast.master.registry.outcome import Applied
 from trimast.master.registry.state import RegistryState
 from trimast.model.agent_link import LinkId, ReportsTaken
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
+from trimast.model.jobs.error_lines import mask_varying_parts
 from trimast.model.jobs.info import JOBS, InstanceId
 from trimast.model.refusal import Refused
 from trimast.model.status_update import StatusUpdate
 from trimast.model.task_lifecycle import TaskState
+
+EXACT_TEXTS_MAX: Final = TEXTS_MAX // 2
+"""The rest of a job's room for messages is for masked ones, and for reports in flight."""
 
 
 def on_instances_reported(
@@ -57,6 +63,8 @@ def _sort_reports(
         if is_known:
             if len(update.message) > MESSAGE_CHARS_MAX:
                 update = replace(update, message=update.message[:MESSAGE_CHARS_MAX])
+            if update.state is TaskState.FAILED:
+                update = _fit_texts(registry.jobs, update)
             newest[update.task_id, update.fence] = update
             committed.append(update.uuid)
         else:
@@ -64,6 +72,19 @@ def _sort_reports(
     # Exits go first, because a prefetched task inherits the resources of its predecessor.
     exits_first = sorted(newest.values(), key=lambda update: not update.state.is_terminal)
     return tuple(exits_first), tuple(committed), tuple(outdated)
+
+
+def _fit_texts(jobs: JobsState, update: StatusUpdate) -> StatusUpdate:
+    """Mask the messages of a failure if its job has many, so that its cause can still be kept."""
+    texts = jobs.attempts.texts.get(InstanceId.parse(update.task_id).job, {})
+    if len(texts) < EXACT_TEXTS_MAX:
+        return update
+    if update.message not in texts:
+        update = replace(update, message=mask_varying_parts(update.message))
+    if update.summary is None or update.summary.last_error_line in texts:
+        return update
+    line = mask_varying_parts(update.summary.last_error_line)
+    return replace(update, summary=replace(update.summary, last_error_line=line))
 
 
 def on_instance_reports_decided(

@@ -15,13 +15,13 @@ from typing import Final, NamedTuple
 
 from trimast.master.registry.collections import add_to
 from trimast.model.ids import AgentId, JobName
+from trimast.model.jobs.choices import EARLIER_MAX
 from trimast.model.jobs.start_error import StartError
 from trimast.model.value import Value
 
 ROWS_PER_PAGE: Final = 64
 BYTES_PER_INSTANCE: Final = 40
 """What the records of a job count against its owner's budget."""
-EARLIER_MAX: Final = 250
 TEXTS_MAX: Final = 1_000
 """The most distinct messages and error lines of one job. Rows with further ones have none."""
 

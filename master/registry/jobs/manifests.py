@@ -21,6 +21,7 @@ from trimast.model.jobs.provenance import summarize_command
 from trimast.model.value import Value
 
 _INSTANCES_PER_WEIGHT: Final = 1_000
+_ITEM_CHARS_PER_WEIGHT: Final = 32_000
 
 
 class PendingManifest(Value):
@@ -33,6 +34,7 @@ class PendingManifest(Value):
         command, provenance: What the job ran. Both are empty before the rules of release 1.2.
         constraints: Those of the job, which limit the agents that may learn what it ran.
         versions: The first attempt number and the provenance of each version, if it has several.
+        parameters, items: Those of the job.
     """
 
     job: JobSummary
@@ -47,6 +49,8 @@ class PendingManifest(Value):
     provenance: bytes = b""
     constraints: tuple[Constraint, ...] = ()
     versions: tuple[tuple[int, bytes], ...] = ()
+    parameters: tuple[str, ...] = ()
+    items: tuple[str, ...] = ()
 
     def with_definition(self, job: JobRecord) -> "PendingManifest":
         """Return a manifest that also says what the job ran."""
@@ -57,6 +61,8 @@ class PendingManifest(Value):
             provenance=info.provenance,
             constraints=info.policy.constraints,
             versions=tuple((entry.first_attempt, entry.info.provenance) for entry in job.history),
+            parameters=info.run.parameters,
+            items=info.run.items,
         )
 
     @property
@@ -67,7 +73,8 @@ class PendingManifest(Value):
     @property
     def weight(self) -> int:
         """The number of small manifests that this one counts as."""
-        return 1 + self.job.count // _INSTANCES_PER_WEIGHT
+        item_chars = len("".join(self.items))
+        return 1 + self.job.count // _INSTANCES_PER_WEIGHT + item_chars // _ITEM_CHARS_PER_WEIGHT
 
     def list_results(self, start: int, end: int) -> Iterator[InstanceResult]:
         """Yield the result of each instance in a range."""

@@ -332,6 +332,7 @@ class JobRecord(Value):
         store_owner: The former owner in whose directory of the store its results are, or None.
         stored_hold_cause: See `hold_cause`. It is None before the rules of release 1.2.
         is_update_error_final: See `is_update_stopped`. It is None before these rules, too.
+        item_bytes: The estimated memory of its items, once it was evicted from the list.
     """
 
     info: JobInfo
@@ -376,6 +377,7 @@ class JobRecord(Value):
     store_owner: str | None = None
     stored_hold_cause: HoldCause | None = None
     is_update_error_final: bool | None = None
+    item_bytes: int = 0
 
     @property
     def submitted_clock_ms(self) -> ClusterMs:

@@ -22,6 +22,7 @@ from trimast.master.registry.jobs.records import (
     VersionRecord,
     size_of,
     size_of_history,
+    size_of_strings,
 )
 from trimast.model.command import CommandInfo
 from trimast.model.ids import AgentId, JobName, TaskKey
@@ -280,10 +281,11 @@ class JobsState:
             return
         record = self.records[job]
         result = record.result
-        if self.has_rules_of_1_2:  # Earlier rules keep the program, but not its arguments.
+        if self.has_rules_of_1_2:  # Earlier rules keep the program, but no arguments or items.
             command = CommandInfo(summarize_command(record.info.run.template.command))
             template = replace(result.info.run.template, command=command)
-            result = replace(result, info=result.info.with_run(template=template))
+            info = result.info.with_run(template=template, items=record.info.run.items)
+            result = replace(result, info=info, item_bytes=size_of_strings(info.run.items))
         if not record.info.policy.is_service:  # Its results still name their versions.
             history = tuple(_reduce_version(version, result.info) for version in record.history)
             result = replace(result, history=history)

@@ -60,6 +60,7 @@ JOBS: Final[tuple[Mapping[str, Any], ...]] = (
     },
     {"command": ["true"], "count": 2, "gang": True, "network": "none", "image": "busybox"},
     {"command": "sleep 5", "health": {"command": "true"}},
+    {"command": "echo {a} {b}", "items": [{"a": "x y"}], "grid": {"b": [1, 2]}},
     {
         "command": ["echo", "{}"],
         "array": "1-3:2%1",

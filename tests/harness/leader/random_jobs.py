@@ -49,6 +49,7 @@ CHOICES: Final[Mapping[str, Sequence[Any]]] = {
     "count": (None, 0, 1, 2, 3, 6, 40),
     "array": (*[None] * 5, "1-4"),
     "items": (*[None] * 5, ["x", "y"]),
+    "grid": (*[None] * 11, {"seed": "1-2"}),
     "max_parallel": (None, None, 1, 3),
     "gang": (None, None, None, True),
     "service": (None, None, True),

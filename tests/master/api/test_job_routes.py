@@ -45,7 +45,7 @@ async def test_a_job_can_be_submitted_shown_held_and_cancelled(edge: JobEdge, se
     }
     shown = await send("GET /v1/jobs/last")
     assert [each["task_id"] for each in shown["instances"]] == ["job.0.0", "job.1.0"]
-    assert await send("GET /v1/jobs/last?brief=true") == {**shown, "instances": []}
+    assert await send("GET /v1/jobs/last?brief=true") == {**shown, "instances": [], "omitted": {}}
     held = await send("POST /v1/jobs/last/hold", {"reason": "lunch"})
     assert (held, edge.cluster.job().held) == (
         {"name": "job", "is_changed": True, "item": ""},

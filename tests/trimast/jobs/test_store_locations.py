@@ -141,3 +141,10 @@ def test_a_reader_on_a_cached_mount_is_warned_once(
     for _ in range(2):
         assert Job(JOB, results=store).outputs() == {0: b"job.0.0"}
     assert caplog.text.count("a retry or a newer job may be hidden") == 1
+
+
+def test_the_store_knows_the_parameters(cluster: StoreCluster, store: str, tmp_path: Path) -> None:
+    cluster.submit(results=store, grid={"rate": "1e-3"})
+    finish(cluster, "job.0.0")
+    Job(JOB, results=store).fetch(tmp_path / "to")
+    assert (tmp_path / "to/instances.csv").read_text() == "instance,rate\n0,1e-3\n"

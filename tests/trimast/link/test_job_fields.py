@@ -63,6 +63,7 @@ EXAMPLES: Final[dict[str, Any]] = {
     "ports": 2,
     "array": "7",
     "items": ["a"],
+    "grid": {"rate": "0.1"},
     "calls": 5,
     "gang": True,
     "service": True,

@@ -84,6 +84,8 @@ def _to_cells(row: AgentRow, *, as_json: bool) -> dict[str, object]:
         cells["disk_users"] = ";".join(
             f"{use['user'] or 'unknown'}:{use['used_bytes'] >> 20}" for use in largest
         )
+        if len(row.get("disk_users") or []) > DISK_USERS_SHOWN:
+            cells["disk_users"] = f"{cells['disk_users']};..."
     return cells
 
 

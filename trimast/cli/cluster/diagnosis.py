@@ -1,7 +1,7 @@
 """Combines the reports of all masters into a verdict, with a remedy for each problem."""
 
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sized
 from dataclasses import dataclass
 from typing import Final
 
@@ -393,7 +393,7 @@ def _master_key_problems(
             f"to use it, on its machine: trimast join; otherwise: trimast revoke master "
             f"{name}, and if you do not know that machine: trimast tls rotate",
         )
-    for token in summary.master_tokens[:NAMED_MAX]:
+    for token in summary.master_tokens:
         left_ms = token.expires_at_ms - now_ms
         excess = validate_token_limits(IdentityKind.MASTER, uses=token.uses, valid_ms=left_ms)
         # A new cluster needs its token until it can tolerate a failure.
@@ -433,6 +433,8 @@ def _agent_problems(summary: ClusterSummary, *, is_local: bool) -> Iterator[Prob
     agents = summary.agents
     if agents.foreign:
         addresses = ", ".join(agents.foreign[:NAMED_MAX])
+        if len(agents.foreign) > NAMED_MAX:
+            addresses += ", ..."
         yield Problem(
             f"the leader refuses {pluralize(len(agents.foreign), 'agent')} of another cluster "
             f"({addresses}), whose tasks keep running; the masters may have lost their data",
@@ -468,12 +470,14 @@ def _agent_problems(summary: ClusterSummary, *, is_local: bool) -> Iterator[Prob
             f"users exceed their share of the disk of agent {agent_id}: {format_disk_use(users)}",
             DISK_USE_REMEDY.format(agent_id=agent_id),
         )
+    yield from _mention_more(agents.over_disk_share, "agents have users beyond their disk share")
     for copied in agents.copies[:NAMED_MAX]:
         yield Problem(
             f"agent {copied.id} at {copied.address} has a copy at {copied.copy_address}, which was "
             "refused",
             "on the copy: trimast join",
         )
+    yield from _mention_more(agents.copies, "agents have copies")
     missing = sum(agents.states[state] for state in agents.states.keys() - _EXPECTED_AGENT_STATES)
     if missing > NAMED_MAX:
         yield Problem(f"{missing} agents in total accept no tasks", "trimast agents")
@@ -532,6 +536,7 @@ def _owner_problems(summary: ClusterSummary) -> Iterator[Problem]:
             f"allow that with trimast grant; then: trimast job release {name}; or give it to "
             f"another user with trimast handover; or: trimast job cancel {name}",
         )
+    yield from _mention_more(summary.jobs.forbidden, "cron jobs may not run")
 
 
 def _pool_problems(summary: ClusterSummary) -> Iterator[Problem]:
@@ -575,6 +580,7 @@ def _job_problems(summary: ClusterSummary) -> Iterator[Problem]:
         )
     for name in jobs.set_aside[:NAMED_MAX]:
         yield Problem(f"job {name} is set aside after an internal error", advise_on_set_aside(name))
+    yield from _mention_more(jobs.set_aside, "jobs are set aside")
     for job in jobs.failing[:NAMED_MAX]:
         kind = "cron job" if job.kind is FailureKind.CRON else "service"
         yield Problem(
@@ -591,3 +597,8 @@ def _job_problems(summary: ClusterSummary) -> Iterator[Problem]:
             f"job {name} has been waiting for {format_duration(waited_ms)}",
             f"trimast explain job {name}",
         )
+
+
+def _mention_more(cases: Sized, predicate: str) -> Iterator[Problem]:
+    if len(cases) > NAMED_MAX:
+        yield Problem(f"more {predicate}", "trimast status --json")

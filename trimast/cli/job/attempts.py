@@ -8,13 +8,15 @@ import click
 from trimast.cli.completion import complete_job
 from trimast.cli.connection import Target, masters_options, open_jobs
 from trimast.cli.job.commands import parse_instance
-from trimast.cli.output import Row, json_option, print_rows
+from trimast.cli.output import Row, json_option, print_message, print_rows
+from trimast.jobs.report import validate_all_attempts
 from trimast.model.units import format_elapsed, format_mib
 from trimast.net.responses import AttemptRow
 
 COLUMNS: Final = (
     "task",
     "version",
+    "item",
     "decides",
     "reason",
     "exit",
@@ -38,6 +40,8 @@ def attempts(name: str, as_json: bool, target: Target) -> None:
     """
     with open_jobs(target) as client:
         found = client.attempts(*parse_instance(name))
+    if warning := validate_all_attempts(found):
+        print_message(warning)
     if as_json:
         print(json.dumps(found, indent=2))
         return
@@ -46,7 +50,7 @@ def attempts(name: str, as_json: bool, target: Target) -> None:
         COLUMNS,
         as_json=False,
         empty_message=f"no attempt has finished yet; see: trimast job show {name}",
-        optional_columns=("resumed", "error"),
+        optional_columns=("item", "resumed", "error"),
     )
 
 
@@ -62,6 +66,7 @@ def _row(attempt: AttemptRow) -> Row:
     return {
         "task": attempt["task_id"],
         "version": attempt.get("version"),
+        "item": attempt.get("item", ""),
         "decides": attempt["is_deciding"],
         "reason": attempt["reason"],
         "exit": exit_status,

@@ -84,6 +84,9 @@ def show(name: str, target: Target, addresses: bool, as_json: bool) -> None:
         report: JobReport | None = None
         if number is None and not addresses:
             report = client.report(shown["job"]["name"])
+            if as_json:
+                shown["failures"] = client.list_failures(shown)
+                shown.get("omitted", {}).pop("failures", None)
         fields = {} if addresses else client.definition(shown["job"]["name"])
     if addresses:
         print("".join(f"{address}\n" for address in shown["addresses"]), end="")
@@ -264,6 +267,7 @@ def _to_json(shown: JobDetails, report: JobReport | None, fields: Row) -> Row:
     return {
         **document,
         "failure_groups": report["failure_groups"],
+        "failure_group_count": report.get("failure_group_count"),
         "durations": report["durations"],
         "timing": report["timing"],
         "sizing": report["sizing"],
@@ -293,10 +297,18 @@ def _print(shown: JobDetails, report: JobReport | None, fields: Row) -> None:
         _print_report(row, report)
     for instance in shown["instances"]:
         print(f"  {_describe_instance(row['name'], instance)}")
+    omitted = shown.get("omitted", {})
+    if shown["instances"] and "instances" in omitted:
+        more = pluralize(omitted["instances"], "more unfinished instance")
+        print(f"  and {more}; for all that run: trimast tasks --name {row['name']}")
     has_grouped_failures = report is not None and report["failure_groups"]
     if not has_grouped_failures:
         for failure in shown["failures"]:
             _print_failure(failure)
+        if "failures" in omitted:
+            print(
+                f"  and {pluralize(omitted['failures'], 'more failure')}; to list all, add --json"
+            )
     _print_topics(describe_provenance(fields))
 
 
@@ -336,11 +348,15 @@ def _describe_instance(job_name: str, instance: InstanceRow) -> str:
         line += f"  ports {' '.join(map(str, instance['ports']))}"
     if instance["gpus"]:
         line += f"  gpus {instance['gpus']}"
+    if instance["item"]:
+        line += f"  {printable(instance['item'])}"
     return line
 
 
 def _print_failure(failure: InstanceRow) -> None:
     message = printable(failure["message"])
     print(f"  {failure['task_id']}  failed on {failure['agent_id']}: {message}")
+    if failure["item"]:
+        print(f"    item: {printable(failure['item'])}")
     if failure["last_error_line"]:
         print(f"    stderr: {printable(failure['last_error_line'])}")

@@ -1,11 +1,11 @@
 """`trimast logs` and `trimast job fetch`: read what the instances of a job have written."""
 
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Final
+from typing import Final, TextIO
 
 import click
 
@@ -16,10 +16,12 @@ from trimast.cli.job.commands import parse_instance
 from trimast.cli.output import print_message
 from trimast.jobs import outputs
 from trimast.jobs.api import JobApi, is_over
+from trimast.jobs.destination import Destination, Origin, find_origins
 from trimast.jobs.errors import ResultsMissing, validate_same_inputs
 from trimast.jobs.locations import TRUNCATED, Gaps, JobLocations, Location, format_instances, locate
+from trimast.model.jobs.items import JobItems, label_instance
 from trimast.model.jobs.patterns import BOTH_STREAMS, escape_pattern
-from trimast.model.strings import pluralize
+from trimast.model.strings import pluralize, printable
 from trimast.net.api_client import ABSENT_AGENT_STATES
 from trimast.net.errors import ErrorReason, NotFound
 from trimast.net.responses import AgentRow, JobDetails, JobRow
@@ -28,6 +30,7 @@ from trimast.output.errors import ReadError
 from trimast.output.protocol import Entry
 from trimast.output.tail import Tail
 
+FAILURES_SHOWN: Final = 3
 FOLLOW_INTERVAL_S: Final = 0.25
 LINE_BYTES_MAX: Final = 64 * 1024
 """A longer line may be interrupted by the lines of other instances."""
@@ -37,6 +40,12 @@ partial_option = click.option(
     "is_partial",
     is_flag=True,
     help="Accept incomplete output, and list what is missing.",
+)
+_overwrite_option = click.option(
+    "--overwrite",
+    "overwrites",
+    is_flag=True,
+    help="Also replace the files of other jobs, and those that you have changed.",
 )
 results_option = click.option(
     "--results",
@@ -67,7 +76,7 @@ class _Source:
             print_message(f"reading {found.job['results']}")
             return found
         try:
-            return locate(self.client, name, number)
+            return locate(self.client, name, number).with_items(self.client)
         except NotFound as error:
             if error.subcode is not ErrorReason.JOB_UNKNOWN:
                 raise
@@ -102,14 +111,17 @@ def _open_source(target: Target, store: str) -> Iterator[_Source]:
     type=click.Path(path_type=Path, file_okay=False),
     help="Write the output to files in this directory.",
 )
+@_overwrite_option
 @partial_option
 @results_option
 @masters_options
 def logs(
+    *,
     names: tuple[str, ...],
     follow: bool,
     is_stderr: bool,
     out: Path | None,
+    overwrites: bool,
     is_partial: bool,
     store: str,
     target: Target,
@@ -136,11 +148,23 @@ def logs(
                     _report(*follower.follow(name), is_partial=is_partial)
             else:
                 found = source.locate(text)
-                _print_outputs(source, found, out, is_stderr=is_stderr, is_partial=is_partial)
+                destination = None
+                if out is not None:
+                    destination = Destination(
+                        out, found.job, overwrites=overwrites, may_mix=is_partial
+                    )
+                _print_outputs(
+                    source, found, destination, is_stderr=is_stderr, is_partial=is_partial
+                )
 
 
 def _print_outputs(
-    source: _Source, found: JobLocations, out: Path | None, *, is_stderr: bool, is_partial: bool
+    source: _Source,
+    found: JobLocations,
+    out: Destination | None,
+    *,
+    is_stderr: bool,
+    is_partial: bool,
 ) -> None:
     job = found.job
     errors = dict[int, bytes]()
@@ -159,20 +183,14 @@ def _print_outputs(
         gaps = Gaps()
     if not is_partial:
         _report(found, gaps, is_partial=False)
-    try:
+    if out is None:
+        printer = _Printer(job["name"], found.items)
         for number, data in contents.items():
-            if out is None:
-                sys.stdout.buffer.write(data)
-            else:
-                out.mkdir(parents=True, exist_ok=True)
-                (out / f"{job['name']}.{number}").write_bytes(data)
-    except OSError as error:
-        if out is None:
-            raise
-        raise Failed(f"{error.filename}: {error.strerror}") from None
-    sys.stdout.flush()
-    sys.stderr.buffer.writelines(errors.values())
-    sys.stderr.flush()
+            printer.write(sys.stdout, number, data)
+        for number, data in errors.items():
+            printer.write(sys.stderr, number, data)
+    else:
+        _write_outputs(found, contents, out)
     _print_caveats(found)
     if found.in_states("cancelled").locations and not job["is_service"]:
         gaps.merge(undecided)
@@ -181,15 +199,53 @@ def _print_outputs(
     elif undecided.truncated or (undecided and not job["is_service"]):
         print_message("\n  ".join(["this is the output so far:", *undecided.describe()]))
     _report(found, gaps, is_partial=is_partial)
-    if out is not None and found.is_whole:
-        stale = [
-            path
-            for path in out.glob(f"{escape_pattern(job['name'])}.*")
-            if path.stem == job["name"]
-            and path.suffix[1:].isdecimal()
-            and int(path.suffix[1:]) not in contents
-        ]
-        _report_stale(job, stale, is_partial=is_partial)
+
+
+@dataclass(slots=True)
+class _Printer:
+    """Prints output below the item of its instance. Headings go to stderr, to keep stdout exact."""
+
+    name: str
+    items: JobItems
+    _number: int | None = None
+
+    def write(self, stream: TextIO, number: int, data: bytes) -> None:
+        if not data:
+            return
+        is_for_a_person = stream is sys.stderr or stream.isatty()
+        has_heading = self.items.parameters or (self.items.items and is_for_a_person)
+        if has_heading and number != self._number:
+            label = label_instance(self.name, number, self.items.describe(number))
+            click.echo(f"==> {printable(label)} <==", err=True)
+            self._number = number
+        stream.buffer.write(data)
+        stream.flush()
+
+
+@contextmanager
+def _open_destination(destination: Destination) -> Iterator[None]:
+    try:
+        with destination:
+            yield
+    except OSError as error:
+        if error.strerror is None:
+            raise Failed(printable(str(error))) from None
+        raise Failed(f"{destination.directory}: {error.strerror}") from None
+
+
+def _write_outputs(found: JobLocations, contents: dict[int, bytes], out: Destination) -> None:
+    name = found.job["name"]
+    origins = find_origins(found)
+    staged = {f"{name}.{number}": origins.get(str(number), Origin()) for number in contents}
+    with _open_destination(out):
+        for file_name, data in zip(staged, contents.values(), strict=True):
+            (out.staging / file_name).write_bytes(data)
+        existing: list[str] = []
+        if found.is_whole:
+            paths = out.directory.glob(f"{escape_pattern(name)}.*")
+            existing = [path.name for path in paths if path.name[len(name) + 1 :].isdecimal()]
+        if warning := out.commit(staged, dict.fromkeys(existing)):
+            print_message(warning)
 
 
 def _print_caveats(found: JobLocations) -> None:
@@ -200,14 +256,6 @@ def _print_caveats(found: JobLocations) -> None:
     if failed:
         name = found.job["name"]
         print_message(f"{format_instances(failed)} failed; see: trimast job attempts {name}")
-
-
-def _report_stale(job: JobRow, stale: Sequence[Path], *, is_partial: bool) -> None:
-    """Fail if the target has files that could be taken for results, or only list them."""
-    if error := outputs.validate_not_stale(job, stale):
-        if not (is_partial or job["is_service"]):
-            raise Failed(error)
-        print_message(error)
 
 
 def _report(found: JobLocations, gaps: Gaps, *, is_partial: bool) -> None:
@@ -248,6 +296,7 @@ class _Follower:
         self._tails: dict[tuple[int, str], _FollowedFile] = {}
         self._pool = ConnectionPool()
         self._is_single = True
+        self._printer = _Printer("", JobItems())
 
     def close(self) -> None:
         self._pool.close()
@@ -262,6 +311,8 @@ class _Follower:
             self._is_single = self._number is not None or job["count"] == 1
             if is_first and all(location.attempt is None for location in found.locations):
                 print_message(f"{job['name']} is waiting; see: trimast explain {job['name']}")
+            if is_first:
+                self._printer = _Printer(job["name"], self._client.items(job["name"]))
             is_first = False
             is_last = is_over(shown, self._number)
             # An unreachable agent would delay the output of the others.
@@ -305,8 +356,12 @@ class _Follower:
         name = shown["job"]["name"]
         for tail in self._tails.values():
             self._write(tail, b"", is_last=True)
-        for row in shown["failures"][-3:]:
-            print_message(f"{name}.{row['number']} failed: {row['message']}")
+        for row in shown["failures"][-FAILURES_SHOWN:]:
+            label = label_instance(name, row["number"], row["item"])
+            print_message(f"{label} failed: {row['message']}")
+        omitted = shown["job"]["failed"] - FAILURES_SHOWN
+        if self._number is None and omitted > 0:
+            print_message(f"and {omitted} more; see: trimast job show {name}")
         if shown["job"]["state"] == "cancelled":
             print_message(f"{name} was cancelled")
         if warning := validate_same_inputs(shown["job"]):
@@ -353,14 +408,12 @@ class _Follower:
         if not (is_last or self._is_single or len(data) - end > LINE_BYTES_MAX):
             tail.partial = data[end:]
             data = data[:end]
-        target = self._targets[tail.file.path]
-        target.buffer.write(data)
-        target.flush()
+        self._printer.write(self._targets[tail.file.path], tail.file.number, data)
 
 
 @click.command()
 @click.argument("name", shell_complete=complete_job)
-@click.argument("destination", metavar="[DIR]", type=click.Path(path_type=Path), required=False)
+@click.argument("out", metavar="[DIR]", type=click.Path(path_type=Path), required=False)
 @click.option(
     "--file",
     "pattern",
@@ -368,37 +421,49 @@ class _Follower:
     metavar="PATTERN",
     help="Copy only matching files, such as '*.npy'.",
 )
+@_overwrite_option
 @partial_option
 @results_option
 @masters_options
 def fetch(
-    name: str, destination: Path | None, pattern: str, is_partial: bool, store: str, target: Target
+    *,
+    name: str,
+    out: Path | None,
+    pattern: str,
+    overwrites: bool,
+    is_partial: bool,
+    store: str,
+    target: Target,
 ) -> None:
     """Copy the files that the deciding attempts have written to DIR/NUMBER/.
 
     DIR is the name of the job by default, and NAME.3 selects one instance. With --partial, and for
-    a service, unfinished instances contribute what their latest attempt has written so far. The
-    command fails if DIR/NUMBER/ has other matching files, such as those of an earlier job.
+    a service, unfinished instances contribute what their latest attempt has written so far.
+    DIR/instances.csv has the parameters or the item of each instance.
+
+    Fetching the same job again updates the copies. Nothing is copied if that would replace other
+    files, or mix with them, such as those of another job.
     """
     with _open_source(target, store) as source:
         found = source.locate(name)
         undecided = Gaps() if found.job["is_service"] else found.undecided
         if not is_partial:
             _report(found, undecided, is_partial=False)
-        destination = destination or Path(found.job["name"])
-        try:
-            fetched, gaps = outputs.fetch(found, pattern, destination)
-            stale = outputs.find_stale(found, pattern, destination, fetched)
-        except OSError as error:
-            raise Failed(f"{error.filename or destination}: {error.strerror}") from None
-        source.confirm(found)
+        out = out or Path(found.job["name"])
+        destination = Destination(out, found.job, overwrites=overwrites, may_mix=is_partial)
+        with _open_destination(destination):
+            fetched, gaps = outputs.download(found, pattern, destination.staging)
+            source.confirm(found)
+            if warning := outputs.deliver(found, pattern, destination, fetched, gaps):
+                print_message(warning)
         gaps.merge(undecided)
         _report(found, gaps, is_partial=is_partial)
     _print_caveats(found)
-    _report_stale(found.job, stale, is_partial=is_partial)
     if not (fetched or is_partial):
         raise Failed(f"no instance of {found.job['name']} has written a file like {pattern}")
-    click.echo(f"copied {pluralize(len(fetched), 'file')} to {destination}", err=True)
-    if pattern == "*" and {path.name for path in fetched} == {"stdout", "stderr"}:
+    click.echo(f"copied {pluralize(len(fetched), 'file')} to {out}", err=True)
+    if fetched and found.items.items:
+        click.echo(f"{out / outputs.ITEMS_FILE} says which instance is which", err=True)
+    if pattern == "*" and {Path(path).name for path in fetched} == {"stdout", "stderr"}:
         note = "the sandboxes have only stdout and stderr; files written elsewhere are not copied"
         click.echo(f"note: {note}", err=True)

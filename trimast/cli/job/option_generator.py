@@ -73,7 +73,8 @@ _OMITTED_FIELDS: Final = {
 }
 """For each type and its function, the fields that the function declares itself or refuses."""
 _CONVERTED_TYPES: Final = {
-    "items": "Iterable[str | SupportsFloat]",
+    "items": "Iterable[str | SupportsFloat | Mapping[str, object]]",
+    "grid": "Mapping[str, Iterable[str | SupportsFloat] | SupportsFloat]",
     "files": "str | Sequence[str]",
     "exclude": "str | Sequence[str]",
     "requirements": "str | Sequence[str]",

@@ -137,7 +137,7 @@ JOB_OPTIONS: Final = (
     JobOption(
         "--cpus",
         "cpus",
-        "CPU of each instance, in cores.  [default: 0.1]",
+        "CPU of each instance, in cores.  [default: 0.1; with parameters: 1]",
         kind="number",
         bounds=(0.001, 999999999),
     ),
@@ -196,6 +196,14 @@ JOB_OPTIONS: Final = (
         "Run one instance per index, which replaces {}. A range may have a step (0-100:10), and"
         " a final %4 runs at most 4 instances at a time. Example: '1-30,45'.",
         metavar="INDEXES",
+    ),
+    JobOption(
+        "--grid",
+        "grid",
+        "Run one instance per combination of parameters, such as rate=0.1,0.01 and seed=1-8. "
+        "Each replaces {NAME}, and is a variable. Can be repeated.",
+        kind="mapping",
+        metavar="NAME=VALUES",
     ),
     JobOption(
         "--max-parallel",

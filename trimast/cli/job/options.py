@@ -60,7 +60,11 @@ class JobOption(NamedTuple):
             case "list":
                 return list(value)
             case "mapping":
-                return dict(map(self._parse_pair, value))
+                pairs = list(map(self._parse_pair, value))
+                if self.field == "grid" and len(dict(pairs)) < len(pairs):
+                    message = "a name is given twice; list its values once, as in rate=0.1,0.01"
+                    raise click.BadParameter(message, param_hint=self.flag)
+                return dict(pairs)
             case "integer or string" if value.isascii() and value.isdecimal():
                 return int(value)
             case _:
@@ -69,7 +73,10 @@ class JobOption(NamedTuple):
     def _parse_pair(self, text: str) -> tuple[str, str]:
         name, equals, value = text.partition("=")
         if not name or not (equals or self.field == "env"):
-            raise click.BadParameter(f"{text!r} should look like NAME=VALUE", param_hint=self.flag)
+            message = f"{text!r} should look like NAME=VALUE"
+            if self.field == "grid":
+                message += ",VALUE; for a CSV file, use --each-row FILE"
+            raise click.BadParameter(message, param_hint=self.flag)
         if equals:
             return name, value
         if name not in os.environ:

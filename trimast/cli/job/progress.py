@@ -15,7 +15,7 @@ from trimast.cli.output import print_message
 from trimast.jobs.api import JobApi
 from trimast.jobs.errors import JobFailed, ResultsMissing, validate_same_inputs
 from trimast.jobs.failure_causes import REMEDIES, FailureCause, classify_row, end_reason_of
-from trimast.jobs.report import advise_retry, describe_group, describe_time_left
+from trimast.jobs.report import advise_retry, describe_failures, describe_time_left
 from trimast.model.strings import printable
 from trimast.net.compat import old_messages
 from trimast.net.responses import Calls, JobDetails, JobRow
@@ -98,8 +98,8 @@ class JobWatch:
                     explained_s = time.monotonic()
         except JobFailed as error:
             print_message(str(error))
-            for group in self._client.report(self._name)["failure_groups"][:FAILURES_SHOWN]:
-                print_message(describe_group(self._name, group))
+            for line in describe_failures(self._name, self._client.report(self._name)):
+                print_message(line)
             self._print_build_log()
             return 1
         assert job is not None
@@ -250,10 +250,9 @@ class JobWatch:
                 print_message(warning)
             return
         if job["count"] > 1 and job["failed"]:
-            groups = self._client.report(self._name)["failure_groups"]
-            for group in groups:
-                if group["count"]:
-                    print_message(describe_group(self._name, group))
+            report = self._client.report(self._name)
+            for line in describe_failures(self._name, report, with_retried=False):
+                print_message(line)
         remedies: dict[str, None] = {}
         for failure in failures[:FAILURES_SHOWN]:
             message = failure["message"]

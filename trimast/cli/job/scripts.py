@@ -1,6 +1,7 @@
 """Runs a script of this machine as `sbatch` does."""
 
 import os
+import re
 import shlex
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -9,6 +10,7 @@ from typing import Any, Final, NamedTuple
 from trimast.jobs.environment import (
     inherits_environment,
     is_job_array,
+    list_parameters,
     resolve_cwd,
     stays_in_sandbox,
 )
@@ -23,6 +25,7 @@ from trimast.jobs.script_files import (
     read_job_script,
     read_script,
 )
+from trimast.model.jobs.braces import count_placeholders
 from trimast.slurm.batch import BatchJob, Script, describe_array
 from trimast.slurm.request import Layout, Request
 from trimast.slurm.terms import Term
@@ -175,3 +178,23 @@ def mentions_item(fields: Mapping[str, Any]) -> bool:
     files = "".join(map(read_script, fields.get("command") or ()))
     job = repr([value for name, value in fields.items() if value and name != "items"])
     return "{}" in job or any(name in job + files for name in _ITEM_VARIABLES)
+
+
+def describe_unused_parameters(fields: Mapping[str, Any]) -> list[str]:
+    """Return a warning for each parameter that may not reach the program."""
+    names = list_parameters(fields)
+    if not names:
+        return []
+    command = fields.get("command") or ()
+    files = "".join(map(read_script, command))
+    scripts = "".join(read_script(word) for word in command if word.endswith(_SUFFIXES))
+    code = re.sub("(?m)^#.*", "", scripts)
+    job = str([value for name, value in fields.items() if name not in ("items", "grid", "name")])
+    used = set(re.findall(r"""[${"'](\w+)""", job + files))
+    warnings = []
+    for name in names:
+        if count_placeholders(code, [name]):
+            warnings.append(f'{{{name}}} is not replaced inside a script; write "${name}" there')
+        elif name not in used:
+            warnings.append(f"the command has no {{{name}}}, so that parameter is only in ${name}")
+    return warnings

@@ -36,6 +36,7 @@ _REMEDIES: Final = {
     ("--stop-signal", "--stop-timeout"): "use --kill-signal NAME and --kill-grace 2m",
     ("--memory-reservation",): "use --memory for the request, and --memory-limit for the limit",
     ("--each-line",): "use `trimast submit --wait --each-line FILE`",
+    ("--each-row",): "use `trimast submit --wait --each-row FILE`",
     ("--tty",): "use `trimast run --tty`",
 }
 

@@ -13,10 +13,16 @@ import click
 from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, InvalidUsage, cli_errors, interrupt_on_signals
 from trimast.cli.job.dry_run import print_dry_run
+from trimast.cli.job.item_files import read_lines, read_rows
 from trimast.cli.job.option_table import JOB_OPTIONS
 from trimast.cli.job.progress import JobWatch
 from trimast.cli.job.result_files import describe_result_files
-from trimast.cli.job.scripts import PreparedJob, mentions_item, prepare_job
+from trimast.cli.job.scripts import (
+    PreparedJob,
+    describe_unused_parameters,
+    mentions_item,
+    prepare_job,
+)
 from trimast.cli.job.spellings import SLURM_TERMS, JobCommand
 from trimast.cli.job.task_input import (
     StreamInput,
@@ -27,7 +33,7 @@ from trimast.cli.job.task_input import (
     terminal_size,
 )
 from trimast.jobs.api import JobApi
-from trimast.jobs.description import FILE_NAME_HINT, new_name, validate_utf8
+from trimast.jobs.description import new_name
 from trimast.jobs.environment import inherits_environment, is_job_array, stays_in_sandbox
 from trimast.jobs.environments.summary import Summary
 from trimast.jobs.environments.summary_text import describe_summary
@@ -99,6 +105,12 @@ def build_job_fields(command: Sequence[str], options: Mapping[str, Any]) -> dict
     help="Run one instance per line of FILE, substituting the line for {}.",
 )
 @click.option(
+    "--each-row",
+    type=click.File("rb"),
+    metavar="FILE",
+    help="Run one instance per row of a CSV file, whose first row names parameters as --grid does.",
+)
+@click.option(
     "--wait",
     "waits",
     is_flag=True,
@@ -118,6 +130,7 @@ def submit(
     *,
     target: Target,
     each_line: BinaryIO | None,
+    each_row: BinaryIO | None,
     waits: bool,
     check_index: int | None,
     owner: str | None,
@@ -140,7 +153,11 @@ def submit(
     else:
         fields = build_job_fields(command, options)
     if each_line is not None:
-        fields["items"] = _read_lines(each_line)
+        if each_row is not None or "grid" in fields:
+            raise InvalidUsage("--each-line cannot be combined with parameters; use --each-row")
+        fields["items"] = read_lines(each_line)
+    if each_row is not None:
+        fields["items"] = read_rows(each_row)
     if waits and "cron" in fields:
         raise InvalidUsage("a cron job never finishes: submit it without --wait")
     masters = resolve_masters(target, waits=waits)
@@ -184,6 +201,8 @@ def _prepare(
         raise InvalidUsage(str(error)) from None
     job.fields.setdefault("name", fields["name"])
     _warn_about_slurm(job.warnings)
+    for warning in describe_unused_parameters(fields):
+        click.echo(f"trimast: warning: {printable(warning)}", err=True)
     _note_sandboxed_output({**job.fields, "output": job.output}, is_local=is_local)
     return job
 
@@ -211,22 +230,6 @@ def _runs_here(fields: Mapping[str, Any], *, is_local: bool) -> bool:
 def _note_result_files(masters: Masters, client: JobApi, name: str) -> None:
     if line := describe_result_files(masters, client, name):
         click.echo(f"trimast: {printable(line)}", err=True)
-
-
-def _read_lines(file: BinaryIO) -> list[str]:
-    """Read lines as UTF-8 regardless of the locale, so that tasks get the same bytes.
-
-    Only LF and CR LF terminate a line.
-    """
-    data = file.read()
-    if not data:
-        raise InvalidUsage(f"{file.name} has no lines, so there is nothing to do")
-    stripped = (line.removesuffix(b"\r") for line in data.removesuffix(b"\n").split(b"\n"))
-    lines = [line.decode(errors="surrogateescape") for line in stripped]
-    for number, line in enumerate(lines, 1):
-        if error := validate_utf8(line):
-            raise InvalidUsage(f"line {number} of {file.name}: {error}; {FILE_NAME_HINT}")
-    return lines
 
 
 def _submit(

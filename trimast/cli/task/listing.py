@@ -23,8 +23,9 @@ COLUMNS = (
     "fence",
     "paused",
     "gpus",
+    "item",
 )
-TABLE_COLUMNS = (*COLUMNS[:6], "gpus", *COLUMNS[6:8])
+TABLE_COLUMNS = (*COLUMNS[:3], "item", *COLUMNS[3:6], "gpus", *COLUMNS[6:8])
 
 
 @click.command()
@@ -43,6 +44,8 @@ def tasks(target: Target, completed: bool, as_json: bool, **filters: Any) -> Non
     """List tasks. A terminal --state implies --completed."""
     with open_api(target) as api:
         found: list[TaskRow] = list(api.list("/v1/tasks", completed=completed, **filters))
+    for row in found:
+        row.setdefault("item", "")  # Masters before release 1.2 do not send it.
     rows: Sequence[Row] = found
     columns = COLUMNS if as_json else TABLE_COLUMNS
     if not as_json:
@@ -55,7 +58,11 @@ def tasks(target: Target, completed: bool, as_json: bool, **filters: Any) -> Non
             "tasks match", completed=completed or bool(filters["state"])
         )
     print_rows(
-        rows, columns, as_json=as_json, empty_message=empty_message, optional_columns=("gpus",)
+        rows,
+        columns,
+        as_json=as_json,
+        empty_message=empty_message,
+        optional_columns=("item", "gpus"),
     )
 
 

@@ -5,6 +5,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from trimast.model.jobs.braces import escape
 from trimast.model.jobs.choices import SLURM_IDS, SLURM_SCRIPT, SLURM_SIGNAL
 from trimast.model.jobs.info import JobInfo
 from trimast.model.jobs.parser import job_from_fields
@@ -41,7 +42,7 @@ def with_script(job: JobInfo, script: str) -> JobInfo:
     if SLURM_SCRIPT not in _slurm_variables(job):
         raise ValueError(f"script: {job.name} runs no Slurm script; upload it as a file instead")
     if job.run.is_filled_in:
-        script = script.replace("{}", "{{}}")
+        script = escape(script, {"", *job.run.parameters})
     return _with_variables(job, {SLURM_SCRIPT: script})
 
 

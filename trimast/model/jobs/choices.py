@@ -12,6 +12,8 @@ CALLERS_MAX: Final = 10_000
 """The most instances of a job with `calls`."""
 ROTATED: Final = ".rotated."
 """Older output is in `stdout.rotated.1` and so on. Tasks name their own files like `stdout.1`."""
+EARLIER_MAX: Final = 250
+"""How many attempts of a job the masters keep besides the latest of each instance."""
 LOST_MAX: Final = 2_000
 """The most lost results in one request to retry a job."""
 PORTS_MAX: Final = 20

@@ -17,9 +17,11 @@ from trimast.model.container import ContainerInfo, Network, PortMapping, Volume
 from trimast.model.ids import JOBS as JOBS
 from trimast.model.ids import AgentId, JobName, TaskId
 from trimast.model.jobs.additions import Since
+from trimast.model.jobs.braces import substitute
 from trimast.model.jobs.choices import PORTS_MAX, Strategy
 from trimast.model.jobs.cron import Cron
-from trimast.model.jobs.placeholders import substitute, substitute_item, substitute_slurm_patterns
+from trimast.model.jobs.items import JobItems
+from trimast.model.jobs.placeholders import substitute_item, substitute_slurm_patterns
 from trimast.model.jobs.process_options import ProcessOptions, VolumeMount
 from trimast.model.jobs.routes import Routes
 from trimast.model.jobs.volumes import VolumeClaim
@@ -128,6 +130,7 @@ class JobRun(Value):
         routes: What the labels of a service mean for Traefik; None for other jobs.
         claims: The volumes that tie each instance to a machine.
         checkpoint: The directory of the sandbox that follows an instance, or "".
+        parameters: The names of the values in each item; see `JobItems`.
     """
 
     template: TaskInfo
@@ -145,6 +148,7 @@ class JobRun(Value):
     routes: Routes | None
     claims: Annotated[tuple[VolumeClaim, ...], Since(2)] = ()
     checkpoint: Annotated[str, Since(3)] = ""
+    parameters: Annotated[tuple[str, ...], Since(3)] = ()
 
 
 class JobPolicy(Value):
@@ -280,6 +284,10 @@ class InstanceId(Value):
         """Return the instance of a task of a job, or raise ValueError for another task id."""
         job, number, attempt = task_id.rsplit(".", 2)
         return cls(JobName(job), int(number), int(attempt))
+
+
+def items_of(job: JobInfo) -> JobItems:
+    return JobItems(job.run.parameters, job.run.items)
 
 
 def task_id_of(job: JobName, number: int, attempt: int) -> TaskId:
@@ -436,10 +444,13 @@ def _command_of(
         ("TRIMAST_TASK_NUMBER", str(number)),
         ("TRIMAST_ATTEMPT", str(attempt)),
     ]
-    if number < len(job.run.items):
+    parameters = items_of(job).strings_of(number)
+    if parameters:
+        variables += parameters.items()
+    elif number < len(job.run.items):
         variables.append((ITEM, job.run.items[number]))
     if job.run.is_filled_in:
-        command = substitute_item(command, _item_of(job, number))
+        command = substitute_item(command, _item_of(job, number), **parameters)
     # The entrypoint of an image gets its directory from `ProcessOptions.workdir`.
     if command.value and job.run.cwd:
         command = _in_directory(job, command, _fill_in(job, number, job.run.cwd))
@@ -448,14 +459,18 @@ def _command_of(
 
 
 def _item_of(job: JobInfo, number: int) -> str:
-    if job.run.items:
+    if job.run.items and not job.run.parameters:
         return job.run.items[number]
     return str(number)
 
 
+def _values_of(job: JobInfo, number: int) -> dict[str, str]:
+    return {"": _item_of(job, number), **items_of(job).strings_of(number)}
+
+
 def _fill_in(job: JobInfo, number: int, text: str) -> str:
     if job.run.is_filled_in:
-        return substitute(text, _item_of(job, number))
+        return substitute(text, _values_of(job, number))
     return text
 
 
@@ -463,9 +478,8 @@ def outputs_of(job: JobInfo, number: int) -> tuple[str, ...]:
     """Return the patterns of an instance's outputs. Its item stands for itself in them."""
     if not job.run.is_filled_in:
         return job.run.outputs
-    return tuple(
-        substitute(pattern, glob.escape(_item_of(job, number))) for pattern in job.run.outputs
-    )
+    values = {name: glob.escape(value) for name, value in _values_of(job, number).items()}
+    return tuple(substitute(pattern, values) for pattern in job.run.outputs)
 
 
 def output_path(job: JobInfo, number: int, path: str) -> str:

@@ -12,6 +12,7 @@ from typing import Annotated, Any, Final, Literal
 from msgspec import Meta, Struct, json
 
 from trimast.model.jobs.choices import COUNT_MAX
+from trimast.model.jobs.items import JobItems
 from trimast.model.jobs.provenance import decode_provenance
 
 MANIFESTS_DIRECTORY: Final = "manifests"
@@ -61,6 +62,7 @@ class JobManifest(Struct, frozen=True, omit_defaults=True):
         instances: From instance 0 on, the number of consecutive instances with each result.
         command, provenance: What the job ran, if that is known; see `provenance.py`.
         versions: The versions of a job that has several, oldest first.
+        parameters, items: What distinguishes its instances, if that is known; see `JobItems`.
     """
 
     version: int
@@ -69,6 +71,8 @@ class JobManifest(Struct, frozen=True, omit_defaults=True):
     command: str = ""
     provenance: dict[str, Any] | None = None
     versions: tuple[JobVersion, ...] = ()
+    parameters: tuple[str, ...] = ()
+    items: tuple[str, ...] = ()
 
 
 class ManifestEncoder:
@@ -80,7 +84,8 @@ class ManifestEncoder:
 
     def __init__(self, job: JobSummary) -> None:
         self.count = 0
-        self._compressor = zlib.compressobj(wbits=_GZIP)
+        # The items are compressed in one step, which must be short.
+        self._compressor = zlib.compressobj(zlib.Z_BEST_SPEED, wbits=_GZIP)
         empty = json.encode(JobManifest(_VERSION, job, []))
         self._data = bytearray(self._compressor.compress(empty.removesuffix(b"]}")))
 
@@ -93,7 +98,11 @@ class ManifestEncoder:
             self.count += length
 
     def finish(
-        self, command: str = "", provenance: bytes = b"", versions: Iterable[tuple[int, bytes]] = ()
+        self,
+        command: str = "",
+        provenance: bytes = b"",
+        versions: Iterable[tuple[int, bytes]] = (),
+        items: JobItems | None = None,
     ) -> bytes:
         """Return the contents of the file. Each provenance is in its stored form.
 
@@ -104,6 +113,8 @@ class ManifestEncoder:
         for number, (first_attempt, stored) in enumerate(versions, 1):
             version = JobVersion(number, first_attempt, decode_provenance(stored))
             fields.setdefault("versions", []).append(version)
+        if items is not None and items.items:
+            fields |= {"parameters": items.parameters, "items": items.items}
         last_fields = json.encode(fields)
         self._data += self._compressor.compress(b"]," + last_fields.removeprefix(b"{") + b"\n")
         return bytes(self._data + self._compressor.flush())

@@ -18,6 +18,8 @@ def list_notes(job: JobInfo) -> list[str]:
         " instead, from variables such as $PORT and $TRIMAST_TASK_NUMBER"
         for name in names[:_NOTES_MAX]
     ]
+    if len(names) > _NOTES_MAX:
+        notes.append(f"env: so do {len(names) - _NOTES_MAX} more variables")
     if job.policy.is_service and job.count > 1 and _has_local_image(job):
         notes.append(
             "image: each agent runs its own copy of a local image, so the instances may differ;"

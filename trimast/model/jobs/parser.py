@@ -1,6 +1,7 @@
 """Converts the fields of a job, as `JobSpec` defines them, to the `JobInfo` that masters store."""
 
 import posixpath
+import re
 from collections.abc import Mapping
 from typing import Any, Final
 
@@ -14,6 +15,7 @@ from trimast.model.jobs.arrays import parse_array
 from trimast.model.jobs.choices import COUNT_MAX, MEMORY_MIB, OomPolicy, Strategy, Surge
 from trimast.model.jobs.containers import build_container
 from trimast.model.jobs.cron import Cron, check_cron
+from trimast.model.jobs.grid import Grid
 from trimast.model.jobs.info import (
     Constraint,
     Dependency,
@@ -26,6 +28,7 @@ from trimast.model.jobs.info import (
     has_writable_volume,
 )
 from trimast.model.jobs.names import ANY_END
+from trimast.model.jobs.parameter_uses import check_spelling, protect_values
 from trimast.model.jobs.patterns import normalize_output
 from trimast.model.jobs.placeholders import has_placeholder
 from trimast.model.jobs.process_options import Environment, ProcessOptions
@@ -75,6 +78,9 @@ def job_from_fields(fields: Mapping[str, Any], default_store: str = "") -> JobIn
         ValueError: names the field that is unknown or invalid, and the remedy.
     """
     spec = load_spec(JobSpec, fields)
+    grid = Grid(spec.items or (), spec.grid)
+    if grid.values and fields.get("cpus") is None:
+        spec = replace(spec, cpus=1)
     with field_errors("volumes"):
         volumes = parse_volumes(spec)
     container = build_container(spec, volumes.paths)
@@ -90,7 +96,7 @@ def job_from_fields(fields: Mapping[str, Any], default_store: str = "") -> JobIn
         checkpoint = _build_checkpoint(spec, volumes.claims)
     with field_errors("results"):
         store = _choose_store(spec, default_store)
-    items, array_limit = _build_items(spec)
+    items, array_limit = _build_items(spec, grid)
     update = _build_update(spec, template, volumes.claims)
     policy = _build_policy(spec, update, array_limit)
     count = _choose_count(spec, items, policy.scale)
@@ -99,12 +105,17 @@ def job_from_fields(fields: Mapping[str, Any], default_store: str = "") -> JobIn
         policy = replace(policy, strategy=Strategy.BALANCE)
     cwd = spec.cwd or ""
     paths = (cwd, spec.output, spec.error, *outputs)
+    if grid.values:
+        check_spelling((template.command.value, *template.command.arguments, *paths), grid.values)
+        _check_collisions(spec, grid)
+        template = replace(template, command=protect_values(template.command, grid.values))
     run = JobRun(
         template=template,
         options=_build_options(spec),
         items=items,
+        parameters=tuple(grid.values),
         # A single command may use `{}` for itself, as `find -exec` does.
-        is_filled_in=is_array and has_placeholder(template.command, *paths),
+        is_filled_in=bool(grid.values) or (is_array and has_placeholder(template.command, *paths)),
         cwd=cwd,
         ports=spec.ports + _list_host_ports(container).count(0),
         health_port=health_port,
@@ -266,8 +277,30 @@ def _choose_store(spec: JobSpec, default_store: str) -> str:
     return normalize_store(spec.results)
 
 
-def _build_items(spec: JobSpec) -> tuple[tuple[str, ...], int | None]:
+def _check_collisions(spec: JobSpec, grid: Grid) -> None:
+    """Refuse parameters that would replace another variable, or give two instances one file."""
+    variables = {*spec.env, *(use.variable for use in _build_secrets(spec))}
+    if both := variables.intersection(grid.values):
+        raise ValueError(f"grid: {min(both)} is also a variable of `env` or `secrets`; rename one")
+    for field, given in (("output", spec.output), ("error", spec.error)):
+        path = posixpath.join(spec.cwd or "", given)
+        is_shared = given not in ("", "/dev/null") and path.startswith("/")
+        has_number = re.search(r"\{\}|%[0-9]?[aj]", path)
+        if is_shared and not has_number and not grid.is_unique(path):
+            raise ValueError(
+                f"{field}: the instances would overwrite each other's file; put {{}} or all"
+                " parameters into the path"
+            )
+
+
+def _build_items(spec: JobSpec, grid: Grid) -> tuple[tuple[str, ...], int | None]:
     """Return the items, and the limit of parallel instances that `array` sets."""
+    if grid.values:
+        if spec.array is not None or spec.count is not None:
+            raise ValueError(
+                "grid: cannot be combined with `array` or `count`; add a parameter such as run=1-3"
+            )
+        return grid.encode_items(), None
     if spec.array is None:
         return tuple(map(str, spec.items or ())), None
     if spec.items or spec.count is not None:

@@ -1,4 +1,4 @@
-"""Substitutes the item of an instance for `{}` in its command. `{{}}` is a literal `{}`."""
+"""Substitutes the item and the parameters of an instance in its command; see `braces.py`."""
 
 import re
 from shlex import quote
@@ -7,38 +7,29 @@ from typing import Final
 from msgspec.structs import replace
 
 from trimast.model.command import CommandInfo
+from trimast.model.jobs.braces import substitute
 
-_PLACEHOLDER: Final = re.compile(r"\{\{\}\}|\{\}")
 _SLURM_PATTERN: Final = re.compile("%([0-9]?)([%Aajx])")
 
 
 def has_placeholder(command: CommandInfo, *paths: str) -> bool:
     """Return whether substituting an item would change the command or one of the paths."""
     values = (value for _, value in command.environment)
-    return any(map(_PLACEHOLDER.search, (command.value, *command.arguments, *values, *paths)))
+    return any("{}" in text for text in (command.value, *command.arguments, *values, *paths))
 
 
-def substitute(text: str, item: str) -> str:
-    """Return the string with the item in place of each `{}`."""
-    if "{}" not in text:
-        return text
+def substitute_item(command: CommandInfo, item: str, /, **parameters: str) -> CommandInfo:
+    """Return the command with its placeholders replaced. In a shell command, the item is quoted.
 
-    def expand(found: "re.Match[str]") -> str:
-        if found[0] == "{}":
-            return item
-        return "{}"  # The placeholder was escaped.
-
-    return _PLACEHOLDER.sub(expand, text)
-
-
-def substitute_item(command: CommandInfo, item: str) -> CommandInfo:
-    """Return the command with the item substituted. In a shell command, the item is quoted."""
+    Parameters need no quotes, because the command has passed `protect_values`.
+    """
+    values = {"": item, **parameters}
     command_item = quote(item) if command.shell else item
     return replace(
         command,
-        value=substitute(command.value, command_item),
-        arguments=tuple(substitute(text, item) for text in command.arguments),
-        environment=tuple((name, substitute(value, item)) for name, value in command.environment),
+        value=substitute(command.value, {**values, "": command_item}),
+        arguments=tuple(substitute(text, values) for text in command.arguments),
+        environment=tuple((name, substitute(text, values)) for name, text in command.environment),
     )
 
 

@@ -32,6 +32,7 @@ from trimast.model.jobs.choices import (
     Strategy,
     Surge,
 )
+from trimast.model.jobs.items import Parameter
 from trimast.model.jobs.names import NAME_CHARS_MAX, NAME_PATTERN
 from trimast.model.jobs.provenance import ProvenanceSpec
 from trimast.model.jobs.results import OUTPUTS_MAX
@@ -435,7 +436,7 @@ class JobSpec(Spec, frozen=True, kw_only=True):
 
     cpus: Annotated[
         Annotated[float, Meta(ge=0.001, le=AMOUNT_MAX)],
-        doc("CPU of each instance.", unit="cores"),
+        doc("CPU of each instance.", unit="cores", unset="`0.1`; with parameters: `1`"),
     ] = 0.1
     memory: Annotated[
         Annotated[float, Meta(ge=1, le=AMOUNT_MAX)] | Size | None,
@@ -495,9 +496,21 @@ class JobSpec(Spec, frozen=True, kw_only=True):
         ),
     ] = None
     items: Annotated[
-        Annotated[list[str | int | float], Meta(min_length=1)] | None,
-        doc("One value per instance, which replaces `{}`.", option=None),
+        Annotated[list[str | int | float | dict[str, Parameter]], Meta(min_length=1)] | None,
+        doc(
+            "One value per instance, which replaces `{}`; or one mapping of parameters.",
+            option=None,
+        ),
     ] = None
+    grid: Annotated[
+        dict[str, Parameter | list[Parameter]],
+        doc(
+            "Run one instance per combination of parameters, such as `rate=0.1,0.01` and"
+            " `seed=1-8`. Each replaces `{NAME}`, and is a variable.",
+            metavar="NAME=VALUES",
+            example={"rate": [0.1, 0.01], "seed": "1-8"},
+        ),
+    ] = {}
     calls: Annotated[
         Annotated[int, Meta(ge=1, le=CALLS_MAX)] | None,
         doc(

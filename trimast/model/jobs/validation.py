@@ -7,8 +7,10 @@ from trimast.model.command import validate_uris
 from trimast.model.container import Network
 from trimast.model.framework import ROLE_CHARS_MAX, validate_role
 from trimast.model.ids import AgentId
+from trimast.model.jobs.braces import count_placeholders
 from trimast.model.jobs.choices import CALLERS_MAX
 from trimast.model.jobs.info import ITEM, JobInfo, output_path, run_info, task_of
+from trimast.model.jobs.items import ITEMS_BYTES_MAX
 from trimast.model.jobs.names import NAME_CHARS_MAX, TIME_CHARS, validate_job_name
 from trimast.model.jobs.placeholders import substitute_item
 from trimast.model.jobs.process_options import RESERVED_VARIABLES
@@ -18,7 +20,6 @@ from trimast.model.resources import SCALAR_MILLI_MAX
 from trimast.model.strings import ARGUMENT_BYTES_MAX, validate_argument
 from trimast.model.task import network_of, validate_task_settings
 
-ITEMS_BYTES_MAX: Final = 900 * 1024
 AFTER_MAX: Final = 100
 SERVICE_COUNT_MAX: Final = 10_000
 PATH_BYTES_MAX: Final = 4095
@@ -164,7 +165,7 @@ def _check_copies(job: JobInfo) -> None:
     # A service can be scaled without another submission.
     instances = GANG_MAX if job.policy.is_service else min(job.count, GANG_MAX)
     command = job.run.template.command
-    pairs = len(command.environment) + len(job.run.template.labels)
+    pairs = len(command.environment) + len(job.run.parameters) + len(job.run.template.labels)
     for field, parts, count, copied_max in (
         ("env", "variables and labels", pairs, COPIED_PAIRS_MAX),
         ("command", "arguments", len(command.arguments), COPIED_ARGUMENTS_MAX),
@@ -180,7 +181,7 @@ def _check_copies(job: JobInfo) -> None:
 def count_copied_parts(job: JobInfo) -> int:
     """Return the number of variables, labels, arguments and placeholders of one instance."""
     command = job.run.template.command
-    pairs = len(command.environment) + len(job.run.template.labels)
+    pairs = len(command.environment) + len(job.run.parameters) + len(job.run.template.labels)
     return pairs + len(command.arguments) + _count_placeholders(job)
 
 
@@ -190,7 +191,10 @@ def _count_placeholders(job: JobInfo) -> int:
     command = job.run.template.command
     values = (value for _, value in command.environment)
     paths = (job.run.cwd, job.run.options.output, job.run.options.error, *job.run.outputs)
-    return sum(text.count("{}") for text in (command.value, *command.arguments, *values, *paths))
+    text = " ".join((command.value, *command.arguments, *values, *paths))
+    if not job.run.parameters:
+        return text.count("{}")
+    return count_placeholders(text, {"", *job.run.parameters})
 
 
 def _check_ports(job: JobInfo) -> None:
@@ -233,7 +237,8 @@ def _check_paths(job: JobInfo) -> None:
 def _check_command(job: JobInfo) -> None:
     command = job.run.template.command
     if job.run.is_filled_in and job.run.items:
-        command = substitute_item(command, max(job.run.items, key=len))
+        longest = max(job.run.items, key=len)  # No value of a parameter is longer than its item.
+        command = substitute_item(command, longest, **dict.fromkeys(job.run.parameters, longest))
     for text in (command.value, *command.arguments):
         if error := validate_argument(text):
             raise ValueError(f"command: {text[:SHOWN_CHARS]!r} {error}")

@@ -34,6 +34,11 @@ def is_provenance_unknown(message: str) -> bool:
     return "unknown field 'provenance'" in message
 
 
+def are_parameters_unknown(message: str) -> bool:
+    """Return whether a master before release 1.2 has refused a job for its parameters."""
+    return "unknown field 'grid'" in message or "strings or integers or numbers, not" in message
+
+
 def is_internal_error(details: str) -> bool:
     """Return whether the status INTERNAL comes from a master, and not from gRPC itself."""
     return "caused an internal error" in details

@@ -36,9 +36,9 @@ export function framework(state) {
       facts(entries),
       h("h3", {}, "Offers to it"),
       h("ul", { class: "explanation" }, explanation.map((line) => h("li", { key: line }, line)))),
-    panel("Outstanding offers", { aside: number(offers_count) },
+    panel("Outstanding offers", { aside: shownOf(offers, offers_count) },
       resourceTable(offers, "Rescinded in", "It has no outstanding offers.")),
-    panel("Declined resources", { aside: number(filters_count) },
+    panel("Declined resources", { aside: shownOf(filters, filters_count) },
       resourceTable(filters, "Offered again in", "It has no offer filters.")),
   ];
 }
@@ -50,4 +50,9 @@ function resourceTable(rows, until, empty) {
     ["Resources", ({ resources }) => resources],
     [until, ({ left_ms }) => `${number(Math.round(left_ms / 1000))} s`, true],
   ], rows, { key: ({ agent_id, resources }) => `${agent_id} ${resources}`, empty, label: until });
+}
+
+/** @param {Api.HeldOffer[]} rows @param {number} total */
+function shownOf(rows, total) {
+  return rows.length < total ? `the first ${rows.length} of ${number(total)}` : number(total);
 }

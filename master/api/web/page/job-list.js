@@ -53,8 +53,8 @@ export function queue(state) {
   return panel("Queue", { wide: true, aside }, loaded(responses.queue, ({ items, next }) => {
     /** @param {Api.JobRow} job */
     const reasons = (job) => {
-      const lines = isWaiting(job) ? responses[`explanation ${job.name}`]?.data?.lines.slice(1, 4) : !job.is_cron && job.reason && [job.reason];
-      return lines ? h("ul", { class: "reasons" }, lines.map((line) => h("li", {}, line.trim()))) : isWaiting(job) && link("show the reason", "job", job.name);
+      const lines = isWaiting(job) ? responses[`explanation ${job.name}`]?.data?.lines.slice(1) : !job.is_cron && job.reason && [job.reason];
+      return lines ? h("ul", { class: "reasons" }, lines.slice(0, 3).map((line) => h("li", {}, line.trim())), lines.length > 3 && h("li", {}, link("more", "job", job.name))) : isWaiting(job) && link("show the reason", "job", job.name);
     };
     return [
       table([["Job", jobName], ["State", jobState], ["Progress", progress], items.some(reasons) && ["Why it waits", reasons]], items,

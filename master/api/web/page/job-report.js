@@ -8,7 +8,7 @@ import "./histogram.js";
 import { hashOf } from "./state.js";
 
 /** @param {State} state @param {Actions} actions @param {Api.JobRow} row @param {Api.JobReport} report */
-export function failures({ responses }, actions, row, { failure_groups }) {
+export function failures({ responses }, actions, row, { failure_groups, failure_group_count }) {
   const { may_read_output, may_control } = responses.definition?.data ?? {};
   /** @param {Api.FailureGroup} group */
   const item = (group) => {
@@ -23,13 +23,15 @@ export function failures({ responses }, actions, row, { failure_groups }) {
         h("p", {}, h("strong", {}, title), " ", detail && h("code", {}, detail)),
         h("p", { class: "quiet" }, group.agent_count === 1 && total > 1 ? "all on " : "on ", agents,
           group.agent_count > group.agents.length && ` and ${count(group.agent_count - group.agents.length, "more agent")}`,
-          group.retried > 0 && (group.count > 0 ? `; ${number(group.retried)} more were retried` : row.is_service ? "; restarted" : "; retried"))),
+          group.retried > 0 && (group.count > 0 ? `; ${number(group.retried)} more were retried` : row.is_service ? "; restarted" : "; retried"),
+          group.item && `; for example, with ${group.item}`)),
       h("div", { class: "remedies" },
         link(may_read_output ? `stderr of ${example}` : example, "attempt", `${example}.${group.attempt}`, { file: "stderr" }),
         group.count > 1 && link(`List all ${number(group.count)}`, "job", row.name, { tab: "instances", like: String(group.number) }),
         group.count > 0 && may_control && h("button", { on: { click: () => actions.execute({ title: `Retry of ${count(group.count, "instance")}`, request }) } }, `Retry ${number(group.count)}`)));
   };
-  return failure_groups.length > 0 && panel("Failures", { wide: true, aside: count(failure_groups.length, "cause") }, h("ul", { class: "failure-groups" }, failure_groups.map(item)));
+  const aside = failure_group_count > failure_groups.length ? `the largest ${failure_groups.length} of ${count(failure_group_count, "cause")}` : count(failure_groups.length, "cause");
+  return failure_groups.length > 0 && panel("Failures", { wide: true, aside }, h("ul", { class: "failure-groups" }, failure_groups.map(item)));
 }
 
 /** Returns the title and the detail of how an attempt ended, in the words of `trimast job show`.
@@ -49,7 +51,8 @@ export function durations(row, { durations: data }) {
     data.stragglers.length === 0 ? h("p", { class: "quiet" }, data.count > 1 ? "No instance is much slower than the others." : "Only one instance is done.")
       : h("ul", { class: "stragglers", "aria-label": "stragglers" }, data.stragglers.map((each) => h("li", { key: each.number }, h("p", {},
         h("span", { class: "tag" }, "slow"), " ", link(`${row.name}.${each.number}`, "attempt", `${row.name}.${each.number}.${each.attempt}`),
-        each.is_running ? " has run " : " took ", h("strong", {}, duration(each.run_ms)), " on ", h("a", { href: hashOf("agent", each.agent_id) }, agentName(each)))))));
+        each.item && ` (${each.item})`, each.is_running ? " has run " : " took ", h("strong", {}, duration(each.run_ms)), " on ", h("a", { href: hashOf("agent", each.agent_id) }, agentName(each)))))),
+    data.has_more_stragglers && h("p", { class: "quiet" }, `These are only the slowest ${data.stragglers.length}.`));
 }
 
 /** @param {Api.JobReport} report @param {boolean} wide */

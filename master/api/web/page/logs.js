@@ -168,7 +168,7 @@ function instanceOutput(job, output, search) {
   /** @param {string} at */
   const place = (at) => hashOf("attempt", `${job}.${instance}.${attempt}`, { file: stream, find: search, at });
   return h("div", { class: "instance", key: `${instance} ${stream}` },
-    h("p", { class: "source" }, h("a", { href: place("") }, `${job}.${instance}`), h("strong", {}, stream), badge(state), h("span", { class: "quiet" }, agent_name),
+    h("p", { class: "source" }, h("a", { href: place("") }, `${job}.${instance}`), output.item && h("code", {}, output.item), h("strong", {}, stream), badge(state), h("span", { class: "quiet" }, agent_name),
       h("span", { class: "quiet" }, describeGaps(output, search))),
     error ? h("p", { class: "error" }, `Not read: ${error}`) : lineList(output, search, place));
 }

@@ -43,6 +43,7 @@ export function replicas(state, row) {
   /** @param {Listing<Api.InstanceRow>} listing */
   const show = (listing) => [table([
     ["Instance", (each) => instanceLink(row, each)],
+    listing.items.some((each) => each.item) && ["Item", (each) => each.item],
     ["Health", (each) => badge(each.state === "running" ? "healthy" : each.state)],
     listing.items.some((each) => each.address) && ["Address", (each) => each.address && h("code", {}, each.address)],
     ["Agent", (each) => each.agent_id && link(agentName(each), "agent", each.agent_id)],

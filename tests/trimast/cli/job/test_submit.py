@@ -11,7 +11,8 @@ from click.testing import CliRunner
 from tests.harness.clients.command import invoke, trimast
 from tests.harness.clients.fake_master import FakeMaster, run
 from trimast.cli.__main__ import cli
-from trimast.cli.job.submit import _from_file, _read_lines, add_job_options, build_job_fields
+from trimast.cli.job.item_files import read_lines
+from trimast.cli.job.submit import _from_file, add_job_options, build_job_fields
 from trimast.net.http_server import json_error
 
 
@@ -64,7 +65,7 @@ def test_a_variable_without_a_value_is_passed_on(monkeypatch: pytest.MonkeyPatch
 
 def test_lines_are_utf8_and_end_only_at_line_breaks() -> None:
     text = "é\u2028b\x0b\r\n\na\fb\rc\n"
-    assert _read_lines(io.BytesIO(text.encode())) == ["é\u2028b\x0b", "", "a\fb\rc"]
+    assert read_lines(io.BytesIO(text.encode())) == ["é\u2028b\x0b", "", "a\fb\rc"]
 
 
 @pytest.mark.parametrize(

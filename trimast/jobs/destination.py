@@ -1,0 +1,203 @@
+"""Copies output into a user's directory without destroying anything that is there.
+
+Files are downloaded to a staging directory, and moved into place only after all were checked. A
+receipt in the directory tells the copies of a job's files from the files of others.
+"""
+
+import filecmp
+import json
+import os
+import shutil
+import tempfile
+from collections.abc import Collection, Iterable, Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Final, NamedTuple, Self
+
+from trimast.jobs.locations import JobLocations
+from trimast.net.responses import JobRow
+
+RECEIPT: Final = ".trimast-fetched"
+PATHS_SHOWN: Final = 3
+
+
+class Origin(NamedTuple):
+    """The attempt that counts for an instance, and whether it has succeeded."""
+
+    attempt: int | None = None
+    is_success: bool = False
+
+
+def find_origins(found: JobLocations) -> dict[str, Origin]:
+    """Return the origin of each started instance's files, by its number as paths have it."""
+    return {
+        str(number): Origin(location.attempt, location.state == "done")
+        for location in found.locations
+        if location.attempt is not None
+        for number in location.numbers
+    }
+
+
+class _Copy(NamedTuple):
+    """An entry of the receipt: where a file came from, and how to see that it is unchanged."""
+
+    job: str
+    attempt: int | None
+    is_success: bool
+    size: int
+    modified_ns: int
+
+
+class Destination:
+    """A directory that receives files of one job. All paths are relative to it.
+
+    Args:
+        overwrites: Also replace the files of other jobs, and those that the user has changed.
+        may_mix: Accept other files that could be taken for results.
+
+    Attributes:
+        staging: Where to write the new files. It exists inside the `with` statement.
+    """
+
+    def __init__(self, directory: Path, job: JobRow, *, overwrites: bool, may_mix: bool) -> None:
+        self.directory: Final = directory
+        self._name = job["name"]
+        self._job = f"{job['name']} {job['index']} {job['submitted_at_ms']}"
+        self._overwrites = overwrites
+        self._may_mix = may_mix or job["is_service"]
+        self._receipt: dict[str, _Copy] = {}
+
+    def __enter__(self) -> Self:
+        self._is_new = not self.directory.exists()
+        self.directory.mkdir(parents=True, exist_ok=True)
+        self.staging = Path(tempfile.mkdtemp(prefix=".trimast-staging-", dir=self.directory))
+        return self
+
+    def __exit__(self, *_error: object) -> None:
+        shutil.rmtree(self.staging, ignore_errors=True)
+        if self._is_new:
+            with suppress(OSError):  # It stays unless it is empty.
+                self.directory.rmdir()
+
+    def commit(
+        self, staged: Mapping[str, Origin], existing: Mapping[str, Origin | None]
+    ) -> str | None:
+        """Move the staged files into place, and return a warning if they are mixed with others.
+
+        Args:
+            staged: The attempt that has written each new file.
+            existing: The files that could be taken for results, each with the deciding attempt of
+                its instance, if that was just read completely.
+
+        Raises:
+            FileExistsError: Files are in the way. Nothing was changed.
+            OSError: A file cannot be written.
+        """
+        self._read_receipt()
+        others = existing.keys() - staged.keys()
+        superseded = {path for path in others if self._is_superseded(path, existing[path])}
+        foreign = [path for path in others if not self._is_own(path)]
+        mixture = (
+            f"mixed with files that were there before: {self._format(foreign)}; delete them, or"
+            " use an empty directory"
+        )
+        if foreign and not self._may_mix:
+            raise FileExistsError(f"nothing was copied, because {self._name} would be {mixture}")
+        obstacles = self._find_obstacles(staged)
+        precious = [path for path in obstacles if not self._is_replaceable(path, staged.get(path))]
+        if precious and not self._overwrites:
+            raise FileExistsError(
+                f"nothing was copied, because {self._name} would overwrite other results, or files"
+                f" of your own: {self._format(precious)}; use another directory, or pass"
+                " --overwrite (in Python: overwrite=True)"
+            )
+        for path in (superseded | obstacles) - staged.keys():
+            (self.directory / path).unlink()
+            self._receipt.pop(path, None)
+        self._move(staged)
+        if foreign:
+            return f"the output of {self._name} was copied, but is {mixture}"
+        return None
+
+    def _find_obstacles(self, staged: Iterable[str]) -> set[str]:
+        """Return the files and links in the place of a new file, or of one of its parents."""
+        tops = set(os.listdir(self.directory))
+        obstacles = set[str]()
+        for path in staged:
+            top, *names = path.split("/")
+            if top not in tops:
+                continue
+            place = top
+            while names and self._is_directory(place):
+                place += f"/{names.pop(0)}"
+            if self._is_directory(place):
+                raise FileExistsError(
+                    f"nothing was copied, because the directory {self.directory / place} is in the"
+                    " place of a file; move it away"
+                )
+            if os.path.lexists(self.directory / place):
+                obstacles.add(place)
+        return obstacles
+
+    def _is_directory(self, path: str) -> bool:
+        """Follow only the links at the top, which are the user's. A task may have made the rest."""
+        target = self.directory / path
+        return target.is_dir() and not ("/" in path and target.is_symlink())
+
+    def _is_own(self, path: str) -> bool:
+        """Return whether a file is an unchanged copy from this job."""
+        copy = self._receipt.get(path)
+        return copy is not None and copy == self._describe(
+            path, Origin(copy.attempt, copy.is_success)
+        )
+
+    def _yields_to(self, path: str, origin: Origin | None) -> bool:
+        """Return whether a file is from this job, and no better than those of another attempt."""
+        if not self._is_own(path):
+            return False
+        # The copy of a lost result is the only one, and the retry may have failed.
+        return not self._receipt[path].is_success or (origin is not None and origin.is_success)
+
+    def _is_superseded(self, path: str, origin: Origin | None) -> bool:
+        """Return whether a file is left from an attempt that no longer counts."""
+        if origin is None or not self._yields_to(path, origin):
+            return False
+        return self._receipt[path].attempt != origin.attempt
+
+    def _is_replaceable(self, path: str, origin: Origin | None) -> bool:
+        if self._yields_to(path, origin):
+            return True
+        old = self.directory / path
+        new = self.staging / path
+        if old.is_symlink() or new.is_symlink():
+            return old.is_symlink() and new.is_symlink() and old.readlink() == new.readlink()
+        return filecmp.cmp(old, new, shallow=False)
+
+    def _move(self, staged: Mapping[str, Origin]) -> None:
+        if not staged:
+            return
+        for parent in set(map(os.path.dirname, staged)):
+            (self.directory / parent).mkdir(parents=True, exist_ok=True)
+        try:
+            for path, origin in staged.items():
+                os.replace(f"{self.staging}/{path}", f"{self.directory}/{path}")
+                self._receipt[path] = self._describe(path, origin)
+        finally:
+            (self.staging / RECEIPT).write_text(json.dumps(self._receipt), encoding="ascii")
+            (self.staging / RECEIPT).replace(self.directory / RECEIPT)
+
+    def _describe(self, path: str, origin: Origin) -> _Copy:
+        status = os.lstat(f"{self.directory}/{path}")
+        return _Copy(self._job, *origin, status.st_size, status.st_mtime_ns)
+
+    def _read_receipt(self) -> None:
+        # Without a valid receipt, every file counts as the user's own, which is safe.
+        with suppress(FileNotFoundError, ValueError, TypeError):
+            entries = dict(json.loads((self.directory / RECEIPT).read_bytes()))
+            self._receipt = {path: _Copy(*entry) for path, entry in entries.items()}
+
+    def _format(self, paths: Collection[str]) -> str:
+        shown = ", ".join(str(self.directory / path) for path in sorted(paths)[:PATHS_SHOWN])
+        if len(paths) > PATHS_SHOWN:
+            shown += f", ... ({len(paths):,} in all)"
+        return shown
