@@ -1,7 +1,6 @@
 """Assembles an agent from its components and runs it until it is asked to stop."""
 
 import asyncio
-import signal
 from collections.abc import Callable
 from pathlib import Path
 from random import Random
@@ -12,7 +11,10 @@ from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 
 from trimast.agent.auth.guard import AgentAccess
-from trimast.agent.config import CLEANUP, STOP_TASKS, AgentConfig
+from trimast.agent.checkpoints.retention import CheckpointRetention
+from trimast.agent.checkpoints.service import CheckpointService
+from trimast.agent.checkpoints.storage import CheckpointStorage
+from trimast.agent.config import CLEANUP, AgentConfig
 from trimast.agent.core import events as ev
 from trimast.agent.core.connection import describe_agent
 from trimast.agent.core.dispatch import Agent
@@ -68,6 +70,7 @@ from trimast.agent.server.metrics import AgentMetrics, LauncherMetrics, UsageMet
 from trimast.agent.server.pongs import PongFiller
 from trimast.agent.server.routes import add_routes
 from trimast.agent.server.self_tests import list_components
+from trimast.agent.server.signals import stop_on_signals
 from trimast.agent.server.stall_monitor import StallMonitor
 from trimast.agent.server.standby_notice import StandbyNotice
 from trimast.agent.server.startup import RealStamps, ReconfigurationRefused, restore
@@ -100,7 +103,6 @@ log = structlog.get_logger()
 
 LOOP_WATCH_S: Final = 0.5
 CANNOT_START: Final = 1
-KILLED_TWICE: Final = 130
 
 
 async def run_agent(config: AgentConfig) -> int:
@@ -116,7 +118,7 @@ async def run_agent(config: AgentConfig) -> int:
             await join_if_new(config, work_dir.journal)
         agent = RunningAgent(config, work_dir, after_failure=restart_process)
         # Install the handlers first: a stop signal may arrive as soon as the agent is ready.
-        _stop_on_signals(agent, config)
+        stop_on_signals(agent, config)
         await agent.start()
     except (
         WorkDirUnusable,
@@ -198,6 +200,7 @@ class RunningAgent:
 
         # Each step uses components that the steps before it have created.
         self._assemble_sandboxes(registry, finder)
+        self._assemble_checkpoints()
         self._assemble_runtime(registry, disk_limits)
         self._assemble_core(stamps, disk_limits)
         self._assemble_http_servers(registry, finder)
@@ -283,6 +286,27 @@ class RunningAgent:
             self._sandboxes, self._checksums, self._collector.deletions.explain
         )
 
+    def _assemble_checkpoints(self) -> None:
+        # The agent accepts tasks again only with twice its reserve.
+        storage = CheckpointStorage(self._work_dir.checkpoints, 2 * self._reserve.bytes)
+        retention = CheckpointRetention(
+            self._state,
+            storage,
+            self._link.find_checkpoints,
+            sandboxes=self._sandboxes,
+            checksums=self._checksums,
+            on_resized=self._collector.measure_again,
+        )
+        self._checkpoints = CheckpointService(
+            self._state,
+            storage,
+            retention,
+            access=self._access,
+            stores=self._config.store_urls,
+            submit=self.submit,
+            send=self._link.send,
+        )
+
     def _send_to_launcher(self, order: Order) -> None:
         self._containerizer.link.send(order)
 
@@ -314,6 +338,7 @@ class RunningAgent:
             environments=environments,
             admit=self._disk.admit,
             room=InputRoom(self._disk, self._free_caches),
+            checkpoints=self._checkpoints.downloader,
         )
         registry.register(LauncherMetrics(self._containerizer.link))
         self._usage = UsageMetrics(self._has_cgroups)
@@ -344,6 +369,7 @@ class RunningAgent:
             measure_images=lambda device: self._containerizer.images.collector.measure(device),
             list_finished=self._collector.list_sizes,
             list_fetched=self._fetcher.list_cached,
+            list_checkpoints=self._checkpoints.retention.list_sizes,
         )
         self._disk: DiskGuard = DiskGuard(
             self._work_dir.path,
@@ -371,7 +397,8 @@ class RunningAgent:
         self._performer = EffectPerformer(
             self._state,
             link=self._link,
-            checkpoints=self._journal,
+            journal=self._journal,
+            checkpoints=self._checkpoints,
             containerizer=self._containerizer,
             sandboxes=self._sandboxes,
             metrics=self._metrics,
@@ -384,7 +411,7 @@ class RunningAgent:
             volumes=self._volumes,
             access=self._access,
             on_admitted=lambda distrusted: self._write_ready_file(distrusted, is_registered=True),
-            on_end=self.end,
+            on_end=lambda code: self._checkpoints.call_after_handoff(lambda: self.end(code)),
         )
         self._runner = CoreRunner[ev.AgentEvent, AgentEffect](
             Agent(self._state, stamps),
@@ -415,6 +442,7 @@ class RunningAgent:
             leader_host=lambda: self._link.leader_host,
             containerizer=self._containerizer,
             sandboxes=self._sandboxes,
+            checkpoints=self._checkpoints.storage,
             logs=self._logs,
             explain_deletion=self._collector.deletions.explain,
             verify=self._checksums.verify,
@@ -447,6 +475,7 @@ class RunningAgent:
     async def start(self) -> None:
         """Start all components, or raise CannotListen, LauncherUnusable or OSError."""
         await self._gpus.begin()
+        self._checkpoints.storage.load()  # Before that, a peer would be told that they are lost.
         await self._http.start()
         if self._for_executors is not self._http:
             await self._for_executors.start()
@@ -477,6 +506,7 @@ class RunningAgent:
             ),
             start_critical_task(self._collector.keep_collecting(held)),
             start_critical_task(self._cache_collector.keep_collecting()),
+            start_critical_task(self._checkpoints.retention.keep_collecting()),
             start_critical_task(self._logs.keep_rotating()),
             start_critical_task(self._usage.keep_sampling(self._containerizer.usage)),
             start_critical_task(
@@ -545,6 +575,7 @@ class RunningAgent:
         await self._link.stop()
         await self._containerizer.close(end=stopping is not None and stopping.end_tasks)
         self._uploader.close()
+        await self._checkpoints.close()
         await self._manifests.close()
         await self._result_checker.close()
         await self._fetcher.close()
@@ -656,30 +687,3 @@ class RunningAgent:
             )
         except OSError as error:
             log.error("ready_file_not_written", path=str(path), error=str(error))
-
-
-def _stop_on_signals(agent: RunningAgent, config: AgentConfig) -> None:
-    """Install signal handlers: the first signal stops gracefully, the second immediately.
-
-    SIGUSR1 terminates the tasks first, as in Mesos. Only SIGINT cuts that short, because systemd
-    and Slurm both send more than one signal.
-    """
-    asked = False
-    ends_tasks = False
-
-    def on_signal(number: signal.Signals) -> None:
-        nonlocal asked, ends_tasks
-        log.warning("signal_received", signal=number.name, again=asked)
-        ends_tasks = ends_tasks or number is signal.SIGUSR1 or config.on_sigterm == STOP_TASKS
-        if asked and (number is signal.SIGINT or not ends_tasks):
-            agent.end(KILLED_TWICE)
-        else:
-            asked = True
-            agent.submit(ev.StopRequested(end_tasks=ends_tasks))
-
-    loop = asyncio.get_running_loop()
-    for number in (signal.SIGTERM, signal.SIGINT, signal.SIGUSR1):
-        loop.add_signal_handler(number, on_signal, number)
-    if config.on_sigterm == STOP_TASKS:
-        # A handler on the loop could run after the report of an exit that followed the signal.
-        signal.signal(signal.SIGCONT, lambda *_: agent.expect_stop())

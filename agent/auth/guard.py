@@ -134,7 +134,8 @@ def _load_identity(directory: Path) -> "OwnIdentity":
 AGENT_ROUTES: Final = Routes(
     [
         ("/(health|ready|version)(/.*)?", "", None),
-        (f"{PEER_PREFIX}/jobs/[^/]+/files", "GET HEAD", None),  # `PeerRoute` checks the caller.
+        # `PeerRoute` checks the caller.
+        (f"{PEER_PREFIX}/jobs/[^/]+/(files|checkpoint)", "GET HEAD", None),
         ("/files/debug(/.*)?", "", Verb.VIEW),  # Lists only what the user may read.
         ("/(sandbox|jobs|files)/.*", "", Verb.LOGS),
         ("/(exec|attach|stdin|forward)/.*", "", Verb.EXEC),

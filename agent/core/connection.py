@@ -52,6 +52,7 @@ def describe_agent(state: AgentState) -> agent_link.Hello:
         incarnation=state.incarnation,
         is_stopping=state.is_ending_tasks,
         cluster_uuid=state.cluster_uuid,
+        keeps_checkpoints=True,
     )
 
 

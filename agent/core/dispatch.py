@@ -103,7 +103,7 @@ from trimast.agent.core.tasks.reports import (
     write_deferred,
 )
 from trimast.agent.core.tasks.task import ProbePurpose, Task
-from trimast.agent.core.tasks.uploads import on_upload_delayed, on_upload_ended
+from trimast.agent.core.tasks.uploads import on_checkpoint_taken, on_upload_delayed, on_upload_ended
 from trimast.agent.core.timers import TimerKind
 from trimast.agent.core.write_ahead import write, written
 from trimast.model import agent_link
@@ -206,6 +206,8 @@ class Agent:
                 return on_upload_delayed(state, event, stamps)
             case ev.UploadEnded():
                 return on_upload_ended(state, event, stamps)
+            case ev.CheckpointTaken():
+                return on_checkpoint_taken(state, event, stamps)
             case ev.ProcessVanished():
                 return on_process_vanished(state, event, stamps)
             case ev.ProcessMissing():
@@ -398,6 +400,8 @@ def _execute(
             return [fx.CheckResults(link.link_id, order)]
         case agent_link.WriteManifest() as order:
             return [fx.StoreManifest(link.link_id, order)]
+        case agent_link.CopyCheckpoint() as order:
+            return [fx.FetchCheckpoint(link.link_id, order)]
         case Welcome() as order:
             return on_welcome(state, order, event.epoch, now_ms)
         case AgentRejected() as order:

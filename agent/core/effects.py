@@ -15,9 +15,17 @@ from trimast.agent.core.records import Record
 from trimast.agent.core.tasks.task import ProbePurpose
 from trimast.model.access import AccessRules
 from trimast.model.agent import VolumeRecord
-from trimast.model.agent_link import AgentMessage, LinkId, TaskSecret, VerifyResults, WriteManifest
+from trimast.model.agent_link import (
+    AgentMessage,
+    CopyCheckpoint,
+    LinkId,
+    TaskSecret,
+    VerifyResults,
+    WriteManifest,
+)
 from trimast.model.checks import Probe
 from trimast.model.ids import AgentId, ExecutorId, ExecutorKey, LaunchId, TaskKey
+from trimast.model.jobs.checkpoints import CheckpointPlan
 from trimast.model.jobs.process_options import DEFAULT_OPTIONS, ProcessOptions
 from trimast.model.jobs.results import JobInput, ResultPlan
 from trimast.model.resource_kind import VolumeName
@@ -77,6 +85,7 @@ class StartProcess(Value):
     secrets: tuple[TaskSecret, ...] = ()
     options: ProcessOptions = DEFAULT_OPTIONS
     volume_directories: tuple[str, ...] = ()
+    checkpoint: CheckpointPlan | None = None
 
 
 class FindProcess(Value):
@@ -139,12 +148,34 @@ class CancelStart(Value):
 
 
 class UploadResults(Value):
-    """Check the outputs of a task that has exited, and store its results. `UploadEnded` follows."""
+    """Check the outputs of a task that has exited, and store its results. `UploadEnded` follows.
+
+    Attributes:
+        skipped_directory: A directory whose files are not uploaded, or "".
+    """
 
     agent_id: AgentId
     key: TaskKey
     fence: int
     plan: ResultPlan
+    skipped_directory: str = ""
+
+
+class TakeCheckpoint(Value):
+    """Make the checkpoint of a task that has exited durable. `CheckpointTaken` follows."""
+
+    agent_id: AgentId
+    key: TaskKey
+    fence: int
+    plan: CheckpointPlan
+    results: ResultPlan | None
+
+
+class FetchCheckpoint(Value):
+    """Keep a copy of another agent's checkpoint, and respond on this link."""
+
+    link_id: LinkId
+    order: CopyCheckpoint
 
 
 class CheckResults(Value):
@@ -268,6 +299,8 @@ AgentEffect = (
     | LimitUpload
     | CheckResults
     | StoreManifest
+    | TakeCheckpoint
+    | FetchCheckpoint
     | ReleaseSandbox
     | ExitAgent
     | LinkVolumes

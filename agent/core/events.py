@@ -10,6 +10,7 @@ from trimast.model.agent import BrokenGpu, HeldVolume
 from trimast.model.agent_link import KillTask, LinkId, PauseTask, RunTask
 from trimast.model.checks import CheckResult
 from trimast.model.ids import ExecutorKey, TaskId, TaskKey
+from trimast.model.jobs.checkpoints import TakenCheckpoint
 from trimast.model.jobs.start_error import StartError
 from trimast.model.status_update import NO_SUMMARY, RunSummary
 from trimast.model.value import Value
@@ -63,6 +64,7 @@ Order = (
     | agent_link.FrameworkChanged
     | agent_link.VerifyResults
     | agent_link.WriteManifest
+    | agent_link.CopyCheckpoint
     | agent_link.KeepVolumes
     | AccessRules
     | UnreadableOrder
@@ -210,6 +212,14 @@ class UploadEnded(Value):
     fence: int
     error: str = ""
     missing: tuple[str, ...] = ()
+
+
+class CheckpointTaken(Value):
+    """The outcome of `TakeCheckpoint`."""
+
+    key: TaskKey
+    fence: int
+    checkpoint: TakenCheckpoint
 
 
 class VanishReason(StrEnum):
@@ -373,6 +383,7 @@ AgentEvent = (
     | ProcessExited
     | UploadDelayed
     | UploadEnded
+    | CheckpointTaken
     | ProcessVanished
     | ProcessMissing
     | DiskExceeded

@@ -18,6 +18,8 @@ COPY_EXIT_CODE: Final = 78
 """EX_CONFIG, for a refused copy of another agent. Starting it again would not help."""
 GIVE_UP_AFTER_MS: Final = 5_000
 """The time beyond the grace period after which the agent exits even if a process or disk hangs."""
+HANDOFF_MS: Final = 20_000
+"""The time for checkpoints beyond `stop_grace_ms`. Units and Pods get SIGKILL 10 s after that."""
 
 
 def on_stop_requested(
@@ -44,7 +46,7 @@ def begin_stopping(
     # A machine may begin to shut down while its agent restarts.
     if current is not None and (current.is_done or current.end_tasks or not end_tasks):
         return []
-    ending = (task for task in state.tasks.values() if end_tasks and task.is_live)
+    ending = [task for task in state.tasks.values() if end_tasks and task.is_live]
     grace_ms = max(
         [
             state.rules.kill_grace_ms,
@@ -52,7 +54,10 @@ def begin_stopping(
         ]
     )
     give_up_ms = now_ms + grace_ms + state.rules.stop_flush_ms + GIVE_UP_AFTER_MS
-    state.stopping = PendingStop(exit_code, reason, end_tasks, give_up_ms)
+    handoff_until_ms = now_ms + state.rules.stop_grace_ms + HANDOFF_MS
+    if any(task.metadata.checkpoint for task in ending):
+        give_up_ms = max(give_up_ms, handoff_until_ms)
+    state.stopping = PendingStop(exit_code, reason, end_tasks, give_up_ms, handoff_until_ms)
     state.timers.set(Timer(TimerKind.STOP), give_up_ms)
     effects: list[AgentEffect] = []
     if end_tasks and state.link is not None:

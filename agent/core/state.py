@@ -83,6 +83,7 @@ class PendingStop:
 
     Attributes:
         end_tasks: True to terminate all tasks as well.
+        handoff_until_ms: The deadline for checkpoints to leave the machine, with `end_tasks`.
         flush_until_ms: The deadline for acknowledgements, set once no task is running.
     """
 
@@ -90,6 +91,7 @@ class PendingStop:
     reason: str
     end_tasks: bool
     give_up_ms: int
+    handoff_until_ms: int = 0
     flush_until_ms: int | None = None
     is_done: bool = False
 

@@ -48,6 +48,7 @@ class Sources:
         find_layers: Returns the directories in podman's store to which a task can write.
         measure_images: Returns the size of each user's images, if they are on a given device.
         list_finished, list_fetched: Return each user's finished sandboxes and cached downloads.
+        list_checkpoints: Returns the size of each user's checkpoints.
     """
 
     state: AgentState
@@ -59,6 +60,7 @@ class Sources:
     measure_images: Callable[[int], Awaitable[Mapping[str, Size]]]
     list_finished: Callable[[], Mapping[str, Size]]
     list_fetched: Callable[[], Mapping[str, Size]]
+    list_checkpoints: Callable[[], Mapping[str, Size]]
 
 
 @dataclass(slots=True)
@@ -186,7 +188,7 @@ class DiskAccounts:
             accounts[user].finished = size
         for user, size in self._sources.list_fetched().items():
             accounts[user].cached = accounts[user].cached.plus(size)
-        for user, size in self._images.items():
+        for user, size in (*self._images.items(), *self._sources.list_checkpoints().items()):
             accounts[user].pinned = accounts[user].pinned.plus(size)
         for user, size in self._kernel_counts.items():
             unseen = _subtract(size, accounts[user].total)

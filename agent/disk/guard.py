@@ -150,7 +150,9 @@ class DiskGuard:
         if restriction is None:
             return None
         options = order.options
-        brings_files = order.task.command.uris or order.inputs or options.environment
+        brings_files = (
+            order.task.command.uris or order.inputs or options.environment or order.checkpoint
+        )
         can_clean_up = options.mounts and not options.is_service and not brings_files
         if restriction.stage is not Stage.CLEANUP or not can_clean_up:
             raise Unavailable(restriction.reason)

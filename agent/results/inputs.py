@@ -23,7 +23,7 @@ from trimast.stores.result_store import FILE_SCHEME, StoredFile, read_verified, 
 
 _THREADS: Final = 8
 _BATCH_SIZE: Final = 256
-_AGENT_TIMEOUT_S: Final = 30.0
+AGENT_TIMEOUT_S: Final = 30.0
 
 
 def classify_store_error(error: StoreError) -> FetchFailed:
@@ -31,6 +31,25 @@ def classify_store_error(error: StoreError) -> FetchFailed:
     if error.is_permanent:
         return FetchFailed(str(error))
     return Unavailable(str(error))
+
+
+def validate_mounted(store: str, prefix: str) -> str | None:
+    """Return an error if a store has no job of the owner of a prefix, like a bare mount point."""
+    if not store.startswith(FILE_SCHEME):
+        return None
+    owner_directory = prefix.partition("/")[0]
+    path = f"{store.removeprefix(FILE_SCHEME)}/{owner_directory}"
+    try:
+        with os.scandir(path) as entries:
+            # The probe of a store creates the owner's directory, and hidden files in it.
+            has_jobs = any(not entry.name.startswith(".") for entry in entries)
+    except FileNotFoundError:
+        has_jobs = False
+    except OSError:
+        return None  # The error of the store says more.
+    if has_jobs:
+        return None
+    return f"{path} is missing or empty here; mount it"
 
 
 def download_object(url: str, key: str, writer: CheckedWriter, stop: StopFlag) -> None:
@@ -114,22 +133,8 @@ class InputDownload:
         self.copied[number] = size_bytes
 
     def _check_mounted(self) -> None:
-        """Raise Unavailable if a store has no job of the owner, like a bare mount point."""
-        store = self.wanted.store
-        if not store.startswith(FILE_SCHEME):
-            return
-        owner_directory = self.wanted.prefix.partition("/")[0]
-        path = f"{store.removeprefix(FILE_SCHEME)}/{owner_directory}"
-        try:
-            with os.scandir(path) as entries:
-                # The probe of a store creates the owner's directory, and hidden files in it.
-                has_jobs = any(not entry.name.startswith(".") for entry in entries)
-        except FileNotFoundError:
-            has_jobs = False
-        except OSError:
-            return  # The error of the store says more.
-        if not has_jobs:
-            raise Unavailable(f"{path} is missing or empty here; mount it, or {self._remedy}")
+        if reason := validate_mounted(self.wanted.store, self.wanted.prefix):
+            raise Unavailable(f"{reason}, or {self._remedy}")
 
     def _copy_from_agent(self, source: InputSource) -> None:
         self.stop.check()
@@ -147,7 +152,7 @@ class InputDownload:
         client_type = AgentClient if self.identity is None else _PeerClient
         peer = HttpPeer(source.address, self.identity, key=source.key)
         reader = Reader(
-            agent=client_type(peer, timeout_s=_AGENT_TIMEOUT_S),
+            agent=client_type(peer, timeout_s=AGENT_TIMEOUT_S),
             agent_id=source.agent_id,
             attempts=Attempts(self.wanted.job, self.wanted.index, numbers, source.attempt),
             has_output=True,

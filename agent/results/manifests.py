@@ -2,8 +2,8 @@
 
 import asyncio
 from collections.abc import Callable, Sequence
-from concurrent.futures import Future
 from contextlib import closing
+from functools import partial
 from typing import Final
 
 import structlog
@@ -93,19 +93,8 @@ class ManifestWriter:
                 await self._slots.acquire(destination)
         except TimeoutError:
             return "earlier writes have not finished"
-        outcome = Future[str]()
-        outcome.set_running_or_notify_cancel()
-
-        def write() -> None:
-            try:
-                write_manifest(order, self._stores, account)
-            except BaseException as error:  # A panic of obstore is no `Exception`.
-                outcome.set_result(str(error) or repr(error))
-            else:
-                outcome.set_result("")
-
+        write = partial(write_manifest, order, self._stores, account)
         try:
-            self._threads.run(write)
-            return await asyncio.wrap_future(outcome)
+            return await self._threads.attempt(write)
         finally:
             self._slots.release(destination)

@@ -12,6 +12,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
+from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -150,7 +151,13 @@ class Uploader:
     ) -> None:
         """Begin an upload. See `Transfer` for the arguments."""
         transfer = Transfer(
-            order.plan, sandbox, self._stores, self._rotation, account=account, bytes_max=bytes_max
+            order.plan,
+            sandbox,
+            self._stores,
+            self._rotation,
+            account=account,
+            bytes_max=bytes_max,
+            skipped_directory=order.skipped_directory,
         )
         upload = _Upload(
             order, transfer, time.monotonic(), order.plan.store.startswith(FILE_SCHEME)
@@ -319,6 +326,22 @@ class DaemonThreads:
         self._calls.put(function)
         if not self._idle.acquire(blocking=False):
             threading.Thread(target=self._work, name="upload", daemon=True).start()
+
+    def attempt(self, function: Callable[[], None]) -> asyncio.Future[str]:
+        """Run a function, and return a future of its error, which is "" after a success."""
+        outcome = Future[str]()
+        outcome.set_running_or_notify_cancel()
+
+        def call() -> None:
+            try:
+                function()
+            except BaseException as error:  # A panic of obstore is no `Exception`.
+                outcome.set_result(str(error) or repr(error))
+            else:
+                outcome.set_result("")
+
+        self.run(call)
+        return asyncio.wrap_future(outcome)
 
     def _work(self) -> None:
         while True:

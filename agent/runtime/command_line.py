@@ -11,6 +11,7 @@ from trimast.agent.core.effects import StartProcess
 from trimast.agent.core.users import CLIENT
 from trimast.model.accounts import CLUSTER_UIDS
 from trimast.model.command import CommandInfo
+from trimast.model.jobs.checkpoints import CHECKPOINT_VARIABLE
 
 PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
@@ -58,11 +59,19 @@ def environment(order: StartProcess, sandbox: Path, user: User | None) -> dict[s
         "MESOS_TASK_ID": order.key.task_id,
         "TRIMAST_TASK_ID": order.key.task_id,
         "TRIMAST_FENCE": str(order.fence),
+        **checkpoint_variables(order, sandbox_path),
     }
     if container is not None and container.terminal is not None:
         variables["TERM"] = "xterm"
     variables.update(order.task.command.environment)
     return variables
+
+
+def checkpoint_variables(order: StartProcess, sandbox: str) -> dict[str, str]:
+    """Return the variable with a task's checkpoint directory, given where it sees its sandbox."""
+    if order.checkpoint is None:
+        return {}
+    return {CHECKPOINT_VARIABLE: f"{sandbox}/{order.checkpoint.directory}"}
 
 
 def user_of(order: StartProcess) -> User | None:

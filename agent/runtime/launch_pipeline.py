@@ -9,6 +9,8 @@ from functools import partial
 from pathlib import Path
 from typing import Final, TypeVar
 
+from trimast.agent.checkpoints.archive import CheckpointLost
+from trimast.agent.checkpoints.downloads import CheckpointDownloader
 from trimast.agent.core import events as ev
 from trimast.agent.core.effects import StartProcess
 from trimast.agent.core.events import StartFailed
@@ -187,6 +189,7 @@ class LaunchFetcher:
         store_probe: If None, stores are not tested.
         environments: None if the preparer refuses tasks with an environment.
         room: If None, input that runs out of room fails at once.
+        checkpoints: If None, tasks with a checkpoint directory fail.
     """
 
     def __init__(
@@ -199,7 +202,9 @@ class LaunchFetcher:
         environments: EnvironmentProvider | None = None,
         wait_for_turn: Callable[[StartProcess], Awaitable[bool]] | None = None,
         room: InputRoom | None = None,
+        checkpoints: CheckpointDownloader | None = None,
     ) -> None:
+        self._checkpoints = checkpoints
         self._room = room
         self._environments = environments
         self._wait_for_turn = wait_for_turn
@@ -264,9 +269,7 @@ class LaunchFetcher:
                 if _has_downloads(order):
                     bounds = prepared[0].bounds
                     download = partial(self._download, order, sandbox, user, wait, bounds)
-                    jobs = tuple((wanted.job, wanted.index) for wanted in order.inputs)
-                    content = (_list_sandbox_uris(order), jobs)
-                    await self._provide(download, content, run, user, wait)
+                    await self._provide(download, _identify_downloads(order), run, user, wait)
                 if order.options.environment is not None:
                     assert self._environments is not None
                     if self._wait_for_turn is not None and not await self._wait_for_turn(order):
@@ -275,6 +278,9 @@ class LaunchFetcher:
                     build = partial(self._environments.provide, order, start, wait)
                     start = await self._provide(build, order.options.environment, run, user, wait)
                     return start, container
+        except CheckpointLost as error:
+            start_error = StartError.CHECKPOINT_LOST
+            return StartFailed(*run, str(error)[:1000], is_declined=True, start_error=start_error)
         except BuildFailed as error:
             return start_failed(run, str(error), start_error=StartError.BUILD)
         except (FetchFailed, CannotStart, OSError) as error:
@@ -308,10 +314,14 @@ class LaunchFetcher:
             await self._fetcher.fetch(
                 uris, sandbox, owner, user, order.inputs, wait=wait, bounds=bounds
             )
+            if order.checkpoint is not None:
+                assert self._checkpoints is not None
+                await self._checkpoints.restore(order.checkpoint, sandbox, owner, wait)
         except NoSpace:
             await asyncio.to_thread(delete_partial_input, sandbox)
             raise
-        await asyncio.to_thread(record_input, sandbox)
+        checkpoint = "" if order.checkpoint is None else order.checkpoint.directory
+        await asyncio.to_thread(record_input, sandbox, checkpoint)
         self._sandboxes.mark_input(sandbox)
 
     def _is_probe_due(self, order: StartProcess) -> bool:
@@ -357,7 +367,16 @@ def requeued_event(run: LaunchId, error: Unavailable) -> StartFailed:
 
 
 def _has_downloads(order: StartProcess) -> bool:
-    return bool(_list_sandbox_uris(order) or order.inputs)
+    return bool(_list_sandbox_uris(order) or order.inputs or order.checkpoint)
+
+
+def _identify_downloads(order: StartProcess) -> Hashable:
+    """Return a value that is equal for launches that download the same files."""
+    jobs = tuple((wanted.job, wanted.index) for wanted in order.inputs)
+    checkpoint_digest = b""
+    if order.checkpoint is not None and order.checkpoint.resume is not None:
+        checkpoint_digest = order.checkpoint.resume.digest
+    return _list_sandbox_uris(order), jobs, checkpoint_digest
 
 
 def _list_sandbox_uris(order: StartProcess) -> tuple[Uri, ...]:

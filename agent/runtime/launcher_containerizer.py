@@ -12,6 +12,7 @@ from pathlib import Path
 import structlog
 from msgspec.structs import replace
 
+from trimast.agent.checkpoints.downloads import CheckpointDownloader
 from trimast.agent.core.effects import FindProcess, ResizeProcess, StartProcess
 from trimast.agent.core.events import ProcessPaused, ProcessStarted, StartFailed, StopReason
 from trimast.agent.core.limits import Isolation, bounds_of
@@ -109,6 +110,7 @@ class LauncherContainerizer:
         environments: EnvironmentProvider | None = None,
         admit: Admit = lambda _order: None,
         room: InputRoom | None = None,
+        checkpoints: CheckpointDownloader | None = None,
     ) -> None:
         self._environments = environments
         self._isolation = isolation
@@ -168,6 +170,7 @@ class LauncherContainerizer:
             store_probe=store_probe,
             environments=environments,
             room=room,
+            checkpoints=checkpoints,
         )
         self._is_closed = False
         self._usage = UsageQuery()

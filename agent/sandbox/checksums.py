@@ -142,6 +142,16 @@ class Checksums:
             # A short link needs one system call and no data block, and cannot be half written.
             os.symlink(checksum, f"{sandbox}{Note.CHECKSUM}")
 
+    def revise(self, sandbox: Path, change: Callable[[], None]) -> None:
+        """Make a change to results on purpose, so that it does not count as damage later."""
+        was_intact = self.verify(sandbox) is Integrity.INTACT
+        try:
+            change()
+        finally:
+            if was_intact:
+                Path(f"{sandbox}{Note.CHECKSUM}").unlink(missing_ok=True)
+                self.record(sandbox)
+
     def verify(self, sandbox: Path) -> Integrity:
         """Compare a sandbox with its checksum, if the machine has restarted since it was made."""
         fence = int(sandbox.name)

@@ -20,7 +20,7 @@ from msgspec import DecodeError, msgpack
 from trimast.agent.sandbox.file_set import FileSet
 from trimast.model.jobs.choices import BUILD_LOG
 from trimast.model.jobs.patterns import has_wildcard, is_within_outputs, matches_output
-from trimast.model.jobs.sandbox_paths import is_output_name
+from trimast.model.jobs.sandbox_paths import is_output_name, is_within
 from trimast.process.tree_walk import TreeEntry, TreeTooLarge, skip_error, skip_forbidden, walk_tree
 from trimast.process.user_paths import open_beneath
 
@@ -184,30 +184,35 @@ def record_outputs(sandbox: Path, outputs: Collection[str]) -> None:
     write_note(sandbox, Note.OUTPUTS, msgpack.encode(list(outputs)))
 
 
-def record_input(sandbox: Path) -> None:
-    """Record all that is in a sandbox as input, before its task starts. Raises OSError."""
+def record_input(sandbox: Path, checkpoint: str = "") -> None:
+    """Record all that is in a sandbox as input, before its task starts. Raises OSError.
+
+    Args:
+        checkpoint: A directory whose files count as written by the task, even if it changes none.
+    """
     try:
-        note, newest_ns = _encode_stamps(sandbox)
+        note, newest_ns = _encode_stamps(sandbox, checkpoint)
     except TreeTooLarge:
-        note, newest_ns = _encode_digests(sandbox)
+        note, newest_ns = _encode_digests(sandbox, checkpoint)
     write_note(sandbox, Note.INPUT, note)
     # File times advance in ticks. A change within the tick of the copy would go unnoticed.
     while 0 <= newest_ns - time.clock_gettime_ns(_CLOCK_REALTIME_COARSE) <= _TICK_NS_MAX:
         time.sleep(0.001)
 
 
-def _walk_input(sandbox: Path) -> Iterator[TreeEntry]:
+def _walk_input(sandbox: Path, checkpoint: str) -> Iterator[TreeEntry]:
     for entry in walk_tree(sandbox, on_error=skip_error):
-        if not is_output_name(entry.path) and entry.path != TMP:
+        is_for_writing = entry.path == TMP or is_within(entry.path, checkpoint)
+        if not is_output_name(entry.path) and not is_for_writing:
             yield entry
 
 
-def _encode_stamps(sandbox: Path) -> tuple[bytes, int]:
+def _encode_stamps(sandbox: Path, checkpoint: str) -> tuple[bytes, int]:
     """Return the note for little input, and the newest mtime of a file. Raises TreeTooLarge."""
     stamps: dict[bytes, _Stamp] = {}
     memory_bytes = 0
     newest_ns = 0
-    for entry in _walk_input(sandbox):
+    for entry in _walk_input(sandbox, checkpoint):
         path = os.fsencode(entry.path)
         memory_bytes += len(path) + _STAMP_BYTES
         if memory_bytes > STAMPS_BYTES_MAX:
@@ -218,11 +223,11 @@ def _encode_stamps(sandbox: Path) -> tuple[bytes, int]:
     return msgpack.encode(stamps), newest_ns
 
 
-def _encode_digests(sandbox: Path) -> tuple[bytes, int]:
+def _encode_digests(sandbox: Path, checkpoint: str) -> tuple[bytes, int]:
     """Return the note for much input, and the newest mtime of a file. Raises TreeTooLarge."""
     inputs = FileSet()
     newest_ns = 0
-    for entry in _walk_input(sandbox):
+    for entry in _walk_input(sandbox, checkpoint):
         if entry.is_directory:
             inputs.add(entry.path)
         else:
@@ -268,6 +273,23 @@ def delete_partial_input(sandbox: Path) -> None:
     """Delete what was fetched for a task that will never start."""
     with suppress(OSError):
         _delete(sandbox, lambda path, _: not is_output_name(path) and path != BUILD_LOG)
+
+
+def delete_directory(sandbox: Path, directory: str) -> None:
+    """Delete whatever is at a path of a sandbox, and all below it. Raises OSError."""
+    for entry in walk_toward(sandbox, directory):
+        if is_within(entry.path, directory):
+            remove = os.rmdir if entry.is_directory else os.unlink
+            remove(entry.name, dir_fd=entry.parent)
+
+
+def walk_toward(sandbox: Path, directory: str) -> Iterator[TreeEntry]:
+    """Yield the contents of a directory, the directory, and its parents. Raises OSError."""
+
+    def is_related(path: str) -> bool:
+        return is_within(path, directory) or is_within(directory, path)
+
+    return (entry for entry in walk_tree(sandbox, enters=is_related) if is_related(entry.path))
 
 
 def delete_scratch(sandbox: Path) -> None:

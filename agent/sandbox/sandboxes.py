@@ -244,6 +244,9 @@ class Sandboxes:
             return None
         return path
 
+    def find_record(self, sandbox: Path) -> SandboxRecord | None:
+        return self._records.get(sandbox)
+
     def mark_input(self, path: Path) -> None:
         """Remember that a sandbox has copies of input."""
         self._records[path].has_input = True

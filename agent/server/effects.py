@@ -7,6 +7,7 @@ from typing import Any, Protocol, assert_never
 import structlog
 
 from trimast.agent.auth.guard import AgentAccess
+from trimast.agent.checkpoints.service import CheckpointService
 from trimast.agent.core import effects as fx
 from trimast.agent.core.effects import CloseExecutorStream, LinkVolumes, RunProbe, SendToExecutor
 from trimast.agent.core.log_effects import (
@@ -72,7 +73,8 @@ class EffectPerformer:
         state: AgentState,
         *,
         link: MasterLink,
-        checkpoints: JournalWriter,
+        journal: JournalWriter,
+        checkpoints: CheckpointService,
         containerizer: Containerizer,
         sandboxes: Sandboxes,
         metrics: AgentMetrics,
@@ -89,7 +91,8 @@ class EffectPerformer:
     ) -> None:
         self._state = state
         self._link = link
-        self._journal = checkpoints
+        self._journal = journal
+        self._checkpoints = checkpoints
         self._containerizer = containerizer
         self._sandboxes = sandboxes
         self._metrics = metrics
@@ -130,6 +133,7 @@ class EffectPerformer:
                 | agent_link.StopAnnounced()
                 | agent_link.ResultsVerified()
                 | agent_link.ManifestWritten()
+                | agent_link.CheckpointCopied()
                 | agent_link.MessageFromExecutor()
                 | agent_link.ExecutorExited()
                 | agent_link.VolumesDestroyed()
@@ -151,6 +155,10 @@ class EffectPerformer:
                 self._control_process(effect)
             case fx.UploadResults():
                 self._upload(effect)
+            case fx.TakeCheckpoint():
+                self._take_checkpoint(effect)
+            case fx.FetchCheckpoint():
+                self._checkpoints.fetch(effect)
             case fx.CheckResults(link_id=link_id):
                 self._result_checker.verify_soon(
                     effect.question,
@@ -267,6 +275,11 @@ class EffectPerformer:
         bytes_max = self._disk_limits.granted_to(self._state.tasks[order.key])
         login = self._access.find_login(order.plan.owner_directory)
         self._uploader.start(order, sandbox, account=login, bytes_max=bytes_max)
+
+    def _take_checkpoint(self, order: fx.TakeCheckpoint) -> None:
+        sandbox = self._sandboxes.path(order.agent_id, order.key, order.fence)
+        bytes_max = self._disk_limits.granted_to(self._state.tasks[order.key])
+        self._checkpoints.take(order, sandbox, self._sandboxes.owner_at(sandbox), bytes_max)
 
     def _refuse(self, effect: RefuseOrder) -> None:
         self._metrics.refused.labels(effect.reason).inc()

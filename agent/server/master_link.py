@@ -18,6 +18,7 @@ from trimast.agent.server.link_codec import OrderDecoder, message_to_protos, rep
 from trimast.agent.server.standby_notice import Call, StandbyNotice
 from trimast.agent.server.standby_streams import Invitation, StandbyStreams
 from trimast.agent.server.tls_diagnosis import diagnose_tls
+from trimast.link.orders import CHECKPOINT_ID
 from trimast.model.addresses import host_in
 from trimast.model.agent_link import (
     AgentMessage,
@@ -30,7 +31,8 @@ from trimast.model.agent_link import (
     Welcome,
 )
 from trimast.model.backoff import exponential_delay_ms
-from trimast.model.ids import JobName
+from trimast.model.ids import AgentId, JobName
+from trimast.model.jobs.checkpoints import CheckpointId
 from trimast.model.jobs.results import InputRead
 from trimast.net.failover import Heartbeats
 from trimast.net.leader_finder import LeaderFinder, NoLeader
@@ -193,6 +195,21 @@ class MasterLink:
             return list(reply.is_running)
         return None
 
+    async def find_checkpoints(
+        self, agent_id: AgentId, ids: Sequence[CheckpointId]
+    ) -> list[str] | None:
+        """Ask the leader for the `CheckpointNeed` of each checkpoint; None if there is no link."""
+        if self._invitation is None or not self._is_welcomed:
+            return None
+        request = agent_link_pb2.FindCheckpointsRequest(
+            agent_id=agent_id, ids=map(CHECKPOINT_ID.write, ids)
+        )
+        stub = agent_link_pb2_grpc.RunningJobsStub(self._invitation.channel)
+        reply = await _await_reply(stub.FindCheckpoints(request, timeout=REQUEST_TIMEOUT_S))
+        if reply is not None and len(reply.needs) == len(ids):
+            return list(reply.needs)
+        return None
+
     async def authorize_input(self, read: InputRead) -> str | None:
         """Return the owner of a job if the leader allows this read, and otherwise None.
 
@@ -202,7 +219,11 @@ class MasterLink:
         reply = None
         if self._invitation is not None and self._is_welcomed:
             request = agent_link_pb2.AuthorizeInputRequest(
-                agent_id=read.agent_id, key=read.key, job=read.job, index=read.index
+                agent_id=read.agent_id,
+                key=read.key,
+                job=read.job,
+                index=read.index,
+                checkpoint_of=read.checkpoint_of,
             )
             stub = agent_link_pb2_grpc.RunningJobsStub(self._invitation.channel)
             reply = await _await_reply(stub.AuthorizeInput(request, timeout=REQUEST_TIMEOUT_S))

@@ -1,6 +1,7 @@
 """Sets up the agent's HTTP routes, and serves its health and state."""
 
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -11,6 +12,8 @@ from prometheus_client import CollectorRegistry
 from trimast.agent.auth.guard import AgentAccess
 from trimast.agent.auth.owners import RequestOwners
 from trimast.agent.auth.peers import AuthorizeInput, PeerRoute
+from trimast.agent.checkpoints.route import send_checkpoint
+from trimast.agent.checkpoints.storage import CheckpointStorage
 from trimast.agent.config import ALWAYS, ONLY_ON_LOOPBACK, AgentConfig
 from trimast.agent.core.events import AgentEvent
 from trimast.agent.core.executors.executor import Executor
@@ -48,6 +51,7 @@ from trimast.model.addresses import is_loopback
 from trimast.model.ids import JobName
 from trimast.net.http_server import json_error
 from trimast.net.origin_checks import CrossSiteGuard, HostNames
+from trimast.output.protocol import PEER_CHECKPOINT_PATH
 from trimast.process.clock import monotonic_ms, wall_ms
 
 log = structlog.get_logger()
@@ -68,6 +72,7 @@ def add_routes(
     leader_host: Callable[[], str],
     containerizer: LauncherContainerizer,
     sandboxes: Sandboxes,
+    checkpoints: CheckpointStorage,
     logs: LogRotation,
     verify: Verify,
     explain_deletion: Callable[[JobName, int], str],
@@ -100,7 +105,9 @@ def add_routes(
     )
     outputs.mount(app)
     if access.identifier is not None:
-        PeerRoute(access.identifier, authorize_input, outputs).mount(app)
+        PeerRoute(access.identifier, authorize_input, outputs, checkpoints).mount(app)
+    else:
+        app.router.add_get(PEER_CHECKPOINT_PATH, partial(send_checkpoint, checkpoints))
     add_legacy_output_route(app, sandboxes, logs.lock, logs.hold, verify)
     renderer = Renderer(registry, "agent")
     add_usage_routes(app, state, renderer, containerizer.usage)

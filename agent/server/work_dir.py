@@ -50,6 +50,10 @@ class WorkDir:
         return self.path / "caches"
 
     @property
+    def checkpoints(self) -> Path:
+        return self.path / "checkpoints"
+
+    @property
     def sandboxes(self) -> Path:
         return self.path / "slaves"
 

@@ -22,6 +22,7 @@ from urllib.parse import quote
 STREAMS: Final = ("stdout", "stderr")
 PEER_PREFIX: Final = "/peers"
 """What an agent with a certificate puts before the path of its request to another agent."""
+PEER_CHECKPOINT_PATH: Final = PEER_PREFIX + "/jobs/{name}/checkpoint"
 DELETED_HEADER: Final = "Trimast-Deleted"
 """The response header that says why the agent has deleted sandboxes of a job."""
 OMITTED_HEADER: Final = "Trimast-Entries-Left-Off"

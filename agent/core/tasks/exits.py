@@ -25,9 +25,9 @@ from trimast.agent.core.tasks.exceeded_limits import (
 )
 from trimast.agent.core.tasks.reports import announce_exit, finish_task
 from trimast.agent.core.tasks.task import Exit, Kill, Phase
-from trimast.agent.core.tasks.uploads import conclude
+from trimast.agent.core.tasks.uploads import conclude, report_with_checkpoint
 from trimast.model.jobs.info import JOBS
-from trimast.model.status_update import StatusReason
+from trimast.model.status_update import NO_SUMMARY, StatusReason, StatusSource
 from trimast.model.task_lifecycle import TaskState
 
 
@@ -112,9 +112,21 @@ def on_process_vanished(
     else:
         task_state = TaskState.FAILED
         reason = StatusReason.EXECUTOR_TERMINATED
-    return finish_task(
-        state, stamps, task, task_state, reason=reason, message=_VANISH_MESSAGES[event.reason]
+    message = _VANISH_MESSAGES[event.reason]
+    has_intact_files = task.pid != 0 and event.reason is VanishReason.LAUNCHER_DIED
+    if not has_intact_files:
+        return finish_task(state, stamps, task, task_state, reason=reason, message=message)
+    end = Exit(
+        state=task_state,
+        reason=reason,
+        message=message,
+        exit_code=None,
+        signal=None,
+        limitation=None,
+        summary=NO_SUMMARY,
+        source=StatusSource.AGENT,
     )
+    return report_with_checkpoint(state, stamps, task, end)
 
 
 def on_process_missing(

@@ -33,6 +33,7 @@ from trimast.model.checks import CheckResult
 from trimast.model.container import Network
 from trimast.model.ids import LaunchId, TaskKey
 from trimast.model.jobs.info import JOBS, ports_of_launch
+from trimast.model.jobs.start_error import StartError
 from trimast.model.resource_kind import plain, without_volumes
 from trimast.model.resources import Resources
 from trimast.model.status_update import StatusReason
@@ -183,6 +184,7 @@ def start(state: AgentState, allowed: StartAllowed, stamps: Stamps) -> list[fx.A
         inputs=task.inputs,
         secrets=task.secrets,
         options=task.options,
+        checkpoint=task.metadata.checkpoint,
     )
     # A task starts only once, so the core need not keep its inputs and secrets.
     task.inputs = ()
@@ -259,7 +261,7 @@ def on_start_failed(state: AgentState, event: StartFailed, stamps: Stamps) -> li
     assert task.fence == event.fence
     assert task.phase in {Phase.STARTING, Phase.RECOVERING}
     message = event.reason
-    start_error = None
+    start_error: StartError | None = None
     if task.kill is not None and task.kill.reports_killed:
         task_state = TaskState.KILLED
         reason = StatusReason.TASK_KILLED_DURING_LAUNCH
@@ -275,6 +277,8 @@ def on_start_failed(state: AgentState, event: StartFailed, stamps: Stamps) -> li
     elif event.is_declined:
         task_state = TaskState.DROPPED
         reason = StatusReason.CONTAINER_LAUNCH_FAILED
+        if event.start_error is StartError.CHECKPOINT_LOST:
+            start_error = event.start_error
     else:
         task_state = TaskState.FAILED
         reason = StatusReason.CONTAINER_LAUNCH_FAILED
@@ -301,6 +305,7 @@ def _metadata(state: AgentState, run: RunTask, gpus: tuple[str, ...]) -> TaskMet
         has_own_network=network_of(info) is not Network.HOST,
         gpus=gpus,
         results=run.results,
+        checkpoint=run.checkpoint,
         kill_signal=int(Signals[options.kill_signal]),
         counts_calls=options.counts_calls,
         is_service=options.is_service,

@@ -10,10 +10,11 @@ from msgspec.structs import replace
 from trimast.model.agent_link import TaskSecret
 from trimast.model.checks import Check, CheckResult, HealthCheck
 from trimast.model.ids import ExecutorId, FrameworkId, TaskKey
+from trimast.model.jobs.checkpoints import CheckpointPlan
 from trimast.model.jobs.process_options import DEFAULT_OPTIONS, ProcessOptions
 from trimast.model.jobs.results import JobInput, ResultPlan
 from trimast.model.resources import Resources
-from trimast.model.status_update import RunSummary, StatusReason, StatusUpdate
+from trimast.model.status_update import RunSummary, StatusReason, StatusSource, StatusUpdate
 from trimast.model.task import Limits, TaskInfo
 from trimast.model.task_lifecycle import TaskState
 from trimast.model.value import Value
@@ -112,7 +113,7 @@ class Phase(StrEnum):
     """The task predates an agent restart, and the agent is checking whether it still runs."""
     RUNNING = "running"
     UPLOADING = "uploading"
-    """The process has exited, and the task's outputs are being checked and stored."""
+    """The process has exited, and the task's outputs and its checkpoint are being stored."""
     ENDED = "ended"
     """The terminal report exists but is not acknowledged yet."""
 
@@ -143,6 +144,7 @@ class Exit(Value):
     signal: int | None
     limitation: Resources | None
     summary: RunSummary
+    source: StatusSource = StatusSource.EXECUTOR
 
 
 class TaskMonitoring(Value):
@@ -220,6 +222,7 @@ class TaskMetadata(Value):
     service_ports: tuple[int, ...] = ()
     volume_ids: tuple[str, ...] = ()
     mapped_ports: tuple[tuple[int, int], ...] = ()
+    checkpoint: CheckpointPlan | None = None
 
 
 NO_METADATA: Final = TaskMetadata()

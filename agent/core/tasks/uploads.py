@@ -1,15 +1,15 @@
-"""Delays the terminal report of a job's task until its outputs are checked and stored.
+"""Delays the terminal report of a job's task until its outputs and its checkpoint are stored.
 
-Nothing about an upload is journaled but its plan. The launcher keeps the exit until the masters
-know it, so a restarted agent learns of the exit again and repeats the upload.
+Nothing about either is journaled but its plan. The launcher keeps the exit until the masters
+know it, so a restarted agent learns of the exit again and repeats the work.
 """
 
 from typing import Final
 
 from msgspec.structs import replace
 
-from trimast.agent.core.effects import AgentEffect, LimitUpload, UploadResults
-from trimast.agent.core.events import UploadDelayed, UploadEnded
+from trimast.agent.core.effects import AgentEffect, LimitUpload, TakeCheckpoint, UploadResults
+from trimast.agent.core.events import CheckpointTaken, UploadDelayed, UploadEnded
 from trimast.agent.core.state import AgentState, Stamps
 from trimast.agent.core.tasks.reports import (
     announce_exit,
@@ -20,12 +20,14 @@ from trimast.agent.core.tasks.reports import (
 )
 from trimast.agent.core.tasks.task import Exit, Phase, Task
 from trimast.model.ids import JOBS
+from trimast.model.jobs.checkpoints import TakenCheckpoint
 from trimast.model.jobs.choices import STOPPED_UPLOAD_MS
 from trimast.model.status_update import WAITING_TO_UPLOAD, ExitStage, StatusReason, Upload
 from trimast.model.task_lifecycle import TaskState
 
 HELD_ROUNDS: Final = 25
 """How much longer RUNNING is held, so that a short task needs one report despite its upload."""
+_OVER_DISK: Final = TakenCheckpoint(error="the attempt has used too much disk space")
 
 
 def conclude(state: AgentState, stamps: Stamps, task: Task, end: Exit) -> list[AgentEffect]:
@@ -46,8 +48,19 @@ def conclude(state: AgentState, stamps: Stamps, task: Task, end: Exit) -> list[A
     plan = task.metadata.results
     # Without a store, the outputs are only checked, which matters only after a success.
     if plan is None or not (plan.store or end.state is TaskState.FINISHED):
-        return _report(state, stamps, task, end)
+        return report_with_checkpoint(state, stamps, task, end)
     assert state.agent_id is not None
+    effects = _hold_report(state, stamps, task, end)
+    upload = UploadResults(state.agent_id, task.key, task.fence, plan)
+    if end.state in (TaskState.FINISHED, TaskState.FAILED):
+        return [*effects, upload]
+    if task.metadata.checkpoint is not None and not plan.outputs:
+        # These files reach the store in the checkpoint. A second copy would only delay the move.
+        upload = replace(upload, skipped_directory=task.metadata.checkpoint.directory)
+    return [*effects, upload, LimitUpload(task.key, task.fence, STOPPED_UPLOAD_MS)]
+
+
+def _hold_report(state: AgentState, stamps: Stamps, task: Task, end: Exit) -> list[AgentEffect]:
     task.phase = Phase.UPLOADING
     task.exit = end
     cancel_timers(state, task)
@@ -55,10 +68,35 @@ def conclude(state: AgentState, stamps: Stamps, task: Task, end: Exit) -> list[A
         held.rounds -= HELD_ROUNDS
     effects = announce_exit(state, stamps, task)
     task.kill = None
-    effects.append(UploadResults(state.agent_id, task.key, task.fence, plan))
-    if end.state not in (TaskState.FINISHED, TaskState.FAILED):
-        effects.append(LimitUpload(task.key, task.fence, STOPPED_UPLOAD_MS))
     return effects
+
+
+def report_with_checkpoint(
+    state: AgentState, stamps: Stamps, task: Task, end: Exit
+) -> list[AgentEffect]:
+    """Report the exit of a task's process, or first have its checkpoint taken."""
+    plan = task.metadata.checkpoint
+    if plan is None or (end.state is TaskState.FINISHED and not plan.is_taken_after_success):
+        return _report(state, stamps, task, end)
+    if task.over_disk is not None:
+        # A checkpoint is never deleted for space, so this one would keep the disk full.
+        summary = replace(end.summary, checkpoint=_OVER_DISK)
+        return _report(state, stamps, task, replace(end, summary=summary))
+    assert state.agent_id is not None
+    take = TakeCheckpoint(state.agent_id, task.key, task.fence, plan, task.metadata.results)
+    return [*_hold_report(state, stamps, task, end), take]
+
+
+def on_checkpoint_taken(
+    state: AgentState, event: CheckpointTaken, stamps: Stamps
+) -> list[AgentEffect]:
+    task = state.tasks[event.key]
+    end = task.exit
+    assert (task.fence, task.phase) == (event.fence, Phase.UPLOADING)
+    assert end is not None
+    task.exit = None
+    summary = replace(end.summary, checkpoint=event.checkpoint)
+    return _report(state, stamps, task, replace(end, summary=summary))
 
 
 def on_upload_delayed(state: AgentState, event: UploadDelayed, stamps: Stamps) -> list[AgentEffect]:
@@ -111,7 +149,7 @@ def on_upload_ended(state: AgentState, event: UploadEnded, stamps: Stamps) -> li
             else:
                 end = replace(end, state=TaskState.LOST, reason=StatusReason.AGENT_RESTARTED)
     task.exit = None
-    return _report(state, stamps, task, end)
+    return report_with_checkpoint(state, stamps, task, end)
 
 
 def _report(state: AgentState, stamps: Stamps, task: Task, end: Exit) -> list[AgentEffect]:
@@ -120,6 +158,7 @@ def _report(state: AgentState, stamps: Stamps, task: Task, end: Exit) -> list[Ag
         stamps,
         task,
         end.state,
+        source=end.source,
         reason=end.reason,
         message=end.message,
         exit_code=end.exit_code,

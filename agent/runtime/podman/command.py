@@ -10,7 +10,7 @@ from typing import Final
 from trimast.agent.core.effects import StartProcess
 from trimast.agent.launcher.cgroups.interface import PERIOD_US, Bounds
 from trimast.agent.launcher.json_codec import encode
-from trimast.agent.runtime.command_line import CannotStart, User, user_of
+from trimast.agent.runtime.command_line import CannotStart, User, checkpoint_variables, user_of
 from trimast.agent.runtime.gpu_devices import gpu_devices, visible_gpu_variables
 from trimast.agent.runtime.podman.mounts import ContainerVolumes, VolumeSource, is_empty
 from trimast.agent.runtime.podman.settings import PodmanRules
@@ -359,6 +359,7 @@ def _environment(order: StartProcess) -> Iterable[tuple[str, str]]:
         "MESOS_TASK_ID": order.key.task_id,
         "TRIMAST_TASK_ID": order.key.task_id,
         "TRIMAST_FENCE": str(order.fence),
+        **checkpoint_variables(order, SANDBOX),
         **dict(order.task.command.environment),
         **visible_gpu_variables(order.gpus),
     }

@@ -163,6 +163,12 @@ class Collector:
         """Return the size of each user's released sandboxes, as far as they were measured."""
         return self._finished.list_sizes()
 
+    def measure_again(self, sandbox: Path) -> None:
+        """Update the size of a released sandbox that has changed."""
+        record = self._sandboxes.find_record(sandbox)
+        if record is not None and record in self._finished.group_of:
+            self._unmeasured[record] = None
+
     def wake(self) -> None:
         """Collect at once, because the disk has become full."""
         self._due_s = 0.0

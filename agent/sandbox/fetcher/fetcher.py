@@ -23,7 +23,7 @@ from trimast.agent.sandbox.fetcher.cache import FetchCache
 from trimast.agent.sandbox.fetcher.download import Downloader
 from trimast.agent.sandbox.fetcher.metrics import FetchMetrics, FetchResult
 from trimast.agent.sandbox.fetcher.sandbox_tree import Owner, SandboxTree
-from trimast.agent.sandbox.fetcher.settings import FetchFailed, FetchRules, NoSpace
+from trimast.agent.sandbox.fetcher.settings import FetchFailed, FetchRules, classify_os_error
 from trimast.agent.sandbox.fetcher.start_wait import NO_WAIT, StartWait
 from trimast.agent.sandbox.fetcher.transfer import (
     CheckedWriter,
@@ -38,7 +38,6 @@ from trimast.model.command import Uri, redact_uri
 from trimast.model.jobs.results import JobInput
 from trimast.net.content import ContentMissing
 from trimast.net.http_peer import HasContext
-from trimast.process.durable_files import DISK_FULL_ERRNOS
 from trimast.process.fair_slots import FairSlots
 from trimast.process.user_paths import open_below_root
 from trimast.stores.errors import StoreError
@@ -189,7 +188,7 @@ class Fetcher:
             reason = f"it took longer than {self._rules.timeout_ms} ms"
             raise FetchFailed(f"{context}: {reason}") from None
         except OSError as error:
-            raise _classify_os_error(error).within(context) from None
+            raise classify_os_error(error).within(context) from None
         finally:
             tree.close()
 
@@ -216,7 +215,7 @@ class Fetcher:
             reason = f"fetching all URIs took longer than {self._rules.timeout_ms} ms"
             raise FetchFailed(f"{context}: {reason}") from None
         except OSError as error:
-            raise _classify_os_error(error).within(context) from None
+            raise classify_os_error(error).within(context) from None
         finally:
             tree.close()
 
@@ -312,13 +311,6 @@ class Fetcher:
             await self._unpacker.unpack(uri, source, tree, user=fetch.user, bounds=fetch.bounds)
         finally:
             os.close(source)
-
-
-def _classify_os_error(error: OSError) -> FetchFailed:
-    reason = error.strerror or str(error)
-    if error.errno in DISK_FULL_ERRNOS:
-        return NoSpace(reason)
-    return FetchFailed(reason)
 
 
 def _report_slow_masters(uri: Uri, wait: StartWait) -> AbstractContextManager[None]:

@@ -81,7 +81,7 @@ class SandboxTree:
         """Create a directory and its parents. Raises FetchFailed, OSError."""
         if not parts_of(path):
             return
-        fd = self._open_or_create_directory(path)
+        fd = self.open_or_create_directory(path)
         try:
             os.fchmod(fd, self._restrict(mode, 0) | stat.S_IRWXU)
         finally:
@@ -90,17 +90,31 @@ class SandboxTree:
     def set_directory_mtime(self, path: str, mtime_s: float) -> None:
         """Set the modification time of a directory below the sandbox. Raises OSError."""
         if parts_of(path):
-            fd = self._open_or_create_directory(path)
+            fd = self.open_or_create_directory(path)
             try:
                 set_mtime(fd, mtime_s)
             finally:
                 os.close(fd)
 
-    def symlink(self, path: str, target: str) -> None:
-        """Create a symlink. Raises FetchFailed if it leads out of the sandbox, or OSError."""
+    def set_task_mode(self, file: int, mode: int) -> None:
+        """Set the permissions of an open file, so that the task has those of the owner.
+
+        If an image chooses the user, everybody gets them; see `open_to_container`. Raises OSError.
+        """
+        if os.fstat(self._root).st_mode & stat.S_IWOTH:
+            owner_bits = mode & stat.S_IRWXU
+            mode |= owner_bits >> 3 | owner_bits >> 6
+        os.fchmod(file, mode & 0o777)
+
+    def symlink(self, path: str, target: str, *, may_escape: bool = False) -> None:
+        """Create a symlink. Raises FetchFailed if it leads out of the sandbox, or OSError.
+
+        Args:
+            may_escape: Accept any target, because the task's own user has created the link.
+        """
         parent, name = self._open_parent(path)
         try:
-            if not is_link_inside(path, target):
+            if not may_escape and not is_link_inside(path, target):
                 raise FetchFailed(f"{path[:200]!r} is a link that escapes the sandbox")
             self._clear(parent, name, path)
             os.symlink(target, name, dir_fd=parent)
@@ -139,9 +153,10 @@ class SandboxTree:
             raise FetchFailed(f"{path[:200]!r} is not a valid path for a file")
         if is_output_name(parts[0]):
             raise FetchFailed(f"{path!r} is reserved for the output of the task")
-        return self._open_or_create_directory("/".join(parts[:-1])), parts[-1]
+        return self.open_or_create_directory("/".join(parts[:-1])), parts[-1]
 
-    def _open_or_create_directory(self, path: str) -> int:
+    def open_or_create_directory(self, path: str) -> int:
+        """Return the descriptor of a directory. Raises FetchFailed, OSError."""
         if path.startswith("/") or ".." in path.split("/"):
             raise FetchFailed(f"{path[:200]!r} escapes the sandbox")
         parts = parts_of(path)
@@ -156,7 +171,7 @@ class SandboxTree:
                 raise FetchFailed(f"{path[:200]!r} passes through a link or a file") from None
             raise
         self.created.add("/".join(parts))
-        above = self._open_or_create_directory("/".join(parts[:-1]))
+        above = self.open_or_create_directory("/".join(parts[:-1]))
         try:
             os.mkdir(parts[-1], 0o755, dir_fd=above)
             fd = open_beneath(above, parts[-1], _DIRECTORY)

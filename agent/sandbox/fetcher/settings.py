@@ -5,6 +5,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Self
 
 from trimast.model.units import MIB
+from trimast.process.durable_files import DISK_FULL_ERRNOS
 
 if TYPE_CHECKING:  # The process that unpacks an archive must start quickly.
     from trimast.agent.config import AgentConfig
@@ -24,6 +25,13 @@ class Unavailable(FetchFailed):
 
 class NoSpace(FetchFailed):
     """The disk has run out of bytes or inodes. `InputRoom` decides whether waiting can help."""
+
+
+def classify_os_error(error: OSError) -> FetchFailed:
+    reason = error.strerror or str(error)
+    if error.errno in DISK_FULL_ERRNOS:
+        return NoSpace(reason)
+    return FetchFailed(reason)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

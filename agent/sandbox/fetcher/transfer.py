@@ -34,7 +34,7 @@ class StopFlag:
             raise Stopped
 
 
-async def run_stoppable(pool: Executor, stop: StopFlag, work: Callable[[], T]) -> T:
+async def run_stoppable(pool: Executor | None, stop: StopFlag, work: Callable[[], T]) -> T:
     """Run `work` in a thread. If the caller is cancelled, wait until `work` has stopped.
 
     Otherwise the caller could close a file that `work` still writes to, and the descriptor could

@@ -13,6 +13,7 @@ from tests.harness.agent.one_agent import AGENT
 from tests.harness.certificates import NOW, Known, digest_of, identity_of, issued
 from trimast.agent.auth.guard import AGENT_ROUTES
 from trimast.agent.auth.peers import PeerRoute
+from trimast.agent.checkpoints.storage import CheckpointStorage
 from trimast.agent.results.inputs import InputDownload
 from trimast.agent.sandbox.fetcher.sandbox_tree import SandboxTree
 from trimast.agent.sandbox.fetcher.settings import FetchFailed, Unavailable
@@ -51,7 +52,8 @@ async def download(
     app.on_startup.append(AGENT_ROUTES.check)
     app.middlewares.append(HttpAccess(identifier, AGENT_ROUTES).middleware)
     if has_route:
-        PeerRoute(identifier, authorize, OutputRoutes(sandboxes, threading.Lock())).mount(app)
+        outputs = OutputRoutes(sandboxes, threading.Lock())
+        PeerRoute(identifier, authorize, outputs, CheckpointStorage(directory)).mount(app)
     tls = identity_of(directory, known, IdentityKind.AGENT, "source", None).server_context()
     reader = identity_of(directory, known, kind, "reader", None)
     key = digest_of(issued(IdentityKind.AGENT, expected_source)).hex()

@@ -47,6 +47,7 @@ class Rig:
             find_main_pids=lambda pids: asyncio.sleep(0, dict(pids)),
             measure_images=lambda _device: asyncio.sleep(0, {"bob": Size(MIB, 1)}),
             list_finished=lambda: {"bob": Size(MIB, 1)},
+            list_checkpoints=lambda: {"bob": Size(MIB, 1)},
             list_fetched=lambda: {"bob": Size(MIB, 1)},
         )
         self.state.tasks[KEY].pid = 2**30
@@ -98,7 +99,7 @@ def test_all_files_of_a_user_are_in_one_account(rig: Rig) -> None:
             rig.state.tasks[KEY].pid = holder.pid
             rig.review()
     [use] = rig.guard.report().users
-    assert (use.user, use.used_bytes // MIB, use.used_inodes) == ("bob", 8, 8)
+    assert (use.user, use.used_bytes // MIB, use.used_inodes) == ("bob", 9, 9)
 
 
 def test_a_sandbox_that_cannot_be_measured_is_over_its_limit(rig: Rig) -> None:
@@ -147,7 +148,7 @@ def test_an_unreadable_directory_is_not_charged_for_other_programs(
     monkeypatch.setattr(guard, "read_disk", lambda _path: (Size(90 * MIB), Size(9_000 * MIB)))
     assert rig.review() == []
     [use] = rig.guard.report().users
-    assert use.used_bytes // MIB == 3 + 10
+    assert use.used_bytes // MIB == 4 + 10
 
 
 def test_a_restart_on_a_full_disk_stops_a_task_only_once_it_writes(

@@ -53,6 +53,7 @@ class Stage:
         self.performer = EffectPerformer(
             state,
             link=unused,
+            journal=unused,
             checkpoints=unused,
             containerizer=FakeContainerizer(self.told.append),
             sandboxes=Sandboxes(tmp_path),

@@ -15,9 +15,10 @@ from trimast.agent.core.recovery import recover
 from trimast.agent.core.state import AgentRules
 from trimast.agent.server.link_codec import message_to_protos, order_from_proto
 from trimast.model.agent import NO_INCARNATION, AgentInfo, Incarnation
-from trimast.model.agent_link import AgentMessage, Hello, LinkId
+from trimast.model.agent_link import AgentMessage, CheckpointCopied, Hello, LinkId
 from trimast.model.attributes import Attribute
 from trimast.model.checks import CheckResult
+from trimast.model.jobs.checkpoints import CopyOutcome, TakenCheckpoint
 from trimast.model.resources import Resources
 from trimast.protos.trimast.v1 import agent_link_pb2
 
@@ -213,6 +214,13 @@ class AgentActor:
                 self._upload((effect.key, effect.fence))
             case fx.LimitUpload():
                 self._end_upload((effect.key, effect.fence), effect.left_ms, "it was stopped")
+            case fx.TakeCheckpoint():
+                taken = ev.CheckpointTaken(effect.key, effect.fence, TakenCheckpoint(bytes(32), 1))
+                delay_ms = self.world.random.choice(DISK_MS)
+                self._later_in_this_life(delay_ms, partial(self._feed, taken))
+            case fx.FetchCheckpoint():
+                copied_id = effect.order.source.id
+                self._perform(CheckpointCopied(effect.link_id, copied_id, CopyOutcome.COPIED))
             case fx.OpenLink():
                 self.dial(self, effect.epoch_min)
             case fx.CloseLink():

@@ -25,3 +25,8 @@ def is_link_inside(path: str, target: str) -> bool:
     while up < len(parts) and parts[up] == "..":
         up += 1
     return bool(target) and not target.startswith("/") and up <= depth and ".." not in parts[up:]
+
+
+def is_within(path: str, directory: str) -> bool:
+    """Return whether a normalized path is a directory, or is below that directory."""
+    return path == directory or path.startswith(f"{directory}/")

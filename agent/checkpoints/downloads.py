@@ -1,0 +1,171 @@
+"""Gets a checkpoint from this agent's disk, from another agent or from a store."""
+
+import errno
+import os
+import shutil
+from collections.abc import Callable, Generator, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from functools import partial
+from pathlib import Path
+from typing import Final
+from urllib.parse import quote
+
+from trimast.agent.checkpoints.archive import OBJECT_NAME, CheckpointLost, unpack, verify
+from trimast.agent.checkpoints.storage import CheckpointStorage, HeldCheckpoint
+from trimast.agent.results.inputs import AGENT_TIMEOUT_S, validate_mounted
+from trimast.agent.sandbox.contents import delete_directory
+from trimast.agent.sandbox.fetcher.sandbox_tree import Owner, SandboxTree
+from trimast.agent.sandbox.fetcher.settings import FetchFailed, Unavailable, classify_os_error
+from trimast.agent.sandbox.fetcher.start_wait import StartWait
+from trimast.agent.sandbox.fetcher.transfer import StopFlag, run_stoppable
+from trimast.auth.principal import current_user
+from trimast.model.jobs.checkpoints import (
+    CheckpointHolder,
+    CheckpointId,
+    CheckpointPlan,
+    CheckpointSource,
+)
+from trimast.net.http_peer import HasContext, HttpPeer
+from trimast.output.agent_client import AgentClient
+from trimast.output.errors import ReadError
+from trimast.output.protocol import PEER_CHECKPOINT_PATH
+from trimast.process.fair_slots import FairSlots
+from trimast.stores.confined_store import open_confined
+from trimast.stores.errors import ObjectLost, StoreError
+from trimast.stores.mount_cache import allow_for_cache
+
+THREADS_MAX: Final = 16
+
+_Chunks = Generator[bytes, None, None]
+_Consume = Callable[[Iterator[bytes]], None]
+
+
+class CheckpointDownloader:
+    """Runs downloads in threads, of which each user has a share. The methods raise FetchFailed.
+
+    That is a `CheckpointLost` only if every source has said that it has no intact copy.
+
+    Args:
+        identity: The certificate of this agent, if it has one.
+    """
+
+    def __init__(self, storage: CheckpointStorage, identity: HasContext | None = None) -> None:
+        self._storage = storage
+        self._identity = identity
+        self._pool = ThreadPoolExecutor(THREADS_MAX, thread_name_prefix="checkpoint-download")
+        self._slots = FairSlots("checkpoint downloads", THREADS_MAX)
+
+    async def restore(
+        self, plan: CheckpointPlan, sandbox: Path, owner: Owner | None, wait: StartWait
+    ) -> None:
+        """Give a task its checkpoint directory. After an error, the task must not start."""
+        source = plan.resume
+        if source is None:
+            create = partial(_create_directory, sandbox, owner, plan.directory)
+            await run_stoppable(None, StopFlag(), create)
+            return
+
+        def replace_directory(chunks: Iterator[bytes]) -> None:
+            delete_directory(sandbox, plan.directory)
+            if shutil.disk_usage(sandbox).free < source.size_bytes:
+                raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+            _create_directory(sandbox, owner, plan.directory)
+            with closing(SandboxTree(sandbox, owner)) as tree:
+                unpack(chunks, tree, plan.directory)
+
+        with wait.report_if_slow(f"{_name_of(source)} is being copied"):
+            await wait.retry(partial(self._download, source, replace_directory))
+
+    async def copy(self, source: CheckpointSource, owner: str, wait: StartWait) -> None:
+        """Make this agent a holder of a checkpoint."""
+        if self._storage.find(source.id) is None:
+            keep = partial(self._storage.add_copy, source, owner)
+            await wait.retry(partial(self._download, source, keep))
+
+    async def _download(self, source: CheckpointSource, consume: _Consume) -> None:
+        stop = StopFlag()
+        work = partial(self._try_sources, source, consume, stop)
+        try:
+            async with self._slots.hold(current_user()):
+                await run_stoppable(self._pool, stop, work)
+        except FetchFailed as error:
+            raise error.within(_name_of(source)) from None
+        except OSError as error:
+            raise classify_os_error(error).within(_name_of(source)) from None
+
+    def _try_sources(self, source: CheckpointSource, consume: _Consume, stop: StopFlag) -> None:
+        errors: list[FetchFailed] = []
+        for place, chunks in self._list_sources(source):
+            try:
+                with closing(chunks):
+                    consume(verify(chunks, source, stop))
+            except (CheckpointLost, Unavailable) as error:
+                errors.append(error.within(place))
+            else:
+                return
+            stop.check()
+        reasons = "; ".join(map(str, errors))
+        if any(isinstance(error, Unavailable) for error in errors):
+            raise Unavailable(reasons)
+        raise CheckpointLost(reasons or "no agent or store has it")
+
+    def _list_sources(self, source: CheckpointSource) -> Iterator[tuple[str, _Chunks]]:
+        if held := self._storage.find(source.id):
+            yield "on this agent", self._read_disk(held)
+        for holder in source.holders:
+            yield f"on {holder.agent_id}", self._read_holder(holder, source.id)
+        if source.store:
+            yield f"in {source.store}", _read_store(source)
+
+    def _read_disk(self, held: HeldCheckpoint) -> _Chunks:
+        try:
+            yield from self._storage.read(held)
+        except OSError as error:
+            raise Unavailable(error.strerror) from None  # If it was damaged, it is now deleted.
+
+    def _read_holder(self, holder: CheckpointHolder, wanted: CheckpointId) -> _Chunks:
+        peer = HttpPeer(holder.address, self._identity, key=holder.key)
+        request = AgentClient(peer, timeout_s=AGENT_TIMEOUT_S).open(
+            PEER_CHECKPOINT_PATH.format(name=quote(wanted.job, safe="")),
+            since=wanted.job_index,
+            number=wanted.number,
+            attempt=wanted.attempt,
+            fence=wanted.fence,
+        )
+        try:
+            with request as response:
+                yield from response.chunks
+        except ReadError as error:
+            if error.status == 404:
+                raise CheckpointLost("it is missing") from None
+            raise Unavailable(str(error)) from None
+
+
+def _read_store(source: CheckpointSource) -> _Chunks:
+    try:
+        yield from open_confined(source.store).read(f"{source.prefix}/{OBJECT_NAME}")
+    except StoreError as observed:
+        error = allow_for_cache(observed, source.store, source.prefix)
+        # Even after a permanent error, such as denied access, another agent may get it.
+        if not isinstance(error, ObjectLost):
+            raise Unavailable(str(error)) from None
+        if reason := validate_mounted(source.store, source.prefix):
+            raise Unavailable(reason) from None
+        raise CheckpointLost("it is missing") from None
+
+
+def _create_directory(sandbox: Path, owner: Owner | None, directory: str) -> None:
+    with closing(SandboxTree(sandbox, owner)) as tree:
+        try:
+            descriptor = tree.open_or_create_directory(directory)
+        except FetchFailed as error:
+            raise error.within("choose another directory with --checkpoint") from None
+        try:
+            tree.set_task_mode(descriptor, 0o755)
+        finally:
+            os.close(descriptor)
+
+
+def _name_of(source: CheckpointSource) -> str:
+    return f"the checkpoint of attempt {source.id.attempt}"

@@ -1,0 +1,274 @@
+"""An attempt gets exactly the directory that an earlier one has left, or does not start."""
+
+import asyncio
+import os
+import stat
+import threading
+from collections.abc import Sequence
+from pathlib import Path
+from random import Random
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from tests.harness.agent.job_tasks import KEY
+from tests.harness.agent.one_agent import AGENT, welcomed_agent
+from tests.harness.certificates import NOW, Known, identity_of
+from trimast.agent.auth.guard import AGENT_ROUTES
+from trimast.agent.auth.peers import PeerRoute
+from trimast.agent.checkpoints import archive, uploads
+from trimast.agent.checkpoints.archive import CheckpointLost
+from trimast.agent.checkpoints.downloads import CheckpointDownloader
+from trimast.agent.checkpoints.retention import CheckpointRetention
+from trimast.agent.checkpoints.storage import CheckpointStorage
+from trimast.agent.sandbox.checksums import Checksums, Integrity
+from trimast.agent.sandbox.fetcher.settings import NoSpace, Unavailable
+from trimast.agent.sandbox.fetcher.start_wait import NO_WAIT
+from trimast.agent.sandbox.fetcher.transfer import StopFlag
+from trimast.agent.sandbox.output_routes import OutputRoutes
+from trimast.agent.sandbox.sandboxes import Sandboxes
+from trimast.auth.identification import Identifier
+from trimast.model.identity import IdentityKind
+from trimast.model.ids import JobName
+from trimast.model.jobs.checkpoints import (
+    CheckpointHolder,
+    CheckpointId,
+    CheckpointNeed,
+    CheckpointPlan,
+    CheckpointSource,
+    checkpoint_prefix,
+)
+from trimast.model.jobs.results import InputRead, ResultPlan
+from trimast.net.http_guard import HttpAccess
+from trimast.net.http_server import HttpServer, new_application
+
+PLAN = CheckpointPlan("sub/ckpt", CheckpointId(JobName("j"), 5, 0, 0, 7))
+UNREACHABLE = CheckpointHolder("gone", "127.0.0.1:1")
+
+
+class Attempts:
+    """The sandboxes of two attempts, and the checkpoints of their agents."""
+
+    def __init__(self, root: Path) -> None:
+        self.root = root
+        self.sandboxes = Sandboxes(root / "sandboxes", owner_of=lambda *_: "ann")
+        self.sandbox = self.sandboxes.create(AGENT, KEY, 7)
+        self.left = self.sandbox / PLAN.directory
+        self.left.mkdir(parents=True)
+        (self.left / "state").write_text("step 5")
+        self.restored = root / "next" / PLAN.directory
+        self.restored.mkdir(parents=True)
+        (self.restored / "from the project").touch()
+        self.storage = CheckpointStorage(root / "first")
+        self.other_storage = CheckpointStorage(root / "second")
+
+    def take(self) -> CheckpointSource:
+        held = self.storage.take(self.sandbox, PLAN, StopFlag(), bytes_max=10**7)
+        return CheckpointSource(held.id, held.digest, held.size_bytes)
+
+    def store(self) -> CheckpointSource | None:
+        source = self.take()
+        (self.root / "store").mkdir(exist_ok=True)
+        plan = ResultPlan((), f"file://{self.root}/store", "ann/j.5.0/0/0")
+        uploader = uploads.CheckpointUploader(self.storage, (), lambda _user: "", lambda: False)
+        if not asyncio.run(uploader.upload(self.storage.list_held()[0], plan, self.sandbox)):
+            return None
+        return replace(source, store=plan.store, prefix=checkpoint_prefix(plan.prefix))
+
+    def restore(self, source: CheckpointSource, storage: CheckpointStorage) -> None:
+        plan = replace(PLAN, resume=source)
+        asyncio.run(CheckpointDownloader(storage).restore(plan, self.root / "next", None, NO_WAIT))
+
+    async def copy_with_tls(self, source: CheckpointSource, permitted: int | None = 0) -> None:
+        async def authorize(read: InputRead) -> str | None:
+            return "ann" if read.checkpoint_of == permitted else None
+
+        known = Known()
+        identifier = Identifier("blue", known, lambda: NOW)
+        app = new_application()
+        app.middlewares.append(HttpAccess(identifier, AGENT_ROUTES).middleware)
+        outputs = OutputRoutes(self.sandboxes, threading.Lock())
+        PeerRoute(identifier, authorize, outputs, self.storage).mount(app)
+        tls = identity_of(self.root, known, IdentityKind.AGENT, "source").server_context()
+        reader = identity_of(self.root, known, IdentityKind.AGENT, "reader")
+        server = HttpServer(app, host="127.0.0.1", port=0, tls=tls)
+        await server.start()
+        source = replace(source, holders=(*source.holders, CheckpointHolder("S1", server.address)))
+        try:
+            await CheckpointDownloader(self.other_storage, reader).copy(source, "ann", NO_WAIT)
+        finally:
+            await server.stop()
+
+
+@pytest.fixture
+def attempts(tmp_path: Path) -> Attempts:
+    return Attempts(tmp_path)
+
+
+def fill(directory: Path, random: Random, depth: int = 0) -> None:
+    for name in random.sample(
+        ["a", "stdout", ".tmp", "x y", "\udcff", "\n", "*", "é"], 7 - 3 * depth
+    ):
+        path = directory / name
+        kind = random.choice(["file", "file", "directory", "link"])
+        if kind == "link":
+            path.symlink_to(random.choice(["a", "../a", "/data/set"]))
+            continue
+        if kind == "file":
+            path.write_bytes(random.randbytes(random.choice([0, 1, 5000, 70_000, 1_100_000])))
+            path.chmod(random.choice([0o400, 0o644, 0o775]))
+        else:
+            path.mkdir(random.choice([0o700, 0o755]))
+            if depth < 2 and random.random() < 0.6:
+                fill(path, random, depth + 1)
+        os.utime(path, ns=(0, random.randrange(10**18)))
+
+
+def describe(path: Path) -> object:
+    if path.is_symlink():
+        return path.readlink()
+    contents = list_contents(path) if path.is_dir() else path.read_bytes()
+    return path.stat().st_mode, path.stat().st_mtime_ns, contents
+
+
+def list_contents(directory: Path) -> dict[str, object]:
+    return {path.name: describe(path) for path in directory.iterdir()}
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_a_directory_arrives_unchanged_on_every_route(attempts: Attempts, seed: int) -> None:
+    fill(attempts.left, Random(seed))
+    expected = list_contents(attempts.left)
+    source = attempts.take()
+    stored = attempts.store()
+    assert stored is not None
+    asyncio.run(attempts.copy_with_tls(replace(source, holders=(UNREACHABLE,))))
+    for wanted, agent in ((source, "first"), (source, "first"), (source, "second"), (stored, "x")):
+        restarted = CheckpointStorage(attempts.root / agent)
+        restarted.load()
+        attempts.restore(wanted, restarted)
+        assert list_contents(attempts.restored) == expected
+        (attempts.restored / "state").write_text("step 6")
+
+
+def test_no_damage_goes_unnoticed(attempts: Attempts) -> None:
+    (attempts.left / "empty").mkdir()
+    source = attempts.store()
+    assert source is not None
+    [path] = attempts.root.glob(f"store/**/{archive.OBJECT_NAME}")
+    intact = path.read_bytes()
+    for at in range(len(intact)):
+        changed = intact[:at] + bytes([intact[at] ^ 1 << at % 8]) + intact[at + 1 :]
+        for damaged in (intact[:at], changed):
+            path.write_bytes(damaged)
+            with pytest.raises(CheckpointLost, match="checksum"):
+                attempts.restore(source, attempts.other_storage)
+    path.unlink()
+    with pytest.raises(CheckpointLost, match="missing"):
+        attempts.restore(source, attempts.other_storage)
+    with pytest.raises(Unavailable, match="on gone"):
+        attempts.restore(replace(source, holders=(UNREACHABLE,)), attempts.other_storage)
+
+
+def test_a_holder_with_a_truncated_file_stops_offering_it(attempts: Attempts) -> None:
+    (attempts.left / "weights").write_bytes(bytes(100_000))
+    source = attempts.take()
+    os.truncate(attempts.left / "weights", 5)
+    for error in (Unavailable, CheckpointLost):
+        with pytest.raises(error):
+            asyncio.run(attempts.copy_with_tls(source))
+    assert [path.name for path in attempts.root.glob("second/**/*")] == [".trash"]
+
+
+@pytest.mark.parametrize("permitted", [None, 1])
+def test_a_permit_opens_only_its_own_instance(attempts: Attempts, permitted: int | None) -> None:
+    with pytest.raises(Unavailable, match="403"):
+        asyncio.run(attempts.copy_with_tls(attempts.take(), permitted))
+
+
+def test_a_copy_leaves_the_reserve_free(attempts: Attempts) -> None:
+    attempts.other_storage = CheckpointStorage(attempts.root / "second", reserve_bytes=2**60)
+    with pytest.raises(NoSpace):
+        asyncio.run(attempts.copy_with_tls(attempts.take()))
+
+
+def test_an_absolute_link_leads_into_the_new_sandbox(attempts: Attempts) -> None:
+    (attempts.left / "latest").symlink_to(attempts.left / "state")
+    attempts.restore(attempts.take(), attempts.storage)
+    assert (attempts.restored / "latest").samefile(attempts.restored / "state")
+
+
+def test_the_unknown_user_of_an_image_can_write(attempts: Attempts) -> None:
+    (attempts.root / "next").chmod(0o777)
+    attempts.restore(attempts.take(), attempts.storage)
+    assert attempts.restored.stat().st_mode & stat.S_IWOTH
+    assert (attempts.restored / "state").stat().st_mode & stat.S_IWOTH
+
+
+def test_a_file_that_cannot_be_linked_is_copied(
+    attempts: Attempts, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def refuse(*_: Any, **_options: Any) -> None:
+        raise PermissionError
+
+    monkeypatch.setattr(os, "link", refuse)
+    (attempts.left / "weights").write_bytes(bytes(1_100_000))
+    attempts.restore(attempts.take(), attempts.storage)
+    assert list_contents(attempts.restored) == list_contents(attempts.left)
+
+
+def test_what_cannot_be_restored_is_not_taken(
+    attempts: Attempts, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(archive, "ENTRIES_MAX", 0)
+    with pytest.raises(OSError, match="more than 0 files"):
+        attempts.take()
+    os.truncate(attempts.left / "state", 10**8)
+    with pytest.raises(OSError, match="disk limit"):
+        attempts.take()
+    attempts.left.symlink_to(attempts.left.rename(attempts.root / "outside"))
+    with pytest.raises(OSError, match="must be a directory"):
+        attempts.take()
+    attempts.left.unlink()
+    attempts.restore(attempts.take(), attempts.storage)
+    assert list_contents(attempts.restored) == {}
+
+
+def test_a_hung_store_does_not_keep_the_next_attempt_waiting(
+    attempts: Attempts, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    released = threading.Event()
+    monkeypatch.setattr(uploads, "STALL_S", 0)
+    monkeypatch.setattr(uploads, "check_listed", lambda *_: released.wait())
+    assert attempts.store() is None
+    released.set()
+
+
+@pytest.mark.parametrize("need", [*CheckpointNeed, "of a later release", None])
+def test_only_the_leader_ends_a_checkpoint(attempts: Attempts, need: str | None) -> None:
+    async def find_needs(_agent: str, _ids: Sequence[CheckpointId]) -> list[str] | None:
+        return None if need is None else [need]
+
+    def boot(incarnation: str, sandboxes: list[Path]) -> Checksums:
+        checksums = Checksums(attempts.sandboxes.root, incarnation, threading.Lock())
+        checksums.recover(sandboxes, running=())
+        return checksums
+
+    checksums = boot("first", [])
+    checksums.record(attempts.sandbox)
+    attempts.take()
+    retention = CheckpointRetention(
+        welcomed_agent().state,
+        attempts.storage,
+        find_needs,
+        sandboxes=attempts.sandboxes,
+        checksums=checksums,
+        on_resized=lambda _sandbox: None,
+    )
+    asyncio.run(retention.collect())
+    is_kept = need not in (CheckpointNeed.OBSOLETE, CheckpointNeed.SUPERSEDED)
+    assert any(attempts.root.glob("first/*/*")) is is_kept
+    assert ("ann" in retention.list_sizes()) is is_kept
+    assert attempts.left.exists() is (need != CheckpointNeed.SUPERSEDED)
+    assert boot("second", [attempts.sandbox]).verify(attempts.sandbox) is Integrity.INTACT
