@@ -93,6 +93,21 @@ def test_an_image_gets_the_cache_only_on_request(agent: SharedAgent, private_ima
     assert agent.run(USER_A, "asked", command, image=private_image, env=variables) == "marker"
 
 
+def test_a_checkpoint_is_writable_and_gives_no_access_to_other_files(
+    agent: SharedAgent, private_image: str
+) -> None:
+    script = """
+        cd $TRIMAST_CHECKPOINT
+        if [ ! -e a ]; then busybox mkdir a; echo 1 > a/b; busybox ln -s /etc/shadow c; exit 1; fi
+        echo 2 >> a/b && echo 3 > a/d && busybox cat a/b a/d && ! busybox cat c
+    """
+    command = ["/bin/busybox", "sh", "-c", script]
+    for name, image in (("resumed", None), ("resumed-in-image", private_image)):
+        agent.submit(USER_A, name, command, image=image, checkpoint="ckpt", retries=1)
+        agent.cluster.run("job", "wait", name, user=USER_A)
+        assert agent.cluster.run("logs", name, user=USER_A).split() == ["1", "2", "3"]
+
+
 def test_a_user_has_a_name_with_and_without_an_image(
     agent: SharedAgent, private_image: str
 ) -> None:
