@@ -17,6 +17,8 @@ INSTANCES_PER_QUICK_PROBE: Final = 4
 """These bound the probes without backoff, which a broken agent fails in addition to its streak."""
 _GOLDEN_FRACTION: Final = 0.6180339887498949
 _OUTSIDE_THE_PROGRAM: Final = (EndReason.NEVER_STARTED, EndReason.UPLOAD_FAILED)
+_CANNOT_EXECUTE: Final = (126, 127)
+"""The exit codes of a shell or the dynamic linker if a program or a library is unusable."""
 
 
 def judge_failure(
@@ -34,12 +36,15 @@ def judge_failure(
     attempt = cluster.registry.jobs.attempts.latest(job.name, number)
     if attempt is not None and attempt.reason in _OUTSIDE_THE_PROGRAM:
         return
+    is_proven = agent_id in failing.proven.get(job.name, ())
+    if is_proven and attempt is not None and attempt.exit_code in _CANNOT_EXECUTE:
+        return  # The command was right, so the agent has lost something, such as a mount.
     if _works_elsewhere(cluster, job):
         return
     streak = suspects[agent_id]
     if _fails_on_most_agents(cluster, job):
         failing.faulty_jobs.add(job.name)
-    elif agent_id in failing.proven.get(job.name, ()):
+    elif is_proven:
         failing.end_streak(job.name, agent_id)
     elif streak.quick_probes < min(QUICK_PROBES_MAX, job.count // INSTANCES_PER_QUICK_PROBE):
         streak.skip_backoff(now_ms)

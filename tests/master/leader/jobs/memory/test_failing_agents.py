@@ -3,6 +3,7 @@
 from collections.abc import Container
 
 import pytest
+from msgspec.structs import replace
 
 from tests.harness.leader.job_cluster import JobCluster
 from tests.harness.leader.led_cluster import AGENT
@@ -83,3 +84,24 @@ def test_an_agent_that_breaks_later_is_avoided_while_another_runs_the_array() ->
     for _ in range(100):
         cluster.end(*cluster.running[AGENT], state=TaskState.FAILED, wait_ms=100)
     assert cluster.job().number_failed < 12
+
+
+def test_an_agent_that_loses_the_program_does_not_consume_the_array_beside_a_full_one() -> None:
+    cluster = beside_a_full_agent(200)
+    run_array(cluster, good=range(200), steps=1)
+    (agent_id,) = cluster.registry.jobs.running_on(JOB)
+    for _ in range(50):
+        for run in list(cluster.prefetched.values()):
+            cluster.report_from(agent_id, cluster.returned(run.task.task_id, agent_id))
+        for task_id in list(cluster.running[agent_id]):
+            failure = cluster.ended(task_id, TaskState.FAILED, agent_id)
+            cluster.report_from(agent_id, replace(failure, exit_code=127))
+        cluster.wait(100)
+    assert FAILURES_MAX <= cluster.job().number_failed < 12
+
+
+def test_the_backoff_of_an_array_that_always_fails_delays_no_other_job() -> None:
+    cluster = beside_a_full_agent(40)
+    run_array(cluster, good=(), steps=40)
+    cluster.submit(name="other")
+    assert "other.0.0" in cluster.all_running
