@@ -58,6 +58,8 @@ class Node:
 
     def move(self, item: "Node", prefix: Key) -> int:
         """Give an item another prefix. Return the same as `insert`."""
+        if self._move_among_siblings(item, prefix, prefix + item.children[0].key):
+            return 1
         self.remove(item)
         item.prefix = prefix
         item.update_key()
@@ -86,6 +88,30 @@ class Node:
     def tighten(self) -> None:
         self.bounds = find_bounds(chain.from_iterable(map(_BOUNDS, self.children)))
         self.is_loose = False
+
+    def _move_among_siblings(self, item: "Node", prefix: Key, key: Key) -> bool:
+        """Move an item if it can keep its parent, which changes no bounds. Return False if not."""
+        children = self.children
+        if self.height:
+            at = bisect_right(children, item.key, key=_KEY) - 1
+            is_too_low = at > 0 and key < children[at].key and key < children[at - 1]._last_key()
+            is_too_high = at + 1 < len(children) and key > children[at + 1].key
+            if (
+                is_too_low
+                or is_too_high
+                or not children[at]._move_among_siblings(item, prefix, key)
+            ):
+                return False
+        else:
+            item.prefix = prefix
+            item.update_key()
+            children.sort(key=_KEY)
+        self.update_key()
+        return True
+
+    def _last_key(self) -> Key:
+        last = self.children[-1]
+        return last._last_key() if self.height else last.key
 
     def _insert(self, item: "Node") -> int:
         work = len(item.bounds)
