@@ -26,7 +26,7 @@ OFFERS_MAX: Final = 300
 
 def allocate(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Make offers and start instances, as much as fits into one event loop iteration."""
-    if not state.jobs.inheritance.is_order_known:
+    if not state.jobs.inheritance.allows_starts:
         return []  # `resume_jobs` requests the next allocation.
     allocator = state.allocator
     pacer = state.allocator.pacer

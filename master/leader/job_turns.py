@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 from trimast.master.leader.jobs.feasibility import Obstacle, Snapshot, find_obstacle, jobs_of
 from trimast.master.leader.jobs.memory.need_tree import END, Key
 from trimast.master.leader.jobs.memory.needs import Need, find_bounds, imagine_job
-from trimast.master.leader.jobs.memory.queue import JobClass
+from trimast.master.leader.jobs.memory.queue import Bookmark, JobClass, Section
 from trimast.master.leader.jobs.memory.searches import Search
 from trimast.master.leader.jobs.queue_updates import (
     has_grown,
@@ -22,6 +22,8 @@ from trimast.master.leader.jobs.queue_updates import (
     withdraw,
 )
 from trimast.master.leader.jobs.starts import STARTED_MAX, StartContext, find_quantum, try_to_start
+from trimast.master.leader.takeover import read_band
+from trimast.master.registry.jobs.dependencies import is_blocked, pending_inputs
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.starts import StartInstances
 from trimast.master.registry.jobs.targets import split_by_version
@@ -43,6 +45,8 @@ AGENTS_PER_CHECK: Final = 4
 WASTED_CHECKS_MAX: Final = 700
 """A search whose unfinished turns have cost more than this is no longer restarted."""
 WATCHED_MAX: Final = 32
+READ_AHEAD: Final = 10
+"""How many unread jobs a search reads when it reaches their bookmark."""
 _QUOTAS: Final = {Obstacle.QUOTA, Obstacle.GUARANTEES}
 
 
@@ -66,7 +70,7 @@ def take_turn(
         wake_for_room(state)
     if not scheduler.agents.has_free:
         return Turn(None, 1)
-    if not scheduler.is_order_known:
+    if scheduler.backlog.outdated or not scheduler.inheritance.allows_starts:
         state.allocator.wake(jobs_of(role))
         return Turn(None, checks_max)
     finder = _JobFinder(state, role, instances_max, now_ms)
@@ -107,7 +111,6 @@ class _JobFinder:
         return self._own_checks + self._count_index_checks() - self._earlier_checks
 
     def run(self, checks_max: int) -> StartInstances | None:
-        state = self._state
         holders = self._list_holders()
         start = None
         while start is None and self.checks < checks_max:
@@ -117,8 +120,7 @@ class _JobFinder:
         if start is None:
             self._search.wasted_checks += self.checks
             self._search.watched = list(find_bounds(self._search.watched, WATCHED_MAX))
-        if state.jobs.queue.has_role(self._role):
-            state.allocator.wake(jobs_of(self._role))
+        self._end_turn()
         return start
 
     def _count_index_checks(self) -> int:
@@ -136,10 +138,13 @@ class _JobFinder:
     def _step(self, holders: list[tuple[Key, JobName]]) -> StartInstances | None:
         scheduler = self._state.jobs
         classes = self._search.classes
-        trees = [scheduler.queue.tree_of(self._role)]
+        sections = [Section.QUEUED]
+        if scheduler.inheritance.unopened:
+            sections.append(Section.UNREAD)
         if scheduler.backlog.is_reassessing:
             # A new agent may suit a job that still counts as unschedulable.
-            trees.append(scheduler.queue.tree_of(self._role, is_schedulable=False))
+            sections.append(Section.UNSCHEDULABLE)
+        trees = {scheduler.queue.tree_of(self._role, section): section for section in sections}
         tree = min(trees, key=classes.next_key)
         if holders and holders[-1][0] <= classes.next_key(tree):
             _, name = holders.pop()
@@ -150,7 +155,10 @@ class _JobFinder:
         if classes.next_key(tree) == END:
             self._finish()
             return None
-        found = classes.step(tree, partial(self._is_met, is_queued=tree is trees[0]))
+        found = classes.step(tree, partial(self._is_met, trees[tree]))
+        if isinstance(found, Bookmark):
+            self._read_ahead(found)
+            return None
         if not isinstance(found, JobClass):
             return None
         start = self._try_job(found.head)
@@ -158,7 +166,19 @@ class _JobFinder:
             classes.rule_out(found)
         return start
 
-    def _is_met(self, need: Need, *, is_queued: bool) -> bool:
+    def _read_ahead(self, bookmark: Bookmark) -> None:
+        """Read jobs that may be next, and end the turn. That effort is not wasted by a restart."""
+        agents = self._state.jobs.agents
+        scanned = agents.scanned
+        read_band(self._state, bookmark.band, READ_AHEAD, self._now_ms)
+        self._own_checks += READ_AHEAD * CHECKS_PER_START
+        self._own_checks += (agents.scanned - scanned) // AGENTS_PER_CHECK
+        if self._search.is_outdated:
+            self._restart()  # Freed room must not idle until all jobs are read.
+        else:
+            self._end_turn()
+
+    def _is_met(self, section: Section, need: Need) -> bool:
         if need.resources.is_empty:
             return True
         if need not in self._obstacles:
@@ -167,7 +187,7 @@ class _JobFinder:
             if obstacle in _QUOTAS or (obstacle and need.instances > 1):
                 self._search.watched.append(need)
         obstacle = self._obstacles[need]
-        if obstacle is not None and is_queued:
+        if obstacle is not None and section is not Section.UNSCHEDULABLE:
             self._note_obstacle(obstacle)
         return obstacle is None
 
@@ -185,8 +205,15 @@ class _JobFinder:
         """Start instances of the job's first version that has room."""
         jobs = self._state.registry.jobs
         job = jobs.records.get(name)
-        if job is None or job.held or job.cancelled:
-            # That change was applied, but not announced yet. Its class needs another head.
+        if (
+            job is None
+            or job.held
+            or job.cancelled
+            or is_blocked(jobs, job)
+            or pending_inputs(jobs, job)
+        ):
+            # The job has not been requeued since that change. Its class needs another head.
+            self._own_checks += CHECKS_PER_COMMAND
             requeue(self._state, name, self._now_ms)
             self._restart()
             return None
@@ -242,8 +269,11 @@ class _JobFinder:
 
     def _restart(self) -> None:
         """End the turn, and let the next one begin at the head of the queue."""
-        self._is_over = True
         self._state.jobs.searches.for_room.pop(self._role, None)
+        self._end_turn()
+
+    def _end_turn(self) -> None:
+        self._is_over = True
         if self._state.jobs.queue.has_role(self._role):
             self._state.allocator.wake(jobs_of(self._role))
 

@@ -1,6 +1,7 @@
 """Builds the in-memory state of a new leader from the registry."""
 
 from collections import deque
+from collections.abc import Iterator
 from itertools import filterfalse
 from typing import Final
 
@@ -11,14 +12,21 @@ from trimast.master.leader.allocator.ledger import Accounts, AgentAccount
 from trimast.master.leader.checkpoints.evacuation import schedule_evacuation
 from trimast.master.leader.effects import LeaderEffect
 from trimast.master.leader.jobs.eviction import schedule_eviction
-from trimast.master.leader.jobs.queue_updates import SCANNED_MAX, count_scanned, update_jobs
+from trimast.master.leader.jobs.interfaces import QueueContext
+from trimast.master.leader.jobs.queue_updates import (
+    SCANNED_MAX,
+    count_scanned,
+    update_jobs,
+    wake,
+    withdraw,
+)
 from trimast.master.leader.jobs.stops import restart_instances, stop_later
 from trimast.master.leader.jobs.stored_reservations import resume_reservation
 from trimast.master.leader.periodic import ON_DEMAND, PeriodicTask
 from trimast.master.leader.settings import LeaderSettings
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.clock import ClusterMs
-from trimast.master.registry.jobs.cohorts import Cohort
+from trimast.master.registry.jobs.cohorts import Band, Cohort
 from trimast.master.registry.jobs.dependencies import pending_dependencies
 from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.jobs.targets import split_by_version
@@ -138,7 +146,7 @@ def _inherit_jobs(state: LeaderState, now_ms: int) -> None:
         inheritance.individuals.extend(
             sorted(census.individuals, key=census.individuals.__getitem__)
         )
-        inheritance.cohorts.extend(census.cohorts)
+        inheritance.bands.extend(census.cohorts)
         inheritance.remainder.extend(jobs.records)
     resume_jobs(state, now_ms)
     notice_new_manifests(state, now_ms)
@@ -150,48 +158,95 @@ def _inherit_jobs(state: LeaderState, now_ms: int) -> None:
 
 
 def resume_jobs(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
-    """Read a batch of the inherited jobs, beginning with all that might be the next to start."""
+    """Read a batch of the inherited jobs, beginning with what the first start has to wait for."""
     inheritance = state.jobs.inheritance
-    was_order_known = inheritance.is_order_known
-    scanned_max = count_scanned(state.jobs) + SCANNED_MAX
-    for _ in range(RESUMED_MAX):
-        if inheritance.is_complete or count_scanned(state.jobs) >= scanned_max:
-            break
-        _read_next_job(state, now_ms)
-    if inheritance.is_order_known and not was_order_known:
-        state.offer_soon((), now_ms)
+    if not inheritance.allows_starts:
+        _prepare_starts(state, now_ms)
+        pause_ms = REMAINDER_AFTER_MS if inheritance.allows_starts else 0
+    else:
+        _read_remainder(state, now_ms)
+        pause_ms = REMAINDER_PAUSE_MS
     if inheritance.is_complete:
         inheritance.forget_heads()
-    elif inheritance.is_order_known:
-        pause_ms = REMAINDER_PAUSE_MS if was_order_known else REMAINDER_AFTER_MS
-        state.schedule_by(PeriodicTask.RESUME_JOBS, now_ms + pause_ms, now_ms)
     else:
-        state.schedule_by(PeriodicTask.RESUME_JOBS, now_ms, now_ms)
+        state.schedule_by(PeriodicTask.RESUME_JOBS, now_ms + pause_ms, now_ms)
     return []
 
 
-def _read_next_job(state: LeaderState, now_ms: int) -> None:
-    inheritance = state.jobs.inheritance
-    jobs = state.registry.jobs
-    if inheritance.individuals:
-        _resume_individual(state, inheritance.individuals.popleft(), now_ms)
-    elif inheritance.cohorts:
-        _read_next_head(state, now_ms)
-    else:
-        name = inheritance.remainder.popleft()
-        if name not in jobs.finished:
-            update_jobs(state, (name,), now_ms)
+def read_band(state: QueueContext, band: Band, heads_max: int, now_ms: int) -> None:
+    """Read the next heads behind the bookmark of a band, and advance the bookmark."""
+    for _ in _limit_batch(state, heads_max):
+        _read_next_head(state, band, now_ms)
+    _place_bookmark(state, band, now_ms)
 
 
-def _read_next_head(state: LeaderState, now_ms: int) -> None:
-    inheritance = state.jobs.inheritance
-    jobs = state.registry.jobs
-    for _ in range(min(SKIPPED_PER_JOB, len(inheritance.cohorts))):
-        cohort = inheritance.cohorts.popleft()
-        if not _is_dormant(jobs, cohort):
-            if head := inheritance.open_cohort(jobs.census, cohort):
-                update_jobs(state, (head,), now_ms)
+def _limit_batch(state: QueueContext, steps_max: int) -> Iterator[None]:
+    """Yield before each step, until the steps have compared too many agents or needs."""
+    scanned_max = count_scanned(state.jobs) + SCANNED_MAX
+    for _ in range(steps_max):
+        yield
+        if count_scanned(state.jobs) >= scanned_max:
             return
+
+
+def _prepare_starts(state: LeaderState, now_ms: int) -> None:
+    inheritance = state.jobs.inheritance
+    for _ in _limit_batch(state, RESUMED_MAX):
+        if inheritance.individuals:
+            _resume_individual(state, inheritance.individuals.popleft(), now_ms)
+        elif inheritance.cohorts:
+            _read_head(state, inheritance.cohorts.popleft(), now_ms)
+        else:
+            band = inheritance.bands.popleft()
+            inheritance.open_band(state.registry.jobs.census, band)
+            read_band(state, band, 1, now_ms)
+        if inheritance.allows_starts:
+            state.offer_soon((), now_ms)
+            return
+
+
+def _read_remainder(state: QueueContext, now_ms: int) -> None:
+    inheritance = state.jobs.inheritance
+    for _ in _limit_batch(state, RESUMED_MAX):
+        if inheritance.unopened:
+            read_band(state, next(iter(inheritance.unopened)), 1, now_ms)
+        elif inheritance.remainder:
+            name = inheritance.remainder.popleft()
+            if name not in state.registry.jobs.finished:
+                update_jobs(state, (name,), now_ms)
+        else:
+            return
+
+
+def _place_bookmark(state: QueueContext, band: Band, now_ms: int) -> None:
+    """Put the bookmark of a band before its oldest unread head, or remove it if none is left."""
+    queue = state.jobs.queue
+    unopened = state.jobs.inheritance.unopened
+    if unopened[band]:
+        index, _ = unopened[band][-1]
+        queue.set_bookmark(band, index)
+        wake(state, band.role, now_ms)
+        return
+    del unopened[band]
+    queue.remove_bookmark(band)
+    if not queue.has_role(band.role):
+        withdraw(state, band.role, now_ms)
+
+
+def _read_next_head(state: QueueContext, band: Band, now_ms: int) -> None:
+    unopened = state.jobs.inheritance.unopened[band]
+    for _ in range(min(SKIPPED_PER_JOB, len(unopened))):
+        _, cohort = unopened.pop()
+        if not _is_dormant(state.registry.jobs, cohort):
+            _read_head(state, cohort, now_ms)
+            return
+
+
+def _read_head(state: QueueContext, cohort: Cohort, now_ms: int) -> None:
+    scheduler = state.jobs
+    census = state.registry.jobs.census
+    if head := scheduler.inheritance.open_cohort(census, cohort, scheduler.starts.numbers):
+        update_jobs(state, (head,), now_ms)
 
 
 def _is_dormant(jobs: JobsState, cohort: Cohort) -> bool:
@@ -200,8 +255,8 @@ def _is_dormant(jobs: JobsState, cohort: Cohort) -> bool:
         return True
     if not cohort.policy.after:
         return False
-    indexes = jobs.census.cohorts.get(cohort)
-    if indexes is None:
+    indexes = jobs.census.members_of(cohort)
+    if not indexes:
         return True
     # A dependency may have been submitted again, and then holds up only the younger members.
     oldest = min(indexes, key=indexes.__getitem__)

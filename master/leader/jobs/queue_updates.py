@@ -13,12 +13,7 @@ from msgspec.structs import replace
 
 from trimast.master.leader.effects import LeaderEffect, propose
 from trimast.master.leader.interfaces import Timers
-from trimast.master.leader.jobs.feasibility import (
-    Snapshot,
-    find_lasting_obstacle,
-    jobs_of,
-    needs_bridge,
-)
+from trimast.master.leader.jobs.feasibility import Snapshot, find_lasting_obstacle, jobs_of
 from trimast.master.leader.jobs.interfaces import Cluster, PlanContext, PlanMemory, QueueContext
 from trimast.master.leader.jobs.memory.batches import take_batch
 from trimast.master.leader.jobs.memory.needs import UNKNOWN_NEED, Need
@@ -30,9 +25,10 @@ from trimast.master.leader.jobs.ready_agents import update_agent_index, update_u
 from trimast.master.leader.jobs.starvation import find_wait_start
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.state import LeaderState
+from trimast.master.registry.jobs.cohorts import find_cohort
 from trimast.master.registry.jobs.dependencies import (
-    find_required_release,
     is_blocked,
+    pending_dependencies,
     pending_inputs,
     validate_dependencies,
 )
@@ -41,7 +37,6 @@ from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.jobs.submission import ControlJob, JobAction
 from trimast.master.registry.jobs.targets import split_by_version
 from trimast.model.ids import JobName
-from trimast.model.jobs.info import host_volumes_of
 
 REQUEUED_MAX: Final = 50
 """The most jobs to reassess, and the most to cancel, in one event loop iteration."""
@@ -71,7 +66,7 @@ def update_jobs(state: QueueContext, names: Iterable[JobName], now_ms: int) -> N
                 due_ms = now_ms + RECLAIM_OFFERS_AFTER_MS
                 state.schedule_by(PeriodicTask.RECLAIM_OFFERS, due_ms, now_ms)
         if (job is None or job.ended_at_ms is not None) and name in jobs.dependents:
-            requeue_soon(state, state.jobs.backlog, jobs.dependents[name], now_ms)
+            _release_dependents(state, name, now_ms)
         if job is not None and job.ended_at_ms is not None and scheduler.queue:
             # No other job is prefetched behind it, so its room would idle until the next offers.
             state.schedule_by(PeriodicTask.MAKE_OFFERS, now_ms, now_ms)
@@ -79,12 +74,23 @@ def update_jobs(state: QueueContext, names: Iterable[JobName], now_ms: int) -> N
         state.offer_soon((), now_ms)
 
 
+def _release_dependents(state: QueueContext, name: JobName, now_ms: int) -> None:
+    """Requeue the dependents of a finished job. Starts wait only for those that it may release."""
+    scheduler = state.jobs
+    dependents = state.registry.jobs.dependents[name]
+    released = scheduler.waiting.watchers.get(name, {})
+    if not scheduler.inheritance.is_complete:
+        released = dependents  # An unread job watches nothing yet.
+    scheduler.backlog.defer(dependents)
+    requeue_soon(state, scheduler.backlog, released, now_ms)
+
+
 def requeue_soon(
     timers: Timers, backlog: RequeueBacklog, names: Iterable[JobName], now_ms: int
 ) -> None:
     """Requeue any number of jobs, in batches."""
     backlog.add(names)
-    if backlog.outdated:
+    if backlog.outdated or backlog.deferred:
         timers.schedule_by(PeriodicTask.REQUEUE_JOBS, now_ms, now_ms)
 
 
@@ -107,6 +113,8 @@ def requeue(state: QueueContext, name: JobName, now_ms: int) -> None:
     role = scheduler.queue.role_of(name)
     is_wanted = False
     scheduler.waiting.unschedulable.pop(name, None)
+    scheduler.waiting.unwatch(name)
+    scheduler.backlog.deferred.pop(name, None)
     if job is not None and job.ended_at_ms is None and job.schedule is None:
         running = scheduler.number_running(name)
         # Running instances count toward the user's share, whether or not others wait.
@@ -148,6 +156,10 @@ def _is_schedulable(state: QueueContext, job: JobRecord, now_ms: int) -> bool:
     jobs = state.registry.jobs
     name = job.info.name
     if is_blocked(jobs, job) or pending_inputs(jobs, job):
+        pending = pending_dependencies(jobs, job) or pending_inputs(jobs, job)
+        if pending and not job.held:
+            newest = max(jobs.select(pending), key=lambda dependency: dependency.index)
+            scheduler.waiting.watch(name, newest.info.name)  # It is likely to finish last.
         if validate_dependencies(jobs, job) is not None and not job.cancelled:
             scheduler.backlog.doomed[name] = None
             state.schedule_by(PeriodicTask.REQUEUE_JOBS, now_ms, now_ms)
@@ -188,11 +200,11 @@ def _classify(state: PlanContext, job: JobRecord) -> Profile:
     if info.policy.is_gang:
         waiting = job.unstarted + jobs.number_idle(info.name)
         need = replace(need, instances=min(need.instances, waiting))
-    has_attempts = job.next or info.name in jobs.running or state.jobs.starts.count(info.name)
-    if has_attempts or info.run.claims or info.name in state.jobs.waiting.blocked_by_services:
+    cohort = find_cohort(job)
+    has_attempts = info.name in jobs.running or state.jobs.starts.count(info.name)
+    if cohort is None or has_attempts or info.name in state.jobs.waiting.blocked_by_services:
         return Profile(need, info.name)  # Its own past decides which agents it can use.
-    volumes = tuple(host_volumes_of(info.run.template))
-    return Profile(need, (needs_bridge(info), find_required_release(jobs, info), volumes))
+    return Profile(need, cohort)
 
 
 def first_in_line(state: PlanContext, job: JobRecord, now_ms: int) -> JobRecord:
@@ -352,10 +364,15 @@ def _requeue_outdated(state: QueueContext, now_ms: int) -> None:
         del backlog.outdated[name]
         update_jobs(state, (name,), now_ms)
     for _ in range(REQUEUED_MAX - len(names)):
-        if count_scanned(state.jobs) >= scanned_max or not backlog.unassessed:
+        if count_scanned(state.jobs) >= scanned_max:
             break
-        _reassess_next_class(state, now_ms)
-    if backlog.outdated or backlog.unassessed:
+        if backlog.unassessed:
+            _reassess_next_class(state, now_ms)
+        elif backlog.deferred:
+            update_jobs(state, take_batch(backlog.deferred, 1), now_ms)
+        else:
+            break
+    if backlog.outdated or backlog.unassessed or backlog.deferred:
         state.reschedule(PeriodicTask.REQUEUE_JOBS, now_ms, is_more=True)
 
 

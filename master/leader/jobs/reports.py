@@ -107,7 +107,8 @@ def on_instance_reports_decided(
                 state.registry.jobs, state.jobs.rollouts, ids[update.task_id], now_ms
             )
     _record_pace(state.registry.jobs, state.jobs.paces, ids, event.outcome, now_ms)
-    update_jobs(state, names, now_ms)
+    with state.jobs.queue.batch_moves():
+        update_jobs(state, names, now_ms)
     stop_if_cancelled(state, names, now_ms)
     if event.outcome.freed_on:
         _on_services_exited(state, names, freed_agents, now_ms)

@@ -66,9 +66,12 @@ def on_job_action_decided(
             state.jobs.waiting.back_off(command.job)
         return []
     if command.action is JobAction.RETRY:
-        requeue_soon(
-            state, state.jobs.backlog, dependents_of(state.registry.jobs, command.job), now_ms
-        )
+        backlog = state.jobs.backlog
+        dependents = dependents_of(state.registry.jobs, command.job)
+        backlog.defer(dependents)
+        # These are neither queued nor watching, so the end of the retry would not release them.
+        rescued = [*event.outcome.revived, *filter(backlog.doomed.__contains__, dependents)]
+        requeue_soon(state, backlog, rescued, now_ms)
     if command.action is JobAction.RESTART:
         restart_instances(state, command.job, now_ms)
     if command.action is JobAction.CANCEL:

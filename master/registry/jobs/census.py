@@ -10,7 +10,7 @@ from typing import Final
 
 from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.collections import add, add_key, drop_key
-from trimast.master.registry.jobs.cohorts import Cohort, find_cohort
+from trimast.master.registry.jobs.cohorts import Band, Cohort, find_cohort
 from trimast.master.registry.jobs.records import Instance, JobRecord
 from trimast.model.ids import AgentId, JobName
 from trimast.model.value import Value
@@ -45,7 +45,7 @@ class JobCensus:
         flagged: The jobs that are set aside, or whose last update has failed.
         untried: The submission times of the jobs that wait only for room to start their first
             instance, by period.
-        cohorts: The members of each cohort, with the log indexes of their submissions.
+        cohorts: The members of each cohort, with the log indexes of their submissions, by band.
         individuals: The jobs without a cohort, also with their log indexes.
         reserving: The jobs with a stored reservation.
         services: The services.
@@ -60,12 +60,15 @@ class JobCensus:
     enrolled_of: Counter[str] = field(default_factory=Counter)
     flagged: dict[JobName, None] = field(default_factory=dict)
     untried: dict[int, dict[JobName, ClusterMs]] = field(default_factory=dict)
-    cohorts: dict[Cohort, dict[JobName, int]] = field(default_factory=dict)
+    cohorts: dict[Band, dict[Cohort, dict[JobName, int]]] = field(default_factory=dict)
     individuals: dict[JobName, int] = field(default_factory=dict)
     reserving: dict[JobName, None] = field(default_factory=dict)
     services: dict[JobName, None] = field(default_factory=dict)
     cron_jobs: dict[JobName, None] = field(default_factory=dict)
     file_users: dict[tuple[str, str], dict[JobName, None]] = field(default_factory=dict)
+
+    def members_of(self, cohort: Cohort) -> dict[JobName, int]:
+        return self.cohorts.get(cohort.band, {}).get(cohort, {})
 
     def find_oldest_untried(self) -> JobName | None:
         if not self.untried:
@@ -130,7 +133,8 @@ class JobCensus:
         if standing.cohort is None:
             self.individuals[name] = standing.index
         else:
-            self.cohorts.setdefault(standing.cohort, {})[name] = standing.index
+            cohorts = self.cohorts.setdefault(standing.cohort.band, {})
+            cohorts.setdefault(standing.cohort, {})[name] = standing.index
         if standing.has_reservation:
             self.reserving[name] = None
         if standing.is_flagged:
@@ -143,7 +147,11 @@ class JobCensus:
         if standing.cohort is None:
             self.individuals.pop(name, None)
         else:
-            drop_key(self.cohorts, standing.cohort, name)
+            band = standing.cohort.band
+            cohorts = self.cohorts.get(band, {})
+            drop_key(cohorts, standing.cohort, name)
+            if not cohorts:
+                self.cohorts.pop(band, None)
         if standing.has_reservation:
             self.reserving.pop(name, None)
         if standing.is_flagged:

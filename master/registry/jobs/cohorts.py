@@ -1,6 +1,7 @@
 """Groups the waiting jobs that the scheduler can tell apart only by their age.
 
-No member of a cohort can start before the oldest one, so a new leader needs only that one at first.
+No member of a cohort can start before the oldest one. So the queue treats a cohort as one class,
+and a new leader needs only that job at first.
 See docs/decisions/0149-nothing-walks-over-the-jobs.md.
 """
 
@@ -9,6 +10,19 @@ from trimast.model.container import ContainerInfo
 from trimast.model.jobs.info import JobPolicy
 from trimast.model.resources import Resources
 from trimast.model.value import Value
+
+
+class Band(Value):
+    """Cohorts that keep their order when shares change, and that need a similar number of CPUs.
+
+    Attributes:
+        cpus_milli_min: The CPUs of an instance, rounded down to a power of two.
+    """
+
+    role: str
+    owner: str
+    priority: int
+    cpus_milli_min: int
 
 
 class Cohort(Value):
@@ -28,6 +42,12 @@ class Cohort(Value):
     has_store: bool
     has_checkpoint: bool
     is_held: bool
+
+    @property
+    def band(self) -> Band:
+        cpus_milli = self.resources.scalar_milli("cpus")
+        rounded_milli = 2 ** cpus_milli.bit_length() // 2
+        return Band(self.policy.role, self.owner, self.policy.priority, rounded_milli)
 
 
 def find_cohort(job: JobRecord) -> Cohort | None:

@@ -42,7 +42,7 @@ def _add_unfinished(census: JobCensus, jobs: JobsState, job: JobRecord) -> None:
         since_ms = job.submitted_clock_ms
         census.untried.setdefault(since_ms // PERIOD_MS, {})[name] = since_ms
     if cohort := find_cohort(job):
-        census.cohorts.setdefault(cohort, {})[name] = job.index
+        census.cohorts.setdefault(cohort.band, {}).setdefault(cohort, {})[name] = job.index
     else:
         census.individuals[name] = job.index
     if job.reserved:

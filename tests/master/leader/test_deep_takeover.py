@@ -7,7 +7,7 @@ import pytest
 
 from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.registry.census import check_census
-from trimast.master.leader import takeover
+from trimast.master.leader import job_turns, takeover
 from trimast.master.leader.jobs.reservations import RESERVE_AFTER_MS
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.registry.jobs.submission import ControlJob, JobAction
@@ -71,6 +71,7 @@ def test_the_order_of_starts_does_not_depend_on_how_much_was_read(
     assert len(expected) > 5
     monkeypatch.setattr(takeover, "RESUMED_MAX", 1)
     monkeypatch.setattr(takeover, "REMAINDER_AFTER_MS", 3_600_000)
+    monkeypatch.setattr(job_turns, "READ_AHEAD", 1)
     assert list_starts_after_takeover(seed) == expected
 
 

@@ -18,7 +18,7 @@ from trimast.master.leader.jobs.memory import need_tree
 from trimast.master.leader.jobs.memory.needs import UNKNOWN_NEED
 from trimast.master.leader.jobs.memory.queue import QueuePolicy
 from trimast.master.registry.command import Entry
-from trimast.master.registry.jobs.submission import SubmitJob
+from trimast.master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
 from trimast.master.registry.outcome import Outcome
 from trimast.model.attributes import Attribute
 from trimast.model.jobs.parser import job_from_fields
@@ -56,6 +56,7 @@ def short_turns(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("trimast.master.leader.job_turns.WASTED_CHECKS_MAX", 0)
     monkeypatch.setattr("trimast.master.leader.jobs.queue_updates.REQUEUED_MAX", 5)
     monkeypatch.setattr("trimast.master.leader.jobs.memory.need_tree.CHILDREN_MAX", 3)
+    monkeypatch.setattr("trimast.master.leader.job_turns.READ_AHEAD", 1)
 
 
 def draw_fields(random: Random) -> dict[str, Any]:
@@ -63,6 +64,7 @@ def draw_fields(random: Random) -> dict[str, Any]:
         {},
         {"after": ["gate"]},
         {"after": ["gate"]},
+        {"after": ["gate", "second-gate"]},
         {"constraints": [f"rack={random.choice('ab')}"]},
         {"ports": random.randint(1, 3)},
         {"gang": True, "count": random.randint(2, 3), "cpus": 2},
@@ -86,6 +88,7 @@ def work_off_a_random_queue(seed: int, jobs: int) -> None:
     cluster.set_role("limited", limit="cpus:6")
     cluster.join(0)
     cluster.submit(name="gate")
+    cluster.submit(name="second-gate", cpus=random.choice((1, 5)))
     for number in range(jobs):
         cluster.enqueue(f"job{number}", **draw_fields(random))
     for step in range(20 * jobs):
@@ -118,6 +121,7 @@ def test_no_job_overtakes_while_searches_are_interrupted(
     seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     shorten_delays(monkeypatch)
+    monkeypatch.setattr("trimast.master.leader.takeover.REMAINDER_AFTER_MS", 10_000)
     work_off_a_random_queue(seed, jobs=120)
 
 
@@ -183,3 +187,65 @@ def test_jobs_that_do_not_fit_cost_almost_nothing(variation: str) -> None:
         return lines
 
     assert count_lines_behind(1_000) < 2 * count_lines_behind(100)
+
+
+@pytest.mark.parametrize("variation", ["sizes", "opposed sizes", "time limits"])
+def test_a_new_leader_reads_only_the_first_of_many_different_jobs(variation: str) -> None:
+    def count_lines_until_full(jobs: int) -> int:
+        cluster = JobCluster()
+        for number in range(jobs):
+            cluster.submit(name=f"job{number}", **{"cpus": 2, **VARIATIONS[variation](number)})
+
+        def fail_over() -> None:
+            cluster.elect()
+            cluster.connect("a1", an_agent(cpus=40.5, mem_mib=4_000_000))
+            cluster.wait(100)
+
+        _, lines = count_lines(fail_over)
+        assert set(cluster.all_running) == {f"job{number}.0.0" for number in range(20)}
+        return lines
+
+    assert count_lines_until_full(440) < 1.1 * count_lines_until_full(110)
+
+
+@pytest.mark.parametrize("users", [1, 2])
+def test_no_iteration_is_long_if_users_have_100_priorities(users: int) -> None:
+    random = Random(0)
+    cluster = DeepQueue()
+    cluster.leader = Leader(cluster.leader.state)
+    cluster.connect("a1", an_agent(cpus=75, mem_mib=4_000_000))
+    for number in range(600):
+        size = VARIATIONS["opposed sizes"](random.randrange(1_000))
+        cluster.enqueue(f"job{number}", f"user{number % users}", priority=-(number // 6), **size)
+    cluster.wait(2_000)
+    _, exit_lines = count_lines(lambda: cluster.end(*cluster.all_running, wait_ms=0))
+    start_lines = max(count_lines(lambda: cluster.wait(1))[1] for _ in range(100))
+    assert len(cluster.started) >= 50
+    assert max(exit_lines, start_lines) < 100_000
+
+
+def test_dependents_that_stay_blocked_do_not_stall_other_users() -> None:
+    cluster = DeepQueue()
+    cluster.connect("a1", an_agent(cpus=30, mem_mib=10_000))
+    stages = [cluster.submit(name=f"stage{number}") for number in range(20)]
+    for number in range(300):
+        cluster.enqueue(f"job{number}", "eve", after=stages)
+    cluster.enqueue("other", "ann")
+    for stage in stages[:-1]:
+        cluster.end(f"{stage}.0.0", wait_ms=2)
+    assert "other.0.0" in cluster.all_running
+    cluster.end("stage19.0.0", wait_ms=100)
+    assert len(cluster.all_running) == 30
+
+
+def test_retrying_a_dependency_over_and_over_does_not_stall_other_users() -> None:
+    cluster = DeepQueue()
+    cluster.connect("a1")
+    gate = cluster.submit(name="gate", cpus=100)
+    for number in range(500):
+        cluster.enqueue(f"job{number}", "eve", cpus=100, after=[f"{gate}:any"])
+    cluster.enqueue("other", "ann")
+    for action in [JobAction.CANCEL, JobAction.RETRY] * 20:
+        cluster.decide(ControlJob(gate, action))
+        cluster.wait(2)
+    assert cluster.all_running == ["other.0.0"]

@@ -2,9 +2,10 @@
 
 from bisect import bisect_left, insort
 from collections import Counter
-from collections.abc import Collection, Hashable, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass, field
-from enum import StrEnum
+from enum import IntEnum, StrEnum, auto
 from heapq import heappop, heappush
 from typing import NamedTuple
 
@@ -13,6 +14,7 @@ from trimast.master.leader.allocator.shares import dominant_share
 from trimast.master.leader.jobs.memory.need_tree import END, Key, Node
 from trimast.master.leader.jobs.memory.needs import Need
 from trimast.master.registry.collections import add_to, drop_key
+from trimast.master.registry.jobs.cohorts import Band, Cohort
 from trimast.model.ids import JobName
 from trimast.model.jobs.info import JobInfo
 from trimast.model.resources import NOTHING, Resources
@@ -32,11 +34,19 @@ class Profile(NamedTuple):
     """All that decides whether a job of some role can start.
 
     Attributes:
-        traits: What `need` does not express. It is the job's name if no other job is like it.
+        identity: The job's cohort, or its name if no other job is like it.
     """
 
     need: Need
-    traits: Hashable = None
+    identity: Cohort | JobName
+
+
+class Section(IntEnum):
+    """One of the trees of a role. All have the same order."""
+
+    QUEUED = auto()
+    UNSCHEDULABLE = auto()
+    UNREAD = auto()
 
 
 class _LaneId(NamedTuple):
@@ -45,7 +55,7 @@ class _LaneId(NamedTuple):
     role: str
     user: str
     priority: int
-    is_schedulable: bool
+    section: Section
 
 
 @dataclass(slots=True, eq=False, kw_only=True)
@@ -68,6 +78,13 @@ class JobClass(Node):
         return name
 
 
+@dataclass(slots=True, eq=False, kw_only=True)
+class Bookmark(JobClass):
+    """Stands for the unread jobs of a band. It precedes them all, and needs no more than any."""
+
+    band: Band
+
+
 class _Use(NamedTuple):
     """The running instances of a job."""
 
@@ -82,7 +99,8 @@ class JobQueue:
     """The waiting jobs of each role, by priority, their user's share, their rank, and their age.
 
     A role has a tree of lanes, and a lane is a tree of classes, so a change costs O(log n).
-    Unschedulable jobs are ordered likewise in a second tree. They do not count as queued.
+    Unschedulable jobs are ordered likewise in a second tree, and the bookmarks of a new leader in
+    a third. Neither count as queued.
 
     Invariants:
         - A job is in one class. No class, lane or tree is empty.
@@ -96,18 +114,21 @@ class JobQueue:
     ordering: QueuePolicy = QueuePolicy.SHARE
     cluster: dict[str, int] = field(default_factory=dict)
     work: int = field(default=0, compare=False)
-    _trees: dict[tuple[str, bool], Node] = field(default_factory=dict)
-    """The trees, by role and by whether their jobs are schedulable."""
+    _trees: dict[tuple[str, Section], Node] = field(default_factory=dict)
+    """The trees, by role and section."""
     _lanes: dict[tuple[str, str], dict[_LaneId, Node]] = field(default_factory=dict)
     """The lanes, by role and user."""
     _classes: dict[tuple[_LaneId, Profile], JobClass] = field(default_factory=dict)
     _entries: dict[JobName, tuple[JobClass, int]] = field(default_factory=dict)
     """The class and the log index of each job."""
+    _bookmarks: dict[Band, Bookmark] = field(default_factory=dict)
     _queued: int = 0
     _uses: dict[JobName, _Use] = field(default_factory=dict)
     _usage: dict[tuple[str, str], Counter[str]] = field(default_factory=dict)
     """The thousandths that are in use, by role and user."""
     _past_shares: dict[tuple[str, str], int] = field(default_factory=dict)
+    _unmoved: dict[tuple[str, str], None] | None = None
+    """The roles and users whose share has changed within `batch_moves`, or None outside of it."""
 
     def __len__(self) -> int:
         return self._queued
@@ -117,8 +138,9 @@ class JobQueue:
 
     @property
     def roles(self) -> list[str]:
-        """The roles that have queued jobs."""
-        return [role for role, is_schedulable in self._trees if is_schedulable]
+        """The roles that have queued jobs or bookmarks."""
+        roles = (role for role, section in self._trees if section is not Section.UNSCHEDULABLE)
+        return list(dict.fromkeys(roles))
 
     @property
     def classes(self) -> Collection[JobClass]:
@@ -126,18 +148,18 @@ class JobQueue:
         return self._classes.values()
 
     def has_role(self, role: str) -> bool:
-        return (role, True) in self._trees
+        return (role, Section.QUEUED) in self._trees or (role, Section.UNREAD) in self._trees
 
-    def tree_of(self, role: str, *, is_schedulable: bool = True) -> Node:
+    def tree_of(self, role: str, section: Section = Section.QUEUED) -> Node:
         """Return a tree whose leaves are the role's classes."""
-        return self._trees.get((role, is_schedulable)) or Node()
+        return self._trees.get((role, section)) or Node()
 
     def role_of(self, job: JobName) -> str | None:
         """Return the role in which a job is queued, or None if it is not."""
         if job not in self._entries:
             return None
         job_class, _ = self._entries[job]
-        return job_class.lane_id.role if job_class.lane_id.is_schedulable else None
+        return job_class.lane_id.role if job_class.lane_id.section is Section.QUEUED else None
 
     def key_of(self, job: JobName) -> Key:
         """Return the position of a waiting job in the tree of its role."""
@@ -162,9 +184,8 @@ class JobQueue:
             profile: What the job shares with its class, or None for a class of its own.
         """
         profile = profile or Profile(Need.of(job), job.name)
-        lane_id = _LaneId(
-            job.policy.role, self._lane_user(user), job.policy.priority, is_schedulable
-        )
+        section = Section.QUEUED if is_schedulable else Section.UNSCHEDULABLE
+        lane_id = _LaneId(job.policy.role, self._lane_user(user), job.policy.priority, section)
         job_class = self._classes.get((lane_id, profile))
         if job_class is None or self._entries.get(job.name) != (job_class, index):
             self.remove(job.name)
@@ -183,11 +204,32 @@ class JobQueue:
         if job not in self._entries:
             return
         job_class, index = self._entries.pop(job)
-        self._queued -= job_class.lane_id.is_schedulable
+        self._queued -= job_class.lane_id.section is Section.QUEUED
         at = bisect_left(job_class.members, (index, job))
         del job_class.members[at]
         if at == 0:
             self._move_class(job_class)
+        if not job_class.members:
+            del self._classes[job_class.lane_id, job_class.profile]
+
+    def set_bookmark(self, band: Band, index: int) -> None:
+        """Put the bookmark of a band before the jobs that were submitted at this log index."""
+        bookmark = self._bookmarks.get(band)
+        name = JobName(f" {band}")  # It is unique, and sorts before the name of any job.
+        if bookmark is None:
+            need = Need(Resources.of({"cpus": band.cpus_milli_min}))
+            lane_id = _LaneId(band.role, self._lane_user(band.owner), band.priority, Section.UNREAD)
+            bookmark = Bookmark(
+                bounds=(need,), lane_id=lane_id, profile=Profile(need, name), band=band
+            )
+            self._bookmarks[band] = bookmark
+        bookmark.members = [(index, name)]
+        self._move_class(bookmark)
+
+    def remove_bookmark(self, band: Band) -> None:
+        if bookmark := self._bookmarks.pop(band, None):
+            bookmark.members.clear()
+            self._move_class(bookmark)
 
     def count_use(self, job: JobInfo, user: str, running: int) -> None:
         """Update the user's share with the number of running instances of a job."""
@@ -197,6 +239,18 @@ class JobQueue:
     def forget_use(self, job: JobName) -> None:
         """Remove a job's instances from the share of its user."""
         self._set_use(job, None)
+
+    @contextmanager
+    def batch_moves(self) -> Iterator[None]:
+        """Move each user only once, at the end. A move visits every priority of that user."""
+        unmoved: dict[tuple[str, str], None] = {}
+        self._unmoved = unmoved
+        try:
+            yield
+        finally:
+            self._unmoved = None
+            for role, user in unmoved:
+                self._move_user(role, user)
 
     def set_past(self, past: Mapping[tuple[str, str], Mapping[str, float]]) -> None:
         """Set the average past usage in thousandths, by role and user."""
@@ -215,7 +269,11 @@ class JobQueue:
             return [job_class.head for job_class in self.classes]
         names = sorted(self._uses.keys() & self._entries.keys())
         for key in sorted(self._usage.keys() & self._lanes.keys()):
-            names += (lane.key[-1] for lane in self._lanes[key].values())
+            for lane_id, lane in self._lanes[key].items():
+                if lane_id.section is Section.UNREAD:
+                    self._move_lane(lane_id, lane, self._share_of(*key))  # It has no job to add.
+                else:
+                    names.append(lane.key[-1])
         return names
 
     def of(self, role: str) -> Iterator[JobName]:
@@ -270,7 +328,7 @@ class JobQueue:
         """Put a class where its first job belongs, or drop it if it has none."""
         lane_id = job_class.lane_id
         lanes = self._lanes.setdefault((lane_id.role, lane_id.user), {})
-        tree = self._trees.setdefault((lane_id.role, lane_id.is_schedulable), Node())
+        tree = self._trees.setdefault((lane_id.role, lane_id.section), Node())
         lane = lanes.setdefault(lane_id, Node())
         if lane.children:
             tree.remove(lane)
@@ -280,8 +338,6 @@ class JobQueue:
             job_class.key = job_class.rank, *job_class.members[0]
             job_class.revision += 1
             self.work += lane.insert(job_class)
-        else:
-            del self._classes[lane_id, job_class.profile]
         if lane.children:
             lane.prefix = -lane_id.priority, self._share_of(lane_id.role, lane_id.user)
             lane.update_key()
@@ -289,15 +345,21 @@ class JobQueue:
             return
         drop_key(self._lanes, (lane_id.role, lane_id.user), lane_id)
         if not tree.children:
-            del self._trees[lane_id.role, lane_id.is_schedulable]
+            del self._trees[lane_id.role, lane_id.section]
 
     def _move_user(self, role: str, user: str) -> None:
         """Put the lanes of a user where the user's share belongs."""
+        if self._unmoved is not None:
+            self._unmoved[role, user] = None
+            return
         share = self._share_of(role, user)
         for lane_id, lane in self._lanes.get((role, user), {}).items():
-            prefix = -lane_id.priority, share
-            if prefix != lane.prefix:
-                self.work += self._trees[role, lane_id.is_schedulable].move(lane, prefix)
+            self._move_lane(lane_id, lane, share)
+
+    def _move_lane(self, lane_id: _LaneId, lane: Node, share: int) -> None:
+        prefix = -lane_id.priority, share
+        if prefix != lane.prefix:
+            self.work += self._trees[lane_id.role, lane_id.section].move(lane, prefix)
 
     def _lane_user(self, user: str) -> str:
         if self.ordering is QueuePolicy.SHARE:

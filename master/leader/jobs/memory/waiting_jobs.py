@@ -9,6 +9,7 @@ from trimast.master.leader.jobs.memory.batches import take_batch
 from trimast.master.leader.jobs.memory.queue import JobClass
 from trimast.master.leader.jobs.memory.starving_jobs import StarvingJobs
 from trimast.master.registry.clock import ClusterMs
+from trimast.master.registry.collections import add_key, drop_key
 from trimast.model.ids import AgentId, JobName
 
 
@@ -28,6 +29,8 @@ class WaitingJobs:
         blocked_by_services: The jobs that are unschedulable until an instance of a service exits.
         retry_at_ms: The cluster time of each job's next retry.
         backing_off: The jobs to requeue at the next tick, because time alone may help them.
+        watchers: The jobs that watch each dependency. A blocked job watches only one of its
+            unfinished dependencies, since the end of no other can release it.
     """
 
     since_ms: dict[JobName, int] = field(default_factory=dict)
@@ -38,6 +41,16 @@ class WaitingJobs:
     """The entries of `retry_at_ms`, earliest first."""
     backing_off: dict[JobName, None] = field(default_factory=dict)
     starving: StarvingJobs = field(default_factory=StarvingJobs)
+    watchers: dict[JobName, dict[JobName, None]] = field(default_factory=dict)
+    _watched: dict[JobName, JobName] = field(default_factory=dict)
+
+    def watch(self, name: JobName, dependency: JobName) -> None:
+        self._watched[name] = dependency
+        add_key(self.watchers, dependency, name)
+
+    def unwatch(self, name: JobName) -> None:
+        if dependency := self._watched.pop(name, None):
+            drop_key(self.watchers, dependency, name)
 
     def begin_wait(self, name: JobName, clock_ms: ClusterMs) -> None:
         """Record that a job is queued. A wait that has begun already continues."""
@@ -82,6 +95,7 @@ class RequeueBacklog:
 
     Attributes:
         outdated: The jobs to requeue. No job starts meanwhile, since the order is unknown.
+        deferred: The jobs to requeue that cannot have moved up, so that no start waits for them.
         unassessed: The classes that may have become schedulable or unschedulable, last first.
         doomed: The jobs to cancel, because a dependency has not succeeded.
         is_cluster_changed: Whether agents or quotas have changed since jobs were last reassessed.
@@ -90,6 +104,7 @@ class RequeueBacklog:
     """
 
     outdated: dict[JobName, None] = field(default_factory=dict)
+    deferred: dict[JobName, None] = field(default_factory=dict)
     unassessed: list[JobClass] = field(default_factory=list)
     doomed: dict[JobName, None] = field(default_factory=dict)
     is_cluster_changed: bool = False
@@ -103,6 +118,9 @@ class RequeueBacklog:
 
     def add(self, names: Iterable[JobName]) -> None:
         self.outdated.update(dict.fromkeys(names))
+
+    def defer(self, names: Iterable[JobName]) -> None:
+        self.deferred.update(dict.fromkeys(names))
 
     def reexamine(self, agent_ids: Iterable[AgentId]) -> None:
         """Note that these agents may have gained room beside their services.
