@@ -23,6 +23,7 @@ from trimast.master.api.file_routes import FileRoutes
 from trimast.master.api.framework_routes import FrameworkRoutes
 from trimast.master.api.handover_routes import HandoverRoutes
 from trimast.master.api.jobs.assembly import build_job_routes
+from trimast.master.api.jobs.result_routes import ResultRoutes
 from trimast.master.api.lockout_routes import LockoutRoutes
 from trimast.master.api.log_routes import LogRoutes
 from trimast.master.api.login_routes import LoginRoutes
@@ -519,7 +520,6 @@ def _mount_api(
     sandboxes = SandboxRoutes(access.identity)
     services.mount(app)
     app.on_cleanup.append(sandboxes.close)
-    supervision = Supervision(config.supervisor, replica.own_id, config.local_dir)
     route_owners = [
         AccessRoutes(access, leader_check),
         BackupRoutes(access.unknown_identities, leader_check, leader.backup_sender),
@@ -541,7 +541,7 @@ def _mount_api(
             cluster=config.cluster,
             leader_check=leader_check,
             changes=replica.leader_changes,
-            supervision=supervision,
+            supervision=Supervision(config.supervisor, replica.own_id, config.local_dir),
             raft_log=replica.replicated_log,
             health=health,
             local_dir=config.local_dir,
@@ -551,6 +551,7 @@ def _mount_api(
         *build_job_routes(changes, content_quorum.hold, config.default_store),
         ReportRoutes(registry_log.history),
         LogRoutes(sandboxes),
+        ResultRoutes(sandboxes.reads),
         RoleRoutes(),
         SecretRoutes(leader.cipher),
         VolumeRoutes(),

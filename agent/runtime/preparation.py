@@ -42,6 +42,7 @@ from trimast.agent.sandbox.volumes import Volumes
 from trimast.model.container import CAPABILITIES, ContainerInfo, Network, PortMapping, Rlimit
 from trimast.model.ids import ExecutorId, ExecutorKey, LaunchId
 from trimast.model.jobs.info import JOBS
+from trimast.model.jobs.sandbox_paths import CWD_VARIABLE
 from trimast.model.resource_kind import volumes_in
 from trimast.model.task import has_image
 from trimast.model.value import Value
@@ -196,7 +197,8 @@ class LaunchPreparer:
         """
         container = order.task.container
         if order.results is not None and order.results.outputs:
-            record_outputs(sandbox, order.results.outputs)
+            cwd = dict(order.task.command.environment).get(CWD_VARIABLE, "")
+            record_outputs(sandbox, order.results.outputs, cwd)
         variables = environment(order, sandbox, user)
         cache = self._acquire_cache(order, sandbox, user)
         if cache is not None and has_image(order.task):

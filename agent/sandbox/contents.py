@@ -19,8 +19,18 @@ from msgspec import DecodeError, msgpack
 
 from trimast.agent.sandbox.file_set import FileSet
 from trimast.model.jobs.choices import BUILD_LOG
-from trimast.model.jobs.patterns import has_wildcard, is_within_outputs, matches_output
-from trimast.model.jobs.sandbox_paths import is_output_name, is_within
+from trimast.model.jobs.patterns import (
+    escape_pattern,
+    has_wildcard,
+    is_within_outputs,
+    matches_output,
+)
+from trimast.model.jobs.sandbox_paths import (
+    RESULT_FILE,
+    is_output_name,
+    is_within,
+    list_result_paths,
+)
 from trimast.process.tree_walk import TreeEntry, TreeTooLarge, skip_error, skip_forbidden, walk_tree
 from trimast.process.user_paths import open_beneath
 
@@ -120,13 +130,17 @@ class Contents:
     def kind_of(self, path: str, info: os.stat_result) -> FileKind:
         """Classify a file. An input that the task has changed is like any file that it wrote."""
         is_result = self.is_result_name(path)
-        if is_result and self.outputs:
+        if is_result and self.outputs and not self._is_result_file(path):
             return FileKind.RESULT
         if self._is_unchanged_input(path, _stamp(info)):
             return FileKind.INPUT
         if is_result:
             return FileKind.RESULT
         return FileKind.SCRATCH
+
+    def _is_result_file(self, path: str) -> bool:
+        """Return whether a file is for the table of results, which must not show an old copy."""
+        return os.path.basename(path) == RESULT_FILE and escape_pattern(path) in self.outputs
 
     def is_input_directory(self, path: str) -> bool:
         if isinstance(self.inputs, FileSet):
@@ -179,9 +193,10 @@ def validate_not_deleted(sandbox: Path, pattern: str) -> str | None:
     return None
 
 
-def record_outputs(sandbox: Path, outputs: Collection[str]) -> None:
-    """Record the patterns of a task's `outputs`. Raises OSError."""
-    write_note(sandbox, Note.OUTPUTS, msgpack.encode(list(outputs)))
+def record_outputs(sandbox: Path, outputs: Collection[str], cwd: str = "") -> None:
+    """Record the patterns of a task's `outputs`, and of its `RESULT_FILE`. Raises OSError."""
+    patterns = [*outputs, *map(escape_pattern, list_result_paths(cwd))]
+    write_note(sandbox, Note.OUTPUTS, msgpack.encode(patterns))
 
 
 def record_input(sandbox: Path, checkpoint: str = "") -> None:

@@ -48,6 +48,7 @@ def read_results(
     part: FileRange = WHOLE,
     *,
     checks_hard_links: bool = False,
+    is_result: bool = False,
 ) -> Generator[_File, None, None]:
     """Yield the matching files and links, without following the sandbox's untrusted symlinks.
 
@@ -58,10 +59,13 @@ def read_results(
         part: The range of each file whose contents are wanted.
         checks_hard_links: Refuse hard links to files that the sandbox's user does not own, even
             if the kernel protects them. The files of an image's own user would be refused too.
+        is_result: Skip a regular file that is not a result, even if the pattern is its name.
 
     Raises:
         OSError: The sandbox, or a file that exists, cannot be read, or there are too many.
     """
+    # The rule is loaded first, since its record of the input is deleted after the input.
+    rule = Contents.load(sandbox) if is_result else None
     root = open_directory(sandbox)
     try:
         owner_uid: int | None = None
@@ -81,6 +85,9 @@ def read_results(
             try:
                 info = os.fstat(file)
                 if not stat.S_ISREG(info.st_mode):
+                    continue
+                # Input that has just been deleted no longer has its recorded ctime.
+                if rule and not (info.st_nlink and rule.kind_of(path, info) is FileKind.RESULT):
                     continue
                 if owner_uid is not None:
                     check_hard_link(info, owner_uid)
@@ -184,7 +191,7 @@ def _paths(
     sandbox: Path, pattern: str, outputs: Collection[str], entries_max: int | None
 ) -> Iterator[str]:
     rule = Contents.load(sandbox)
-    rule = replace(rule, outputs=outputs or rule.outputs)
+    rule = replace(rule, outputs={*outputs, *rule.outputs})
     skipped = set[str]()
     if not pattern.startswith(TMP):
         skipped.add(TMP)  # `*` does not match temporary files.

@@ -220,9 +220,10 @@ class OutputRoutes:
                 self._rotation,
                 part=query.part,
                 checks_hard_links=checks_hard_links,
+                is_result=query.is_result,
             )
             error = ""
-            may_lack_files = pattern not in STREAMS
+            may_lack_files = pattern not in STREAMS and not query.is_result
             while True:
                 try:
                     file = next(files, None)
@@ -395,4 +396,5 @@ def _parse_file_query(request: web.Request) -> FileQuery:
         is_listing="list" in request.query,
         holds="hold" in request.query,
         may_be_partial="partial" in request.query,
+        is_result="result" in request.query,
     )

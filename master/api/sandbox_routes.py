@@ -182,12 +182,12 @@ class SandboxRoutes:
 
     def __init__(self, identity: "OwnIdentity | None" = None) -> None:
         self._identity = identity
-        self._reads = AgentReads(identity)
+        self.reads = AgentReads(identity)
         self._downloads = 0
         self._downloads_by_user = ClientCalls(pool_size=DOWNLOADS_MAX)
 
     async def close(self, _app: web.Application) -> None:
-        self._reads.close()
+        self.reads.close()
 
     @route("GET", "/v1/agents/{agent_id}/isolation", Verb.VIEW, is_local=True)
     async def show_isolation(self, call: Call, agent_id: str) -> Isolation:
@@ -196,7 +196,7 @@ class SandboxRoutes:
         Args:
             agent_id: The id of the agent.
         """
-        return msgspec.convert(await self._reads.get_json(call, agent_id, "/isolation"), Isolation)
+        return msgspec.convert(await self.reads.get_json(call, agent_id, "/isolation"), Isolation)
 
     @route("GET", f"{_TASK}/usage", Verb.VIEW, is_local=True)
     async def show_task_usage(
@@ -208,7 +208,7 @@ class SandboxRoutes:
             agent_id, framework_id, task_id: The task. That of a job has the framework `jobs`.
         """
         endpoint = f"/usage/{Launch(framework_id, task_id).in_url}"
-        return msgspec.convert(await self._reads.get_json(call, agent_id, endpoint), TaskUsage)
+        return msgspec.convert(await self.reads.get_json(call, agent_id, endpoint), TaskUsage)
 
     @route("GET", f"{_TASK}/launches", Verb.LOGS, is_local=True)
     async def list_launches(
@@ -221,7 +221,7 @@ class SandboxRoutes:
         """
         self._check_may_read(call, framework_id, task_id)
         endpoint = f"/sandbox/{Launch(framework_id, task_id).in_url}"
-        return msgspec.convert(await self._reads.get_json(call, agent_id, endpoint), Launches)
+        return msgspec.convert(await self.reads.get_json(call, agent_id, endpoint), Launches)
 
     @route("GET", f"{_TASK}/directory", Verb.LOGS, is_local=True)
     async def list_directory(
@@ -243,8 +243,8 @@ class SandboxRoutes:
         """
         launch = Launch(framework_id, task_id, fence)
         self._check_may_read(call, framework_id, task_id)
-        reader = self._reads.launch_reader(call, agent_id, launch)
-        listing = await self._reads.run(reader, lambda: reader.list_directory(path, ENTRIES_MAX))
+        reader = self.reads.launch_reader(call, agent_id, launch)
+        listing = await self.reads.run(reader, lambda: reader.list_directory(path, ENTRIES_MAX))
         entries = [
             DirectoryEntry(
                 name=entry["path"].rpartition("/")[2],
@@ -278,9 +278,9 @@ class SandboxRoutes:
         """
         launch = Launch(framework_id, task_id, fence)
         self._check_may_read(call, framework_id, task_id)
-        reader = self._reads.launch_reader(call, agent_id, launch)
+        reader = self.reads.launch_reader(call, agent_id, launch)
         wanted = FileRange(offset, PART_BYTES)
-        file, data = await self._reads.run(
+        file, data = await self.reads.run(
             reader, lambda: reader.read_part(as_plain_file(path), wanted)
         )
         begin, _ = wanted.clip(file.size)
@@ -312,7 +312,7 @@ class SandboxRoutes:
         """
         launch = Launch(framework_id, task_id, fence)
         self._check_may_read(call, framework_id, task_id)
-        reader = self._reads.launch_reader(call, agent_id, launch, DOWNLOAD_TIMEOUT_S)
+        reader = self.reads.launch_reader(call, agent_id, launch, DOWNLOAD_TIMEOUT_S)
         with self._count_download():
             return await self._relay(call.request, reader, as_plain_file(path))
 
@@ -346,8 +346,8 @@ class SandboxRoutes:
     ) -> AttemptFilePart:
         """Read a part of a file of an attempt whose output the caller may read."""
         _check_started(found, path)
-        reader = self._reads.attempt_reader(call, found)
-        file, data = await self._reads.run(reader, lambda: reader.read_part(path, wanted))
+        reader = self.reads.attempt_reader(call, found)
+        file, data = await self.reads.run(reader, lambda: reader.read_part(path, wanted))
         begin, end = wanted.clip(file.size, file.dropped)
         # A character that the end of the part splits is left to the next part.
         decoder = getincrementaldecoder("utf-8")(errors="replace")
@@ -397,7 +397,7 @@ class SandboxRoutes:
                 f"written so far, pass attempt={found.location.attempt}",
             )
         _check_started(found, path)
-        reader = self._reads.attempt_reader(call, found, DOWNLOAD_TIMEOUT_S)
+        reader = self.reads.attempt_reader(call, found, DOWNLOAD_TIMEOUT_S)
         with self._count_download():
             return await self._relay(call.request, reader, path)
 
@@ -421,7 +421,7 @@ class SandboxRoutes:
             _check_whole(file.path, file.dropped)
             return file, next(chunks, b""), chunks
 
-        file, data, chunks = await self._reads.run(reader, lambda: reader.read_file(path, begin))
+        file, data, chunks = await self.reads.run(reader, lambda: reader.read_file(path, begin))
         name = path.rpartition("/")[2]
         response = web.StreamResponse(
             headers={
@@ -435,7 +435,7 @@ class SandboxRoutes:
             while data:
                 async with asyncio.timeout(READER_TIMEOUT_S):
                     await response.write(data)
-                data = await self._reads.run(reader, lambda: next(chunks, b""))
+                data = await self.reads.run(reader, lambda: next(chunks, b""))
         except (ApiError, ConnectionError, TimeoutError):
             # The headers are already sent. Abort, so that the client notices the truncation.
             abort_connection(request)

@@ -5,6 +5,7 @@ import os
 import re
 import subprocess
 import sys
+from doctest import ELLIPSIS, OutputChecker
 from pathlib import Path
 from typing import Final
 
@@ -74,6 +75,30 @@ def test_a_session_prints_what_its_page_shows(page: Path, tmp_path: Path) -> Non
             assert without_chance(printed(command)) == without_chance(output), command
     finally:
         printed("trimast down --delete || true")  # The session may have deleted it.
+
+
+def test_a_sweep_is_repaired_and_tabulated_in_five_commands(
+    shared_cluster: ClusterFile, tmp_path: Path
+) -> None:
+    page = TUTORIALS / "sweep.md"
+    [script] = blocks_of(page, "python")
+    (tmp_path / "train.py").write_text(script)
+    environment = os.environ | {
+        "TRIMAST_MASTERS": ",".join(shared_cluster.master_addresses),
+        "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
+    }
+    for (command, shown), code in zip(session_of(page), [1, 0, 0, 0, 0], strict=True):
+        done = subprocess.run(
+            ["sh", "-c", command],
+            cwd=tmp_path,
+            env=environment,
+            stdout=subprocess.PIPE,
+            text=True,
+            check=False,
+        )
+        assert done.returncode == code, command
+        expected = re.sub(r"done +\d\.\d+", "done ...", shown)
+        assert OutputChecker().check_output(expected, done.stdout, ELLIPSIS), done.stdout
 
 
 def test_a_job_returns_the_outputs_of_its_tasks(shared_cluster: ClusterFile) -> None:

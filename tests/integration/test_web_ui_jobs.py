@@ -85,6 +85,30 @@ def test_failures_are_explained_listed_and_retried_by_cause(
             expect(page.locator("main")).to_contain_text(message)
 
 
+def test_the_results_of_a_sweep_are_sorted_and_plotted(
+    shared_cluster: ClusterFile, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The sweep runs in a subdirectory that has an old result, and `outputs` names another file."""
+    (tmp_path / "sub").mkdir()
+    (tmp_path / "sub/result.json").write_text('{"loss": 0}')
+    monkeypatch.chdir(tmp_path / "sub")
+    write = """printf '{"loss": %s, "constructor": "<b>"}' $((12 - seed)) > result.json"""
+    command = f"touch model; test $seed = 2 || {write}"
+    fields = {"grid": {"seed": [1, 2, 3]}, "outputs": ["model"], "requirements": "none"}
+    with (
+        a_job(shared_cluster, "swept", command, project=str(tmp_path), **fields),
+        a_page(shared_cluster.masters[0].http) as page,
+    ):
+        connect(shared_cluster.master_addresses).wait(["swept"])
+        go(page, "job/swept?tab=results")
+        expect(page.locator(".problems")).to_contain_text("succeeded without a result.json (1)")
+        expect(page.locator("td[data-label=constructor]")).to_have_text(["<b>", "", "<b>"])
+        for order in (["9", "11", ""], ["11", "9", ""]):
+            page.get_by_role("button", name="loss").click()
+            expect(page.locator("td[data-label=loss]")).to_have_text(order)
+        expect(page.get_by_role("img", name="loss by seed").locator("canvas")).to_be_visible()
+
+
 def test_a_service_shows_its_health_addresses_and_update(shared_cluster: ClusterFile) -> None:
     with (
         a_job(shared_cluster, "site", "sleep 600", **SERVICE),

@@ -122,6 +122,7 @@ interface Bodies {
   permissions: Api.Get["/v1/permissions"];
   queue: Api.Get["/v1/jobs"];
   report: Api.Get["/v1/jobs/{name}/report"];
+  [fromStart: `results ${number}`]: Api.Get["/v1/jobs/{name}/results"];
   roles: Api.Get["/v1/roles"];
   task: Api.Get["/v1/tasks/{framework_id}/{task_id}"];
   tasks: Api.Get["/v1/tasks"];
@@ -165,6 +166,9 @@ type PlotAxis = import("./uplot.js").default.Axis;
 type PlotData = import("./uplot.js").default.AlignedData;
 type PlotOptions = Omit<import("./uplot.js").default.Options, "width" | "height">;
 type Scale = (ms: number) => number;
+type Cells = Api.ResultRow["cells"];
+/** Maps values to positions from 0 to 1. `slot` is the width of a category, or 0 for numbers. */
+type UnitScale = { position: (value: any) => number; ticks: unknown[]; slot: number };
 type Moment = [ms: number, text: string];
 type FailoverLane = { name: string; bars: [from: number, to: number, kind: string][]; dots?: Moment[]; texts: Moment[] };
 type TimelineOptions = { first_ms?: number; last_ms?: number | null; slow?: string[] };

@@ -143,6 +143,7 @@ _EQUIVALENTS: Final = {
     "job restart": "restart",
     "job release": "release",
     "job fetch": "fetch cp copy download",
+    "job results": "results",
     "job forward": "forward port-forward",
     "job attempts": "attempts",
     "job forget": "forget",

@@ -41,11 +41,13 @@ from trimast.net.responses import (
     AgentRow,
     AttemptFilePart,
     AttemptRow,
+    InstanceOutcome,
     InstanceRow,
     JobActionResult,
     JobDefinition,
     JobDetails,
     JobExplanation,
+    JobOutcomes,
     JobReport,
     JobRow,
     JobStates,
@@ -214,6 +216,19 @@ class JobApi:
         """Return the `OutputLocations` of the instances from `start` on, or of one instance."""
         page: OutputLocations = self.api.get(f"{_path(name)}/outputs", start=start, instance=number)
         return page
+
+    def outcomes(self, name: str, numbers: range) -> Iterator[InstanceOutcome]:
+        """Yield the outcomes of at least these instances, as far as they exist."""
+        start: int | None = numbers.start
+        while start is not None and start < numbers.stop:
+            try:
+                page: JobOutcomes = self.api.get(f"{_path(name)}/outcomes", start=start)
+            except NotFound as error:
+                if error.subcode is ErrorReason.JOB_UNKNOWN:
+                    raise
+                raise MasterOutdated("the table of results needs masters of release 1.2") from None
+            yield from page["outcomes"]
+            start = page["next"]
 
     def explain(self, name: str) -> list[str]:
         explanation: JobExplanation = self.api.get(f"{_path(name)}/explanation")

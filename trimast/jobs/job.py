@@ -30,6 +30,7 @@ from trimast.jobs.locations import Gaps, JobLocations, format_instances, locate
 from trimast.jobs.report import describe_instances, describe_report, validate_all_attempts
 from trimast.jobs.retries import retry_job
 from trimast.jobs.store_locations import locate_in_store
+from trimast.jobs.table import read_table
 from trimast.model.jobs.items import Parameter, label_instance
 from trimast.model.jobs.spec import ClientJobSpec
 from trimast.model.specs import fields_of
@@ -331,6 +332,27 @@ class Job:
             ResultsMissing: An instance has not finished, or its output is lost or truncated.
         """
         return self._read(file, is_partial=partial)
+
+    def table(self, *, partial: bool = False) -> list[dict[str, Any]]:
+        """Return the rows of `trimast job results`, for `pandas.DataFrame(job.table())`.
+
+        Each row has `number`, the parameters, `state`, `duration_s`, `version`, and the values of
+        the instance's result.json. All rows have the same keys, with None for what is missing.
+
+        Args:
+            partial: Leave missing values empty, and name their instances in `PartialResults`.
+
+        Raises:
+            ResultsMissing: An instance has not finished, or its file is missing or malformed.
+            ValueError: This handle reads only a store, which lacks the durations.
+        """
+        if self.results:
+            raise ValueError(f"the table needs the cluster; use Job({self.name!r}), or `files`")
+        found = self._locate()
+        table, gaps = read_table(self._client, found)
+        self._report(found, gaps, is_partial=partial)
+        _warn_about_results(found, stacklevel=3)
+        return table.list_full_rows()
 
     def cancel(self, reason: str = "") -> None:
         """Stop all instances, without waiting for them. This does nothing to a finished job."""

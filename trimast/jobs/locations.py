@@ -13,6 +13,7 @@ from trimast.model.identity import IdentityKind
 from trimast.model.jobs.items import JobItems
 from trimast.net.http_peer import HttpPeer
 from trimast.net.responses import JobRow, OutputLocation
+from trimast.output.errors import ReadError
 
 RANGES_SHOWN: Final = 10
 REASONS_SHOWN: Final = 10
@@ -171,6 +172,11 @@ class Gaps:
             self.by_reason.setdefault(reason, []).extend(numbers)
             if is_lost:
                 self.lost.update(numbers)
+
+    def add_error(self, number: int, error: ReadError, *, is_decided: bool) -> None:
+        self.add([number], str(error), is_lost=error.is_lost and is_decided)
+        self.is_transient |= error.is_transient
+        self.is_refused |= error.is_refused
 
     def add_truncated(self, number: int) -> None:
         self.add([number], TRUNCATED)

@@ -119,9 +119,7 @@ def _read_location(
         if isinstance(error, HiddenByCache):
             hidden[number] = error
             continue
-        gaps.add([number], str(error), is_lost=error.is_lost and location.is_decided)
-        gaps.is_transient |= error.is_transient
-        gaps.is_refused |= error.is_refused
+        gaps.add_error(number, error, is_decided=location.is_decided)
     for number in sorted(truncated - errors.keys()):
         gaps.add_truncated(number)
     return gaps, hidden

@@ -346,6 +346,15 @@ class HoldRow(TypedDict):
     name: str
     detail: str
 
+# trimast.output.result_table.InstanceOutcome
+class InstanceOutcome(TypedDict):
+    number: int
+    parameters: dict[str, str | int | float | bool]
+    attempt: int | None
+    duration_ms: int | None
+    version: int | None
+    cwd: str
+
 # trimast.master.api.log_routes.InstanceOutput
 class InstanceOutput(TypedDict):
     number: int
@@ -439,6 +448,11 @@ class JobLogs(TypedDict):
     waiting: int
     next: int | None
 
+# trimast.master.api.jobs.result_routes.JobOutcomes
+class JobOutcomes(TypedDict):
+    outcomes: list[InstanceOutcome]
+    next: int | None
+
 # trimast.master.views.job_report.JobReport
 class JobReport(TypedDict):
     at_ms: int
@@ -448,6 +462,13 @@ class JobReport(TypedDict):
     sizing: Sizing
     grid: Grid
     failure_group_count: NotRequired[int]
+
+# trimast.master.api.jobs.result_routes.JobResults
+class JobResults(TypedDict):
+    parameters: list[str]
+    values: list[str]
+    rows: list[ResultRow]
+    next: int | None
 
 # trimast.master.views.job_rows.JobRow
 class JobRow(TypedDict):
@@ -769,6 +790,11 @@ class RemovedAgent(TypedDict):
 class ReservationRow(TypedDict):
     role: str
     resources: str
+
+# trimast.master.api.jobs.result_routes.ResultRow
+class ResultRow(TypedDict):
+    cells: dict[str, Any]
+    problem: str | None
 
 # trimast.master.api.jobs.retry_routes.RetryBase
 class RetryBase(TypedDict):

@@ -209,6 +209,8 @@ def _parameters_of(query: FileQuery) -> dict[str, object]:
         parameters["list"] = 1
     if query.may_be_partial:
         parameters["partial"] = 1
+    if query.is_result:
+        parameters["result"] = 1
     if query.holds:
         parameters["hold"] = 1
     return parameters

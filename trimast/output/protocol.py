@@ -97,6 +97,7 @@ class FileQuery(NamedTuple):
         is_listing: Whether to leave out the contents.
         holds: Whether the agent postpones log rotation, so that the reader misses no output.
         may_be_partial: Whether to accept what is left of a task that its machine has interrupted.
+        is_result: Whether a name selects its file only if that is a result.
     """
 
     pattern: str
@@ -104,6 +105,7 @@ class FileQuery(NamedTuple):
     is_listing: bool = False
     holds: bool = False
     may_be_partial: bool = False
+    is_result: bool = False
 
 
 class Entry(NamedTuple):

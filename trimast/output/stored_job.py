@@ -7,12 +7,13 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from contextvars import copy_context
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
 from typing import Any, Final
 
 from trimast.model.backoff import exponential_delay_ms
-from trimast.model.jobs.patterns import is_within_outputs
+from trimast.model.jobs.patterns import is_within_outputs, unescape_pattern
 from trimast.output.errors import HiddenByCache, ReadError
 from trimast.output.protocol import STREAMS, WHOLE, Entry, File, FileQuery, FileRange
 from trimast.stores.errors import NotStored, NotVisibleYet, ObjectLost, StoreError
@@ -78,9 +79,14 @@ class StoredJob:
                 if not error.is_lost:
                     outages.append(error)
 
+        context = copy_context()  # On a master, it names the user for whom the pool reads.
+
+        def read_in_context(number: int) -> None:
+            context.copy().run(read, number)
+
         map_instances = map if self.url.startswith(FILE_SCHEME) else _POOL.map
         for begin in range(0, len(numbers), _BATCH):
-            list(map_instances(read, numbers[begin : begin + _BATCH]))
+            list(map_instances(read_in_context, numbers[begin : begin + _BATCH]))
         return errors
 
     def open_file(self, number: int, attempt: int, path: str, part: FileRange) -> File:
@@ -117,7 +123,8 @@ class StoredJob:
     def _open_matching(self, number: int, attempt: int, query: FileQuery) -> Iterator[File]:
         with self._store_errors(self._prefix_of(number, attempt)):
             store, prefix, manifest = self._open_attempt(number, attempt)
-            _check_covered(query.pattern, manifest)
+            if not query.is_result:
+                _check_covered(query.pattern, manifest)
         for file in manifest.files:
             if fnmatchcase(file.path, query.pattern):
                 contents: Iterator[bytes] = iter(())
@@ -177,6 +184,9 @@ def read_verified_range(
 
 def _check_covered(pattern: str, manifest: Manifest) -> None:
     """Raise StoreError if the task may have written matching files that were not stored."""
+    name = unescape_pattern(pattern)
+    if any(file.path == name for file in manifest.files):
+        return
     if manifest.outputs and not is_within_outputs(pattern, [*manifest.outputs, *STREAMS]):
         reason = f"{pattern} is not among the job's outputs ({', '.join(manifest.outputs):.200})"
         raise StoreError(f"{reason}, and only those are stored", is_permanent=True)

@@ -59,6 +59,8 @@ CALLS: Final = (
     _Call("POST", "/v1/agents/{agent_id}/trust", body={"resources": "cpus:8", "attributes": "a:b"}),
     _Call("GET", "/v1/brake"),
     _Call("GET", "/v1/events?search=a&subject=task&group=job/{job}&fold=true"),
+    _Call("GET", "/v1/jobs/{job}/outcomes?start=0"),
+    _Call("GET", "/v1/jobs/{job}/results?start=0"),
     _Call("GET", "/v1/jobs/{job}/logs?search=a&stream=stdout&state=done&start=0"),
     _Call("GET", "/v1/permissions"),
     _Call("POST", "/v1/brake/release"),

@@ -22,6 +22,7 @@ from trimast.jobs.api import JobApi
 from trimast.master.api.agent_routes import AgentRoutes
 from trimast.master.api.handover_routes import HandoverRoutes
 from trimast.master.api.jobs.assembly import build_job_routes
+from trimast.master.api.jobs.result_routes import ResultRoutes
 from trimast.master.api.log_routes import LogRoutes
 from trimast.master.api.report_routes import ReportRoutes
 from trimast.master.api.router import Router
@@ -72,6 +73,7 @@ class ServedCluster:
             TaskRoutes(ClusterHistory()),
             sandboxes,
             LogRoutes(sandboxes),
+            ResultRoutes(sandboxes.reads),
         ]
         Router(edge.leader_check, self.core.registry, edge, edge.changes).mount(app, routes)
         self.address: Final = self._serve(app)

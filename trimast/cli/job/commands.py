@@ -37,6 +37,7 @@ names_argument = click.argument(
             "submit": ("job.submit:submit", "Submit a job, like `trimast submit`."),
             "logs": ("job.logs:logs", "Print or follow the output of a job."),
             "fetch": ("job.logs:fetch", "Copy the files that instances have written."),
+            "results": ("job.results:results", "Print the results of all instances as a table."),
             "attempts": ("job.attempts:attempts", "List the finished attempts of a job."),
             "retry": (
                 "job.retry:retry",

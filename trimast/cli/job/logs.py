@@ -145,7 +145,7 @@ def logs(
                 assert source.client is not None
                 name, number = parse_instance(text)
                 with closing(_Follower(source.client, number, is_stderr=is_stderr)) as follower:
-                    _report(*follower.follow(name), is_partial=is_partial)
+                    report_gaps(*follower.follow(name), is_partial=is_partial)
             else:
                 found = source.locate(text)
                 destination = None
@@ -182,7 +182,7 @@ def _print_outputs(
         undecided.merge(gaps)
         gaps = Gaps()
     if not is_partial:
-        _report(found, gaps, is_partial=False)
+        report_gaps(found, gaps, is_partial=False)
     if out is None:
         printer = _Printer(job["name"], found.items)
         for number, data in contents.items():
@@ -191,14 +191,14 @@ def _print_outputs(
             printer.write(sys.stderr, number, data)
     else:
         _write_outputs(found, contents, out)
-    _print_caveats(found)
+    print_caveats(found)
     if found.in_states("cancelled").locations and not job["is_service"]:
         gaps.merge(undecided)
     elif not any(location.attempt is not None for location in found.locations):
         print_message(f"{job['name']} has not started yet; see: trimast explain {job['name']}")
     elif undecided.truncated or (undecided and not job["is_service"]):
         print_message("\n  ".join(["this is the output so far:", *undecided.describe()]))
-    _report(found, gaps, is_partial=is_partial)
+    report_gaps(found, gaps, is_partial=is_partial)
 
 
 @dataclass(slots=True)
@@ -248,7 +248,7 @@ def _write_outputs(found: JobLocations, contents: dict[int, bytes], out: Destina
             print_message(warning)
 
 
-def _print_caveats(found: JobLocations) -> None:
+def print_caveats(found: JobLocations) -> None:
     """Say if output comes from a failure or from mixed inputs, since it looks like any other."""
     if warning := validate_same_inputs(found.job):
         print_message(warning)
@@ -258,7 +258,7 @@ def _print_caveats(found: JobLocations) -> None:
         print_message(f"{format_instances(failed)} failed; see: trimast job attempts {name}")
 
 
-def _report(found: JobLocations, gaps: Gaps, *, is_partial: bool) -> None:
+def report_gaps(found: JobLocations, gaps: Gaps, *, is_partial: bool) -> None:
     """Fail if there are gaps, or with `is_partial` only list them."""
     try:
         gaps.report(found.job, is_partial=False, option="" if is_partial else "add --partial")
@@ -448,7 +448,7 @@ def fetch(
         found = source.locate(name)
         undecided = Gaps() if found.job["is_service"] else found.undecided
         if not is_partial:
-            _report(found, undecided, is_partial=False)
+            report_gaps(found, undecided, is_partial=False)
         out = out or Path(found.job["name"])
         destination = Destination(out, found.job, overwrites=overwrites, may_mix=is_partial)
         with _open_destination(destination):
@@ -457,8 +457,8 @@ def fetch(
             if warning := outputs.deliver(found, pattern, destination, fetched, gaps):
                 print_message(warning)
         gaps.merge(undecided)
-        _report(found, gaps, is_partial=is_partial)
-    _print_caveats(found)
+        report_gaps(found, gaps, is_partial=is_partial)
+    print_caveats(found)
     if not (fetched or is_partial):
         raise Failed(f"no instance of {found.job['name']} has written a file like {pattern}")
     click.echo(f"copied {pluralize(len(fetched), 'file')} to {out}", err=True)

@@ -34,7 +34,12 @@ from trimast.cli.job.task_input import (
 )
 from trimast.jobs.api import JobApi
 from trimast.jobs.description import new_name
-from trimast.jobs.environment import inherits_environment, is_job_array, stays_in_sandbox
+from trimast.jobs.environment import (
+    inherits_environment,
+    is_job_array,
+    list_parameters,
+    stays_in_sandbox,
+)
 from trimast.jobs.environments.summary import Summary
 from trimast.jobs.environments.summary_text import describe_summary
 from trimast.model.jobs.arrays import parse_array
@@ -172,6 +177,7 @@ def submit(
                 "trimast: warning: the command has no {}, so its line is only in $TRIMAST_ITEM",
                 err=True,
             )
+    _note_shared_directory(fields, is_local=masters.is_local)
     if is_dry_run:
         print_dry_run(masters, fields)
         return
@@ -219,6 +225,16 @@ def _note_sandboxed_output(fields: Mapping[str, Any], *, is_local: bool) -> None
         click.echo(
             f"trimast: {printable(path)} will be in the sandbox; get it with `trimast job fetch`."
             " If the agents share this directory, pass --cwd .",
+            err=True,
+        )
+
+
+def _note_shared_directory(fields: Mapping[str, Any], *, is_local: bool) -> None:
+    """Warn before the instances of a sweep overwrite each other's results."""
+    if list_parameters(fields) and _runs_here(fields, is_local=is_local):
+        click.echo(
+            "trimast: all instances run in your directory; for `trimast job results`, write"
+            " $MESOS_SANDBOX/result.json, or send the code with --file or --project",
             err=True,
         )
 

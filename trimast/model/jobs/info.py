@@ -24,6 +24,7 @@ from trimast.model.jobs.items import JobItems
 from trimast.model.jobs.placeholders import substitute_item, substitute_slurm_patterns
 from trimast.model.jobs.process_options import ProcessOptions, VolumeMount
 from trimast.model.jobs.routes import Routes
+from trimast.model.jobs.sandbox_paths import CWD_VARIABLE
 from trimast.model.jobs.volumes import VolumeClaim
 from trimast.model.ports import PORTS, as_resources, number_of_ports, variable_of
 from trimast.model.resources import Resources
@@ -415,7 +416,7 @@ def options_of(
         job.run.options,
         output=output_path(job, number, job.run.options.output),
         error=output_path(job, number, job.run.options.error),
-        workdir=_fill_in(job, number, job.run.cwd) if runs_entrypoint else None,
+        workdir=cwd_of(job, number) if runs_entrypoint else None,
         is_service=job.policy.is_service,
         counts_calls=bool(job.run.calls),
         secret_variables=tuple(use.variable for use in job.run.secrets if use.variable),
@@ -453,7 +454,9 @@ def _command_of(
         command = substitute_item(command, _item_of(job, number), **parameters)
     # The entrypoint of an image gets its directory from `ProcessOptions.workdir`.
     if command.value and job.run.cwd:
-        command = _in_directory(job, command, _fill_in(job, number, job.run.cwd))
+        command = _in_directory(job, command, cwd_of(job, number))
+    if job.run.outputs and job.run.cwd:
+        variables.append((CWD_VARIABLE, cwd_of(job, number)))
     variables += [(variable_of(position), str(port)) for position, port in enumerate(ports)]
     return replace(command, environment=(*command.environment, *variables))
 
@@ -480,6 +483,11 @@ def outputs_of(job: JobInfo, number: int) -> tuple[str, ...]:
         return job.run.outputs
     values = {name: glob.escape(value) for name, value in _values_of(job, number).items()}
     return tuple(substitute(pattern, values) for pattern in job.run.outputs)
+
+
+def cwd_of(job: JobInfo, number: int) -> str:
+    """Return the working directory of an instance, absolute or relative to its sandbox."""
+    return job.run.cwd and _fill_in(job, number, job.run.cwd)
 
 
 def output_path(job: JobInfo, number: int, path: str) -> str:

@@ -1,10 +1,23 @@
 """The rules for paths in a sandbox, which clients check before agents enforce them."""
 
+import posixpath
 from typing import Final
 
 from trimast.model.jobs.choices import ROTATED
 
 RESERVED_NAMES: Final = frozenset({"stdout", "stderr"})
+RESULT_FILE: Final = "result.json"
+"""The file whose values appear in the table of a job's results."""
+CWD_VARIABLE: Final = "TRIMAST_CWD"
+"""Tells the agent the `cwd` of a job with `outputs`. Older agents would refuse a new field."""
+
+
+def list_result_paths(cwd: str) -> list[str]:
+    """Return where the `RESULT_FILE` of a task may be in its sandbox, in order of precedence."""
+    path = posixpath.normpath(posixpath.join(cwd, RESULT_FILE))
+    if path == RESULT_FILE or path.startswith(("/", "../")):
+        return [RESULT_FILE]
+    return [path, RESULT_FILE]
 
 
 def is_output_name(name: str) -> bool:

@@ -1,5 +1,6 @@
 // The requests of a job's page. Only the visible tab is loaded, and that of a finished job only once.
 
+import { resultRequests } from "./job-results.js";
 import { logRequests } from "./logs.js";
 import { timelineQuery } from "./timeline.js";
 
@@ -7,12 +8,15 @@ const INTERVAL_MS = 2000;
 const SLOW_INTERVAL_MS = 6000;
 /** A timeline with more attempts than this is large, or slow to compute. */
 const FEW_ATTEMPTS = 500;
+/** The results of a running job are read less often, by this much for each instance. */
+const RESULT_INTERVAL_MS = 5;
 const ROWS = 50;
 
 /** @param {Api.JobRow} row @param {Api.JobDefinition} definition */
 export function tabsOf(row, definition) {
   if (row.is_cron) return ["overview", "definition"];
-  return ["overview", !row.is_service && "instances", definition?.may_read_output !== false && "logs", "definition"].filter(Boolean);
+  const may_read = definition?.may_read_output !== false;
+  return ["overview", !row.is_service && "instances", may_read && !row.is_service && !row.calls && "results", may_read && "logs", "definition"].filter(Boolean);
 }
 
 /** @param {State} state */
@@ -65,6 +69,7 @@ export function jobRequests(state) {
     timeline: tab === "overview" && { path: `${path}/timeline`, query: timelineQuery(query), ...pace(is_large ? SLOW_INTERVAL_MS : INTERVAL_MS) },
     instances: (row.is_service ? tab === "overview" : tab === "instances")
       && { path: `${path}/instances`, query: { ...filters, limit: ROWS, after: query.after ?? "" }, ...pace(INTERVAL_MS) },
+    ...(tab === "results" && resultRequests(state, path, pace(SLOW_INTERVAL_MS + RESULT_INTERVAL_MS * row.count))),
     ...(logs && logRequests(state, logs)),
   };
 }

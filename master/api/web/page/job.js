@@ -8,6 +8,7 @@ import { h } from "./dom.js";
 import { grid, instances } from "./job-instances.js";
 import { durations, failures, sizing } from "./job-report.js";
 import { failedCallsSource, isExplained, logSource, tabOf, tabsOf } from "./job-requests.js";
+import { results } from "./job-results.js";
 import { logViewer } from "./logs.js";
 import { buttons, jobOperations } from "./operations.js";
 import { provenancePanel } from "./provenance.js";
@@ -20,7 +21,7 @@ export function job(state, actions) {
   const details = state.responses.job?.data;
   if (!details) return placeholder(state.route.id || "Job", state.responses.job, "jobs");
   const [row, tab] = [details.job, tabOf(state)];
-  const show = { overview, instances, logs, definition }[tab];
+  const show = { overview, instances, results, logs, definition }[tab];
   return [
     summary(state, actions, details),
     h("nav", { class: "job-tabs", key: "tabs", "aria-label": "parts of the job" }, tabsOf(row, state.responses.definition?.data).map((name) =>
