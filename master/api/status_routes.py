@@ -6,6 +6,7 @@ Every master responds from its own state, so these routes work without a leader.
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Mapping
 from dataclasses import dataclass
+from itertools import islice
 from typing import Final, Literal
 
 from trimast.auth.principal import current_principal
@@ -44,6 +45,7 @@ from trimast.model.status import (
     MasterStatus,
     MasterToken,
     MissingAgent,
+    count_omitted,
 )
 from trimast.model.token_limits import TOKEN_ID_CHARS
 from trimast.net.master_locator import MASTER_STATUS_PATH
@@ -51,7 +53,7 @@ from trimast.process.build import build_version
 from trimast.process.clock import monotonic_ms, wall_ms
 from trimast.process.event_loop import Slice, rest
 
-MISSING_AGENTS_MAX: Final = 20
+AGENTS_NAMED_MAX: Final = 20
 
 
 @dataclass(frozen=True, slots=True)
@@ -238,13 +240,13 @@ class StatusRoutes:
                 without_disk_quotas += 1
             excessive = [use for use in disk.users if use.is_over_share]
             is_full = state == Condition.SHORT_OF_SPACE  # Its problem names the users.
-            if excessive and not is_full and len(over_disk_share) < MISSING_AGENTS_MAX:
+            if excessive and not is_full:
                 over_disk_share[agent.agent_id] = excessive
             if is_serving:
                 versions[agent.info.version] += 1
-                if len(distrusted) < MISSING_AGENTS_MAX and (claims := agent.distrusted):
+                if claims := agent.distrusted:
                     distrusted[agent.agent_id] = claims
-            elif is_missed and len(missing) < MISSING_AGENTS_MAX:
+            elif is_missed:
                 missing.append(
                     MissingAgent(
                         id=agent.agent_id,
@@ -256,6 +258,15 @@ class StatusRoutes:
                         remedy=health.remedy,
                     )
                 )
+        copies = addresses.list_copies(self._clock_ms())
+        omitted = count_omitted(
+            AGENTS_NAMED_MAX,
+            missing=missing,
+            distrusted=distrusted,
+            copies=copies,
+            over_disk_share=over_disk_share,
+        )
+        missing = missing[:AGENTS_NAMED_MAX]
         return AgentSummary(
             dict(states),
             dict(versions),
@@ -263,13 +274,14 @@ class StatusRoutes:
             backlog=self._admission.backlog,
             unresponsive=0 if leader is None else leader.state.brake.unresponsive_count,
             is_brake_engaged=leader is not None and leader.state.brake.is_reported,
-            distrusted=distrusted,
-            copies=addresses.list_copies(self._clock_ms()),
+            distrusted=dict(islice(distrusted.items(), AGENTS_NAMED_MAX)),
+            copies=copies[:AGENTS_NAMED_MAX],
             successors=addresses.find_successors(agent.id for agent in missing),
             without_limits=without_limits,
             foreign=list_foreign(leader_state, monotonic_ms()),
-            over_disk_share=over_disk_share,
+            over_disk_share=dict(islice(over_disk_share.items(), AGENTS_NAMED_MAX)),
             without_disk_quotas=without_disk_quotas,
+            omitted=omitted,
         )
 
     @route("GET", TARGETS_PATH, Verb.VIEW, is_local=True)

@@ -71,6 +71,7 @@ class TaskDetails:
         attempt: The record of a finished task of a job, or null.
         may_read_output: Whether the caller may read its output and files.
         may_control: Whether the caller may kill and pause it.
+        omitted_events: The number of older changes that the master knows, and `events` lacks.
     """
 
     task: TaskRow | None
@@ -81,6 +82,7 @@ class TaskDetails:
     attempt: AttemptRow | None
     may_read_output: bool
     may_control: bool
+    omitted_events: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -211,7 +213,8 @@ class TaskRoutes:
         ]
         if fence:
             events = _until_next_launch(events, fence)
-        events = events[-EVENTS_MAX:]
+        omitted_events = max(0, len(events) - EVENTS_MAX)
+        events = events[omitted_events:]
         principal = current_principal()
         if task is not None:
             row = task_row(registry, task)
@@ -244,6 +247,7 @@ class TaskRoutes:
                 attempt=None,
                 may_read_output=refusal is None,
                 may_control=False,
+                omitted_events=omitted_events,
             )
         else:
             raise ApiError(404, f"no task {task_id!r} is known; see: trimast tasks --completed")
@@ -260,6 +264,7 @@ class TaskRoutes:
             attempt=attempt,
             may_read_output=may_read,
             may_control=principal.validate_permission(Verb.CONTROL, owner) is None,
+            omitted_events=omitted_events,
         )
 
     @route("POST", "/v1/tasks/{framework_id}/{task_id}/kill", Verb.CONTROL)

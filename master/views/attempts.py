@@ -1,7 +1,7 @@
 """Views of the attempts of a job: their records, and where their output is."""
 
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from trimast.master.registry.checkpoints.table import UNKNOWN_RESUMPTION
@@ -12,6 +12,7 @@ from trimast.master.registry.state import RegistryState
 from trimast.master.views.agent_names import agent_name_of, hostname_of
 from trimast.master.views.failure_groups import item_of
 from trimast.model.ids import AgentId, TaskId
+from trimast.model.jobs.choices import EARLIER_MAX
 from trimast.model.jobs.info import items_of, task_id_of
 from trimast.model.jobs.items import Parameter
 from trimast.model.jobs.start_error import StartError
@@ -55,6 +56,8 @@ class AttemptRow:
             job without `checkpoint`, and if the masters no longer know what the attempt was given.
         item: The item or the parameters of its instance, as in the list of instances.
         parameters: The parameters of its instance by name.
+        may_lack_earlier: Whether this is the oldest listed attempt of its instance, and the
+            masters may have dropped earlier attempts.
     """
 
     number: int
@@ -81,6 +84,7 @@ class AttemptRow:
     resume_note: str = ""
     item: str = ""
     parameters: dict[str, Parameter] = field(default_factory=dict)
+    may_lack_earlier: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -172,6 +176,9 @@ def attempt_rows(registry: RegistryState, job: JobRecord, numbers: range) -> Ite
         earlier.setdefault(attempt.number, []).append(
             attempt_row(registry, job, attempt, is_deciding=False)
         )
+    # A lost attempt that succeeds after all leaves one free place in a list that was full.
+    is_full = len(records.earlier) >= EARLIER_MAX - 1
+    is_evicted = job.info.name not in registry.jobs.records
 
     def iterate() -> Iterator[AttemptRow]:
         for number in numbers:
@@ -181,7 +188,10 @@ def attempt_rows(registry: RegistryState, job: JobRecord, numbers: range) -> Ite
                 rows.append(
                     attempt_row(registry, job, latest, is_deciding=states.is_decided(number))
                 )
-            yield from sorted(rows, key=lambda row: row.attempt * numbers.step)
+            rows.sort(key=lambda row: row.attempt)
+            if (is_full or is_evicted) and rows and rows[0].attempt > 0:
+                rows[0] = replace(rows[0], may_lack_earlier=True)
+            yield from rows[:: numbers.step]
 
     return iterate()
 

@@ -18,6 +18,7 @@ from trimast.model.status import (
     JobSummary,
     WaitingJob,
     advise_on_set_aside,
+    count_omitted,
 )
 from trimast.model.status_update import WAITING_TO_START, WAITING_TO_UPLOAD
 from trimast.model.task_lifecycle import TaskState
@@ -50,8 +51,11 @@ def summarize_jobs(registry: RegistryState, now_ms: int) -> JobSummary:
             kinds[failure.kind] += 1
             if kinds[failure.kind] <= FAILING_JOBS_MAX:
                 failing.append(failure)
-        if name in cron_jobs and len(forbidden) < FAILING_JOBS_MAX and is_forbidden(registry, job):
+        if name in cron_jobs and is_forbidden(registry, job):
             forbidden.append(name)
+    omitted = count_omitted(FAILING_JOBS_MAX, set_aside=set_aside, forbidden=forbidden)
+    if unnamed := kinds.total() - len(failing):
+        omitted["failing"] = unnamed
     longest: WaitingJob | None = None
     if oldest := census.find_oldest_untried():
         longest = WaitingJob(oldest, max(0, now_ms - jobs.records[oldest].submitted_clock_ms))
@@ -67,7 +71,8 @@ def summarize_jobs(registry: RegistryState, now_ms: int) -> JobSummary:
         failing_counts={kind: kinds[kind] for kind in FailureKind},
         failing=failing,
         set_aside=tuple(set_aside[:FAILING_JOBS_MAX]),
-        forbidden=tuple(forbidden),
+        forbidden=tuple(forbidden[:FAILING_JOBS_MAX]),
+        omitted=omitted,
     )
 
 

@@ -231,10 +231,7 @@ class Job:
     @property
     def attempts(self) -> list[Attempt]:
         """The finished attempts, by instance. `pandas.DataFrame(job.attempts)` tabulates them."""
-        rows = self._checked.attempts(self.name)
-        if warning := validate_all_attempts(rows):
-            warnings.warn(warning, PartialResults, stacklevel=2)
-        return _to_attempts(rows)
+        return _to_attempts(self._checked.attempts(self.name))
 
     def _repr_html_(self) -> str:
         """Return the table that a notebook shows."""
@@ -541,7 +538,10 @@ def classify_attempt(attempt: Attempt) -> FailureCause:
     return classify_failure(attempt.reason, attempt.exit_code, attempt.message, attempt.start_error)
 
 
-def _to_attempts(rows: Iterable[AttemptRow]) -> list[Attempt]:
+def _to_attempts(rows: list[AttemptRow]) -> list[Attempt]:
+    """Convert the rows, and warn the user's code if some may be missing."""
+    if warning := validate_all_attempts(rows):
+        warnings.warn(warning, PartialResults, stacklevel=3)
     return [
         Attempt(
             number=row["number"],

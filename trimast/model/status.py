@@ -1,5 +1,6 @@
 """The reports of masters about the health of a cluster, for `trimast status` and for metrics."""
 
+from collections.abc import Sized
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import Final
@@ -145,6 +146,7 @@ class JobSummary:
         failing: The 20 oldest failing jobs of each kind.
         set_aside: The 20 oldest jobs that the leader holds because a command about them has raised.
         forbidden: The 20 oldest cron jobs whose role or Unix user their owners may no longer use.
+        omitted: The number of entries that each shortened attribute lacks, by its name.
     """
 
     running: int
@@ -157,6 +159,7 @@ class JobSummary:
     failing: list[FailingJob]
     set_aside: tuple[str, ...] = ()
     forbidden: tuple[str, ...] = ()
+    omitted: dict[str, int] = field(default_factory=dict)
 
 
 def advise_on_set_aside(name: str) -> str:
@@ -228,6 +231,7 @@ class AgentSummary:
         over_disk_share: The users who exceed their share of the disk, by agent id, for up to 20
             agents that are not `short_of_space`.
         without_disk_quotas: The number of agents whose disk users share without kernel quotas.
+        omitted: The number of entries that each shortened attribute lacks, by its name.
     """
 
     states: dict[str, int]
@@ -243,6 +247,7 @@ class AgentSummary:
     foreign: list[str] = field(default_factory=list)
     over_disk_share: dict[str, list[UserDiskUse]] = field(default_factory=dict)
     without_disk_quotas: int = 0
+    omitted: dict[str, int] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -334,6 +339,11 @@ class ClusterSummary:
     roster: list[str] = field(default_factory=list)
     autopilot: AutopilotStatus | None = None
     autopilot_decision: AutopilotDecision | None = None
+
+
+def count_omitted(limit: int, **lists: Sized) -> dict[str, int]:
+    """Return the number of entries beyond the limit, for each list that has some."""
+    return {name: len(entries) - limit for name, entries in lists.items() if len(entries) > limit}
 
 
 def majority_of(members: int) -> int:

@@ -81,6 +81,7 @@ class AgentSummary(TypedDict):
     foreign: NotRequired[list[str]]
     over_disk_share: NotRequired[dict[str, list[UserDiskUse]]]
     without_disk_quotas: NotRequired[int]
+    omitted: NotRequired[dict[str, int]]
 
 # trimast.master.api.sandbox_routes.AttemptFilePart
 class AttemptFilePart(TypedDict):
@@ -119,6 +120,7 @@ class AttemptRow(TypedDict):
     resume_note: NotRequired[str]
     item: NotRequired[str]
     parameters: NotRequired[dict[str, str | int | float | bool]]
+    may_lack_earlier: NotRequired[bool]
 
 # trimast.master.api.access_routes.AuditCheck
 class AuditCheck(TypedDict):
@@ -516,6 +518,7 @@ class JobSummary(TypedDict):
     failing: list[FailingJob]
     set_aside: NotRequired[list[str]]
     forbidden: NotRequired[list[str]]
+    omitted: NotRequired[dict[str, int]]
 
 # trimast.master.views.volumes.JobVolumeRow
 class JobVolumeRow(TypedDict):
@@ -911,6 +914,7 @@ class TaskDetails(TypedDict):
     attempt: AttemptRow | None
     may_read_output: bool
     may_control: bool
+    omitted_events: NotRequired[int]
 
 # trimast.master.api.task_routes.TaskEvent
 class TaskEvent(TypedDict):

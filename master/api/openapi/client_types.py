@@ -35,6 +35,7 @@ ADDED_KEYS: Final[Mapping[str, set[str]]] = {
     "AgentSummary": {
         "copies",
         "foreign",
+        "omitted",
         "over_disk_share",
         "successors",
         "without_disk_quotas",
@@ -43,6 +44,7 @@ ADDED_KEYS: Final[Mapping[str, set[str]]] = {
     "AttemptRow": {
         "agent_name",
         "item",
+        "may_lack_earlier",
         "parameters",
         "resume_note",
         "resumed_from",
@@ -68,7 +70,7 @@ ADDED_KEYS: Final[Mapping[str, set[str]]] = {
     "JobExplanation": {"is_waiting", "needs"},
     "JobReport": {"failure_group_count"},
     "JobRow": {"lost_results", "mixed_inputs", "modify_index"},
-    "JobSummary": {"forbidden", "set_aside"},
+    "JobSummary": {"forbidden", "omitted", "set_aside"},
     "JobVolumeRow": {"used_bytes", "used_inodes"},
     "KnownName": {"expires_at_ms"},
     "KnownToken": {"author", "digest", "is_template", "login_ms"},
@@ -79,7 +81,7 @@ ADDED_KEYS: Final[Mapping[str, set[str]]] = {
     "OutputLocation": {"agent_key", "is_interrupted"},
     "Straggler": {"agent_name", "item"},
     "Submission": {"modify_index", "notes"},
-    "TaskDetails": {"agent_name"},
+    "TaskDetails": {"agent_name", "omitted_events"},
     "TaskRow": {"item"},
     "VolumeRow": {"used_bytes"},
 }

@@ -7,7 +7,6 @@ from trimast.master.registry.records import AgentCopy, AgentRecord
 from trimast.model.status import CopiedAgent
 
 COPY_SHOWN_MS: Final = 24 * 3_600_000
-COPIES_MAX: Final = 20
 
 
 class AgentAddresses:
@@ -33,7 +32,7 @@ class AgentAddresses:
             has_joined = self._connected.get(copy.address, agent) is not agent
             if not has_joined and clock_ms - copy.seen_at_ms < COPY_SHOWN_MS:
                 copies.append(CopiedAgent(agent.agent_id, agent.info.http_address, copy.address))
-        return copies[:COPIES_MAX]
+        return copies
 
     def find_successors(self, agent_ids: Iterable[str]) -> dict[str, str]:
         """Return the newer agent that now has the address of each of these absent ones, if any."""

@@ -17,7 +17,7 @@ from tests.harness.leader.led_cluster import (
 )
 from trimast.auth.principal import ANYBODY, Principal, acting_for
 from trimast.master.api.errors import ApiError
-from trimast.master.api.task_routes import TaskDetails, TaskRoutes
+from trimast.master.api.task_routes import EVENTS_MAX, TaskDetails, TaskRoutes
 from trimast.master.leader.events import ReportAcknowledged
 from trimast.master.registry.state import RegistryState
 from trimast.master.views.events import LogEvent, Subject
@@ -112,3 +112,13 @@ def test_an_instance_stands_for_its_latest_task() -> None:
     assert resolve("web.0") == "web.0.1"
     with pytest.raises(ApiError):
         resolve("web.1")
+
+
+@pytest.mark.parametrize("excess", [0, 3])
+def test_omitted_events_are_counted(excess: int) -> None:
+    history = ClusterHistory()
+    for index in range(1, EVENTS_MAX + excess + 1):
+        event = LogEvent(index, 0, Subject.TASK, TASK, "running", framework_id=FRAMEWORK)
+        history.ring.add(index, [event])
+    details = show(RegistryState(), history)
+    assert (details.omitted_events, details.events[0].index) == (excess, excess + 1)

@@ -80,6 +80,7 @@ def test_the_number_of_named_jobs_is_bounded() -> None:
     crash(cluster, CRASH_LOOP_FAILURES)
     assert len(summary(cluster).failing) == FAILING_JOBS_MAX
     assert summary(cluster).failing_counts[FailureKind.CRASH_LOOP] == FAILING_JOBS_MAX + 5
+    assert summary(cluster).omitted == {"failing": 5}
 
 
 def test_a_cron_job_fails_until_a_run_succeeds() -> None:

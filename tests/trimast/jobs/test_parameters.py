@@ -7,7 +7,7 @@ import pytest
 
 from tests.harness.clients.job_output import EVE, JOB, NAME, get, run
 from tests.harness.clients.served_cluster import ServedCluster
-from trimast.jobs import JobFailed, submit
+from trimast.jobs import JobFailed, PartialResults, submit
 from trimast.master.registry.jobs import reports
 from trimast.master.registry.jobs.eviction import EvictJobs
 from trimast.master.views import failure_groups, job_rows
@@ -75,3 +75,32 @@ def test_a_listing_is_complete_or_says_what_it_lacks(
     shown = run("show", "job").stdout
     for remark in ("1 more unfinished instance", "1 more group", "3 more failures"):
         assert remark in shown
+
+
+def test_a_string_of_digits_is_listed_as_a_number(served: ServedCluster) -> None:
+    submit("true", name="job", items=[{"v": "1"}], grid={"w": ["1.0"]}, project="none")
+    assert (JOB[0].item, JOB[0].parameters) == ("v=1 w=1.0", {"v": 1, "w": 1.0})
+
+
+@pytest.mark.parametrize("is_evicted", [False, True])
+def test_an_instance_says_that_its_old_attempts_are_dropped(
+    served: ServedCluster, monkeypatch: pytest.MonkeyPatch, is_evicted: bool
+) -> None:
+    for package in ("registry.jobs", "views"):
+        monkeypatch.setattr(f"trimast.master.{package}.attempts.EARLIER_MAX", 2)
+    served.core.submit(count=2, retries=3)
+    served.finish("job.0.0")
+    failures = 1 if is_evicted else 3
+    for attempt in range(failures):
+        served.finish(f"job.1.{attempt}", TaskState.FAILED)
+        served.core.wait(10_000)
+    assert run("attempts", "job.1").stderr == ""
+    served.finish(f"job.1.{failures}")
+    if is_evicted:
+        served.core.decide(EvictJobs(((NAME, served.core.job().index),), False))
+        served.core.wait(100)
+    assert run("attempts", "job.0").stderr == ""
+    for name in ("job", "job.1"):
+        assert "may be missing" in run("attempts", name).stderr
+    with pytest.warns(PartialResults, match="may be missing"):
+        assert JOB[1].attempts[0].attempt == 1

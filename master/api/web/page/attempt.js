@@ -99,6 +99,7 @@ export function attempt(state, actions) {
       ["Agent", (each) => link(agentName(each), "agent", each.agent_id)],
       ["Started", (each) => each.started_at_ms && clock(each.started_at_ms)],
     ], others.toReversed(), { key: (each) => each.task_id, label: "attempts" })),
+    records.some((each) => each.may_lack_earlier) && panel("Earlier attempts", { wide: true }, h("p", { class: "quiet" }, "The masters may have forgotten earlier attempts of this instance.")),
   ].flat();
 }
 

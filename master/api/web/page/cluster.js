@@ -23,6 +23,7 @@ const IMPAIRMENTS = {
 };
 
 const ABSENT_STATES = ["no connection", "no leader"];
+const EARLIER_FAILOVERS_SHOWN = 5;
 
 /** @param {State} state @param {Actions} actions */
 export function cluster(state, actions) {
@@ -34,7 +35,7 @@ export function cluster(state, actions) {
     resources(state.counts),
     work(state.counts),
     masters(state, actions),
-    failover ? failoverPanel(failover, state.replay, state.now, { play: actions.replay, more: earlier(state.failovers.slice(1, 6)) }) : noFailover(state),
+    failover ? failoverPanel(failover, state.replay, state.now, { play: actions.replay, more: earlier(state.failovers.slice(1)) }) : noFailover(state),
     panel("Events", { aside: link("all events", "events"), wide: true }, eventList(state, actions)),
   ];
 }
@@ -54,9 +55,11 @@ function mayKillLeader({ responses }) {
 
 /** @param {Api.RecordFailover[]} failovers */
 function earlier(failovers) {
+  const omitted = failovers.length - EARLIER_FAILOVERS_SHOWN; // The masters may have forgotten others.
   return failovers.length > 0 && h("p", { class: "quiet" }, "Before: ",
-    failovers.map(({ epoch, old_leader, new_leader, committed_ms, lost }) =>
-      h("span", { class: "earlier", key: epoch }, `${old_leader} → ${new_leader} in ${committed_ms} ms, ${lost} lost`)));
+    failovers.slice(0, EARLIER_FAILOVERS_SHOWN).map(({ epoch, old_leader, new_leader, committed_ms, lost }) =>
+      h("span", { class: "earlier", key: epoch }, `${old_leader} → ${new_leader} in ${committed_ms} ms, ${lost} lost`)),
+    omitted > 0 && h("span", { class: "earlier" }, `and at least ${omitted} more`));
 }
 
 /** @param {State} state @param {Actions} actions */

@@ -43,6 +43,7 @@ export function task(state, actions) {
   const is_rotated = !source?.job && responses.directory?.data?.entries.some(({ name }) => name === `${state.route.query.file || "stdout"}.rotated.1`);
   return [
     panel(row?.id ?? id, { wide: true, aside: current && badge(current) }, status !== 404 && errorMessage(error),
+      data?.omitted_events > 0 && h("p", { class: "quiet" }, `These are only the latest ${data.events.length} of ${number(data.events.length + data.omitted_events)} events.`),
       data?.events.length > 0 && lifeline(data.events, state.now),
       row ? describe(data, state) : h("p", { class: "sum" }, "The masters have forgotten the details of this task."),
       data?.may_control && buttons(state, taskOperations({ ...row, is_over: TERMINAL_STATES.has(row.state) }), actions),

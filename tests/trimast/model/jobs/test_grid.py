@@ -44,6 +44,9 @@ def execute(command: CommandInfo) -> str:
         (["1-3", "a,b", ""], ["1-3", "a,b", ""], "1-3"),
         ([True, False], ["true", "false"], True),
         (5, ["5"], 5),
+        ("1", ["1"], 1),
+        (["1", "1.0"], ["1", "1.0"], 1),
+        (["1", "a"], ["1", "a"], "1"),
     ],
 )
 def test_values_keep_their_spelling(given: Any, strings: list[str], first: object) -> None:
