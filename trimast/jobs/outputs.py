@@ -24,6 +24,7 @@ from trimast.output.agent_client import AgentClient, ConnectionPool
 from trimast.output.errors import HiddenByCache, ReadError
 from trimast.output.protocol import Attempts, Entry, FileQuery
 from trimast.output.reader import Reader
+from trimast.output.result_table import column_of_parameter
 from trimast.output.stored_job import StoredJob, wait_for_cache
 
 PARALLEL_AGENTS_MAX: Final = 16
@@ -223,7 +224,7 @@ def _list_existing(found: JobLocations, directory: Path) -> Iterator[tuple[str, 
 def _write_items(items: JobItems, path: Path) -> None:
     with path.open("w", encoding="utf-8", newline="") as file:
         writer = csv.writer(file, lineterminator="\n")
-        writer.writerow(["instance", *(items.parameters or ["item"])])
+        writer.writerow(["number", *map(column_of_parameter, items.parameters or ["item"])])
         for number, item in enumerate(items.items):
             writer.writerow([number, *(items.strings_of(number).values() or [item])])
 

@@ -78,7 +78,7 @@ class ResultTable:
         """Append a row. Return why it has no values although the instance is decided, or None."""
         row: Row = {"number": outcome.number}
         for name, value in outcome.parameters.items():
-            column = f"parameter.{name}" if name in _OWN_COLUMNS else name
+            column = column_of_parameter(name)
             self.parameters[column] = None
             row[column] = value
         row |= {"state": state, "duration_s": None, "version": None}
@@ -101,6 +101,12 @@ class ResultTable:
         self.values |= dict.fromkeys(new_columns)
         row |= values
         return None
+
+
+def column_of_parameter(name: str) -> str:
+    if name in _OWN_COLUMNS:
+        return f"parameter.{name}"
+    return name
 
 
 def _explain_absence(outcome: InstanceOutcome, state: str) -> str:

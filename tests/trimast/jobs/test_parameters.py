@@ -33,7 +33,7 @@ def test_every_listing_shows_the_parameters(served: ServedCluster, tmp_path: Pat
     for row in (JOB[1], JOB.failures[0], JOB.attempts[1]):
         assert (row.item, row.parameters) == (label, {"rate": 0.001, "seed": 1})
     run("fetch", "job", tmp_path / "to")
-    assert (tmp_path / "to/instances.csv").read_text() == "instance,rate,seed\n0,1e-3,0\n1,1e-3,1\n"
+    assert (tmp_path / "to/instances.csv").read_text() == "number,rate,seed\n0,1e-3,0\n1,1e-3,1\n"
 
 
 def test_other_users_see_no_parameters(served: ServedCluster) -> None:
@@ -104,3 +104,13 @@ def test_an_instance_says_that_its_old_attempts_are_dropped(
         assert "may be missing" in run("attempts", name).stderr
     with pytest.warns(PartialResults, match="may be missing"):
         assert JOB[1].attempts[0].attempt == 1
+
+
+def test_fetched_instances_have_the_columns_of_the_table(
+    served: ServedCluster, tmp_path: Path
+) -> None:
+    served.core.submit(grid={"instance": ["small"], "number": [7]})
+    served.finish("job.0.0")
+    JOB.fetch(tmp_path / "to")
+    listing = (tmp_path / "to/instances.csv").read_text()
+    assert listing == "number,instance,parameter.number\n0,small,7\n"

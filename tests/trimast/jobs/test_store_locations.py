@@ -147,4 +147,4 @@ def test_the_store_knows_the_parameters(cluster: StoreCluster, store: str, tmp_p
     cluster.submit(results=store, grid={"rate": "1e-3"})
     finish(cluster, "job.0.0")
     Job(JOB, results=store).fetch(tmp_path / "to")
-    assert (tmp_path / "to/instances.csv").read_text() == "instance,rate\n0,1e-3\n"
+    assert (tmp_path / "to/instances.csv").read_text() == "number,rate\n0,1e-3\n"
