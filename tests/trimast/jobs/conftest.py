@@ -15,7 +15,7 @@ def _served(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[ServedC
     with closing(ServedCluster(tmp_path)) as cluster:
         for module in ("job", "calls.parallel_map"):
             monkeypatch.setattr(f"trimast.jobs.{module}.connect", lambda _: cluster.client)
-        for module in ("logs", "commands", "attempts", "results", "retry"):
+        for module in ("logs", "commands", "attempts", "results", "retry", "versions"):
             opened = nullcontext(cluster.client)
             monkeypatch.setattr(f"trimast.cli.job.{module}.open_jobs", lambda *_, o=opened, **__: o)
         yield cluster

@@ -1,5 +1,6 @@
 """`trimast job versions`, `trimast job rollback` and `trimast job pull`."""
 
+import json
 import sys
 
 import click
@@ -28,11 +29,14 @@ def versions(name: str, target: Target, as_json: bool) -> None:
     """
     with open_jobs(target) as client:
         history = client.versions(name)["versions"]
-    rows = [dict(version) if as_json else _summarize(version) for version in history]
+    if as_json:
+        print(json.dumps(history, indent=2))
+        return
+    rows = [_summarize(version) for version in history]
     columns = ["version", "state", "submitted", "commit"]
     if history[0]["fields"].get("service"):  # The failures of a batch job are in its attempts.
         columns += ["failures", "last_failure"]
-    print_rows(rows, columns, as_json=as_json, empty_message="no versions")
+    print_rows(rows, columns, as_json=False, empty_message="no versions")
 
 
 def _summarize(version: VersionRow) -> Row:
