@@ -139,6 +139,10 @@ def scale(name: str, count: int, waits: bool, target: Target) -> None:
 
 def parse_instance(text: str) -> tuple[str, int | None]:
     """Parse NAME or NAME.NUMBER into the job name and the instance number, if any."""
+    if "://" in text:
+        raise InvalidUsage(
+            "NAME is the name of a job; `logs` and `job fetch` take its store with --results URL"
+        )
     name, dot, number = text.rpartition(".")
     if not (dot and number.isdecimal() and len(number) <= _NUMBER_DIGITS_MAX):
         return text, None

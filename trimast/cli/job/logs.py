@@ -65,8 +65,6 @@ class _Source:
 
     def locate(self, text: str) -> JobLocations:
         """Return the locations of NAME or NAME.NUMBER."""
-        if "://" in text:
-            raise InvalidUsage("NAME is the name of a job; pass its store with --results URL")
         name, number = parse_instance(text)
         if self.client is None:
             # Other commands avoid this slow import.
