@@ -10,6 +10,8 @@ from typing import TYPE_CHECKING, Any
 
 from trimast.jobs.description import BadDescription, as_list
 from trimast.jobs.environment import (
+    brings_files,
+    escape_placeholders,
     inherits_environment,
     is_long_lived,
     list_task_uris,
@@ -29,6 +31,7 @@ from trimast.jobs.environments.layout import (
     pack_scaffold,
     translate_paths,
 )
+from trimast.jobs.environments.programs import find_python_script
 from trimast.jobs.environments.sources import Sources
 from trimast.jobs.environments.summary import Summary, summarize
 from trimast.jobs.selection import Selection
@@ -165,16 +168,20 @@ def _add_script(fields: Mapping[str, Any], sources: Sources, *, is_local: bool) 
     job = dict(fields)
     if sources.command is not None:
         job["command"] = sources.command
+    inherits = inherits_environment(fields, is_local=is_local)
     position = sources.script_position
+    if position is None and inherits and stays_in_sandbox(fields) and not brings_files(fields):
+        # Without an environment, a script that is itself the program keeps its interpreter.
+        position = find_python_script(as_list(job.get("command"))) or None
     if position is None:
         return job
     command = job["command"]
     script = command[position]
-    if not inherits_environment(fields, is_local=is_local):
+    if not inherits:
         job["files"] = [*as_list(fields.get("files")), script]  # .gitignore may name it.
         script = find_task_path(fields, script, sources.project)
     elif stays_in_sandbox(fields):
-        script = os.path.abspath(script)
+        script = escape_placeholders(fields, os.path.abspath(script))
     interpreter = command[:position] or ["python3"]
     job["command"] = [*interpreter, script, *command[position + 1 :]]
     return job
