@@ -8,7 +8,12 @@ from typing import Any, Final
 
 from trimast.jobs import packs
 from trimast.jobs.description import BadDescription, as_list
-from trimast.jobs.environments.layout import check_reserved_paths, find_base, read_exclusions
+from trimast.jobs.environments.layout import (
+    check_reserved_paths,
+    find_base,
+    find_checkpoint_path,
+    read_exclusions,
+)
 from trimast.jobs.environments.redacted_files import redact_files
 from trimast.jobs.packs import Entry, count_bytes
 from trimast.jobs.progress import TransferBar
@@ -22,7 +27,7 @@ from trimast.jobs.project_files import (
     warn_once,
 )
 from trimast.jobs.selection import Cause, Omission, Selection
-from trimast.model.jobs.sandbox_paths import is_link_inside, is_output_name
+from trimast.model.jobs.sandbox_paths import is_link_inside, is_output_name, is_within
 from trimast.model.units import format_mib
 from trimast.net.api_client import ApiClient
 from trimast.net.errors import InvalidRequest, NotFound
@@ -162,7 +167,28 @@ def select_files(
     _check_count(entries.values())
     check_reserved_paths(fields, given, entries.keys())
     selection = Selection(list(entries.values()), omissions)
+    if checkpoint := entries.get(find_checkpoint_path(fields, given)):
+        selection = _without_checkpoint(selection, checkpoint, paths)
     return redact_files(selection, declarations, {entry.name for entry in named})
+
+
+def _without_checkpoint(
+    selection: Selection, directory: Entry, named: Collection[Path]
+) -> Selection:
+    """Leave out what a run on this machine has saved, except for the paths that name it."""
+    wanted = {path for path in named if path.is_relative_to(directory.path)}
+    entries = []
+    has_omitted_files = False
+    for entry in selection.entries:
+        is_saved = is_within(entry.name, directory.name)
+        if not is_saved or any(map(Path(entry.path).is_relative_to, wanted)):
+            entries.append(entry)
+        elif not entry.is_directory:
+            has_omitted_files = True
+    if not has_omitted_files:
+        return selection
+    omissions = _subtract_named([Omission(directory.path, Cause.CHECKPOINT)], wanted)
+    return Selection(entries, [*selection.omissions, *omissions])
 
 
 def _subtract_named(omissions: Iterable[Omission], named: Collection[Path]) -> list[Omission]:

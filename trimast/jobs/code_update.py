@@ -28,6 +28,7 @@ from trimast.jobs.recipe import (
     record_recipe,
 )
 from trimast.jobs.script_files import is_batch_script, read_job_script
+from trimast.model.jobs.sandbox_paths import is_within
 from trimast.net.api_client import ApiClient
 from trimast.net.responses import RetryBase
 
@@ -82,6 +83,7 @@ def prepare_update(api: ApiClient, base: RetryBase) -> PreparedUpdate:
         "provenance": after,
     }
     edited = [file.name for file in summary.files if file.mtime_s > recipe.newest_mtime_s]
+    _check_edits(base, edited)
     changes += _describe_changes(before, after, edited)
     return PreparedUpdate(update, changes, summary)
 
@@ -148,6 +150,16 @@ def _check_sources(base: RetryBase, recipe: Recipe, sources: Sources) -> None:
             raise BadDescription(
                 f"update: another user has submitted {name} with {entry}, which is not in this"
                 " project; submit a new job"
+            )
+
+
+def _check_edits(base: RetryBase, edited: Sequence[str]) -> None:
+    """Refuse a version whose results would in fact come from the old files in a checkpoint."""
+    for name in edited:
+        if is_within(name, base["fields"].get("checkpoint", "")):
+            raise BadDescription(
+                f"update: {name} has changed, but the checkpoints of {base['name']} would replace"
+                " it; submit a new job"
             )
 
 

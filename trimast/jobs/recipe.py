@@ -22,7 +22,7 @@ from trimast.model.strings import redact_urls
 
 SOURCE_FIELDS: Final = (
     *("project", "files", "exclude", "requirements", "extras", "groups", "python_version"),
-    *("clean", "cwd", "image", "user", "volumes", "input_from", "gang"),
+    *("clean", "cwd", "image", "user", "volumes", "input_from", "gang", "checkpoint"),
 )
 """The fields that decide what is sent. A recipe has no arguments and no variables."""
 

@@ -83,6 +83,10 @@ def _describe_version(
             lines.append("code: tasks read it in place, as it is now")
         elif not lines:
             lines.append("code: the uploads differ, perhaps only in times or modes")
+        if "checkpoint" in base["fields"]:
+            lines.append(
+                "checkpoints: those of the old code are used; a new job would start afresh"
+            )
     lines += [f"{name}: {request[name]}" for name in ("memory", "time_limit") if name in request]
     if base["running"]:
         running = pluralize(base["running"], "running instance")

@@ -15,6 +15,7 @@ class Cause(Enum):
     SECRET = "may be secret"
     CREDENTIALS = "only the credentials in it"
     OUTSIDE = "link that leaves the project"
+    CHECKPOINT = "every instance would resume from it"
     UNREADABLE = "not readable"
     COLLISION = "name taken in the sandbox"
     LFS_POINTER = "only a Git LFS pointer"

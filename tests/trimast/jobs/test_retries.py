@@ -1,6 +1,7 @@
 """A retry can send the present code, or change limits, and each result names its version."""
 
 import io
+import json
 import os
 import shutil
 import subprocess
@@ -211,3 +212,61 @@ def test_the_recipe_of_another_user_stays_within_the_project(served: ServedClust
     fail_second(served, files=["../../data"])
     served.caller = Principal(IdentityKind.USER, "bob", Grant(Level.ADMIN))
     assert "../../data, which is not in" in run("retry", "job", "--update", exit_code=1)
+
+
+@pytest.mark.parametrize("files", [[], ["."]])
+def test_the_checkpoint_of_a_trial_run_is_not_sent(
+    served: ServedCluster, sink: UploadSink, files: list[str]
+) -> None:
+    Path("ckpt").mkdir()
+    Path("ckpt/weights").write_text("trained with other parameters")
+    fail_second(served, checkpoint="ckpt", files=files)
+    assert read_sent(served, sink) == {"exp/train.py": "old"}
+    Path("train.py").write_text("new")
+    output = run("retry", "job", "--update")
+    assert "ckpt (every instance would resume from it); to add: --file ckpt" in output
+    assert "checkpoints: those of the old code are used" in output
+    assert read_sent(served, sink) == {"exp/train.py": "new"}
+
+
+@pytest.mark.parametrize("named", ["ckpt", "ckpt/model.py"])
+def test_a_fix_that_a_checkpoint_would_replace_is_refused(
+    served: ServedCluster, sink: UploadSink, named: str
+) -> None:
+    Path("ckpt").mkdir()
+    Path("ckpt/model.py").write_text("old")
+    fail_second(served, checkpoint="ckpt", files=[named])
+    assert "exp/ckpt/model.py" in read_sent(served, sink)
+    Path("ckpt/model.py").write_text("new")
+    assert "would replace it" in run("retry", "job", "--update", exit_code=1)
+
+
+@pytest.mark.parametrize("fields", [{"checkpoint": "ckpt"}, {"outputs": ["model"]}])
+def test_a_local_job_finds_its_script_from_its_sandbox(served: ServedCluster, fields: Any) -> None:
+    fail_second(served, is_local=True, **fields)
+    assert JOB.retry(update=True)
+    served.core.wait(100)
+    assert served.core.started[-1].task.command.arguments[-1] == os.path.abspath("train.py")
+
+
+def test_the_versions_are_listed_as_json(served: ServedCluster) -> None:
+    fail_second(served)
+    assert JOB.retry(memory=300)
+    assert [row["version"] for row in json.loads(run("versions", "job", "--json"))] == [2, 1]
+
+
+def test_parameters_are_not_substituted_in_an_updated_script(served: ServedCluster) -> None:
+    Path("job.slurm").write_text("echo old\n")
+    fail_second(served, command=["job.slurm"], count=None, grid={"rate": ["1", "2"]})
+    fixed = "echo ${rate} {rate} {{rate}} {}\n"
+    Path("job.slurm").write_text(fixed)
+    assert JOB.retry(update=True)
+    served.core.wait(100)
+    variables = dict(served.core.started[-1].task.command.environment)
+    assert (variables["TRIMAST_SLURM_SCRIPT"], variables["rate"]) == (fixed, "2")
+
+
+@pytest.mark.usefixtures("served")
+@pytest.mark.parametrize("command", ["attempts", "results", "retry"])
+def test_the_url_of_a_store_is_not_taken_for_an_attempt(command: str) -> None:
+    assert "NAME is the name of a job" in run(command, "file:///store/ann/job.5.17", exit_code=2)

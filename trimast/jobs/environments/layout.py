@@ -65,11 +65,18 @@ def translate_paths(fields: Mapping[str, Any], project: Path | None) -> dict[str
     if patterns := _read_strings(fields, "outputs"):
         prefix = glob.escape(changes["cwd"])
         changes["outputs"] = [os.path.normpath(os.path.join(prefix, text)) for text in patterns]
+    if checkpoint := find_checkpoint_path(fields, project):
+        changes["checkpoint"] = checkpoint
+    return changes
+
+
+def find_checkpoint_path(fields: Mapping[str, Any], project: Path | None) -> str:
+    """Return the path of a job's checkpoint directory in the sandbox, or ""."""
     checkpoint = fields.get("checkpoint")
     # The masters refuse ".", which would replace the code of the job.
-    if isinstance(checkpoint, str) and os.path.normpath(checkpoint) != ".":
-        changes["checkpoint"] = os.path.join(start, checkpoint)
-    return changes
+    if not isinstance(checkpoint, str) or os.path.normpath(checkpoint) == ".":
+        return ""
+    return os.path.normpath(os.path.join(find_start_directory(fields, project), checkpoint))
 
 
 def pack_scaffold(

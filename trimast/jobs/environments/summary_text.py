@@ -16,7 +16,13 @@ from trimast.model.strings import pluralize, printable
 from trimast.model.units import format_mib
 
 NAMES_SHOWN: Final = 5
-_ADDED_BY_NAME: Final = (Cause.IGNORED, Cause.SECRET, Cause.CREDENTIALS, Cause.OUTSIDE)
+_ADDED_BY_NAME: Final = (
+    Cause.IGNORED,
+    Cause.SECRET,
+    Cause.CREDENTIALS,
+    Cause.OUTSIDE,
+    Cause.CHECKPOINT,
+)
 _COMMANDS: Final = {
     Cause.LFS_POINTER: "git lfs pull",
     Cause.EMPTY_SUBMODULE: "git submodule update --init",

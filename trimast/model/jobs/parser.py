@@ -35,6 +35,7 @@ from trimast.model.jobs.process_options import Environment, ProcessOptions
 from trimast.model.jobs.provenance import encode_provenance
 from trimast.model.jobs.results import INPUTS_DIRECTORY, NO_STORE, normalize_store
 from trimast.model.jobs.routes import Routes, check_route_size, parse_routes
+from trimast.model.jobs.sandbox_paths import is_within
 from trimast.model.jobs.secrets import validate_secret_name, validate_variable
 from trimast.model.jobs.spec import (
     MAX_DELAY_MIN,
@@ -262,7 +263,7 @@ def _build_checkpoint(spec: JobSpec, claims: tuple[VolumeClaim, ...]) -> str:
     if spec.input_from:
         occupied.append(INPUTS_DIRECTORY)
     for path in occupied:
-        if f"{path}/".startswith(f"{directory}/") or directory.startswith(f"{path}/"):
+        if is_within(path, directory) or is_within(directory, path):
             raise ValueError(f"overlaps the volume or input at {path!r}; choose another directory")
     return directory
 
