@@ -11,11 +11,12 @@ from msgspec.structs import replace
 
 from trimast.master.registry.checkpoints.copies import with_copies, without_holders
 from trimast.master.registry.checkpoints.table import Checkpoint, Holders, Lineage, Resumption
-from trimast.master.registry.jobs.attempts import EARLIER_MAX, Attempt, EndReason
+from trimast.master.registry.jobs.attempts import Attempt, EndReason
 from trimast.master.registry.jobs.records import JobRecord, numbers_in
 from trimast.master.registry.records import AgentRecord, TaskRecord
 from trimast.master.registry.state import RegistryState
 from trimast.model.jobs.checkpoints import TakenCheckpoint
+from trimast.model.jobs.choices import EARLIER_MAX
 from trimast.model.jobs.start_error import StartError
 
 HOLDER_AWAITED_MS: Final = 15 * 60_000
