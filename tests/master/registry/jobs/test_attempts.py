@@ -10,7 +10,6 @@ from tests.harness.leader.job_cluster import JobCluster
 from tests.harness.leader.stored_jobs import await_eviction, keep_few_jobs
 from trimast.master.registry.jobs.attempts import (
     BYTES_PER_INSTANCE,
-    EARLIER_MAX,
     TEXTS_MAX,
     Attempt,
     AttemptTable,
@@ -21,6 +20,7 @@ from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.submission import ControlJob, JobAction
 from trimast.master.views.attempts import attempt_rows
 from trimast.model.ids import AgentId, JobName, TaskId
+from trimast.model.jobs.choices import EARLIER_MAX
 from trimast.model.status_update import RunSummary, StatusReason, Upload
 from trimast.model.task_lifecycle import TaskState
 

@@ -11,6 +11,7 @@ from trimast.model.jobs import validation
 from trimast.model.jobs.arrays import INDEXES_MAX, parse_array
 from trimast.model.jobs.choices import CALLERS_MAX, CALLS_MAX
 from trimast.model.jobs.cron import SCHEDULE_CHARS_MAX
+from trimast.model.jobs.items import ITEMS_BYTES_MAX
 from trimast.model.jobs.names import NAME_CHARS_MAX, TIME_CHARS
 from trimast.model.jobs.parser import job_from_fields
 from trimast.model.jobs.results import OUTPUTS_MAX
@@ -54,7 +55,7 @@ def names(count: int) -> list[str]:
             lambda count: dict.fromkeys(names(count), 1),
             {},
         ),
-        ("items", validation.ITEMS_BYTES_MAX // 16, lambda size: ["x" * size] * 16, {}),
+        ("items", ITEMS_BYTES_MAX // 16, lambda size: ["x" * size] * 16, {}),
         (
             "items",
             validation.EXPANSION_CHARS_MAX // 32,
