@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from trimast.agent.results.access import check_listed, find_destination
 from trimast.agent.results.directory import Destination, DirectoryWriter
+from trimast.agent.sandbox.contents import is_result_file_checked
 from trimast.agent.sandbox.file_set import FileSet
 from trimast.agent.sandbox.output_files import find_empty_directories, read_results
 from trimast.model.jobs.patterns import matches_output
@@ -196,7 +197,11 @@ class Transfer:
             )
             self._manifest.add(file)
             self._stored.add(path)
-        manifest_bytes, chunks = self._manifest.encode()
+        try:
+            is_checked = bool(self._plan.outputs) and is_result_file_checked(self._sandbox)
+        except OSError as error:
+            raise _unreadable(error) from None
+        manifest_bytes, chunks = self._manifest.encode(is_result_file_checked=is_checked)
         store.write(prefix + MANIFEST_SUFFIX, manifest_bytes, chunks)
 
     def _read(self, entries_max: int | None = None) -> Generator[_File, None, None]:

@@ -47,6 +47,8 @@ UNMEASURABLE_BYTES: Final = 2**40
 """The size that `measure_entries` assumes for a tree that is too deep, so that it is evicted."""
 STAMPS_BYTES_MAX: Final = 2 * 1024 * 1024
 """The memory up to which input is recorded by path, the only form that release 1.1 can read."""
+_CHECKS_RESULT_FILE: Final = "/checks-result-file"
+"""Marks the `OUTPUTS` notes since release 1.2. As a pattern, it matches no path of a sandbox."""
 _STAMP_BYTES: Final = 256
 _BLOCK_BYTES: Final = 512
 _CLOCK_REALTIME_COARSE: Final = 5
@@ -140,7 +142,14 @@ class Contents:
 
     def _is_result_file(self, path: str) -> bool:
         """Return whether a file is for the table of results, which must not show an old copy."""
-        return os.path.basename(path) == RESULT_FILE and escape_pattern(path) in self.outputs
+        if os.path.basename(path) != RESULT_FILE or not self.checks_result_file:
+            return False
+        return escape_pattern(path) in self.outputs
+
+    @property
+    def checks_result_file(self) -> bool:
+        """Whether an unchanged `RESULT_FILE` is input. Before 1.2, `outputs` made it a result."""
+        return not self.outputs or _CHECKS_RESULT_FILE in self.outputs
 
     def is_input_directory(self, path: str) -> bool:
         if isinstance(self.inputs, FileSet):
@@ -195,8 +204,13 @@ def validate_not_deleted(sandbox: Path, pattern: str) -> str | None:
 
 def record_outputs(sandbox: Path, outputs: Collection[str], cwd: str = "") -> None:
     """Record the patterns of a task's `outputs`, and of its `RESULT_FILE`. Raises OSError."""
-    patterns = [*outputs, *map(escape_pattern, list_result_paths(cwd))]
+    patterns = [*outputs, *map(escape_pattern, list_result_paths(cwd)), _CHECKS_RESULT_FILE]
     write_note(sandbox, Note.OUTPUTS, msgpack.encode(patterns))
+
+
+def is_result_file_checked(sandbox: Path) -> bool:
+    """Return whether a task with `outputs` has started on release 1.2 or later. Raises OSError."""
+    return _CHECKS_RESULT_FILE in (read_note(sandbox, Note.OUTPUTS, list[str]) or ())
 
 
 def record_input(sandbox: Path, checkpoint: str = "") -> None:

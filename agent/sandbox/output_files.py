@@ -104,6 +104,8 @@ def read_results(
                 fields = {"path": path, "size": info.st_size}
                 if info.st_mode & stat.S_IXUSR:
                     fields["is_executable"] = True
+                if rule and rule.checks_result_file:
+                    fields["is_written"] = True
                 yield fields, _contents(file, path, *part.clip(info.st_size))
             finally:
                 os.close(file)

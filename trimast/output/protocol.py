@@ -121,6 +121,8 @@ class Entry(NamedTuple):
         link: The target of a symbolic link, or "" for a regular file.
         error: At the end of an attempt's files, why they are incomplete; or "".
         is_stored: Whether the file comes from a result store. Agents do not send this field.
+        is_written: In response to `is_result`, whether a result.json is known not to be a copy of
+            input. Agents before release 1.2 cannot tell.
     """
 
     number: int
@@ -134,6 +136,7 @@ class Entry(NamedTuple):
     link: str = ""
     error: str = ""
     is_stored: bool = False
+    is_written: bool = False
 
     @property
     def end(self) -> int:

@@ -214,13 +214,19 @@ def _read_path(reader: Reader, numbers: list[int], path: str) -> dict[int, Resul
     def consume(entry: Entry, contents: Iterator[bytes]) -> None:
         if entry.link:
             files[entry.number] = ReadError(f"{RESULT_FILE} is a symbolic link; write a file")
-        elif entry.size <= FILE_BYTES_MAX:
-            files[entry.number] = b"".join(contents)
-        else:
+        elif entry.size > FILE_BYTES_MAX:
             problem = f"{RESULT_FILE} is larger than {FILE_BYTES_MAX // 1024} KiB"
             files[entry.number] = ReadError(f"{problem}; put long series into other files")
             if entry.is_stored and isinstance(contents, Generator):
                 contents.close()  # Otherwise the whole file would be downloaded for its checksum.
+        elif entry.is_written:
+            files[entry.number] = b"".join(contents)
+        else:
+            files[entry.number] = ReadError(
+                f"{RESULT_FILE} may be an unchanged input, since agent {reader.agent_id} ran a "
+                "release before 1.2; upgrade it, and if this error remains, submit the job again, "
+                "or check the file with `trimast job fetch`"
+            )
 
     query = FileQuery(escape_pattern(path), FileRange(0, FILE_BYTES_MAX), is_result=True)
     selection = replace(reader, attempts=reader.attempts._replace(numbers=numbers))

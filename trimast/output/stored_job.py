@@ -125,12 +125,13 @@ class StoredJob:
             store, prefix, manifest = self._open_attempt(number, attempt)
             if not query.is_result:
                 _check_covered(query.pattern, manifest)
+        is_written = query.is_result and (manifest.is_result_file_checked or not manifest.outputs)
         for file in manifest.files:
             if fnmatchcase(file.path, query.pattern):
                 contents: Iterator[bytes] = iter(())
                 if not query.is_listing:
                     contents = self._read(store, prefix, file, query.part)
-                yield _entry_of(number, attempt, file), contents
+                yield _entry_of(number, attempt, file)._replace(is_written=is_written), contents
 
     def _read(
         self, store: StoreReader, prefix: str, file: StoredFile, part: FileRange

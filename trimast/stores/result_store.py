@@ -80,10 +80,16 @@ class StoredFile:
 
 @dataclass(frozen=True, slots=True)
 class Manifest:
-    """All results of an attempt, and the patterns that have selected them, if any."""
+    """All results of an attempt, and the patterns that have selected them, if any.
+
+    Attributes:
+        is_result_file_checked: Whether an unchanged result.json was left out even if `outputs`
+            matches it. Agents before release 1.2 have stored it.
+    """
 
     files: Sequence[StoredFile]
     outputs: Sequence[str]
+    is_result_file_checked: bool = False
 
 
 class StoreReader(Protocol):
@@ -157,10 +163,14 @@ class ManifestBuilder:
             self._bytes_in_blocks += len(self._pending)
             self._pending.clear()
 
-    def encode(self) -> tuple[int, Iterator[bytes]]:
+    def encode(self, *, is_result_file_checked: bool = False) -> tuple[int, Iterator[bytes]]:
         """Return the size of the manifest in bytes, and its chunks. A retry may call this again."""
-        digest = self._digest.finish(self._fields)
-        tail = bytes(self._pending) + f'], "sha256": "{digest}"}}\n'.encode()
+        last_fields: dict[str, object] = {}
+        if is_result_file_checked:
+            last_fields["is_result_file_checked"] = True
+        last_fields["sha256"] = self._digest.finish({**self._fields, **last_fields})
+        end = json.dumps(last_fields).removeprefix("{")
+        tail = bytes(self._pending) + f"], {end}\n".encode()
         chunks = chain(map(zlib.decompress, self._blocks), [tail])
         return self._bytes_in_blocks + len(tail), chunks
 
@@ -269,7 +279,8 @@ def _decode_manifest(data: bytes, prefix: str) -> Manifest:
         files = [StoredFile(**entry) for entry in manifest["files"]]
         is_intact = manifest.pop("sha256") == _digest_of(manifest)
         if is_intact and manifest["prefix"] == prefix and all(map(_is_valid, files)):
-            return Manifest(files, [*map(str, manifest["outputs"])])
+            is_checked = manifest.get("is_result_file_checked") is True
+            return Manifest(files, [*map(str, manifest["outputs"])], is_checked)
     except (ValueError, TypeError, KeyError, RecursionError):
         pass
     raise ObjectLost("its manifest is corrupt")

@@ -8,15 +8,19 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec import msgpack
 
 from tests.harness.clients.job_output import A1, A2, EVE, JOB, finish_stored, get, run
 from tests.harness.clients.served_cluster import ServedCluster
 from tests.harness.programs.s3_server import BUCKET, flaky_s3
+from trimast.agent.sandbox import output_routes
 from trimast.agent.sandbox.contents import (
+    Note,
     delete_input,
     delete_scratch,
     record_input,
     record_outputs,
+    write_note,
 )
 from trimast.jobs import PartialResults, ResultsMissing
 from trimast.master.api.jobs import result_routes
@@ -114,6 +118,40 @@ def test_an_unchanged_input_is_never_shown(served: ServedCluster, outputs: list[
         delete_input(sandbox)
         delete_scratch(sandbox)
     assert read_everywhere(served) == rows
+
+
+def check_old_release_is_named(served: ServedCluster) -> None:
+    with pytest.raises(ResultsMissing, match=r"before 1\.2; upgrade it"):
+        JOB.table()
+    assert "a" not in read_everywhere(served)[0]
+
+
+def test_the_file_of_an_older_agent_is_an_error_until_its_upgrade(served: ServedCluster) -> None:
+    served.core.submit()
+    write(served, "job.0.0", '{"a": 1}')
+    served.finish("job.0.0")
+    parse = output_routes._parse_file_query
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(
+            output_routes,
+            "_parse_file_query",
+            lambda request: parse(request)._replace(is_result=False),
+        )
+        check_old_release_is_named(served)
+    assert JOB.table()[0]["a"] == 1
+
+
+@pytest.mark.parametrize("is_kept", [True, False])
+@pytest.mark.parametrize("pattern", ["*.json", "result.json"])
+def test_an_input_that_an_older_agent_has_kept_as_an_output_is_an_error(
+    served: ServedCluster, tmp_path: Path, pattern: str, is_kept: bool
+) -> None:
+    served.core.submit(outputs=[pattern], results=f"file://{tmp_path}")
+    sandbox = write(served, "job.0.0", '{"a": "old"}')
+    write_note(sandbox, Note.OUTPUTS, msgpack.encode([pattern]))
+    record_input(sandbox)
+    finish_stored(served, "job.0.0", is_kept=is_kept)
+    check_old_release_is_named(served)
 
 
 def check_table_without_agents(served: ServedCluster, store: str) -> None:
