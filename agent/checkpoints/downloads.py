@@ -1,5 +1,6 @@
 """Gets a checkpoint from this agent's disk, from another agent or from a store."""
 
+import asyncio
 import errno
 import os
 import shutil
@@ -10,6 +11,8 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 from urllib.parse import quote
+
+from msgspec.structs import replace
 
 from trimast.agent.checkpoints.archive import OBJECT_NAME, CheckpointLost, unpack, verify
 from trimast.agent.checkpoints.storage import CheckpointStorage, HeldCheckpoint
@@ -79,9 +82,23 @@ class CheckpointDownloader:
 
     async def copy(self, source: CheckpointSource, owner: str, wait: StartWait) -> None:
         """Make this agent a holder of a checkpoint."""
+        # The last other holder may leave after this, so an earlier copy is not taken on trust.
+        await self._delete_if_damaged(source)
         if self._storage.find(source.id) is None:
             keep = partial(self._storage.add_copy, source, owner)
             await wait.retry(partial(self._download, source, keep))
+
+    async def _delete_if_damaged(self, source: CheckpointSource) -> None:
+        held = self._storage.find(source.id)
+        if held is None:
+            return
+        try:
+            await self._download(replace(source, holders=(), store=""), _read_to_end)
+        except CheckpointLost:
+            try:
+                await asyncio.to_thread(self._storage.delete, held)
+            except OSError as error:
+                raise classify_os_error(error).within(_name_of(source)) from None
 
     async def _download(self, source: CheckpointSource, consume: _Consume) -> None:
         stop = StopFlag()
@@ -140,6 +157,11 @@ class CheckpointDownloader:
             if error.status == 404:
                 raise CheckpointLost("it is missing") from None
             raise Unavailable(str(error)) from None
+
+
+def _read_to_end(chunks: Iterator[bytes]) -> None:
+    for _chunk in chunks:
+        pass
 
 
 def _read_store(source: CheckpointSource) -> _Chunks:

@@ -19,12 +19,12 @@ from msgspec import DecodeError, json
 
 from trimast.agent.checkpoints.archive import pack
 from trimast.agent.checkpoints.segments import SegmentWriter, read_segments
-from trimast.agent.sandbox.collector.trash import TRASH, empty_trash
+from trimast.agent.sandbox.collector.trash import TRASH, empty_trash, remove_trees
 from trimast.agent.sandbox.fetcher.transfer import StopFlag
 from trimast.agent.sandbox.sandboxes import PRIVATE, owner_of
 from trimast.model.jobs.checkpoints import CheckpointId, CheckpointPlan, CheckpointSource
 from trimast.model.value import Value
-from trimast.process.durable_files import replace_file, sync_directory
+from trimast.process.durable_files import DISK_FULL_ERRNOS, replace_file, sync_directory
 
 log = structlog.get_logger()
 
@@ -66,11 +66,14 @@ class CheckpointStorage:
             return
         sync_directory(self._root)  # The last process may have been killed right after a rename.
         empty_trash(self._root)
-        for path in self._root.glob(f"*/{_RECORD}"):
+        for path in list(self._root.glob(f"*/{_RECORD}")):
             try:
                 held = json.decode(path.read_bytes(), type=HeldCheckpoint)
             except (OSError, DecodeError) as error:
                 log.error("checkpoint_damaged", path=str(path.parent), error=str(error))
+                if isinstance(error, DecodeError):
+                    # It would be in nobody's disk account, and in the way of an intact copy.
+                    remove_trees([str(path.parent)])
             else:
                 self._held[held.id] = held
 
@@ -128,7 +131,12 @@ class CheckpointStorage:
     def delete(self, held: HeldCheckpoint) -> None:
         if self._held.pop(held.id, None) is not None:
             path = self._choose_trash_path()
-            os.rename(self.path_of(held), path)
+            try:
+                os.rename(self.path_of(held), path)
+            except OSError as error:
+                if error.errno in DISK_FULL_ERRNOS:
+                    self._held[held.id] = held  # It keeps counting, and is deleted later.
+                raise
             empty_trash(self._root, path.name)
 
     @contextmanager

@@ -1,6 +1,7 @@
 """An attempt gets exactly the directory that an earlier one has left, or does not start."""
 
 import asyncio
+import errno
 import os
 import stat
 import threading
@@ -179,6 +180,36 @@ def test_a_holder_with_a_truncated_file_stops_offering_it(attempts: Attempts) ->
         with pytest.raises(error):
             asyncio.run(attempts.copy_with_tls(source))
     assert [path.name for path in attempts.root.glob("second/**/*")] == [".trash"]
+
+
+@pytest.mark.parametrize("name", ["0", "record.v1"])
+def test_a_damaged_earlier_copy_is_replaced(attempts: Attempts, name: str) -> None:
+    source = attempts.take()
+    attempts.other_storage.add_copy(
+        source, "ann", attempts.storage.read(attempts.storage.list_held()[0])
+    )
+    asyncio.run(CheckpointDownloader(attempts.other_storage).copy(source, "ann", NO_WAIT))
+    [path] = attempts.root.glob(f"second/*/{name}")
+    path.write_bytes(bytes(path.stat().st_size))
+    attempts.other_storage = CheckpointStorage(attempts.root / "second")
+    attempts.other_storage.load()
+    asyncio.run(attempts.copy_with_tls(source))
+    attempts.restore(source, attempts.other_storage)
+    assert list_contents(attempts.restored) == list_contents(attempts.left)
+
+
+def test_a_deletion_that_fails_on_a_full_disk_can_be_repeated(attempts: Attempts) -> None:
+    def refuse(*_: Any) -> None:
+        raise OSError(errno.ENOSPC, "full")
+
+    attempts.take()
+    [held] = attempts.storage.list_held()
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(os, "rename", refuse)
+        with pytest.raises(OSError, match="full"):
+            attempts.storage.delete(held)
+    attempts.storage.delete(held)
+    assert not any(attempts.root.glob("first/*/*"))
 
 
 @pytest.mark.parametrize("permitted", [None, 1])
