@@ -548,9 +548,9 @@ def is_agent_needed(state: RegistryState, agent_id: AgentId) -> bool:
     instances = (task for task in state.tasks_of_agent(agent_id) if task.framework_id == JOBS)
     if any(is_awaited(state, task) for task in instances):
         return True
-    jobs = state.jobs
-    if any(name not in jobs.finished for name in count_only_on(state, agent_id)):
+    if count_only_on(state, agent_id):  # Those of a finished job are needed for its retry.
         return True
+    jobs = state.jobs
     for name in map(JobName, jobs.count_unstored(agent_id)):
         is_unfinished = name in jobs.records and name not in jobs.finished
         if is_unfinished or name in jobs.readers:

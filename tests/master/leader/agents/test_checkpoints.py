@@ -15,7 +15,7 @@ from trimast.master.leader.checkpoints.queries import find_need, find_readable_c
 from trimast.master.leader.effects import LeaderEffect, SendOrder
 from trimast.master.leader.events import BrakeReleased
 from trimast.master.leader.settings import LeaderSettings
-from trimast.master.registry.agents import DrainAgent, RemoveAgent
+from trimast.master.registry.agents import DrainAgent, ForgetAgent, RemoveAgent
 from trimast.master.registry.checkpoints import resumption
 from trimast.master.registry.checkpoints.copies import count_only_on
 from trimast.master.registry.checkpoints.table import CheckpointTable
@@ -223,6 +223,19 @@ def test_a_retry_of_the_job_resumes(action: str) -> None:
     training.order(JOB, JobAction.RETRY)
     assert training.finish() == [(0, "")]
     assert training.resumptions()["job.0.0"] == (None, "no earlier attempt has run")
+
+
+def test_an_agent_with_the_only_checkpoint_of_a_failed_job_is_not_forgotten() -> None:
+    training = Training(A1)
+    training.connect(A2)
+    training.exit("job.0.0")
+    training.cut_power(A1)
+    training.work(6)
+    training.decide(ForgetAgent(A1, retention_ms=0))
+    training.order(JOB, JobAction.RETRY)
+    training.work()
+    training.connect(A1)
+    assert training.finish() == [(0, "")]
 
 
 def test_a_retry_with_new_code_resumes() -> None:
