@@ -148,17 +148,12 @@ class CancelStart(Value):
 
 
 class UploadResults(Value):
-    """Check the outputs of a task that has exited, and store its results. `UploadEnded` follows.
-
-    Attributes:
-        skipped_directory: A directory whose files are not uploaded, or "".
-    """
+    """Check the outputs of a task that has exited, and store its results. `UploadEnded` follows."""
 
     agent_id: AgentId
     key: TaskKey
     fence: int
     plan: ResultPlan
-    skipped_directory: str = ""
 
 
 class TakeCheckpoint(Value):

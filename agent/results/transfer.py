@@ -19,7 +19,6 @@ from trimast.agent.sandbox.file_set import FileSet
 from trimast.agent.sandbox.output_files import find_empty_directories, read_results
 from trimast.model.jobs.patterns import matches_output
 from trimast.model.jobs.results import ResultPlan
-from trimast.model.jobs.sandbox_paths import is_within
 from trimast.output.protocol import STREAMS
 from trimast.stores.errors import StoreError
 from trimast.stores.result_store import (
@@ -49,7 +48,6 @@ class Transfer:
         rotation: The lock of the log rotation.
         account: The Unix account to which the job's owner is mapped, or "".
         bytes_max: The disk limit of the task, or None.
-        skipped_directory: See `UploadResults`.
 
     Attributes:
         missing: The patterns of `outputs` that match no file, once that is known.
@@ -66,9 +64,7 @@ class Transfer:
         *,
         account: str = "",
         bytes_max: int | None = None,
-        skipped_directory: str = "",
     ) -> None:
-        self._skipped_directory = skipped_directory
         self.missing: tuple[str, ...] = ()
         self.progress_s = 0.0
         self.is_abandoned = False
@@ -208,9 +204,8 @@ class Transfer:
         files = read_results(self._sandbox, "*", self._rotation, self._plan.outputs, entries_max)
         total_bytes = 0
         path_bytes = 0
-        wanted = (file for file in files if not is_within(file[0]["path"], self._skipped_directory))
         try:
-            for count, file in enumerate(wanted):
+            for count, file in enumerate(files):
                 fields: Mapping[str, Any] = file[0]
                 total_bytes += fields.get("size", 0)
                 self._check_size(total_bytes)

@@ -157,7 +157,6 @@ class Uploader:
             self._rotation,
             account=account,
             bytes_max=bytes_max,
-            skipped_directory=order.skipped_directory,
         )
         upload = _Upload(
             order, transfer, time.monotonic(), order.plan.store.startswith(FILE_SCHEME)

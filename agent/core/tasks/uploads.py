@@ -54,9 +54,6 @@ def conclude(state: AgentState, stamps: Stamps, task: Task, end: Exit) -> list[A
     upload = UploadResults(state.agent_id, task.key, task.fence, plan)
     if end.state in (TaskState.FINISHED, TaskState.FAILED):
         return [*effects, upload]
-    if task.metadata.checkpoint is not None and not plan.outputs:
-        # These files reach the store in the checkpoint. A second copy would only delay the move.
-        upload = replace(upload, skipped_directory=task.metadata.checkpoint.directory)
     return [*effects, upload, LimitUpload(task.key, task.fence, STOPPED_UPLOAD_MS)]
 
 

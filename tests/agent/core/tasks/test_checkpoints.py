@@ -95,10 +95,10 @@ def test_a_restarted_agent_takes_the_checkpoint_again() -> None:
     assert run(Agent(state, agent.stamps), FAILURE) == orders
 
 
-def test_a_stopped_attempt_stores_its_checkpoint_only_once() -> None:
+def test_a_stopped_attempt_stores_the_same_results_as_without_a_checkpoint() -> None:
     agent = starting(results=STORE)
     run(agent, STOP)
-    assert UploadResults(AGENT, KEY, 7, STORE, skipped_directory="ckpt") in agent.handle(SUCCESS, 0)
+    assert UploadResults(AGENT, KEY, 7, STORE) in agent.handle(SUCCESS, 0)
 
 
 def test_a_shutdown_waits_for_a_checkpoint_as_long_as_systemd_allows() -> None:
