@@ -180,6 +180,7 @@ class ProcessExited(Value):
         memory: Set if the kernel killed a process for exceeding the memory limit.
         last_output_line: The last line of stdout, if a job's task has failed with an empty stderr.
         was_disk_full: True if its writes may have failed because another user had filled the disk.
+        may_have_partial_files: True if it may also have changed its sandbox during that time.
     """
 
     key: TaskKey
@@ -190,6 +191,7 @@ class ProcessExited(Value):
     summary: RunSummary = NO_SUMMARY
     last_output_line: str = ""
     was_disk_full: bool = False
+    may_have_partial_files: bool = False
 
 
 class UploadDelayed(Value):
@@ -236,6 +238,8 @@ class ProcessVanished(Value):
     key: TaskKey
     fence: int
     reason: VanishReason
+    may_have_partial_files: bool = False
+    """See `ProcessExited`."""
 
 
 class ProcessMissing(Value):

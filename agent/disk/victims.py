@@ -60,7 +60,9 @@ class Victims:
             return replace(event, is_declined=True)
         # Many programs ignore a failed write, above all to stdout, and exit with 0.
         if isinstance(event, ev.ProcessExited) and (has_written or event.exit_code != 0):
-            return replace(event, was_disk_full=True)
+            return replace(event, was_disk_full=True, may_have_partial_files=has_written)
+        if isinstance(event, ev.ProcessVanished):
+            return replace(event, may_have_partial_files=has_written)
         return event
 
     async def _search(self, launches: Iterable[LaunchId]) -> None:

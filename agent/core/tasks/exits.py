@@ -80,12 +80,19 @@ def on_process_exited(state: AgentState, event: ProcessExited, stamps: Stamps) -
         signal=event.signal,
         limitation=limitation,
         summary=summary,
+        may_have_partial_files=event.may_have_partial_files,
     )
     has_exited_by_itself = task.kill is None and task.over_disk is None and event.memory is None
     if event.was_disk_full and has_exited_by_itself:
         message += ", but another user had filled the agent's disk, so its writes may have failed"
         end = replace(
-            end, state=TaskState.LOST, reason=None, message=message, exit_code=None, signal=None
+            end,
+            state=TaskState.LOST,
+            reason=None,
+            message=message,
+            exit_code=None,
+            signal=None,
+            may_have_partial_files=True,
         )
     return conclude(state, stamps, task, end)
 
@@ -125,6 +132,7 @@ def on_process_vanished(
         limitation=None,
         summary=NO_SUMMARY,
         source=StatusSource.AGENT,
+        may_have_partial_files=event.may_have_partial_files,
     )
     return report_with_checkpoint(state, stamps, task, end)
 

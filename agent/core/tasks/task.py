@@ -135,7 +135,11 @@ class Kill:
 
 
 class Exit(Value):
-    """The contents of the terminal report about a process that has exited."""
+    """The contents of the terminal report about a process that has exited.
+
+    Attributes:
+        may_have_partial_files: True if another user's full disk may have cut its files short.
+    """
 
     state: TaskState
     reason: StatusReason | None
@@ -145,6 +149,7 @@ class Exit(Value):
     limitation: Resources | None
     summary: RunSummary
     source: StatusSource = StatusSource.EXECUTOR
+    may_have_partial_files: bool = False
 
 
 class TaskMonitoring(Value):

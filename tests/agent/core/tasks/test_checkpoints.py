@@ -1,5 +1,7 @@
 """The masters learn of an exit only together with its checkpoint."""
 
+import asyncio
+
 import pytest
 from msgspec.structs import replace
 
@@ -21,8 +23,9 @@ from trimast.agent.core.records import records_from_bytes, records_to_bytes
 from trimast.agent.core.recovery import recover
 from trimast.agent.core.tasks.task import OverDisk
 from trimast.agent.core.write_ahead import records_of
+from trimast.agent.disk.victims import Victims
 from trimast.model.agent_link import KillTask, RunTask
-from trimast.model.ids import JOBS, JobName
+from trimast.model.ids import JOBS, JobName, LaunchId
 from trimast.model.jobs.checkpoints import CheckpointId, CheckpointPlan, TakenCheckpoint
 from trimast.model.jobs.results import ResultPlan
 from trimast.model.jobs.start_error import StartError
@@ -85,6 +88,36 @@ def test_a_success_a_reboot_and_a_filled_disk_leave_none(events: list[ev.AgentEv
     agent = starting()
     assert run(agent, *events) == []
     assert last_report(agent, KEY).state.is_terminal
+
+
+def as_victim(events: list[ev.AgentEvent], *, has_written: bool) -> list[ev.AgentEvent]:
+    victims = Victims(lambda _key, _fence: None)
+    victims.add(LaunchId(KEY, 7), 0, is_traceable=not has_written)
+    return [asyncio.run(victims.excuse(event)) for event in events]
+
+
+@pytest.mark.parametrize(
+    ("results", "events", "has_written"),
+    [
+        (None, [FAILURE], False),
+        (None, [SUCCESS], True),
+        (None, [STOP, FAILURE], True),
+        (None, [ev.ProcessVanished(KEY, 7, ev.VanishReason.LAUNCHER_DIED)], True),
+        (STORE, [FAILURE, ev.UploadEnded(KEY, 7, "")], True),
+    ],
+)
+def test_the_victim_of_a_full_disk_leaves_none_and_says_why(
+    results: ResultPlan | None, events: list[ev.AgentEvent], has_written: bool
+) -> None:
+    agent = starting(results=results)
+    assert run(agent, *as_victim(events, has_written=has_written)) == []
+    summary = last_report(agent, KEY).summary
+    assert summary is not None
+    assert summary.checkpoint == TakenCheckpoint(error="another user had filled the agent's disk")
+
+
+def test_a_stopped_attempt_that_wrote_nothing_to_the_full_disk_keeps_its_progress() -> None:
+    assert run(starting(), *as_victim([STOP, FAILURE], has_written=False))
 
 
 def test_a_restarted_agent_takes_the_checkpoint_again() -> None:
