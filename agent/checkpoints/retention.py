@@ -66,7 +66,8 @@ class CheckpointRetention:
         sizes: dict[str, Size] = {}
         for held in self._storage.list_held():
             size = self._sizes.get(held, Size(held.size_bytes, held.segment_count))
-            sizes[held.owner] = sizes.get(held.owner, Size()).plus(size)
+            owner = self._sandboxes.find_recipient(held.id.job, held.id.fence) or held.owner
+            sizes[owner] = sizes.get(owner, Size()).plus(size)
         return sizes
 
     async def keep_collecting(self) -> None:

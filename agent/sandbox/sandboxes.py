@@ -178,10 +178,16 @@ class Sandboxes:
         record = self._records.get(sandbox)
         if record is not None and record.key.framework_id == JOBS:
             job = record.key.task_id.rsplit(".", 2)[0]
-            handover = self._find_handover(job)
-            if handover is not None and handover.covers(record.fence):
-                return handover.owner
+            if recipient := self.find_recipient(job, record.fence):
+                return recipient
         return owner_of(sandbox)
+
+    def find_recipient(self, job: str, fence: int) -> str | None:
+        """Return the user to whom a launch of a job has been handed over, or None."""
+        handover = self._find_handover(job)
+        if handover is None or not handover.covers(fence):
+            return None
+        return handover.owner
 
     def validate_read_access(self, sandbox: Path) -> str | None:
         """Return why the current user may not read a sandbox's files, or None if they may."""

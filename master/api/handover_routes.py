@@ -123,6 +123,8 @@ def _list_warnings(registry: RegistryState, job: JobRecord, index: int) -> Itera
         yield f"{name} uses {', '.join(paths)}; make sure that {job.owner} has access"
     if job.info.run.store and job.next:
         what = "earlier results" if job.store_owner is None else "results"
+        if job.info.run.checkpoint and job.store_owner is not None:
+            what += " and all past and future checkpoints"
         yield f"the {what} of {name} stay in the former owner's directory of {job.info.run.store}"
     for use in job.info.run.secrets:
         if error := validate_use(registry, job.owner, job.info.policy.role, use):

@@ -30,6 +30,7 @@ from trimast.agent.sandbox.fetcher.transfer import StopFlag
 from trimast.agent.sandbox.output_routes import OutputRoutes
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.auth.identification import Identifier
+from trimast.model.access import Handover
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import JobName
 from trimast.model.jobs.checkpoints import (
@@ -303,3 +304,24 @@ def test_only_the_leader_ends_a_checkpoint(attempts: Attempts, need: str | None)
     assert ("ann" in retention.list_sizes()) is is_kept
     assert attempts.left.exists() is (need != CheckpointNeed.SUPERSEDED)
     assert boot("second", [attempts.sandbox]).verify(attempts.sandbox) is Integrity.INTACT
+
+
+@pytest.mark.parametrize(("job_index", "payer"), [(5, "bob"), (8, "ann")])
+def test_a_handover_moves_only_the_checkpoints_of_its_job_to_the_new_account(
+    attempts: Attempts, job_index: int, payer: str
+) -> None:
+    async def find_needs(_agent: str, _ids: Sequence[CheckpointId]) -> None:
+        return None
+
+    attempts.take()
+    handover = Handover(PLAN.id.job, job_index, 9, "bob")
+    sandboxes = Sandboxes(attempts.root / "empty", find_handover={"j": handover}.get)
+    retention = CheckpointRetention(
+        welcomed_agent().state,
+        attempts.storage,
+        find_needs,
+        sandboxes=sandboxes,
+        checksums=Checksums(sandboxes.root, "first", threading.Lock()),
+        on_resized=lambda _sandbox: None,
+    )
+    assert list(retention.list_sizes()) == [payer]

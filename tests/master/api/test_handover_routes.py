@@ -52,3 +52,12 @@ def test_a_repeated_request_gets_the_first_response(served: ServedCluster) -> No
     assert first["jobs"] == ["db"]
     assert "is not known now" in first["warnings"][-1]
     assert served.client.api.write("POST", "/v1/handovers", REQUEST, request_id="same") == first
+
+
+def test_a_handover_says_where_stored_checkpoints_stay(served: ServedCluster) -> None:
+    fields = {"name": "fit", "command": "train", "checkpoint": "ckpt", "results": "s3://bucket"}
+    submit = SubmitJob(job_from_fields(fields))
+    served.core.feed(CommandRequested(2, submit, "dev", is_enrolled=True))
+    served.core.settle(500)
+    result = served.client.api.write("POST", "/v1/handovers", REQUEST)
+    assert "future checkpoints of fit stay in the former" in str(result["warnings"])
