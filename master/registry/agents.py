@@ -427,7 +427,7 @@ def validate_capacity(
 
 
 def _forget_oldest_unreachable(state: RegistryState) -> None:
-    """Bound the number of agents that never return; those with tasks or reservations stay."""
+    """Bound the number of agents that never return; those with tasks, reservations or data stay."""
     if len(state.agents) <= UNREACHABLE_MAX:
         return  # The usual case; the scan below is slow.
     idle = [
@@ -437,6 +437,7 @@ def _forget_oldest_unreachable(state: RegistryState) -> None:
         and not any(state.tasks_of_agent(agent_id))
         and agent_id not in state.reserved
         and agent_id not in state.volumes
+        and not count_only_on(state, agent_id)
     ]
     for agent_id in idle[: max(0, len(idle) - UNREACHABLE_MAX)]:
         delete_agent(state, agent_id)
