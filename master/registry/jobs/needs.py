@@ -14,9 +14,12 @@ RETRY_WINDOW_MS: Final = 7 * 24 * 3_600_000
 def awaits_retry(job: JobRecord, at_ms: ClusterMs) -> bool:
     """Return whether a finished job and its files are kept for a retry, while there is room.
 
-    This includes the jobs that the retry of a dependency would revive.
+    This includes the jobs that the retry of a dependency would revive, and the cancelled ones that
+    may have checkpoints.
     """
-    if job.info.policy.is_service or not (job.failed or job.is_cancelled_by_dependency):
+    has_failure = job.failed or job.is_cancelled_by_dependency
+    may_resume = job.info.run.checkpoint and job.next > 0 and (job.cancelled or job.withdrawn)
+    if job.info.policy.is_service or not (has_failure or may_resume):
         return False
     return at_ms < job.ended_clock_ms + RETRY_WINDOW_MS
 
