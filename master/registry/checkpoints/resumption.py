@@ -45,7 +45,7 @@ def record_end(
         return
     table.put(_with_end(table.of(name, record.number), record, fence, taken))
     if not (is_gang and state.jobs.number_running(name)):
-        _prune(state, _team_of(state, job, record))
+        _prune(state, job, _team_of(state, job, record))
 
 
 def _with_end(
@@ -75,15 +75,22 @@ def _with_end(
     return replace(lineage, checkpoints=(*lineage.checkpoints, checkpoint), gap="")
 
 
-def _prune(state: RegistryState, team: Sequence[Lineage]) -> None:
+def _prune(state: RegistryState, job: JobRecord, team: Sequence[Lineage]) -> None:
     """Keep the newest complete attempt of an idle team, and the newest stored one before it."""
     newest = _find_newest(team, lambda _checkpoint: True)
     fallback = _find_newest(team, lambda kept: kept.is_stored and kept.attempt != newest)
+    attempts = {newest, fallback}
+    if job.info.policy.is_gang and len(team) < job.info.count:
+        # A retry brings the failed instances back, and needs an attempt that they have too.
+        gang = [
+            state.jobs.checkpoints.of(job.info.name, number) for number in range(job.info.count)
+        ]
+        attempts.add(_find_newest(gang, lambda _checkpoint: True))
     for lineage in team:
         gap = lineage.gap
         if lineage.checkpoints and lineage.checkpoints[-1].attempt != newest:
             gap = _describe_incomplete(lineage.checkpoints[-1])
-        needed = tuple(kept for kept in lineage.checkpoints if kept.attempt in (newest, fallback))
+        needed = tuple(kept for kept in lineage.checkpoints if kept.attempt in attempts)
         state.jobs.checkpoints.put(replace(lineage, checkpoints=needed, gap=gap))
 
 
