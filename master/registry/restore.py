@@ -11,18 +11,21 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from trimast.master.registry.checkpoints.table import Lineage
 from trimast.master.registry.clock import ClockReading, ClusterMs
 from trimast.master.registry.jobs.records import HoldCause, JobRecord
 from trimast.master.registry.jobs.slurm_ids import skip_unknown_ids
 from trimast.master.registry.jobs.stored_sentences import HELD_BY_RESTORE
 from trimast.master.registry.records import BackupRecord, IdCounter, TaskRecord
 from trimast.master.registry.snapshot import RegistrySnapshot
+from trimast.model.ids import JobName
 from trimast.model.task_lifecycle import TaskState
 
 EPOCH_MS: Final = 100
 """One epoch for each such interval. Agents refuse leaders of a lower epoch than they have seen."""
 ATTEMPT_MS: Final = 1_000
 """One attempt for each such interval, which is the shortest delay before a service restarts."""
+_CHECKPOINT_GAP: Final = "the cluster was restored, and may have forgotten later checkpoints"
 
 
 def begin_restored_cluster(kept: RegistrySnapshot, now_ms: int) -> RegistrySnapshot:
@@ -50,6 +53,7 @@ def begin_restored_cluster(kept: RegistrySnapshot, now_ms: int) -> RegistrySnaps
         job_volumes=[replace(volume, has_data=True) for volume in kept.job_volumes],
         tasks=[_restore_task(task) for task in kept.tasks],
         jobs=[job.starting_at(first_attempt) for job in kept.jobs],
+        checkpoints=_restore_checkpoints(kept),
         restore=restore,
     )
 
@@ -87,3 +91,15 @@ def _restore_task(task: TaskRecord) -> TaskRecord:
     # STARTING a task that the agent does not have is reported to the framework as ended.
     state = TaskState.STARTING if task.state is TaskState.STAGING else task.state
     return replace(task, state=state, may_lack_reports=True)
+
+
+def _restore_checkpoints(kept: RegistrySnapshot) -> list[list[Lineage]]:
+    """Return lineages that all have a gap, since any instance may have run in the lost cluster."""
+    known = {(lineage.job, lineage.number): lineage for job in kept.checkpoints for lineage in job}
+
+    def with_gap(name: JobName, number: int) -> Lineage:
+        lineage = known.get((name, number), Lineage(name, number, gap=""))
+        return replace(lineage, gap=lineage.gap or _CHECKPOINT_GAP)
+
+    jobs = (job.info for job in kept.jobs if job.info.run.checkpoint and job.schedule is None)
+    return [[with_gap(job.name, number) for number in range(job.count)] for job in jobs]

@@ -87,7 +87,8 @@ class CheckpointTable:
     """The checkpoints of the listed jobs.
 
     Attributes:
-        lineages: By job and number. An instance has an entry once an attempt has run and ended.
+        lineages: By job and number. An instance has an entry once an attempt has run and ended,
+            or the cluster was restored.
         unstored: The instance number and the attempt of each member of each `Group`.
         groups_on: The groups of each agent, so that a drain need not look at each checkpoint.
     """
