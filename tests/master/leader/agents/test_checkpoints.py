@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.harness.leader.job_cluster import an_agent
-from tests.harness.leader.stored_jobs import StoreCluster
+from tests.harness.leader.stored_jobs import StoreCluster, await_eviction, keep_few_jobs
 from tests.simulation.seeds import with_long
 from trimast.master.leader.checkpoints.queries import find_need, find_readable_checkpoints
 from trimast.master.leader.effects import LeaderEffect, SendOrder
@@ -26,6 +26,9 @@ from trimast.master.registry.jobs.retries import RetryWithVersion
 from trimast.master.registry.jobs.submission import JobAction
 from trimast.master.registry.pool_records import Stage
 from trimast.master.registry.records import Drain
+from trimast.master.registry.restore import begin_restored_cluster
+from trimast.master.registry.snapshot import capture
+from trimast.master.server.registry_codec import SnapshotDecoder, snapshot_chunks
 from trimast.master.views.attempts import attempt_rows
 from trimast.model.agent_link import CheckpointCopied, CopyCheckpoint, LinkId, StopAnnounced
 from trimast.model.attributes import Attribute
@@ -225,7 +228,47 @@ def test_a_retry_of_the_job_resumes(action: str) -> None:
     assert training.resumptions()["job.0.0"] == (None, "no earlier attempt has run")
 
 
-def test_an_agent_with_the_only_checkpoint_of_a_failed_job_is_not_forgotten() -> None:
+def test_newer_jobs_do_not_displace_a_cancelled_job(monkeypatch: pytest.MonkeyPatch) -> None:
+    keep_few_jobs(monkeypatch, listed=0, past=5)
+    training = Training(A1)
+    training.order(JOB, JobAction.CANCEL)
+    training.work()
+    await_eviction(training)
+    training.collect_garbage()
+    assert training.needs_on(A1), "the agent has deleted the checkpoint"
+    training.order(JOB, JobAction.RETRY)
+    training.work(2)
+    training.exit("job.0.1")
+    assert training.resumptions()["job.0.1"] == (0, "")
+
+
+@pytest.mark.parametrize("has_run", [True, False])
+def test_the_first_attempt_after_a_restore_says_that_it_may_lack_work(has_run: bool) -> None:
+    training = Training()
+    if has_run:
+        training.connect(A1)
+        training.work(2)
+        training.exit("job.0.0")
+    decoder = SnapshotDecoder()
+    for chunk in snapshot_chunks(begin_restored_cluster(capture(training.registry), 50_000)):
+        decoder.take(chunk)
+    training.registry = decoder.state
+    training.fail_over()
+    training.connect(A1)
+    if has_run:
+        training.order(JOB, JobAction.RETRY)
+    training.work(2)
+    training.stop()
+    assert training.finish() == [(50, "")]
+    source, note = training.resumptions()["job.0.50"]
+    assert source == (0 if has_run else None)
+    assert "the cluster was restored" in note
+
+
+def test_an_agent_with_the_only_checkpoint_of_a_failed_job_is_not_forgotten(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("trimast.master.registry.agents.UNREACHABLE_MAX", 0)
     training = Training(A1)
     training.connect(A2)
     training.exit("job.0.0")
@@ -366,6 +409,26 @@ def test_a_gang_that_tolerates_a_failed_instance_keeps_making_progress() -> None
         training.work(2)
     training.exit("job.0.2")
     assert training.resumptions()["job.0.2"] == (1, "")
+
+
+@pytest.mark.parametrize("is_drained", [False, True])
+def test_a_retry_of_a_gang_resumes_from_the_last_attempt_of_all_instances(is_drained: bool) -> None:
+    training = Training(A1, A2, gang=True, count=3, max_failed=1)
+    training.exit("job.2.0")
+    for _ in range(2):
+        training.stop()
+        training.work(2)
+    training.exit("job.0.2")
+    training.work()
+    if is_drained:
+        training.connect(A3)
+        training.decide(DrainAgent(A1, Drain(0)))
+        training.work(5)
+        assert not count_only_on(training.registry, A1)
+        training.cut_power(A1)
+    training.order(JOB, JobAction.RETRY)
+    note = "another instance of the gang lacks its checkpoint of attempt 2"
+    assert training.finish() == [(0, note), (0, note), (0, "")]
 
 
 def test_an_older_agent_gets_no_job_with_checkpoints() -> None:
