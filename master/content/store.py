@@ -64,8 +64,8 @@ class ContentBudget:
 
 
 UNUSED_MAX_S: Final = 3600.0
-"""How long a file is kept that no unfinished job needs, unless a job with it has failed. Its
-job may still be submitted or retried.
+"""The retention time of a file that no unfinished or failed job needs. A job with this file
+may still be submitted or retried.
 """
 SUBMITTED_WITHIN_S: Final = 60.0
 """How long a new file is protected from eviction while its job has not been submitted."""

@@ -534,7 +534,7 @@ class Dialer:
             self.drop(peer)
 
     def forget_address(self, peer: str) -> None:
-        """Undo `redirect` for a peer that is no contact any more."""
+        """Undo `redirect` for a peer that is no longer a contact."""
         self._announced.pop(peer, None)
 
     def drop(self, peer: str) -> None:

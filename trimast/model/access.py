@@ -348,7 +348,7 @@ class TemplateTerms(Value):
 
     @property
     def names(self) -> list[str]:
-        """Those of `addresses` that have a DNS name."""
+        """The entries of `addresses` that have a DNS name."""
         return [address for address in self.addresses if address_in(host_in(address)) is None]
 
     def is_allowed_from(self, peer: str) -> bool:
