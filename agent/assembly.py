@@ -340,6 +340,7 @@ class RunningAgent:
             room=InputRoom(self._disk, self._free_caches),
             checkpoints=self._checkpoints.downloader,
         )
+        self._disk.watch_launcher(self._containerizer.link, self._reserve)
         registry.register(LauncherMetrics(self._containerizer.link))
         self._usage = UsageMetrics(self._has_cgroups)
         registry.register(self._usage)

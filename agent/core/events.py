@@ -179,8 +179,8 @@ class ProcessExited(Value):
     Attributes:
         memory: Set if the kernel killed a process for exceeding the memory limit.
         last_output_line: The last line of stdout, if a job's task has failed with an empty stderr.
-        was_disk_full: True if its writes may have failed because another user had filled the disk.
-        may_have_partial_files: True if it may also have changed its sandbox during that time.
+        is_excused: True if it is not to be charged, because the disk was full while it ran.
+        may_have_partial_files: True if it may have written while the disk was full.
     """
 
     key: TaskKey
@@ -190,7 +190,7 @@ class ProcessExited(Value):
     memory: MemoryExceeded | None = None
     summary: RunSummary = NO_SUMMARY
     last_output_line: str = ""
-    was_disk_full: bool = False
+    is_excused: bool = False
     may_have_partial_files: bool = False
 
 

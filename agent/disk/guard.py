@@ -16,9 +16,11 @@ from trimast.agent.core.effects import StartProcess
 from trimast.agent.core.tasks.task import OverDisk, Phase
 from trimast.agent.disk.accounts import DiskAccounts, Sources
 from trimast.agent.disk.ballast import PIECES, Ballast
+from trimast.agent.disk.failed_writes import FailedWrites, find_finished_launch
 from trimast.agent.disk.kernel_quotas import can_limit_growth
-from trimast.agent.disk.shares import BYTES, NOBODY, Account, SharePolicy, Stage
-from trimast.agent.disk.victims import Victims, find_finished_launch
+from trimast.agent.disk.shares import BYTES, FILES, NOBODY, Account, SharePolicy, Stage
+from trimast.agent.launcher.messages import Shortage, ShortageReport
+from trimast.agent.runtime.launcher_link import LauncherLink
 from trimast.agent.sandbox.collector.collector import read_disk
 from trimast.agent.sandbox.contents import Size
 from trimast.agent.sandbox.disk_usage import DiskLimits
@@ -35,8 +37,11 @@ MEASURE_WAIT_S: Final = 1.0
 """After this time, a review continues with the earlier sizes of the users who take longer."""
 OVERFLOW_S: Final = 2.0
 """How long the disk is assumed to have been full when input reports that it has run out of room."""
+FLOORS_PER_RESERVE: Final = 64
+"""Writes are assumed to fail once less than this part of the reserve is left."""
 CLEANUP_FILE_BYTES_MAX: Final = 64 * 1024
 """The file size limit for tasks of a user who exceeds their share. It permits some output."""
+_WRITING_PHASES: Final = (Phase.STARTING, Phase.RECOVERING, Phase.RUNNING)
 _UNMEASURABLE: Final = (
     "The sandbox cannot be measured, so it counts as over its disk limit; create fewer files, or"
     " nest them less deeply"
@@ -89,7 +94,9 @@ class DiskGuard:
         self._is_stopping = False
         self._held_events: list[ev.AgentEvent] = []
         self._cleanup_reasons: dict[LaunchId, str] = {}
-        self._victims = Victims(sources.sandboxes.find)
+        self._failed_writes = FailedWrites(sources.sandboxes.find)
+        self._launcher: LauncherLink | None = None
+        self._floor = Size()
         self._had_room_s = 0.0
         """When writes were last seen to be possible, on the wall clock that stamps files."""
         self._lacks_quotas = False
@@ -99,6 +106,12 @@ class DiskGuard:
             "Tasks killed because their sandbox exceeded its disk limit.",
             registry=registry,
         )
+
+    def watch_launcher(self, launcher: LauncherLink, reserve: Size) -> None:
+        """Learn when the disk is full. Unlike shares, that also works without certificates."""
+        self._launcher = launcher
+        self._floor = Size(*(amount // FLOORS_PER_RESERVE for amount in reserve))
+        launcher.watch_disk(self._floor, self._on_shortage)
 
     def report(self) -> DiskUse:
         """Return the use of the disk at the last review."""
@@ -131,8 +144,11 @@ class DiskGuard:
     async def record_overflow(self, user: str) -> None:
         """Excuse the tasks of others after a user's input has filled the disk for a moment."""
         if self._reserve.bytes and self._find_exhausted_unit() is None:
-            owners = set(map(self._sandboxes.owner_at, self._sandboxes.live().values()))
-            self._add_victims(owners - {user}, BYTES, time.time() - OVERFLOW_S)
+            shortage = Shortage(time.time() - OVERFLOW_S, lacks_inodes=False)
+            for launch in self._list_writers():
+                if self._sandboxes.owner_of_launch(*launch) != user:
+                    self._failed_writes.assign_blame(launch, is_innocent=True)
+                    self._on_shortage(ShortageReport(launch, shortage))
         await self.review()
 
     def admit(self, order: StartProcess) -> int | None:
@@ -172,7 +188,7 @@ class DiskGuard:
             reason = self._cleanup_reasons.pop(launch, "")
             if reason and is_failure:
                 self._stop(launch, reason)
-            needs_review |= launch in self._victims or self._find_exhausted_unit() is not None
+            needs_review |= launch in self._failed_writes or self._find_exhausted_unit() is not None
         if self._held_events or needs_review:
             self._held_events.append(event)
         else:
@@ -188,14 +204,14 @@ class DiskGuard:
         while True:
             if self._find_exhausted_unit() is None:
                 self._had_room_s = time.time()
-                await self._victims.find_writers()
+                await self._clear_shortages()
             if self._held_events or loop.time() >= self._due_s or self._has_changed():
                 await self.review()
             if self._held_events and self._has_changed():
                 await self.review()  # The disk has filled up during the first one.
             for _ in range(len(self._held_events)):  # Later ones need the next review.
                 # The event stays in the list meanwhile, so that no later one overtakes it.
-                event = await self._victims.excuse(self._held_events[0])
+                event = await self._failed_writes.amend(self._held_events[0])
                 del self._held_events[0]
                 self._submit(event)
             self._is_idle = not self._state.tasks
@@ -239,8 +255,7 @@ class DiskGuard:
             if self._accounts.is_complete:
                 self._enforce_shares(accounts, free)
             if (unit := self._find_exhausted_unit()) is not None:
-                users = self._policy.find_victims(accounts, unit, self._accounts.outdated_users)
-                self._add_victims(users, unit, self._had_room_s)
+                self._assign_blame(accounts, unit)
             self._report = self._make_report(accounts)
             restrictions = self._policy.restrictions.values()
             self._is_stopping = any(restriction.to_stop for restriction in restrictions)
@@ -262,18 +277,44 @@ class DiskGuard:
         self._lacks_quotas = lacks_quotas
 
     def _find_exhausted_unit(self) -> int | None:
-        if not self._reserve.bytes:
-            return None
-        return self._policy.find_exhausted_unit(self.read_room())
+        """Return `FILES` or `BYTES` if so little of it is left that writes fail."""
+        room = self.read_room()
+        return next((unit for unit in (FILES, BYTES) if room[unit] < self._floor[unit]), None)
 
-    def _add_victims(self, users: Collection[str], unit: int, full_since_s: float) -> None:
-        for task in self._state.tasks.values():
-            launch = LaunchId(task.key, task.fence)
-            can_write = task.phase in (Phase.STARTING, Phase.RUNNING)
-            if can_write and self._sandboxes.owner_of_launch(*launch) in users:
-                # A file that could not be created leaves no trace, and volumes are not searched.
-                is_traceable = unit == BYTES and not task.metadata.volume_ids
-                self._victims.add(launch, full_since_s, is_traceable=is_traceable)
+    def _list_writers(self) -> list[LaunchId]:
+        return [
+            LaunchId(task.key, task.fence)
+            for task in self._state.tasks.values()
+            if task.key.framework_id == JOBS and task.phase in _WRITING_PHASES
+        ]
+
+    def _assign_blame(self, accounts: dict[str, Account], unit: int) -> None:
+        victims: Collection[str] = ()
+        if self._reserve.bytes:
+            victims = self._policy.find_victims(accounts, unit, self._accounts.outdated_users)
+        # A launcher of an earlier release outlives the upgrade of its agent.
+        is_watched = self._launcher is not None and self._launcher.watches_disk
+        shortage = Shortage(self._had_room_s, lacks_inodes=unit == FILES)
+        for launch in self._list_writers():
+            is_innocent = self._sandboxes.owner_of_launch(*launch) in victims
+            self._failed_writes.assign_blame(launch, is_innocent=is_innocent)
+            if not is_watched:
+                self._on_shortage(ShortageReport(launch, shortage))
+
+    def _on_shortage(self, report: ShortageReport) -> None:
+        launch = report.launch
+        task = self._state.tasks.get(launch.key)
+        # A cleanup starts on a full disk, and must be able to succeed there.
+        if task is None or task.fence != launch.fence or launch in self._cleanup_reasons:
+            return
+        # A file that could not be created leaves no trace, and volumes are not searched.
+        is_traceable = not (report.shortage.lacks_inodes or task.metadata.volume_ids)
+        self._failed_writes.add(launch, report.shortage.since_s, is_traceable=is_traceable)
+
+    async def _clear_shortages(self) -> None:
+        for order in await self._failed_writes.find_unharmed():
+            if self._launcher is not None and self._launcher.watches_disk:
+                self._launcher.send(order)
 
     def _enforce_shares(self, accounts: dict[str, Account], free: Size) -> None:
         previous = self._policy.restrictions

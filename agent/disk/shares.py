@@ -26,7 +26,6 @@ _MARGIN_MAX: Final = 16
 _SHARE_MIN: Final = 1 / 4
 _USER_GROWTH_MAX: Final = 1 / 16
 _TASK_GROWTH_MAX: Final = 1 / 64
-_EXHAUSTED: Final = 1 / 64
 
 
 @dataclass(frozen=True, slots=True)
@@ -165,13 +164,6 @@ class SharePolicy:
         self.restrictions = restrictions
         if not self.is_tight(free):
             self._totals_with_room = {user: account.total for user, account in accounts.items()}
-
-    def find_exhausted_unit(self, room: Size) -> int | None:
-        """Return `FILES` or `BYTES` if so little of it is left that writes fail."""
-        for unit in (FILES, BYTES):
-            if room[unit] < _EXHAUSTED * self._reserve[unit]:
-                return unit
-        return None
 
     def find_victims(
         self, accounts: Mapping[str, Account], unit: int, outdated: Collection[str]

@@ -7,6 +7,7 @@ name of the copy, and the intact records remain in use.
 """
 
 import os
+import sys
 from typing import Final
 
 from trimast.agent.launcher.journal_format import (
@@ -17,7 +18,7 @@ from trimast.agent.launcher.journal_format import (
 )
 from trimast.agent.launcher.json_codec import DecodeError, Decoder, encode
 from trimast.agent.launcher.launch import Launch
-from trimast.agent.launcher.messages import NO_TOTALS, LaunchPhase, Totals
+from trimast.agent.launcher.messages import NO_TOTALS, LaunchPhase, Shortage, Totals
 from trimast.model.ids import LaunchId
 from trimast.model.jobs.start_error import StartError
 from trimast.model.value import Value
@@ -39,6 +40,7 @@ class LaunchStarted(Value, tag=True):
     launcher: str
     has_new_cgroup: bool = False
     survives_oom: bool = False
+    shortage: Shortage | None = None
 
 
 class LaunchSignalled(Value, tag=True):
@@ -56,6 +58,7 @@ class LaunchEnded(Value, tag=True):
     totals: Totals = NO_TOTALS
     errno: int | None = None
     start_error: StartError | None = None
+    shortage: Shortage | None = None
 
     def __post_init__(self) -> None:
         if self.phase not in _FINAL_PHASES:
@@ -82,6 +85,7 @@ def started_record(launch: Launch) -> Record:
         launcher=launch.launcher,
         has_new_cgroup=launch.has_new_cgroup,
         survives_oom=launch.survives_oom,
+        shortage=launch.shortage,
     )
 
 
@@ -120,6 +124,7 @@ def ended_record(launch: Launch) -> Record:
         totals=launch.totals,
         errno=launch.errno,
         start_error=launch.start_error,
+        shortage=launch.shortage,
     )
 
 
@@ -172,13 +177,20 @@ class Journal:
             os.fdatasync(self._file)
             self._has_unsynced_exits = False
 
+    def read_free_space(self) -> tuple[int, int]:
+        """Return the bytes and the inodes that tasks can still use on the journal's disk."""
+        disk = os.fstatvfs(self._file)
+        # A file system without a fixed number of inodes reports a total of 0.
+        free_inodes = disk.f_favail if disk.f_files else sys.maxsize
+        return disk.f_bavail * disk.f_frsize, free_inodes
+
     def shrink(self, launches: dict[LaunchId, Launch]) -> None:
         """Compact the journal if it has grown too large."""
         if self._bytes > self._limit and free_bytes(self._path) > 2 * self._bytes:
             self.rewrite(launches)
 
     def rewrite(self, launches: dict[LaunchId, Launch]) -> None:
-        records = [record for launch in launches.values() for record in _records_of(launch)]
+        records = [record for launch in launches.values() for record in records_of(launch)]
         new_path = f"{self._path}.new"
         if os.path.exists(new_path):
             os.unlink(new_path)
@@ -223,7 +235,7 @@ _FLAGS: Final = os.O_RDWR | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC
 _FINAL_PHASES: Final = {LaunchPhase.ENDED, LaunchPhase.FAILED, LaunchPhase.VANISHED}
 
 
-def _records_of(launch: Launch) -> list[Record]:
+def records_of(launch: Launch) -> list[Record]:
     records: list[Record] = []
     if launch.pid or launch.is_live:
         records.append(started_record(launch))
@@ -248,6 +260,7 @@ def _replay_record(launches: dict[LaunchId, Launch], record: Record) -> None:
                 launcher=launcher,
                 has_new_cgroup=record.has_new_cgroup,
                 survives_oom=record.survives_oom,
+                shortage=record.shortage,
             )
         case LaunchSignalled():
             if record.launch in launches:
@@ -262,6 +275,7 @@ def _replay_record(launches: dict[LaunchId, Launch], record: Record) -> None:
             launch.exit_code = record.exit_code
             launch.signal = record.signal
             launch.totals = record.totals
+            launch.shortage = record.shortage
         case LaunchForgotten():
             launches.pop(record.launch, None)
 

@@ -6,7 +6,14 @@ from dataclasses import dataclass, field
 from signal import SIGKILL
 from typing import Final, NamedTuple
 
-from trimast.agent.launcher.messages import NO_TOTALS, LaunchPhase, StartTask, TaskReport, Totals
+from trimast.agent.launcher.messages import (
+    NO_TOTALS,
+    LaunchPhase,
+    Shortage,
+    StartTask,
+    TaskReport,
+    Totals,
+)
 from trimast.agent.launcher.processes import open_if_same, process_facts
 from trimast.model.ids import JOBS, LaunchId
 from trimast.model.jobs.start_error import StartError
@@ -81,6 +88,7 @@ class Launch:
         errors: The pipe on which a failed start reports its error, or -1 once it is closed.
         order: The order that started it, or None if an earlier launcher did. It is not recorded,
             because its environment may contain secrets.
+        shortage: Set if its writes may have failed because the disk was full.
     """
 
     name: LaunchId
@@ -109,6 +117,7 @@ class Launch:
     errors: int = -1
     order: StartTask | None = field(default=None, compare=False, repr=False)
     start_error: StartError | None = None
+    shortage: Shortage | None = None
 
     @property
     def is_live(self) -> bool:

@@ -99,13 +99,31 @@ class Totals(Value):
 NO_TOTALS: Final = Totals()
 
 
+class Shortage(Value):
+    """A time in which the disk was full; see `disk_monitor.py`.
+
+    Attributes:
+        since_s: The Unix time at which the disk last had room before, or 0 if that is unknown.
+    """
+
+    since_s: float
+    lacks_inodes: bool
+
+
 # Orders, from the agent.
 
 
 class Hello(Value, tag=True):
-    """The first message of every connection."""
+    """The first message of every connection.
+
+    Attributes:
+        free_bytes_min, free_inodes_min: The disk is full below these amounts. With 0 bytes, the
+            launcher sends no `ShortageReport`, which agents before 1.2 cannot read.
+    """
 
     version: int = VERSION
+    free_bytes_min: int = 0
+    free_inodes_min: int = 0
 
 
 class StartTask(Value, tag=True):
@@ -201,6 +219,17 @@ class ResizeTask(Value, tag=True):
     bounds: Bounds
 
 
+class ClearShortage(Value, tag=True):
+    """Forget a shortage, since the task had written nothing when the disk had room again.
+
+    Attributes:
+        searched_s: The Unix time at which the search of its sandbox began.
+    """
+
+    launch: LaunchId
+    searched_s: float
+
+
 class StartExec(Value, tag=True):
     """Run a command in a task's cgroup, namespaces and sandbox.
 
@@ -257,6 +286,7 @@ Order = (
     | SignalTask
     | PauseTask
     | ResizeTask
+    | ClearShortage
     | StartExec
     | SignalExec
     | GetUsage
@@ -285,6 +315,13 @@ TerminalMessage = TerminalInput | TerminalResize
 # Reports, from the launcher.
 
 
+class ShortageReport(Value, tag=True):
+    """The disk was full while a task of a job ran. This precedes the report of its exit."""
+
+    launch: LaunchId
+    shortage: Shortage
+
+
 class Greeting(Value, tag=True):
     """The response to `Hello`.
 
@@ -294,6 +331,7 @@ class Greeting(Value, tag=True):
         isolation_reason: Why cgroups are unavailable, if `isolation` is PROCESS.
         can_close_devices: True if the launcher can deny tasks access to devices.
         can_mount: True if the launcher obeys `StartTask.read_only`.
+        shortages: Those that are not cleared, or None if the launcher is older than 1.2.
     """
 
     version: int
@@ -303,6 +341,7 @@ class Greeting(Value, tag=True):
     isolation_reason: str = ""
     can_close_devices: bool = False
     can_mount: bool = False
+    shortages: tuple[ShortageReport, ...] | None = None
 
 
 class TaskReport(Value, tag=True):
@@ -359,4 +398,4 @@ class UsageReport(Value, tag=True):
     launches: tuple[tuple[LaunchId, Usage], ...]
 
 
-Report = Greeting | TaskReport | ExecReport | TaskList | UsageReport
+Report = Greeting | TaskReport | ExecReport | TaskList | UsageReport | ShortageReport

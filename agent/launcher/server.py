@@ -12,6 +12,7 @@ from itertools import takewhile
 from typing import Final, assert_never
 
 from trimast.agent.launcher import messages as msg
+from trimast.agent.launcher.disk_monitor import DiskMonitor
 from trimast.agent.launcher.exec import ExecProcess, ExecProcesses
 from trimast.agent.launcher.fork import BATCH_MAX
 from trimast.agent.launcher.journal import Journal
@@ -51,6 +52,7 @@ class Launcher:
         self._selector = selectors.DefaultSelector()
         self._supervisor = Supervisor(journal, cgroups, self._selector, self._send)
         self._execs = ExecProcesses(cgroups.enter, self._selector, self._send)
+        self._disk = DiskMonitor(journal, self._send)
         self._agent: AgentConnection | None = None
         self._to_start: list[msg.StartTask] = []
         self._prefetched = PrefetchQueues()
@@ -79,10 +81,14 @@ class Launcher:
                 elif key.data is self._agent:
                     self._receive(mask)
             self._start_batch()
+            self._disk.check()
             self._supervisor.check_running()
             self._supervisor.kill_leftovers()
             while ended := self._supervisor.read_exits():  # Repeat for failed starts.
+                self._disk.repeat_marks(ended)
                 self._start_successors(ended)
+            if not self._supervisor.live:
+                self._disk.pause()
             self._journal.shrink(self._supervisor.launches)
             self._send_due(seen_s)
             self._flush()
@@ -102,14 +108,14 @@ class Launcher:
         return self._is_detached or now_s - self._disconnected_since_s >= self._idle_s
 
     def _wait_s(self) -> float | None:
-        wait_s = self._wait_without_checks_s()
-        check_s = self._supervisor.next_check_s
-        if check_s is None:
-            return wait_s
-        left_s = check_s - time.monotonic()
-        if wait_s is not None:
-            left_s = min(left_s, wait_s)
-        return max(0.0, left_s)
+        checks_s = [self._supervisor.next_check_s]
+        if self._supervisor.live:
+            checks_s.append(self._disk.due_s)
+        now_s = time.monotonic()
+        waits_s = [max(0.0, check_s - now_s) for check_s in checks_s if check_s is not None]
+        if (wait_s := self._wait_without_checks_s()) is not None:
+            waits_s.append(wait_s)
+        return min(waits_s, default=None)
 
     def _wait_without_checks_s(self) -> float | None:
         if self._to_start:
@@ -191,7 +197,7 @@ class Launcher:
         match order:
             case msg.Hello():
                 log("agent_connected", version=order.version)
-                self._greet()
+                self._greet(order)
             case msg.StartTask():
                 self._accept_start(order)
             case msg.CancelStart():
@@ -204,6 +210,8 @@ class Launcher:
                 self._supervisor.pause(order.launch, order.paused)
             case msg.ResizeTask():
                 self._supervisor.resize(order.launch, order.bounds)
+            case msg.ClearShortage():
+                self._disk.clear(order)
             case msg.StartExec():
                 assert self._agent is not None
                 launch = self._supervisor.launches.get(order.launch)
@@ -229,7 +237,7 @@ class Launcher:
             case _:
                 assert_never(order)
 
-    def _greet(self) -> None:
+    def _greet(self, hello: msg.Hello) -> None:
         assert self._agent is not None
         self._agent.is_greeted = True
         self._outbox = Outbox()  # The agent expects the greeting first, then queries its tasks.
@@ -243,6 +251,7 @@ class Launcher:
                 isolation_reason=self._cgroups.reason,
                 can_close_devices=self._can_close_devices,
                 can_mount=self._supervisor.can_mount,
+                shortages=self._disk.subscribe(hello),
             )
         )
 

@@ -66,6 +66,7 @@ class LauncherLink:
         isolation_reason: The reason why `isolation` is only PROCESS, if it is.
         can_close_devices: Whether the launcher can deny tasks access to devices.
         can_mount: Whether the launcher can make directories read-only for a task.
+        watches_disk: Whether the launcher reports shortages. One from before 1.2 does not.
     """
 
     def __init__(
@@ -81,6 +82,9 @@ class LauncherLink:
         self.isolation_reason = ""
         self.can_close_devices = False
         self.can_mount = False
+        self._hello = msg.Hello()
+        self._on_shortage: Callable[[msg.ShortageReport], None] = lambda _report: None
+        self.watches_disk = False
         self._cgroups_root = cgroups_root
         self.pid = 0
         self.starts = 0
@@ -94,6 +98,13 @@ class LauncherLink:
         self._keepers: dict[int, int] = {}
         """The pidfd of each keeper (the parent process of a launcher), by pid."""
         self._has_responded = asyncio.Event()
+
+    def watch_disk(
+        self, floor: tuple[int, int], on_shortage: Callable[[msg.ShortageReport], None]
+    ) -> None:
+        """Ask for reports when fewer bytes or inodes are free. Call this before `open`."""
+        self._hello = msg.Hello(msg.VERSION, *floor)
+        self._on_shortage = on_shortage
 
     async def open(self) -> None:
         """Connect to the launcher, starting one if necessary. Raises LauncherUnusable."""
@@ -167,7 +178,10 @@ class LauncherLink:
             while data := await reader.read(_READ_BYTES):
                 self._has_responded.set()
                 for report in messages.feed(data):
-                    self._on_report(report)
+                    if isinstance(report, msg.ShortageReport):
+                        self._on_shortage(report)
+                    else:
+                        self._on_report(report)
         except (OSError, msg.BadMessage) as error:
             return str(error)
         return "it has exited"
@@ -208,7 +222,7 @@ class LauncherLink:
         finally:
             os.close(directory)
         try:
-            writer.write(to_frame(msg.Hello()))
+            writer.write(to_frame(self._hello))
             async with asyncio.timeout(RESPONSE_TIMEOUT_S):
                 messages = FrameReader(REPORTS)
                 first: list[msg.Report] = []
@@ -221,6 +235,9 @@ class LauncherLink:
             if not isinstance(greeting, msg.Greeting):
                 raise msg.BadMessage(f"the launcher's first message is {first[0]}")
             self._on_greeting(greeting)
+            for report in (*(greeting.shortages or ()), *first[1:]):
+                if isinstance(report, msg.ShortageReport):  # `on_open` queries everything else.
+                    self._on_shortage(report)
         except BaseException:
             writer.close()
             raise
@@ -238,6 +255,7 @@ class LauncherLink:
         self.isolation_reason = greeting.isolation_reason
         self.can_close_devices = greeting.can_close_devices
         self.can_mount = greeting.can_mount
+        self.watches_disk = greeting.shortages is not None
         for damage in greeting.damage:
             log.error("launcher_record_damaged", kept=damage)
 

@@ -13,7 +13,7 @@ import tarfile
 import tempfile
 import zipfile
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing
+from contextlib import AbstractContextManager, closing, contextmanager
 from functools import partial
 from pathlib import Path
 from random import Random
@@ -285,38 +285,74 @@ def test_a_sample_of_greedy_jobs_costs_another_user_nothing(scene: Scene) -> Non
     check_ways(scene, ["volume-files", "archive-deep", "tmp-wide"], Random(0))
 
 
-def test_tasks_whose_writes_fail_during_a_burst_run_again(scene: Scene) -> None:
+@contextmanager
+def pause_agent(scene: Scene) -> Iterator[None]:
+    agent = scene.cluster.pid(scene.cluster.machines[1], "agent")
+    os.kill(agent, signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        os.kill(agent, signal.SIGCONT)
+
+
+@contextmanager
+def restart_agent(scene: Scene) -> Iterator[None]:
+    scene.cluster.kill(scene.cluster.machines[1], "agent")
+    yield
+    scene.cluster.revive(scene.cluster.machines[1], "agent")
+
+
+def wait_for_marker(path: Path) -> str:
+    return f"until [ -e {path} ]; do sleep 0.02; done"
+
+
+@pytest.mark.parametrize(
+    ("absence", "is_deleted"), [(pause_agent, False), (pause_agent, True), (restart_agent, True)]
+)
+def test_tasks_whose_writes_fail_during_a_burst_run_again(
+    scene: Scene, absence: Callable[[Scene], AbstractContextManager[None]], is_deleted: bool
+) -> None:
     markers = scene.markers
     steps = {"fails": "echo whole", "ignores": "echo whole; true", "computes": "true"}
     names = {}
     for kind, step in steps.items():
-        wait = f"touch {markers}/{kind}; until [ -e {markers}/full ]; do sleep 0.02; done"
+        wait = f"touch {markers}/{kind}; {wait_for_marker(markers / 'full')}"
         names[kind] = scene.submit(MODEST, f"trap 'rm {markers}/{kind}' EXIT; {wait}; {step}")
     assert eventually(lambda: all((markers / kind).exists() for kind in steps))
-    wait = f"touch {markers}/ready; until [ -e {markers}/go ]; do sleep 0.02; done"
-    fill = f"head -c {DISK_MIB}M /dev/zero > data; touch {markers}/full; exec sleep 600"
-    greedy = scene.submit(GREEDY, f"sleep 0.5; {wait}; {fill}")
+    wait = f"touch {markers}/ready; {wait_for_marker(markers / 'go')}"
+    fill = f"head -c {DISK_MIB}M /dev/zero > data; touch {markers}/full"
+    delete = f"{wait_for_marker(markers / 'delete')}; rm data {markers}/ready; exec sleep 600"
+    greedy = scene.submit(GREEDY, f"sleep 0.5; {wait}; {fill}; {delete}")
     assert eventually((markers / "ready").exists)
 
-    # Pausing the agent makes the writer faster than every measurement.
-    agent = scene.cluster.pid(scene.cluster.machines[1], "agent")
-    os.kill(agent, signal.SIGSTOP)
-    try:
+    # Without the agent, the writer is faster than every measurement.
+    with absence(scene):
         (markers / "go").touch()
         assert eventually(lambda: not any((markers / kind).exists() for kind in steps))
-    finally:
-        os.kill(agent, signal.SIGCONT)
+        if is_deleted:
+            (markers / "delete").touch()
+            assert eventually(lambda: not (markers / "ready").exists())
 
     for kind, name in names.items():
         scene.wait(MODEST, name)
         assert scene.show(MODEST, name)["job"]["state"] == "done"
         attempts = scene.cluster.run("job", "attempts", name, "--json", user=MODEST)
-        assert ("another user had filled" in attempts) == (kind != "computes")
+        assert ("disk was full" in attempts) == (kind != "computes")
         if kind != "computes":
             assert scene.cluster.run("logs", name, user=MODEST).strip() == "whole"
-    scene.wait(GREEDY, greedy)
-    assert scene.show(GREEDY, greedy)["job"]["state"] == "failed"
+    if not is_deleted:
+        scene.wait(GREEDY, greedy)
+        assert scene.show(GREEDY, greedy)["job"]["state"] == "failed"
     assert eventually(lambda: "none on 1 shared agent" in scene.cluster.run("status", user=MODEST))
+
+
+def test_a_task_that_hides_its_own_burst_neither_succeeds_nor_repeats_forever(scene: Scene) -> None:
+    fill = f"head -c {DISK_MIB}M /dev/zero > data"
+    name = scene.submit(GREEDY, f"{fill}; echo whole; sleep 0.1; rm data")
+    scene.wait(GREEDY, name)
+    details = scene.show(GREEDY, name)
+    assert details["job"]["state"] == "failed"
+    assert "disk" in details["failures"][0]["message"]
 
 
 def copy_large_input(scene: Scene, _random: Random) -> str:

@@ -83,8 +83,8 @@ def on_process_exited(state: AgentState, event: ProcessExited, stamps: Stamps) -
         may_have_partial_files=event.may_have_partial_files,
     )
     has_exited_by_itself = task.kill is None and task.over_disk is None and event.memory is None
-    if event.was_disk_full and has_exited_by_itself:
-        message += ", but another user had filled the agent's disk, so its writes may have failed"
+    if event.is_excused and has_exited_by_itself:
+        message += _DISK_WAS_FULL
         end = replace(
             end,
             state=TaskState.LOST,
@@ -93,6 +93,14 @@ def on_process_exited(state: AgentState, event: ProcessExited, stamps: Stamps) -
             exit_code=None,
             signal=None,
             may_have_partial_files=True,
+        )
+    elif event.may_have_partial_files and end.state is TaskState.FINISHED:
+        end = replace(
+            end,
+            state=TaskState.FAILED,
+            reason=StatusReason.CONTAINER_LIMITATION_DISK,
+            message=f"{message}{_DISK_WAS_FULL}; write less, or free space on the agent",
+            exit_code=None,
         )
     return conclude(state, stamps, task, end)
 
@@ -158,6 +166,7 @@ def on_process_missing(
     return finish_task(state, stamps, task, task_state, reason=reason, message=message)
 
 
+_DISK_WAS_FULL: Final = ", but the agent's disk was full, so its writes may have failed"
 _VANISH_MESSAGES: Final = {
     VanishReason.LAUNCHER_DIED: (
         "The task has exited, but its exit status is unknown because its launcher crashed"

@@ -138,7 +138,7 @@ class Exit(Value):
     """The contents of the terminal report about a process that has exited.
 
     Attributes:
-        may_have_partial_files: True if another user's full disk may have cut its files short.
+        may_have_partial_files: True if a full disk may have cut its files short.
     """
 
     state: TaskState

@@ -28,7 +28,7 @@ from trimast.model.task_lifecycle import TaskState
 HELD_ROUNDS: Final = 25
 """How much longer RUNNING is held, so that a short task needs one report despite its upload."""
 _OVER_DISK: Final = TakenCheckpoint(error="the attempt has used too much disk space")
-_DISK_FULL: Final = TakenCheckpoint(error="another user had filled the agent's disk")
+_DISK_FULL: Final = TakenCheckpoint(error="the agent's disk was full")
 
 
 def conclude(state: AgentState, stamps: Stamps, task: Task, end: Exit) -> list[AgentEffect]:

@@ -28,6 +28,7 @@ def test_the_greeting_has_version_and_pid(rig: Rig) -> None:
     greeting = rig.connect()
     assert isinstance(greeting.pop("can_mount"), bool)  # It depends on the privileges.
     assert greeting == {
+        "shortages": [],
         "type": "Greeting",
         "version": 1,
         "pid": rig.process.pid,

@@ -61,6 +61,8 @@ MESSAGES: list[Message] = [
     msg.UsageReport(5.0, ((LAUNCH, Usage(1.5, 0.5, 0.25, 100, None, 200, 300, 3)),)),
     msg.TerminalInput(b"\0\xff"),
     msg.TerminalResize(24, 80),
+    msg.ShortageReport(LAUNCH, msg.Shortage(5.0, True)),
+    msg.ClearShortage(LAUNCH, 6.0),
 ]
 STORED = [
     LaunchStarted(LAUNCH, 11, 1, "boot", "/box", "g", "5-6"),

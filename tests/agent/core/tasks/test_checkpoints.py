@@ -23,7 +23,7 @@ from trimast.agent.core.records import records_from_bytes, records_to_bytes
 from trimast.agent.core.recovery import recover
 from trimast.agent.core.tasks.task import OverDisk
 from trimast.agent.core.write_ahead import records_of
-from trimast.agent.disk.victims import Victims
+from trimast.agent.disk.failed_writes import FailedWrites
 from trimast.model.agent_link import KillTask, RunTask
 from trimast.model.ids import JOBS, JobName, LaunchId
 from trimast.model.jobs.checkpoints import CheckpointId, CheckpointPlan, TakenCheckpoint
@@ -91,9 +91,10 @@ def test_a_success_a_reboot_and_a_filled_disk_leave_none(events: list[ev.AgentEv
 
 
 def as_victim(events: list[ev.AgentEvent], *, has_written: bool) -> list[ev.AgentEvent]:
-    victims = Victims(lambda _key, _fence: None)
-    victims.add(LaunchId(KEY, 7), 0, is_traceable=not has_written)
-    return [asyncio.run(victims.excuse(event)) for event in events]
+    writes = FailedWrites(lambda _key, _fence: None)
+    writes.add(LaunchId(KEY, 7), 0, is_traceable=not has_written)
+    writes.assign_blame(LaunchId(KEY, 7), is_innocent=True)
+    return [asyncio.run(writes.amend(event)) for event in events]
 
 
 @pytest.mark.parametrize(
@@ -113,7 +114,7 @@ def test_the_victim_of_a_full_disk_leaves_none_and_says_why(
     assert run(agent, *as_victim(events, has_written=has_written)) == []
     summary = last_report(agent, KEY).summary
     assert summary is not None
-    assert summary.checkpoint == TakenCheckpoint(error="another user had filled the agent's disk")
+    assert summary.checkpoint == TakenCheckpoint(error="the agent's disk was full")
 
 
 def test_a_stopped_attempt_that_wrote_nothing_to_the_full_disk_keeps_its_progress() -> None:

@@ -1,0 +1,129 @@
+"""Keeps an attempt whose writes may have failed on a full disk from passing for complete.
+
+See docs/decisions/0144-who-pays-for-a-full-disk.md.
+"""
+
+import asyncio
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from msgspec.structs import replace
+
+from trimast.agent.core import events as ev
+from trimast.agent.launcher.messages import ClearShortage
+from trimast.model.ids import LaunchId, TaskKey
+from trimast.model.jobs.info import InstanceId
+from trimast.process.tree_walk import walk_tree
+
+ENTRIES_MAX: Final = 10_000
+"""A larger sandbox counts as written to, since the reports of other tasks wait for the search."""
+_TIMESTAMP_LAG_S: Final = 0.05
+"""The kernel stamps files with the time of its last tick."""
+UNEXPLAINED_ATTEMPTS_MAX: Final = 2
+"""If nobody is known to have filled the disk, only the first attempts of an instance are repeated
+for free, since it may have done so itself."""
+
+
+@dataclass(slots=True)
+class _Exposure:
+    """What is known about a launch that ran while the disk was full.
+
+    Attributes:
+        since_s: When the disk last had room before, or None if no search of its sandbox is due.
+        is_innocent: Whether another user has filled the disk, or None if that is unknown.
+    """
+
+    since_s: float | None = None
+    has_written: bool = False
+    is_innocent: bool | None = None
+
+
+class FailedWrites:
+    """The launches of jobs whose writes may have failed. A framework judges its tasks by itself."""
+
+    def __init__(self, find_sandbox: Callable[[TaskKey, int], Path | None]) -> None:
+        self._find_sandbox = find_sandbox
+        self._exposures: dict[LaunchId, _Exposure] = {}
+
+    def __contains__(self, launch: LaunchId) -> bool:
+        return launch in self._exposures
+
+    def add(self, launch: LaunchId, since_s: float, *, is_traceable: bool) -> None:
+        """Record that the disk was full while a launch ran.
+
+        Args:
+            since_s: When the disk last had room, on the wall clock.
+            is_traceable: Whether a failed write would show in the times of the sandbox's files.
+        """
+        exposure = self._exposures.setdefault(launch, _Exposure())
+        exposure.has_written |= not is_traceable
+        if exposure.since_s is None or since_s < exposure.since_s:
+            exposure.since_s = since_s
+
+    def assign_blame(self, launch: LaunchId, *, is_innocent: bool) -> None:
+        """Record whether another user has filled the disk. Once is enough to excuse a launch."""
+        exposure = self._exposures.setdefault(launch, _Exposure())
+        exposure.is_innocent = exposure.is_innocent or is_innocent
+
+    async def find_unharmed(self) -> list[ClearShortage]:
+        """Search the sandboxes as soon as the disk has room, since later writes are harmless."""
+        orders = []
+        for launch, exposure in list(self._exposures.items()):
+            if exposure.since_s is None:
+                continue
+            searched_s = time.time()
+            await self._search(launch, exposure)
+            if not exposure.has_written:
+                orders.append(ClearShortage(launch, searched_s))
+        return orders
+
+    async def amend(self, event: ev.AgentEvent) -> ev.AgentEvent:
+        """Return an event, changed if it would charge a victim or accept incomplete results."""
+        launch = find_finished_launch(event)
+        if launch is None or launch not in self:
+            return event
+        exposure = self._exposures[launch]
+        await self._search(launch, exposure)
+        del self._exposures[launch]
+        is_excused = exposure.is_innocent
+        if is_excused is None:
+            is_excused = InstanceId.parse(launch.key.task_id).attempt <= UNEXPLAINED_ATTEMPTS_MAX
+        has_written = exposure.has_written
+        if isinstance(event, ev.StartFailed) and is_excused:
+            return replace(event, is_declined=True)
+        # Many programs ignore a failed write, above all to stdout, and exit with 0.
+        if isinstance(event, ev.ProcessExited) and (has_written or event.exit_code != 0):
+            return replace(event, is_excused=is_excused, may_have_partial_files=has_written)
+        if isinstance(event, ev.ProcessVanished):
+            return replace(event, may_have_partial_files=has_written)
+        return event
+
+    async def _search(self, launch: LaunchId, exposure: _Exposure) -> None:
+        since_s = exposure.since_s
+        exposure.since_s = None
+        sandbox = self._find_sandbox(*launch)
+        if since_s is None or sandbox is None or exposure.has_written:
+            return
+        if await asyncio.to_thread(_has_changed, sandbox, since_s):
+            exposure.has_written = True
+
+
+def find_finished_launch(event: ev.AgentEvent) -> LaunchId | None:
+    """Return the launch of which this is the last event, if any."""
+    if isinstance(event, ev.ProcessExited | ev.ProcessVanished | ev.StartFailed):
+        return LaunchId(event.key, event.fence)
+    return None
+
+
+def _has_changed(sandbox: Path, since_s: float) -> bool:
+    """Return whether a task may have written. Linux stamps a file before it allocates blocks."""
+    try:
+        return any(
+            count > ENTRIES_MAX or entry.info.st_ctime >= since_s - _TIMESTAMP_LAG_S
+            for count, entry in enumerate(walk_tree(sandbox), 1)
+        )
+    except OSError:
+        return True

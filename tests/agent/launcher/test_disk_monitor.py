@@ -1,0 +1,80 @@
+"""No burst of writes fills the disk unnoticed, and the marks outlive agent and launcher."""
+
+import math
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from trimast.agent.launcher.disk_monitor import BYTES_PER_S_MAX, DiskMonitor, FreeSpace
+from trimast.agent.launcher.journal import Journal
+from trimast.agent.launcher.launch import Launch
+from trimast.agent.launcher.messages import ClearShortage, Hello, ShortageReport
+from trimast.model.ids import JOBS, LaunchId, TaskId, TaskKey
+from trimast.model.units import MIB
+
+LAUNCH = LaunchId(TaskKey(JOBS, TaskId("task")), 1)
+ROOMY = Hello(free_bytes_min=1)
+FULL = Hello(free_bytes_min=2**62)
+ROOMS = st.integers(64 * MIB, 10_000 * MIB)
+RATES = st.integers(100 * MIB, BYTES_PER_S_MAX)
+
+
+def is_noticed(*, room: int, size: int, rate: int) -> bool:
+    """Return whether a file that is deleted in the instant of its last write counts as a burst."""
+    space = FreeSpace(BYTES_PER_S_MAX)
+    space.floor = MIB
+    now_s = 1.0
+    while (written := int((now_s - 1) * rate)) < size:
+        if space.update(room - written, now_s):
+            return True
+        now_s = space.due_s
+    return space.update(room, now_s)
+
+
+@given(room=ROOMS, rate=RATES)
+def test_a_file_that_fills_the_disk_is_noticed(room: int, rate: int) -> None:
+    assert is_noticed(room=room, size=room, rate=rate)
+
+
+@given(room=ROOMS, rate=RATES)
+def test_a_file_that_nearly_fills_the_disk_is_harmless(room: int, rate: int) -> None:
+    assert not is_noticed(room=room, size=room - 8 * MIB, rate=rate)
+
+
+@pytest.fixture
+def journal(tmp_path: Path) -> Iterator[Journal]:
+    with closing(Journal(str(tmp_path))) as opened:
+        opened.launches[LAUNCH] = Launch(LAUNCH, pid=1)
+        yield opened
+
+
+@pytest.mark.parametrize(("searched_s", "stays"), [(0.0, True), (math.inf, False)])
+def test_only_a_search_after_the_shortage_clears_it_for_later_launchers(
+    journal: Journal, searched_s: float, stays: bool
+) -> None:
+    reports: list[ShortageReport] = []
+    monitor = DiskMonitor(journal, reports.append)
+    for hello in (FULL, ROOMY):
+        monitor.subscribe(hello)
+        monitor.check()
+    assert monitor.subscribe(ROOMY) == (reports.pop(),)
+    monitor.clear(ClearShortage(LAUNCH, searched_s))
+    assert bool(reports) == stays
+    with closing(Journal(journal.directory)) as reopened:
+        assert DiskMonitor(reopened, reports.append).subscribe(ROOMY) == tuple(reports)
+
+
+def test_an_agent_of_an_earlier_release_gets_no_report(journal: Journal) -> None:
+    reports: list[ShortageReport] = []
+    monitor = DiskMonitor(journal, reports.append)
+    monitor.subscribe(FULL)
+    monitor.check()
+    reports.clear()
+    monitor.subscribe(Hello())
+    monitor.check()
+    monitor.repeat_marks([journal.launches[LAUNCH]])
+    assert reports == []
