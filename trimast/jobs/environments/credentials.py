@@ -9,20 +9,23 @@ from urllib.parse import quote, urlsplit
 
 from trimast.jobs.environments.declarations import PYPROJECT, normalize_name, read_toml
 
-_URL: Final = re.compile(r"https?://[^\s\"'`<>]+")
-_LONG_DIRECTORY: Final = re.compile(r"/\w{16,}(?=/)")
-"""Where a mistake costs nothing, as in a message, each of these is taken for a token."""
-_HOST_AND_PATH: Final = re.compile(r"(https?://[^\s/\"'?#]{1,4096})(/[^\s\"'`<>?#,;)]*)")
-_PUBLIC_HOSTS: Final = (
-    *("/files.pythonhosted.org", "/pypi.org", "/huggingface.co"),
-    *("/github.com", ".github.com", ".githubusercontent.com", "/gitlab.com"),
+URL: Final = re.compile(r"https?://[^\s\"'`<>]*[^\s\"'`<>,;)]")
+_URL_PARTS: Final = re.compile(r"(https?://[^/?#]*)([^?#]*)[^#]*(.*)")
+_PUBLIC_DOMAINS: Final = (
+    *(".pypi.org", ".pythonhosted.org", ".python.org", ".pypa.io", ".astral.sh", ".piwheels.org"),
+    *(".github.com", ".githubusercontent.com", ".github.io", ".gitlab.com", ".bitbucket.org"),
+    *(".huggingface.co", ".pytorch.org", ".pyg.org", ".nvidia.com", ".storage.googleapis.com"),
 )
-"""Their paths have digests and commits, but no tokens."""
-_TOKEN_PREFIXES: Final = (".cloudsmith.io", ".fury.io", ".anaconda.org/t")
-"""The ends of URLs after which Cloudsmith, Gemfury and Anaconda expect a token."""
-_TOKEN_SHAPE: Final = re.compile(r"[\w=~-]{16,4096}")
-_WORDS: Final = re.compile(r"[A-Z]{0,3}+[a-z]*+(?:[A-Z][a-z]{2,}+)*+[0-9]{0,8}+[a-z]*+")
-_ABBREVIATION_CHARS_MAX: Final = 7
+"""These accept no tokens in paths."""
+_CUSTOMARY_WORDS: Final = frozenset(
+    (
+        *("", "simple", "+simple", "pypi", "python", "packages", "index", "whl", "wheels", "web"),
+        *("artifactory", "api", "nexus", "repository", "root", "mirror", "proxy", "remote"),
+        *("virtual", "group", "all", "public", "private", "cpu"),
+    )
+)
+"""Those in the default paths of mirrors, Artifactory, Nexus and devpi."""
+_FILE_SUFFIXES: Final = (".whl", ".tar.gz", ".zip", ".git", ".html")
 _HIDDEN: Final = "****"
 PYPI_PATH: Final = re.compile(r"/packages/[0-9a-f]{2}/[0-9a-f]{2}/[0-9a-f]{60}/")
 """PyPI stores a file under its digest, and its mirrors and proxies keep that path."""
@@ -30,12 +33,25 @@ PYPI_PATH: Final = re.compile(r"/packages/[0-9a-f]{2}/[0-9a-f]{2}/[0-9a-f]{60}/"
 
 def redact(text: str) -> str:
     """Return a string without the parts of its URLs that may be credentials."""
-    return _URL.sub(_redact_url, redact_path_tokens(text))
+    return URL.sub(_redact_url, text)
 
 
-def redact_path_tokens(text: str) -> str:
-    """Return a string without the tokens that some hosted indexes have in the paths of URLs."""
-    return _HOST_AND_PATH.sub(_redact_path, text)
+def redact_location(url: str) -> str:
+    """Return the URL of a package source with only those parts of its path that hold no token.
+
+    A token can have any shape, so all that is not known to be public is removed, like the query.
+    """
+    [(origin, path, fragment)] = _URL_PARTS.findall(url)
+    host = origin.partition("://")[2].rpartition("@")[2]
+    if f".{host}".endswith(_PUBLIC_DOMAINS):
+        return url
+    directory = PYPI_PATH.split(path)[0]
+    parent, _, name = directory.rpartition("/")
+    if name.partition("@")[0].endswith(_FILE_SUFFIXES):
+        package = normalize_name(name.partition("-")[0])
+        directory = parent.removesuffix(f"/{package}")
+    shown = "/".join(map(_redact_segment, directory.split("/")))
+    return f"{origin}{shown}{path.removeprefix(directory)}{fragment}"
 
 
 def redact_dependencies(metadata: str) -> str:
@@ -50,7 +66,7 @@ def has_credentials(url: str) -> bool:
 
 def find_logins(text: str) -> list[str]:
     """Return the URLs in a string that have a user, who may be a token."""
-    return [url for url in _URL.findall(text) if "@" in url.split("/")[2]]
+    return [url for url in URL.findall(text) if "@" in url.split("/")[2]]
 
 
 def add_login(url: str, logins: Iterable[str]) -> str:
@@ -90,26 +106,12 @@ def list_poetry_logins(directory: Path) -> Iterator[str]:
 def _redact_url(match: re.Match[str]) -> str:
     scheme, _, rest = match[0].partition("://")
     authority, slash, path = rest.partition("/")
-    location = authority.rpartition("@")[2] + _LONG_DIRECTORY.sub(f"/{_HIDDEN}", slash + path)
-    return f"{scheme}://{location.partition('?')[0]}"
+    url = f"{scheme}://{authority.rpartition('@')[2]}{slash}{path}"
+    return redact_location(url.partition("?")[0])
 
 
-def _redact_path(match: re.Match[str]) -> str:
-    url, path = match.groups()
-    if url.endswith(_PUBLIC_HOSTS):
-        return match[0]
-    index_path = PYPI_PATH.split(path)[0]
-    for segment in index_path.split("/")[1:]:
-        shown = _HIDDEN if _is_token(segment, prefix=url) else segment
-        url += f"/{shown}"
-    return url + path.removeprefix(index_path)
-
-
-def _is_token(segment: str, *, prefix: str) -> bool:
-    """Return whether a segment of a path is long, and either random or in the place of a token."""
-    if not _TOKEN_SHAPE.fullmatch(segment):
-        return False
-    if prefix.endswith(_TOKEN_PREFIXES):
-        return True
-    parts = segment.replace("_", "-").split("-")
-    return any(len(part) > _ABBREVIATION_CHARS_MAX and not _WORDS.fullmatch(part) for part in parts)
+def _redact_segment(segment: str) -> str:
+    is_variable = segment.startswith("${") and segment.endswith("}")
+    if is_variable or _CUSTOMARY_WORDS.issuperset(segment.split("-")):
+        return segment
+    return _HIDDEN

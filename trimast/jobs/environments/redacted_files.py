@@ -2,11 +2,12 @@
 
 import os
 import re
+import tomllib
 from collections.abc import Collection
 from pathlib import Path
 from typing import Final
 
-from trimast.jobs.environments.credentials import redact_path_tokens
+from trimast.jobs.environments.credentials import URL, redact_location
 from trimast.jobs.environments.declarations import (
     CONDA_FILES,
     PIPFILE,
@@ -26,6 +27,15 @@ _NAMES: Final = frozenset(
         *(".condarc", "pip.conf", "pip.ini", "setup.cfg", "tox.ini"),
     )
 )
+_MIXED_FILES: Final = (PYPROJECT, SETUP_SCRIPT, "setup.cfg", "tox.ini")
+"""These also have links for readers, and the settings of other programs."""
+_PACKAGE_TOOLS: Final = ("uv", "pdm", "pixi", "rye")
+_POETRY_TABLES: Final = ("source", "dependencies", "dev-dependencies", "group")
+_SOURCE_SETTINGS: Final = (
+    *("@", "git+", " -i", " -f", "# url", "#url"),
+    *("index", "index-url", "index_url", "find-links", "find_links", "dependency_links"),
+)
+"""What precedes the URL of a package source, apart from punctuation."""
 _BYTES_MAX: Final = 64 * MIB
 """A larger file is data, whatever its name."""
 _LOGIN: Final = re.compile(r"(https?://)([^\s/\"'?#]{1,4096})@")
@@ -74,22 +84,61 @@ def _redact_file(entry: Entry) -> Entry:
     if not 0 < entry.size <= _BYTES_MAX:
         return entry
     text = Path(entry.path).read_bytes().decode("latin-1")  # This encoding preserves any bytes.
+    name = os.path.basename(entry.name)
     if _is_script(entry):
-        lines = [_redact(line) if line.startswith("#") else line for line in text.split("\n")]
-        redacted = "\n".join(lines)
+        redacted = "\n".join(map(_redact_comment, text.split("\n")))
     else:
-        redacted = _redact(text)
+        redacted = _redact(text, name)
     if redacted == text:
         return entry
     return entry._replace(size=len(redacted), content=redacted.encode("latin-1"))
 
 
-def _redact(text: str) -> str:
+def _redact_comment(line: str) -> str:
+    """Redact a line of a script, whose comments may declare its sources (PEP 723)."""
+    if not line.startswith("#"):
+        return line
+    return "#" + _redact(line[1:], name="")
+
+
+def _redact(text: str, name: str) -> str:
     # A search for a string is much faster than a pattern, and locks have megabytes.
     for sign, pattern in (("@", _LOGIN), ("?", _TOKEN), ("password", _PASSWORD)):
         if sign in text:
             text = pattern.sub(_drop_secret, text)
-    return redact_path_tokens(text)
+    sources = _find_sources(text, is_mixed=name in _MIXED_FILES)
+    if name == PYPROJECT:
+        sources.update(URL.findall(_format_package_settings(text)))
+    redacted = {url: redact_location(url) for url in sources}
+    return URL.sub(lambda match: redacted.get(match[0], match[0]), text)
+
+
+def _find_sources(text: str, *, is_mixed: bool) -> set[str]:
+    """Return the URLs of package sources. In comments and mixed files, a setting precedes them."""
+    sources = set()
+    is_comment = False
+    follows_setting = False
+    end = 0
+    for match in URL.finditer(text):
+        gap = text[end : match.start()]
+        end = match.end()
+        _, newline, line = gap.rpartition("\n")
+        is_comment = "#" in line or (is_comment and not newline)
+        if setting := gap.rstrip(" \t\r\n\"'=:[(,"):  # Otherwise a list continues.
+            follows_setting = setting.lower().endswith(_SOURCE_SETTINGS)
+        if follows_setting or "/simple" in match[0] or not (is_mixed or is_comment):
+            sources.add(match[0])
+    return sources
+
+
+def _format_package_settings(pyproject: str) -> str:
+    """Return the tables of package tools as a string, or the whole file if it is malformed."""
+    try:
+        tools = tomllib.loads(pyproject).get("tool", {})
+        poetry = tools.get("poetry", {})
+        return repr([*map(tools.get, _PACKAGE_TOOLS), *map(poetry.get, _POETRY_TABLES)])
+    except (tomllib.TOMLDecodeError, AttributeError):
+        return pyproject
 
 
 def _drop_secret(match: re.Match[str]) -> str:

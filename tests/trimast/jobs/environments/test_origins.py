@@ -48,7 +48,7 @@ class Handler(SimpleHTTPRequestHandler):
         if not super().parse_request():
             return False
         expected = f"Basic {base64.b64encode(LOGIN.encode()).decode()}"
-        if self.path.startswith("/open") or self.headers["Authorization"] == expected:
+        if self.path.startswith("/mirror") or self.headers["Authorization"] == expected:
             return True
         self.send_response(401)
         self.send_header("WWW-Authenticate", "Basic")
@@ -58,8 +58,8 @@ class Handler(SimpleHTTPRequestHandler):
 
 @pytest.fixture
 def host(project: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
-    """Serve a patched beta 1.0 at /private, which needs a login, and at /open."""
-    for index in ("private", "open"):
+    """Serve a patched beta 1.0 at /private, which needs a login, and at /mirror."""
+    for index in ("private", "mirror"):
         publish(project.parent / index, "beta", "1.0", "alpha; extra == 'patched'")
     monkeypatch.setenv("UV_INDEX_CORP_USERNAME", "ann")
     monkeypatch.setenv("UV_INDEX_CORP_PASSWORD", "hidden")
@@ -110,7 +110,7 @@ def test_a_private_package_of_a_project_is_sent(host: str, settings: str) -> Non
         "--extra-index-url http://${LOGIN}@HOST/private\nalpha",
         "--find-links http://${LOGIN}@HOST/private/beta/\n--no-index\nbeta",
         "beta @ http://${LOGIN}@HOST/private/" + WHEEL,
-        f"beta @ http://HOST/open/{WHEEL}?token=hidden",
+        f"beta @ http://HOST/mirror/{WHEEL}?token=hidden",
     ],
 )
 def test_a_private_package_of_a_requirements_file_is_sent(host: str, text: str) -> None:
@@ -175,7 +175,7 @@ def test_agents_can_download_from_an_open_source(
 ) -> None:
     monkeypatch.setattr(origins, "LARGE_BYTES", 0)
     with monkeypatch.context() as patch:
-        patch.setenv(variable, f"http://{host}/open")
+        patch.setenv(variable, f"http://{host}/mirror")
         archive = pack("beta")
     assert list_packages(archive) == ["beta==1.0"]
     write_files(Path.cwd(), {name: data.decode() for name, data in unpack(archive).items()})
@@ -254,7 +254,7 @@ def test_no_upload_has_a_token_from_the_path_of_an_index(
 ) -> None:
     token = "1aB2c3-x7Kq2LmZ9pRt4V"
     publish(project.parent / "open" / token, "gamma", "1.0")
-    url = f"http://{host}/open/{token}"
+    url = f"http://{host}/mirror/{token}"
     if is_default:
         monkeypatch.setenv("UV_DEFAULT_INDEX", url)
     Path("pyproject.toml").write_text(

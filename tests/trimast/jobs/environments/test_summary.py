@@ -92,10 +92,18 @@ def test_python_is_warned_about_the_rest_of_a_directory(root: Path) -> None:
 @pytest.mark.parametrize(
     ("name", "text", "sent"),
     [
-        ("pip.conf", "index-url = https://ann:hid$d@en@corp/a", "index-url = https://corp/a"),
-        ("requirements/a.txt", "a @ git+https://hidden@corp/a@v1", "a @ git+https://corp/a@v1"),
-        ("uv.lock", 'a = "http://corp?rev=1&token=hidden"', 'a = "http://corp?rev=1&token="'),
-        ("Pipfile", "https://a.fury.io/1a2B-cdefghijklmn/ann/", "https://a.fury.io/****/ann/"),
+        (
+            "pip.conf",
+            "index-url = https://ann:hid$d@en@corp/simple",
+            "index-url = https://corp/simple",
+        ),
+        (
+            "requirements/a.txt",
+            "a @ git+https://hidden@corp/a.git@v1",
+            "a @ git+https://corp/a.git@v1",
+        ),
+        ("uv.lock", 'a = "http://corp?rev=1&token=hidden"', 'a = "http://corp"'),
+        ("Pipfile", "https://a.fury.io/1a2B-cdefghijklmn/ann/", "https://a.fury.io/****/****/"),
         ("uv.toml", 'url = "https://corp/x7Kq2LmZ9pRt4VwB"', 'url = "https://corp/****"'),
         ("pdm.lock", f"http://corp/{'3f' * 16}{ON_MIRROR}", f"http://corp/****{ON_MIRROR}"),
         ("pyproject.toml", 'password = "hidden"', 'password = ""'),
@@ -104,11 +112,48 @@ def test_python_is_warned_about_the_rest_of_a_directory(root: Path) -> None:
 def test_credentials_are_sent_only_on_request(root: Path, name: str, text: str, sent: str) -> None:
     harmless = "\n# https://ann:${TOKEN}@corp ssh://git@corp é"
     harmless += f" https://corp{ON_MIRROR} https://github.com/a/b/raw/{'1a' * 20}/c"
-    harmless += " https://corp/MachineLearningTeam/nvidia-cuda-runtime-cu12/typing_extensions/"
+    harmless += " https://corp/artifactory/api/pypi/pypi-remote/simple, see https://corp/wiki"
     write(name, text + harmless)
     assert UploadSink().send({"project": str(root)}) == {name: sent + harmless}
     assert describe_summary(prepare(root))[-1].endswith(f"--file {name}")
     assert UploadSink().send({"project": str(root), "files": [name]}) == {name: text + harmless}
+
+
+@pytest.mark.parametrize("secret", ["/hidden/", "/a.hidden/simple", "/simple?hidden", "/a;hidden"])
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [
+        ("pyproject.toml", '[[tool.poetry.source]]\nurl = "SOURCE"'),
+        ("pyproject.toml", '[tool.uv.sources]\na = { git = "SOURCE" }'),
+        ("pyproject.toml", '[dependency-groups]\ndev = ["a @ SOURCE"]'),
+        ("pyproject.toml", '# [[tool.uv.index]]\n# url = "SOURCE"'),
+        ("requirements.txt", "SOURCE"),
+        ("requirements.txt", "# -i SOURCE"),
+        ("setup.cfg", "dependency_links =\n  https://pypi.org/simple\n  SOURCE"),
+        ("setup.py", "setup(install_requires=['a @ git+SOURCE'])"),
+        ("tox.ini", "setenv = PIP_EXTRA_INDEX_URL = SOURCE"),
+        ("poetry.lock", 'url = "SOURCE"'),
+    ],
+)
+def test_no_shape_of_token_travels_in_a_source(
+    root: Path, name: str, text: str, secret: str
+) -> None:
+    write(name, text.replace("SOURCE", f"https://corp{secret}"))
+    assert "hidden" not in UploadSink().send({"project": str(root)})[name]
+
+
+def test_links_and_the_settings_of_a_program_travel_unchanged(root: Path) -> None:
+    text = """
+        [project.urls]
+        Source = "https://corp/team/study"
+        [tool.poetry]
+        homepage = "https://corp/study"
+        [tool.uv]  # See https://corp/wiki?page=uv
+        [tool.study]
+        url = "https://corp/data/1.zip"
+    """
+    write("pyproject.toml", text)
+    assert UploadSink().send({"project": str(root)}) == {"pyproject.toml": text}
 
 
 def test_content_that_git_has_not_fetched_is_named(root: Path) -> None:
