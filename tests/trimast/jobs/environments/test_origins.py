@@ -253,7 +253,7 @@ def test_no_upload_has_a_token_from_the_path_of_an_index(
     host: str, project: Path, monkeypatch: pytest.MonkeyPatch, is_default: bool
 ) -> None:
     token = "1aB2c3-x7Kq2LmZ9pRt4V"
-    publish(project.parent / "open" / token, "gamma", "1.0")
+    publish(project.parent / "mirror" / token, "gamma", "1.0")
     url = f"http://{host}/mirror/{token}"
     if is_default:
         monkeypatch.setenv("UV_DEFAULT_INDEX", url)
