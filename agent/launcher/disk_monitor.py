@@ -40,12 +40,12 @@ class FreeSpace:
     def update(self, amount: int, now_s: float) -> bool:
         """Record a reading, and return whether the amount has run out since the previous one."""
         is_exhausted = amount < self.floor
-        if now_s < self.due_s:
-            return is_exhausted
         elapsed_s = now_s - self._read_s
         expected = self._amount - self._rate * elapsed_s
         # A writer that runs out of room often deletes its file at once, between two readings.
         has_rebounded = expected < self.floor and amount > self._amount >= self.floor
+        if now_s < self.due_s and not has_rebounded:
+            return is_exhausted
         self._rate = min((self._amount - amount) / elapsed_s, self._rate_max)
         self._amount = amount
         self._read_s = now_s

@@ -78,3 +78,11 @@ def test_an_agent_of_an_earlier_release_gets_no_report(journal: Journal) -> None
     monitor.check()
     monitor.repeat_marks([journal.launches[LAUNCH]])
     assert reports == []
+
+
+def test_a_burst_is_noticed_if_its_task_exits_before_the_next_reading() -> None:
+    space = FreeSpace(BYTES_PER_S_MAX)
+    space.floor = MIB
+    assert not space.update(6 * MIB, 1.0)
+    assert not space.update(2 * MIB, 1.002)
+    assert space.update(100 * MIB, 1.0029)
