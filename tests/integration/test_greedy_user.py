@@ -324,6 +324,7 @@ def test_tasks_whose_writes_fail_during_a_burst_run_again(
     delete = f"{wait_for_marker(markers / 'delete')}; rm data {markers}/ready; exec sleep 600"
     greedy = scene.submit(GREEDY, f"sleep 0.5; {wait}; {fill}; {delete}")
     assert eventually((markers / "ready").exists)
+    assert eventually(lambda: "none on 1 shared agent" in scene.cluster.run("status", user=MODEST))
 
     # Without the agent, the writer is faster than every measurement.
     with absence(scene):
@@ -343,7 +344,6 @@ def test_tasks_whose_writes_fail_during_a_burst_run_again(
     if not is_deleted:
         scene.wait(GREEDY, greedy)
         assert scene.show(GREEDY, greedy)["job"]["state"] == "failed"
-    assert eventually(lambda: "none on 1 shared agent" in scene.cluster.run("status", user=MODEST))
 
 
 def test_a_task_that_hides_its_own_burst_neither_succeeds_nor_repeats_forever(scene: Scene) -> None:
