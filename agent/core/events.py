@@ -121,7 +121,7 @@ class ImageIdentified(Value):
 
 
 class ContainerExited(Value):
-    """The container of a running task has exited. The task terminates once it is removed."""
+    """The container of a task has exited. The task terminates once it is removed."""
 
     key: TaskKey
     fence: int

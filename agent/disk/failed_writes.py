@@ -5,7 +5,8 @@ See docs/decisions/0144-who-pays-for-a-full-disk.md.
 
 import asyncio
 import time
-from collections.abc import Callable
+from collections import deque
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -14,17 +15,18 @@ from msgspec.structs import replace
 
 from trimast.agent.core import events as ev
 from trimast.agent.launcher.messages import ClearShortage
-from trimast.model.ids import LaunchId, TaskKey
+from trimast.model.ids import JobName, LaunchId
 from trimast.model.jobs.info import InstanceId
 from trimast.process.tree_walk import walk_tree
 
 ENTRIES_MAX: Final = 10_000
-"""A larger sandbox counts as written to, since the reports of other tasks wait for the search."""
+"""A larger tree counts as written to, since the reports of other tasks wait for the search."""
 _TIMESTAMP_LAG_S: Final = 0.05
 """The kernel stamps files with the time of its last tick."""
 UNEXPLAINED_ATTEMPTS_MAX: Final = 2
-"""If nobody is known to have filled the disk, only the first attempts of an instance are repeated
+"""If nobody is known to have filled the disk, only this many attempts of an instance are repeated
 for free, since it may have done so itself."""
+_REMEMBERED_ATTEMPTS_MAX: Final = 10_000
 
 
 @dataclass(slots=True)
@@ -44,8 +46,10 @@ class _Exposure:
 class FailedWrites:
     """The launches of jobs whose writes may have failed. A framework judges its tasks by itself."""
 
-    def __init__(self, find_sandbox: Callable[[TaskKey, int], Path | None]) -> None:
-        self._find_sandbox = find_sandbox
+    def __init__(self, list_writable: Callable[[LaunchId], Awaitable[list[Path]]]) -> None:
+        self._list_writable = list_writable
+        self._unexplained = deque[tuple[JobName, int]](maxlen=_REMEMBERED_ATTEMPTS_MAX)
+        """The instance of each attempt that was excused although nobody could be blamed."""
         self._exposures: dict[LaunchId, _Exposure] = {}
 
     def __contains__(self, launch: LaunchId) -> bool:
@@ -68,6 +72,12 @@ class FailedWrites:
         exposure = self._exposures.setdefault(launch, _Exposure())
         exposure.is_innocent = exposure.is_innocent or is_innocent
 
+    def on_container_exited(self, launch: LaunchId) -> None:
+        """Assume that a container has written if its layer is removed before the search."""
+        exposure = self._exposures.get(launch)
+        if exposure is not None and exposure.since_s is not None:
+            exposure.has_written = True
+
     async def find_unharmed(self) -> list[ClearShortage]:
         """Search the sandboxes as soon as the disk has room, since later writes are harmless."""
         orders = []
@@ -88,27 +98,39 @@ class FailedWrites:
         exposure = self._exposures[launch]
         await self._search(launch, exposure)
         del self._exposures[launch]
-        is_excused = exposure.is_innocent
-        if is_excused is None:
-            is_excused = InstanceId.parse(launch.key.task_id).attempt <= UNEXPLAINED_ATTEMPTS_MAX
         has_written = exposure.has_written
-        if isinstance(event, ev.StartFailed) and is_excused:
+        if isinstance(event, ev.StartFailed) and self._excuse(launch, exposure):
             return replace(event, is_declined=True)
         # Many programs ignore a failed write, above all to stdout, and exit with 0.
         if isinstance(event, ev.ProcessExited) and (has_written or event.exit_code != 0):
+            is_excused = self._excuse(launch, exposure)
             return replace(event, is_excused=is_excused, may_have_partial_files=has_written)
         if isinstance(event, ev.ProcessVanished):
             return replace(event, may_have_partial_files=has_written)
         return event
 
+    def _excuse(self, launch: LaunchId, exposure: _Exposure) -> bool:
+        """Return whether an attempt is repeated for free, and count it if nobody is to blame."""
+        if exposure.is_innocent is not None:
+            return exposure.is_innocent
+        # The attempt number is no count, since it continues that of earlier jobs with this name.
+        attempt = InstanceId.parse(launch.key.task_id)
+        instance = (attempt.job, attempt.number)
+        if self._unexplained.count(instance) >= UNEXPLAINED_ATTEMPTS_MAX:
+            return False
+        self._unexplained.append(instance)
+        return True
+
     async def _search(self, launch: LaunchId, exposure: _Exposure) -> None:
+        roots = await self._list_writable(launch)
         since_s = exposure.since_s
         exposure.since_s = None
-        sandbox = self._find_sandbox(*launch)
-        if since_s is None or sandbox is None or exposure.has_written:
+        if since_s is None or exposure.has_written:
             return
-        if await asyncio.to_thread(_has_changed, sandbox, since_s):
-            exposure.has_written = True
+        for root in roots:
+            if await asyncio.to_thread(_has_changed, root, since_s - _TIMESTAMP_LAG_S):
+                exposure.has_written = True
+                return
 
 
 def find_finished_launch(event: ev.AgentEvent) -> LaunchId | None:
@@ -118,12 +140,13 @@ def find_finished_launch(event: ev.AgentEvent) -> LaunchId | None:
     return None
 
 
-def _has_changed(sandbox: Path, since_s: float) -> bool:
+def _has_changed(root: Path, since_s: float) -> bool:
     """Return whether a task may have written. Linux stamps a file before it allocates blocks."""
     try:
-        return any(
-            count > ENTRIES_MAX or entry.info.st_ctime >= since_s - _TIMESTAMP_LAG_S
-            for count, entry in enumerate(walk_tree(sandbox), 1)
+        # A file that was used and then deleted shows only in the time of its directory.
+        return root.stat().st_ctime >= since_s or any(
+            count > ENTRIES_MAX or entry.info.st_ctime >= since_s
+            for count, entry in enumerate(walk_tree(root), 1)
         )
     except OSError:
         return True

@@ -78,6 +78,8 @@ class DiskGuard:
         self._state = sources.state
         self._sandboxes = sources.sandboxes
         self._volumes = sources.volumes
+        self._caches = sources.caches
+        self._find_layers = sources.find_layers
         self._submit = submit
         self._limits = limits
         self._reserve = reserve
@@ -94,7 +96,7 @@ class DiskGuard:
         self._is_stopping = False
         self._held_events: list[ev.AgentEvent] = []
         self._cleanup_reasons: dict[LaunchId, str] = {}
-        self._failed_writes = FailedWrites(sources.sandboxes.find)
+        self._failed_writes = FailedWrites(self._list_writable)
         self._launcher: LauncherLink | None = None
         self._floor = Size()
         self._had_room_s = 0.0
@@ -182,6 +184,8 @@ class DiskGuard:
         A fast writer fails before it is measured, and may be unable to write why. Later events
         wait too, because the core relies on their order.
         """
+        if isinstance(event, ev.ContainerExited):
+            self._failed_writes.on_container_exited(LaunchId(event.key, event.fence))
         is_failure = isinstance(event, ev.ProcessExited) and event.exit_code != 0
         needs_review = is_failure and self._has_filled_up()
         if (launch := find_finished_launch(event)) is not None:
@@ -287,6 +291,15 @@ class DiskGuard:
             for task in self._state.tasks.values()
             if task.key.framework_id == JOBS and task.phase in _WRITING_PHASES
         ]
+
+    async def _list_writable(self, launch: LaunchId) -> list[Path]:
+        """Return the sandbox of a launch, its user's caches and its container's layers."""
+        sandbox = self._sandboxes.find(*launch)
+        if sandbox is None:
+            return []
+        user = self._sandboxes.owner_at(sandbox)
+        homes = [cache.home for cache in self._caches if cache.owner[0] == user]
+        return [sandbox, *filter(Path.exists, homes), *await self._find_layers(launch)]
 
     def _assign_blame(self, accounts: dict[str, Account], unit: int) -> None:
         victims: Collection[str] = ()

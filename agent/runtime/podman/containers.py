@@ -353,7 +353,7 @@ class Containers:
                 container.is_paused = event.paused
                 self._on_event(event)
             else:
-                if container.is_reported:
+                if container.is_reported or self._records.has_started(container.record.name):
                     self._on_event(ev.ContainerExited(*run))
                 await self._end(container, event)
                 return

@@ -2,6 +2,7 @@
 
 import asyncio
 import dataclasses
+import math
 import os
 import subprocess
 import tempfile
@@ -13,16 +14,19 @@ from prometheus_client import CollectorRegistry
 
 from tests.harness.agent.one_agent import AGENT, KEY, OTHER, agent_with_running_task
 from tests.harness.agent.sandbox_files import make_deep
-from trimast.agent.core.events import AgentEvent, DiskExceeded
-from trimast.agent.disk import accounts, guard, kernel_quotas
+from trimast.agent.core.events import AgentEvent, ContainerExited, DiskExceeded, ProcessExited
+from trimast.agent.disk import accounts, failed_writes, guard, kernel_quotas
+from trimast.agent.disk.failed_writes import FailedWrites
 from trimast.agent.disk.kernel_quotas import DQBLK, SET_USER_QUOTA
 from trimast.agent.environments.caches import UserCaches
 from trimast.agent.sandbox.contents import Size
 from trimast.agent.sandbox.disk_usage import DiskLimits
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.agent.sandbox.volumes import Volumes
-from trimast.model.ids import LaunchId
+from trimast.model.ids import JOBS, LaunchId, TaskId, TaskKey
 from trimast.model.units import MIB
+
+LAUNCH = LaunchId(KEY, 7)
 
 
 class Rig:
@@ -163,3 +167,59 @@ def test_a_restart_on_a_full_disk_stops_a_task_only_once_it_writes(
     (rig.sandbox / "new").write_bytes(bytes(MIB // 4))
     [stop] = rig.review()
     assert "bob exceeds their share" in stop.over.reason
+
+
+def succeed(writes: FailedWrites, launch: LaunchId) -> ProcessExited:
+    event = asyncio.run(writes.amend(ProcessExited(*launch, 0, None)))
+    assert isinstance(event, ProcessExited)
+    return event
+
+
+def wait_for_next_timestamp(probe: Path) -> float:
+    probe.touch()
+    before_s = probe.stat().st_ctime
+    while probe.stat().st_ctime == before_s:
+        probe.touch()
+    return probe.stat().st_ctime
+
+
+@pytest.mark.parametrize("place", ["sandbox", "layer", "cache", "elsewhere"])
+def test_a_temporary_file_counts_as_a_write(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, place: str
+) -> None:
+    monkeypatch.setattr(failed_writes, "_TIMESTAMP_LAG_S", 0)
+    rig = Rig(tmp_path)
+    cache = rig.caches.acquire(LAUNCH, "bob", (os.geteuid(), os.getegid()))
+    places = {"sandbox": rig.sandbox, "layer": rig.layer, "cache": cache.home}
+    writes = rig.guard._failed_writes
+    writes.add(LAUNCH, wait_for_next_timestamp(tmp_path / "probe"), is_traceable=True)
+    writes.assign_blame(LAUNCH, is_innocent=True)
+    part = places.get(place, tmp_path) / "part"
+    part.touch()
+    part.unlink()
+    assert succeed(writes, LAUNCH).may_have_partial_files == (place in places)
+
+
+@pytest.mark.parametrize("is_searched", [False, True])
+def test_a_container_that_is_removed_before_the_search_may_have_written(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_searched: bool
+) -> None:
+    monkeypatch.setattr(Rig, "_submit", lambda _rig, _event: None)
+    rig = Rig(tmp_path)
+    writes = rig.guard._failed_writes
+    writes.add(LAUNCH, math.inf, is_traceable=True)
+    writes.assign_blame(LAUNCH, is_innocent=True)
+    if is_searched:
+        asyncio.run(writes.find_unharmed())
+    rig.guard.forward(ContainerExited(*LAUNCH))
+    assert succeed(writes, LAUNCH).may_have_partial_files != is_searched
+
+
+def test_two_unexplained_attempts_are_free_whatever_their_numbers(tmp_path: Path) -> None:
+    writes = Rig(tmp_path).guard._failed_writes
+    excused = []
+    for task_id in ("job.0.50", "job.0.51", "job.0.52", "job.1.50"):
+        launch = LaunchId(TaskKey(JOBS, TaskId(task_id)), 1)
+        writes.add(launch, 0, is_traceable=False)
+        excused.append(succeed(writes, launch).is_excused)
+    assert excused == [True, True, False, True]

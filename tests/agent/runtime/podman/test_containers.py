@@ -96,7 +96,8 @@ def test_a_container_is_removed_before_the_exit_of_its_task_is_reported(tell: Te
         node.start("echo out; echo err >&2; exit 3")
         assert await node.exit_code() == 3
         assert not node.has_container()
-        kinds = [type(event) for event in node.events if not isinstance(event, ev.ContainerExited)]
+        kinds = [type(event) for event in node.events]
+        kinds.remove(ev.ContainerExited)  # A quick exit is seen before the start.
         assert kinds == [ev.ProcessStarted, ev.ProcessExited]
         assert (node.written(), node.written("stderr")) == ("out\n", "err\n")
 
