@@ -37,7 +37,8 @@ def judge_failure(
     if attempt is not None and attempt.reason in _OUTSIDE_THE_PROGRAM:
         return
     is_proven = agent_id in failing.proven.get(job.name, ())
-    if is_proven and attempt is not None and attempt.exit_code in _CANNOT_EXECUTE:
+    lacks_program = attempt is not None and attempt.exit_code in _CANNOT_EXECUTE
+    if is_proven and lacks_program:
         return  # The command was right, so the agent has lost something, such as a mount.
     if _works_elsewhere(cluster, job):
         return
@@ -48,6 +49,9 @@ def judge_failure(
         failing.end_streak(job.name, agent_id)
     elif streak.quick_probes < min(QUICK_PROBES_MAX, job.count // INSTANCES_PER_QUICK_PROBE):
         streak.skip_backoff(now_ms)
+    elif not lacks_program:
+        # The agent runs the program, and nothing suggests that another agent would do better.
+        failing.faulty_jobs.add(job.name)
 
 
 def _works_elsewhere(cluster: Cluster, job: JobInfo) -> bool:

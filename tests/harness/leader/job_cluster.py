@@ -132,11 +132,19 @@ class JobCluster(LedCluster):
     def decide(self, command: Command) -> list[LeaderEffect]:
         return self.feed(ev.CommandRequested(_REQUEST, command))
 
-    def end(self, *task_ids: str, state: TaskState = TaskState.FINISHED, wait_ms: int = 30) -> None:
+    def end(
+        self,
+        *task_ids: str,
+        state: TaskState = TaskState.FINISHED,
+        exit_code: int | None = None,
+        wait_ms: int = 30,
+    ) -> None:
         """Finish tasks, with one report for all tasks of an agent."""
         for agent_id, tasks in self.running.items():
             mine = [TaskId(task_id) for task_id in task_ids if task_id in tasks]
             updates = [self.ended(task_id, state, agent_id) for task_id in mine]
+            if exit_code is not None:
+                updates = [replace(update, exit_code=exit_code) for update in updates]
             if state is not TaskState.FINISHED:
                 updates += [each for task in mine for each in self._revoke_line(task, agent_id)]
             if updates:

@@ -39,18 +39,29 @@ def beside_a_full_agent(count: int, free_agents: int = 1) -> JobCluster:
     return cluster
 
 
-def run_array(cluster: JobCluster, good: Container[int], steps: int) -> None:
+def run_array(cluster: JobCluster, good: Container[int], steps: int, exit_code: int = 1) -> None:
     for _ in range(steps):
         for task_id in [task_id for tasks in cluster.running.values() for task_id in tasks]:
             instance = InstanceId.parse(task_id)
-            if instance.job == JOB:
-                state = TaskState.FINISHED if instance.number in good else TaskState.FAILED
-                cluster.end(task_id, state=state, wait_ms=0)
+            if instance.job == JOB and instance.number in good:
+                cluster.end(task_id, wait_ms=0)
+            elif instance.job == JOB:
+                cluster.end(task_id, state=TaskState.FAILED, exit_code=exit_code, wait_ms=0)
         cluster.wait(50)
 
 
 @pytest.mark.parametrize(
-    "good", [range(15, 40), range(15), range(20, 25), range(39, 40), range(7, 40, 8)], ids=str
+    "good",
+    [
+        range(0),
+        range(7, 8),
+        range(15, 40),
+        range(15),
+        range(20, 25),
+        range(39, 40),
+        range(7, 40, 8),
+    ],
+    ids=str,
 )
 def test_bad_instances_do_not_stall_a_healthy_agent(good: range) -> None:
     cluster = beside_a_full_agent(40)
@@ -67,7 +78,7 @@ def test_an_array_that_fails_on_most_agents_is_not_delayed() -> None:
 
 def test_the_instances_that_probes_have_skipped_survive_a_broken_agent_and_a_failover() -> None:
     cluster = beside_a_full_agent(200)
-    run_array(cluster, good=(), steps=1_200)
+    run_array(cluster, good=(), steps=1_200, exit_code=127)
     failed = cluster.job().number_failed
     assert failed < 45
     cluster.elect()
@@ -100,8 +111,8 @@ def test_an_agent_that_loses_the_program_does_not_consume_the_array_beside_a_ful
     assert FAILURES_MAX <= cluster.job().number_failed < 12
 
 
-def test_the_backoff_of_an_array_that_always_fails_delays_no_other_job() -> None:
+def test_the_backoff_for_a_missing_program_delays_no_other_job() -> None:
     cluster = beside_a_full_agent(40)
-    run_array(cluster, good=(), steps=40)
+    run_array(cluster, good=(), steps=40, exit_code=127)
     cluster.submit(name="other")
     assert "other.0.0" in cluster.all_running
