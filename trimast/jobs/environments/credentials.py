@@ -3,29 +3,34 @@
 import os
 import re
 from collections.abc import Iterable, Iterator
+from functools import lru_cache
 from pathlib import Path
 from typing import Final
 from urllib.parse import quote, urlsplit
 
 from trimast.jobs.environments.declarations import PYPROJECT, normalize_name, read_toml
 
-URL: Final = re.compile(r"https?://[^\s\"'`<>]*[^\s\"'`<>,;)]")
-_URL_PARTS: Final = re.compile(r"(https?://[^/?#]*)([^?#]*)[^#]*(.*)")
+URL: Final = re.compile(r"https?://[^\x00-\x20\"'`<>]*[^\x00-\x20\"'`<>,;)\]]")
+_URL_PARTS: Final = re.compile(r"(https?://[^/?#]*)([^?#]*)([^#]*)(.*)")
 _PUBLIC_DOMAINS: Final = (
     *(".pypi.org", ".pythonhosted.org", ".python.org", ".pypa.io", ".astral.sh", ".piwheels.org"),
     *(".github.com", ".githubusercontent.com", ".github.io", ".gitlab.com", ".bitbucket.org"),
     *(".huggingface.co", ".pytorch.org", ".pyg.org", ".nvidia.com", ".storage.googleapis.com"),
 )
 """These accept no tokens in paths."""
+_CONDA_DOMAINS: Final = (".anaconda.org", ".anaconda.com", ".prefix.dev")
+"""These accept a token only after /t/."""
+_PUBLIC_PARAMETERS: Final = frozenset(("rev", "tag", "branch", "subdirectory", "raw", "download"))
 _CUSTOMARY_WORDS: Final = frozenset(
     (
         *("", "simple", "+simple", "pypi", "python", "packages", "index", "whl", "wheels", "web"),
         *("artifactory", "api", "nexus", "repository", "root", "mirror", "proxy", "remote"),
         *("virtual", "group", "all", "public", "private", "cpu"),
+        *("conda", "forge", "noarch", "linux", "osx", "win", "64", "aarch64", "arm64"),
     )
 )
-"""Those in the default paths of mirrors, Artifactory, Nexus and devpi."""
-_FILE_SUFFIXES: Final = (".whl", ".tar.gz", ".zip", ".git", ".html")
+"""Those in the default paths of mirrors, Artifactory, Nexus, devpi and conda channels."""
+_FILE_SUFFIXES: Final = (".whl", ".tar.gz", ".tar.bz2", ".conda", ".zip", ".git", ".html")
 _HIDDEN: Final = "****"
 PYPI_PATH: Final = re.compile(r"/packages/[0-9a-f]{2}/[0-9a-f]{2}/[0-9a-f]{60}/")
 """PyPI stores a file under its digest, and its mirrors and proxies keep that path."""
@@ -41,17 +46,13 @@ def redact_location(url: str) -> str:
 
     A token can have any shape, so all that is not known to be public is removed, like the query.
     """
-    [(origin, path, fragment)] = _URL_PARTS.findall(url)
-    host = origin.partition("://")[2].rpartition("@")[2]
-    if f".{host}".endswith(_PUBLIC_DOMAINS):
-        return url
-    directory = PYPI_PATH.split(path)[0]
-    parent, _, name = directory.rpartition("/")
-    if name.partition("@")[0].endswith(_FILE_SUFFIXES):
-        package = normalize_name(name.partition("-")[0])
-        directory = parent.removesuffix(f"/{package}")
-    shown = "/".join(map(_redact_segment, directory.split("/")))
-    return f"{origin}{shown}{path.removeprefix(directory)}{fragment}"
+    if "?" not in url and "," not in url:
+        # A lock has thousands of PyPI's files, which differ only in their public part.
+        if url.startswith("https://files.pythonhosted.org/"):
+            return url
+        if file := PYPI_PATH.search(url):
+            return _redact_location(url[: file.start()]) + url[file.start() :]
+    return _redact_location(url)
 
 
 def redact_dependencies(metadata: str) -> str:
@@ -110,8 +111,31 @@ def _redact_url(match: re.Match[str]) -> str:
     return redact_location(url.partition("?")[0])
 
 
-def _redact_segment(segment: str) -> str:
+@lru_cache(256)
+def _redact_location(url: str) -> str:
+    [(origin, path, query, fragment)] = _URL_PARTS.findall(url)
+    if _is_public(origin, path):
+        parameters = {pair.partition("=")[0] for pair in query[1:].split("&")}
+        return url if parameters <= _PUBLIC_PARAMETERS else f"{origin}{path}{fragment}"
+    directory, _, filename = path.rpartition("/")
+    if not filename.partition("@")[0].endswith(_FILE_SUFFIXES):
+        directory, filename = path, ""
+    shown = "/".join(_redact_segment(segment, filename) for segment in directory.split("/"))
+    return f"{origin}{shown}{path.removeprefix(directory)}{fragment}"
+
+
+def _is_public(origin: str, path: str) -> bool:
+    if "://" in path:  # Another URL follows.
+        return False
+    domain = "." + origin.partition("://")[2].rpartition("@")[2]
+    if domain.endswith(_CONDA_DOMAINS):
+        return "/t/" not in path
+    return domain.endswith(_PUBLIC_DOMAINS)
+
+
+def _redact_segment(segment: str, filename: str) -> str:
     is_variable = segment.startswith("${") and segment.endswith("}")
     if is_variable or _CUSTOMARY_WORDS.issuperset(segment.split("-")):
         return segment
-    return _HIDDEN
+    # The directories of a package and of its version only repeat the name of the file.
+    return segment if segment.replace("-", "_") in filename.replace("-", "_").lower() else _HIDDEN

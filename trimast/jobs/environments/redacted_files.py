@@ -85,20 +85,28 @@ def _redact_file(entry: Entry) -> Entry:
         return entry
     text = Path(entry.path).read_bytes().decode("latin-1")  # This encoding preserves any bytes.
     name = os.path.basename(entry.name)
-    if _is_script(entry):
-        redacted = "\n".join(map(_redact_comment, text.split("\n")))
-    else:
-        redacted = _redact(text, name)
+    redacted = _redact_script(text) if _is_script(entry) else _redact(text, name)
     if redacted == text:
         return entry
     return entry._replace(size=len(redacted), content=redacted.encode("latin-1"))
 
 
-def _redact_comment(line: str) -> str:
-    """Redact a line of a script, whose comments may declare its sources (PEP 723)."""
-    if not line.startswith("#"):
-        return line
-    return "#" + _redact(line[1:], name="")
+def _redact_script(text: str) -> str:
+    """Redact the comments of a script, a block of which declares its sources (PEP 723)."""
+    lines = []
+    is_metadata = False
+    for line in text.split("\n"):
+        if line.rstrip().endswith("# /// script"):
+            is_metadata = True
+        elif line.rstrip() == "# ///":
+            is_metadata = False
+        if not line.startswith("#"):
+            lines.append(line)
+        elif is_metadata:
+            lines.append("#" + _redact(line[1:], name=""))
+        else:
+            lines.append(_redact(line, name=""))
+    return "\n".join(lines)
 
 
 def _redact(text: str, name: str) -> str:
@@ -106,7 +114,12 @@ def _redact(text: str, name: str) -> str:
     for sign, pattern in (("@", _LOGIN), ("?", _TOKEN), ("password", _PASSWORD)):
         if sign in text:
             text = pattern.sub(_drop_secret, text)
-    sources = _find_sources(text, is_mixed=name in _MIXED_FILES)
+    is_mixed = name in _MIXED_FILES
+    comments = (rest.partition("\n")[0] for rest in text.split("#")[1:])
+    if not is_mixed and not any("://" in comment for comment in comments):
+        # Each URL is a source, as in a lock, so one pass suffices.
+        return URL.sub(lambda match: redact_location(match[0]), text)
+    sources = _find_sources(text, is_mixed=is_mixed)
     if name == PYPROJECT:
         sources.update(URL.findall(_format_package_settings(text)))
     redacted = {url: redact_location(url) for url in sources}
@@ -126,7 +139,7 @@ def _find_sources(text: str, *, is_mixed: bool) -> set[str]:
         is_comment = "#" in line or (is_comment and not newline)
         if setting := gap.rstrip(" \t\r\n\"'=:[(,"):  # Otherwise a list continues.
             follows_setting = setting.lower().endswith(_SOURCE_SETTINGS)
-        if follows_setting or "/simple" in match[0] or not (is_mixed or is_comment):
+        if follows_setting or "/simple/" in f"{match[0]}/" or not (is_mixed or is_comment):
             sources.add(match[0])
     return sources
 

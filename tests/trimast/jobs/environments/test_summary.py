@@ -156,6 +156,35 @@ def test_links_and_the_settings_of_a_program_travel_unchanged(root: Path) -> Non
     assert UploadSink().send({"project": str(root)}) == {"pyproject.toml": text}
 
 
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [
+        ("pixi.lock", "- conda: https://conda.anaconda.org/bioconda/noarch/a-1-0.conda"),
+        ("pixi.lock", "- conda: https://corp/conda-forge/linux-64/a-1-0.tar.bz2"),
+        ("environment.yml", "channels: [https://repo.anaconda.com/pkgs/main, https://corp/conda]"),
+        ("uv.lock", 'url = "https://corp/repository/pypi/packages/a-b/1.0/a_b-1.0.tar.gz"'),
+        ("uv.lock", 'git = "https://github.com/a/b?subdirectory=c&tag=v1#1a2b"'),
+        ("setup.py", "setup(url='https://simplejson.readthedocs.io/en/latest')"),
+    ],
+)
+def test_public_locations_travel_unchanged(root: Path, name: str, text: str) -> None:
+    write(name, text)
+    assert UploadSink().send({"project": str(root)}) == {name: text}
+
+
+@pytest.mark.parametrize(
+    "url",
+    [
+        "https://conda.anaconda.org/t/hidden/team",
+        "https://objects.githubusercontent.com/a.whl?jwt=hidden",
+        "https://pypi.org/simple,https://corp/hidden/simple",
+    ],
+)
+def test_no_token_travels_beside_a_public_host(root: Path, url: str) -> None:
+    write("pip.conf", f"find-links = {url}")
+    assert "hidden" not in UploadSink().send({"project": str(root)})["pip.conf"]
+
+
 def test_content_that_git_has_not_fetched_is_named(root: Path) -> None:
     write("model", f"version https://git-lfs.github.com/spec/v1\noid sha256:{'0' * 64}\nsize 9\n")
     write(".gitmodules", "")
