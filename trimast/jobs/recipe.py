@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from trimast.jobs.description import as_list
+from trimast.jobs.environments.credentials import has_credentials
 from trimast.jobs.environments.layout import list_uris
 from trimast.jobs.environments.programs import find_python_script
 from trimast.jobs.environments.sources import Sources
@@ -77,7 +78,8 @@ def record_recipe(
     uris = list_uris(fields)
     if fields.get("environment") or any(uri.is_stored for uri in uris):
         return ""
-    if any(redact_urls(entry) != entry for entry in as_list(fields.get("requirements"))):
+    requirements = as_list(fields.get("requirements"))
+    if any(has_credentials(entry) or redact_urls(entry) != entry for entry in requirements):
         return ""
     chosen = {name: fields[name] for name in SOURCE_FIELDS if fields.get(name)}
     if uris:
