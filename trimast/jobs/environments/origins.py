@@ -26,6 +26,7 @@ from trimast.jobs.environments.credentials import (
     PYPI_PATH,
     add_login,
     find_logins,
+    has_credentials,
     list_poetry_logins,
     redact,
 )
@@ -139,8 +140,9 @@ class PackageOrigins:
         hashes = self._query_default_index(pin)
         if not self._index.is_reachable:
             self._contents.was_offline = True
-        if hashes and self._index.url.startswith("http") and self._index.url != PYPI:
-            self._contents.fallback_index = self._index.url
+        url = self._index.url
+        if hashes and url.startswith("http") and url != PYPI and not has_credentials(f"{url}/"):
+            self._contents.fallback_index = url
         return hashes
 
     def _query_default_index(self, pin: Pin) -> tuple[str, ...]:

@@ -26,7 +26,7 @@ from packaging.utils import canonicalize_version, parse_sdist_filename, parse_wh
 from packaging.version import Version
 
 from trimast.jobs.client_cache import locate_cache_entry
-from trimast.jobs.environments.credentials import has_credentials
+from trimast.jobs.environments.credentials import PYPI_PATH, find_logins, has_credentials
 from trimast.jobs.environments.declarations import normalize_name, parse_toml
 from trimast.process.package_index import index_variables, read_uv_settings
 
@@ -55,7 +55,7 @@ class PublicIndex:
     """This machine's default index, as an anonymous user sees it. Methods are thread-safe.
 
     Attributes:
-        url: It may have credentials, in which case the index offers nothing.
+        url: It may have credentials, in which case the index offers at most the files of PyPI.
         is_reachable: False after a request has got no response.
     """
 
@@ -66,11 +66,18 @@ class PublicIndex:
 
     def list_files(self, name: str, version: str) -> dict[str, str] | None:
         """Return the hashes of a release's files by URL, or None if the index is unreachable."""
+        if not has_credentials(f"{self.url}/"):
+            return self._query_files(name, version)
+        if find_logins(self.url):
+            return {}
+        # The path may be a token, or merely the name of a mirror.
+        files = self._query_files(name, version) or {}
+        return {url: digest for url, digest in files.items() if PYPI_PATH.search(url)}
+
+    def _query_files(self, name: str, version: str) -> dict[str, str] | None:
         page = f"{self.url}/{normalize_name(name)}/"
         if page.startswith("file:"):
             page += "index.html"
-        if has_credentials(f"{self.url}/"):
-            return {}
         if not self.is_reachable:
             return None
         try:

@@ -248,24 +248,73 @@ def test_a_cached_environment_repeats_its_warning(
     assert caplog.text.count("too large to send") == 2
 
 
-@pytest.mark.parametrize("is_default", [False, True])
-def test_no_upload_has_a_token_from_the_path_of_an_index(
-    host: str, project: Path, monkeypatch: pytest.MonkeyPatch, is_default: bool
+@pytest.mark.parametrize(
+    "source", ["default", "extra", "links", "direct", "script", "option", "current"]
+)
+def test_no_upload_has_a_token_from_the_path_of_a_source(
+    host: str, project: Path, monkeypatch: pytest.MonkeyPatch, source: str
 ) -> None:
-    token = "1aB2c3-x7Kq2LmZ9pRt4V"
-    publish(project.parent / "mirror" / token, "gamma", "1.0")
-    url = f"http://{host}/mirror/{token}"
-    if is_default:
-        monkeypatch.setenv("UV_DEFAULT_INDEX", url)
-    Path("pyproject.toml").write_text(
-        a_pyproject("lab", "gamma") + f'[[tool.uv.index]]\nurl = "{url}"\n'
-    )
-    run_uv("lock")
+    publish(project.parent / "mirror/x7.Kq", "gamma", "1.0")
+    url = f"http://{host}/mirror/x7.Kq"
+    direct = f"gamma @ {url}/gamma/gamma-1.0-py3-none-any.whl"
+    fields = {"command": ["true"]}
+    if source == "script":
+        Path("inline.py").write_text(a_script(direct))
+        run_uv("lock", "--script", "inline.py")
+        fields["command"] = ["inline.py"]
+    elif source == "option":
+        fields["requirements"] = [direct]
+    elif source == "current":
+        JobApi(UploadSink()).prepare(fields)  # This imports modules while `sys.path` is complete.
+        site = project.parent / "site"
+        run_uv("pip", "install", "--target", site, direct)
+        monkeypatch.setattr(sys, "path", [str(site), os.path.dirname(os.__file__)])
+        fields["requirements"] = ["current"]
+    elif source == "direct":
+        files = {
+            "pyproject.toml": a_pyproject("lab", direct),
+            "lab.egg-info/PKG-INFO": f"Name: lab\nRequires-Dist: {direct}",
+            "lab.egg-info/requires.txt": direct,
+        }
+        write_files(project, files)
+        run_uv("lock")
+    else:
+        settings = f'[[tool.uv.index]]\nurl = "{url}"\n'
+        if source == "links":
+            settings = f'[tool.uv]\nfind-links = ["{url}/gamma/"]\n'
+        elif source == "default":
+            monkeypatch.setenv("UV_DEFAULT_INDEX", url)
+        Path("pyproject.toml").write_text(a_pyproject("lab", "gamma") + settings)
+        run_uv("lock")
     sink = UploadSink()
-    job = JobApi(sink).prepare({"command": ["true"]})[0]
+    job = JobApi(sink).prepare(fields)[0]
     uploaded = b"".join(sink.stored.values()) + repr(job).encode()
     assert b"wheels/gamma" in uploaded
-    assert token.encode() not in uploaded
+    assert b"x7.Kq" not in uploaded
+
+
+def test_packages_of_pypi_are_recognized_on_a_mirror_with_any_path(
+    host: str, project: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    Path("pyproject.toml").write_text(a_pyproject("lab", "gamma"))
+    digest = "0" * 64
+    link = f"../packages/00/00/{digest[4:]}/gamma-1.0-py3-none-any.whl#sha256={digest}"
+    write_files(project.parent, {"mirror/hidden/gamma/index.html": f'<a href="{link}">gamma</a>'})
+    monkeypatch.setenv("UV_DEFAULT_INDEX", f"http://{host}/mirror/hidden")
+    lines = ['lock-version = "1.0"', "[[packages]]", 'name = "gamma"', 'version = "1.0"']
+    lines += ["[[packages.wheels]]", f'url = "http://{host}/gamma-1.0-py3-none-any.whl"']
+    Path("pylock.toml").write_text("\n".join([*lines, f'hashes.sha256 = "{digest}"']))
+    archive = pack("pylock.toml")
+    assert "gamma==1.0" in list_packages(archive)
+    assert b"hidden" not in archive
+
+
+def test_a_script_keeps_the_links_outside_its_metadata(project: Path) -> None:
+    text = a_script("alpha") + '\nREPORT = """\n# Data from https://corp/study\n"""\n'
+    Path("inline.py").write_text(text)
+    sink = UploadSink()
+    JobApi(sink).prepare({"command": ["inline.py"]})
+    assert text.encode() in b"".join(sink.stored.values())
 
 
 @pytest.mark.parametrize(
