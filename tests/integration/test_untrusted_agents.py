@@ -60,6 +60,8 @@ def test_an_agent_gets_more_work_only_when_an_operator_trusts_it(cluster: Joined
     cluster.restart(machine, "agent")
     cluster.run("agent", "trust", believed["id"], "--resources", honest)
     assert eventually(lambda: only_agent(cluster)["resources"] == honest)
+    assert eventually(lambda: only_agent(cluster)["distrusted"] == "no zone:secure")
+    cluster.run("agent", "trust", believed["id"])
 
 
 def test_an_agent_with_the_name_of_a_person_is_told_apart_in_the_logs(
