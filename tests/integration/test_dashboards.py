@@ -64,7 +64,8 @@ def test_every_expression_is_answered_after_three_failovers(
         pools = re.findall(r"trimast_master_pool_\w+", str(server.get("rules")))
         needs_driver = "trimast_agent_machine_gpus_used"
         absent = (CERTIFICATE_EXPIRY, "trimast_master_job_failing", needs_driver, *pools)
-        known = {*server.get("label/__name__/values"), *absent}
+        # The metadata also names metrics without samples, such as those of spares.
+        known = {*server.get("label/__name__/values"), *server.get("metadata"), *absent}
         for title, panels in DASHBOARDS.items():
             for panel in panels:
                 for expression in panel.queries.values():
