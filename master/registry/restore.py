@@ -25,7 +25,6 @@ EPOCH_MS: Final = 100
 """One epoch for each such interval. Agents refuse leaders of a lower epoch than they have seen."""
 ATTEMPT_MS: Final = 1_000
 """One attempt for each such interval, which is the shortest delay before a service restarts."""
-_CHECKPOINT_GAP: Final = "the cluster was restored, and may have forgotten later checkpoints"
 
 
 def begin_restored_cluster(kept: RegistrySnapshot, now_ms: int) -> RegistrySnapshot:
@@ -99,7 +98,7 @@ def _restore_checkpoints(kept: RegistrySnapshot) -> list[list[Lineage]]:
 
     def with_gap(name: JobName, number: int) -> Lineage:
         lineage = known.get((name, number), Lineage(name, number, gap=""))
-        return replace(lineage, gap=lineage.gap or _CHECKPOINT_GAP)
+        return lineage.after_restore()
 
     jobs = (job.info for job in kept.jobs if job.info.run.checkpoint and job.schedule is None)
     return [[with_gap(job.name, number) for number in range(job.count)] for job in jobs]

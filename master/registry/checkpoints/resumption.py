@@ -44,8 +44,13 @@ def record_end(
             table.put(replace(lineage, checkpoints=(), offered=(), gap=gap))
         return
     table.put(_with_end(table.of(name, record.number), record, fence, taken))
-    if not (is_gang and state.jobs.number_running(name)):
-        _prune(state, job, _team_of(state, job, record))
+    if is_gang and state.jobs.number_running(name):
+        return
+    _prune(state, job, _team_of(state, job, record))
+    if record.attempt < state.restore.first_attempt:
+        # The lost cluster may have replaced this attempt after the backup.
+        for lineage in _team_of(state, job, record):
+            table.put(lineage.after_restore())
 
 
 def _with_end(

@@ -3,6 +3,8 @@
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
 from trimast.master.registry.collections import add_key, drop_key
 from trimast.model.ids import AgentId, JobName
 from trimast.model.value import Value
@@ -45,6 +47,7 @@ class Resumption(Value):
 
 UNKNOWN_RESUMPTION: Final = Resumption(0, None, "")
 _FIRST_START: Final = Resumption(0, None, "no earlier attempt has run")
+_RESTORED: Final = "the cluster was restored, and may have forgotten later checkpoints"
 
 
 class Lineage(Value):
@@ -67,6 +70,11 @@ class Lineage(Value):
     def find(self, attempt: int | None) -> Checkpoint | None:
         """Return the checkpoint that this attempt has left, if it is still kept."""
         return next((kept for kept in self.checkpoints if kept.attempt == attempt), None)
+
+    def after_restore(self) -> "Lineage":
+        """Return this lineage with a gap for the attempts that a lost cluster may have run."""
+        gaps = dict.fromkeys(filter(None, [*self.gap.split("; "), _RESTORED]))
+        return replace(self, gap="; ".join(gaps))
 
     def resumption_of(self, attempt: int) -> Resumption:
         for resumption in reversed(self.resumptions):

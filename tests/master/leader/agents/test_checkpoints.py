@@ -242,6 +242,34 @@ def test_newer_jobs_do_not_displace_a_cancelled_job(monkeypatch: pytest.MonkeyPa
     assert training.resumptions()["job.0.1"] == (0, "")
 
 
+def restore(training: Training) -> None:
+    decoder = SnapshotDecoder()
+    for chunk in snapshot_chunks(begin_restored_cluster(capture(training.registry), 50_000)):
+        decoder.take(chunk)
+    training.registry = decoder.state
+    training.fail_over()
+
+
+@pytest.mark.parametrize("error", ["", "too large"])
+@pytest.mark.parametrize("ends_before_backup", [True, False])
+def test_no_attempt_of_the_lost_cluster_hides_a_restore(
+    ends_before_backup: bool, error: str
+) -> None:
+    training = Training(A1)
+    if ends_before_backup:
+        training.exit("job.0.0", error=error)
+    restore(training)
+    training.connect(A1, training.registry.agents[A1].info)
+    if not ends_before_backup:
+        training.exit("job.0.0", error=error)
+    training.order(JOB, JobAction.RETRY)
+    training.work(2)
+    training.finish()
+    _source, note = training.resumptions()["job.0.50"]
+    assert "the cluster was restored" in note
+    assert error in note
+
+
 @pytest.mark.parametrize("has_run", [True, False])
 def test_the_first_attempt_after_a_restore_says_that_it_may_lack_work(has_run: bool) -> None:
     training = Training()
@@ -249,11 +277,7 @@ def test_the_first_attempt_after_a_restore_says_that_it_may_lack_work(has_run: b
         training.connect(A1)
         training.work(2)
         training.exit("job.0.0")
-    decoder = SnapshotDecoder()
-    for chunk in snapshot_chunks(begin_restored_cluster(capture(training.registry), 50_000)):
-        decoder.take(chunk)
-    training.registry = decoder.state
-    training.fail_over()
+    restore(training)
     training.connect(A1)
     if has_run:
         training.order(JOB, JobAction.RETRY)
