@@ -23,6 +23,7 @@ from trimast.agent.launcher.launch import Launch, StartFailure, launch_of_child
 from trimast.agent.launcher.messages import Restrictions, StartTask
 from trimast.agent.launcher.restrictions import (
     USUAL_CAPABILITIES,
+    leave_keyring,
     limit_capabilities,
     limit_rss,
     set_no_new_privs,
@@ -69,12 +70,13 @@ class WorkerThread:
 EXACT_RSS_BYTES_MIN: Final = 256 * 1024 * 1024
 VFORK_PIDS_MIN: Final = 8
 """With a lower limit, the launcher's thread might not fit into the cgroup beside the task."""
+_SHELL: Final = "/bin/sh"
 _OUTPUT: Final = os.O_WRONLY | os.O_APPEND
 _RESET: Final = (signal.SIGPIPE, signal.SIGXFSZ, signal.SIGHUP, signal.SIGINT)
 """Signals that Python or the launcher ignores."""
 
-_Privileges = tuple[bool, bool]
-"""Whether a task may gain privileges, and whether it has only the default capabilities."""
+_Privileges = tuple[bool, bool, bool]
+"""Whether a task may gain privileges, has only the default capabilities, and has a new keyring."""
 
 
 class Vforker:
@@ -124,7 +126,7 @@ class Vforker:
         failed: dict[LaunchId, StartFailure] = {}
         by_privileges: dict[_Privileges, list[StartTask]] = {}
         for order in orders:
-            by_privileges.setdefault(_privileges(order.restrictions), []).append(order)
+            by_privileges.setdefault(_privileges(order), []).append(order)
         for privileges, batch in by_privileges.items():
             self._thread(privileges).run(partial(self._start, batch, launches, failed))
         return launches, failed
@@ -138,7 +140,7 @@ class Vforker:
         thread = self._threads.get(privileges)
         if thread is None:
             thread = self._threads[privileges] = WorkerThread()
-            may_gain, is_limited = privileges
+            may_gain, is_limited, _ = privileges
             if is_limited:
                 thread.run(partial(limit_capabilities, USUAL_CAPABILITIES))
             if not may_gain:
@@ -176,6 +178,8 @@ class Vforker:
 
     def _start_one(self, order: StartTask) -> Launch:
         os.chdir(order.cwd or order.directory)
+        if _needs_exact_rss(order):
+            leave_keyring()  # As if it were forked, like a task of this size without a shell.
         outputs: list[int] = []
         try:
             outputs.extend(open_task_file(path, _OUTPUT) for path in (order.stdout, order.stderr))
@@ -201,7 +205,7 @@ class Vforker:
                 try:
                     return spawn_session(
                         path,
-                        order.arguments,
+                        arguments_of(order),
                         order.environment,
                         files=files,
                         default_signals=_RESET,
@@ -236,13 +240,38 @@ def can_vfork(order: StartTask) -> bool:
         and order.streams is None
         and order.bridge is None
         and not wanted.rlimits
-        # With vfork, the hard RLIMIT_RSS is set a moment after the start. That is good enough for
-        # prefetched tasks, which are short, and for tasks that are too small for Dask.
-        and (order.rss_bytes < EXACT_RSS_BYTES_MIN or order.predecessor is not None)
+        and (not _needs_exact_rss(order) or _is_shell_command(order))
         and not wanted.namespaces
         and (wanted.capabilities is None or _is_usual(wanted) or os.geteuid() != 0)
         and (pids_max is None or pids_max >= VFORK_PIDS_MIN)
     )
+
+
+def _needs_exact_rss(order: StartTask) -> bool:
+    """Return whether the hard RLIMIT_RSS must be set before the task's program runs.
+
+    With vfork, the launcher sets it a moment after the start. That is good enough for prefetched
+    tasks, which are short, and for tasks that are too small for Dask.
+    """
+    return order.rss_bytes >= EXACT_RSS_BYTES_MIN and order.predecessor is None
+
+
+def _is_shell_command(order: StartTask) -> bool:
+    return order.program == _SHELL and order.arguments[1:-1] == ("-c",)
+
+
+def arguments_of(order: StartTask) -> tuple[str, ...]:
+    """Return the arguments of a task, behind a shell that sets RLIMIT_RSS if that is needed.
+
+    A second exec costs far less than a fork. Only shell commands can start that way, because a
+    shell changes the environment, and would hide the error of a program that cannot run.
+    """
+    if not _needs_exact_rss(order):
+        return order.arguments
+    name, _, command = order.arguments
+    # `ulimit` fails if the launcher's own limit is lower.
+    script = f'ulimit -m {order.rss_bytes // 1024} 2>/dev/null; exec {_SHELL} -c "$1" "$0"'
+    return name, "-c", script, name, command
 
 
 def _slot_of(order: StartTask) -> str:
@@ -255,8 +284,9 @@ def _slot_of(order: StartTask) -> str:
     return ""
 
 
-def _privileges(restrictions: Restrictions) -> _Privileges:
-    return not restrictions.no_new_privs, _is_usual(restrictions)
+def _privileges(order: StartTask) -> _Privileges:
+    restrictions = order.restrictions
+    return not restrictions.no_new_privs, _is_usual(restrictions), _needs_exact_rss(order)
 
 
 def _is_usual(restrictions: Restrictions) -> bool:

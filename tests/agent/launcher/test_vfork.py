@@ -4,6 +4,7 @@ import inspect
 import os
 import re
 import signal
+import subprocess
 import threading
 from glob import glob
 from pathlib import Path
@@ -29,13 +30,19 @@ from trimast.agent.launcher.journal import Journal, LaunchStarted, starting_reco
 from trimast.agent.launcher.messages import Order, StartTask
 from trimast.agent.launcher.proc_stat import boot_id
 from trimast.agent.launcher.restrictions import USUAL_CAPABILITIES
-from trimast.agent.launcher.vfork import VFORK_PIDS_MIN, WorkerThread, can_vfork
+from trimast.agent.launcher.vfork import (
+    EXACT_RSS_BYTES_MIN,
+    VFORK_PIDS_MIN,
+    WorkerThread,
+    can_vfork,
+)
 from trimast.agent.launcher.wire import ORDERS, FrameReader
 
 SAY_ALL = (
     "cat /proc/self/cgroup; grep -E '^(SigIgn|SigBlk|NoNew|Cap|Uid|Gid|Groups)' /proc/self/status;"
     " umask; pwd; ulimit -n; ls /proc/self/fd; ps -o sid= -p $$ | grep -c $$; env"
 )
+LARGE = {"rss_bytes": EXACT_RSS_BYTES_MIN}
 
 
 def order(**more: Any) -> Order:
@@ -62,6 +69,9 @@ def without_kept_signals(path: Path) -> str:
         ({"restrictions": {"no_new_privs": True, "capabilities": None, "rlimits": []}}, True),
         ({"bounds": {**BOUNDS, "pids_max": None}}, True),
         ({"bounds": {**BOUNDS, "pids_max": VFORK_PIDS_MIN - 1}}, False),
+        ({**LARGE, "program": "/bin/sh", "arguments": ["sh", "-c", "true"]}, True),
+        ({**LARGE, "program": "/bin/sh", "arguments": ["sh", "-c", "true", "name"]}, False),
+        ({**LARGE, "program": "python", "arguments": ["python", "-c", "pass"]}, False),
         ({"cgroup": ""}, False),
         ({"user": [1, 1, []]}, False),
         ({"restrictions": {"namespaces": ["pid"]}}, False),
@@ -97,6 +107,23 @@ def test_a_vforked_task_has_the_same_environment_as_a_forked_one(
         assert {f"Cap{name}:\t{mask:016x}" for name in ("Bnd", "Prm", "Eff")} <= {
             *said[0].split("\n")
         }
+
+
+def test_a_large_shell_command_behaves_like_a_forked_one(shared_held: Rig) -> None:
+    line = """echo $(ulimit -Hm) "$0" $# '$1'; env | sort; no-such-program; kill $$"""
+    for name, restrictions in (("t", {}), ("u", WITH_A_LIMIT)):
+        shared_held.start(name, line, restrictions=restrictions, **LARGE)
+        assert next_exit(shared_held)["signal"] == signal.SIGTERM
+    boxes = shared_held.boxes
+    assert (boxes / "t.stdout").read_text().startswith("262144 sh 0 $1\n")
+    for stream in ("stdout", "stderr"):
+        assert (boxes / f"t.{stream}").read_text() == (boxes / f"u.{stream}").read_text()
+
+
+def test_a_large_shell_command_does_not_rely_on_the_launcher_for_its_rss_limit() -> None:
+    start = order(program="/bin/sh", arguments=["sh", "-c", "ulimit -Hm"], **LARGE)
+    assert isinstance(start, StartTask)
+    assert subprocess.check_output(vfork.arguments_of(start)) == b"262144\n"
 
 
 def test_a_failed_start_is_reported_and_leaves_nothing(shared_held: Rig) -> None:
