@@ -78,7 +78,7 @@ def print_rows(
         click.echo(empty_message, err=True)
         return
     shown = [
-        name for name in columns if name not in optional_columns or any(row[name] for row in rows)
+        name for name in columns if name not in optional_columns or any(map(itemgetter(name), rows))
     ]
     _print_table(rows, shown, wraps=wraps)
 
@@ -104,35 +104,36 @@ def _format_json(rows: Sequence[Row], columns: Sequence[str]) -> str:
 
 def _print_table(rows: Sequence[Row], columns: Sequence[str], *, wraps: bool) -> None:
     is_coloured = sys.stdout.isatty() or not _FORCE_COLOUR_VARIABLES.isdisjoint(os.environ)
+    is_plain = not is_coloured or len(rows) >= _MANY_ROWS
     are_numbers: list[bool] = []
-    texts: list[list[str]] = []
+    texts: list[Iterator[str]] = []
     for name in columns:
         values = list(map(itemgetter(name), rows))
         kinds = set(map(type, values))
-        are_numbers.append(all(issubclass(kind, int) for kind in kinds))
-        texts.append([name.replace("_", " "), *_format_column(values, kinds)])
+        is_number = all(issubclass(kind, int) for kind in kinds)
+        are_numbers.append(is_number)
+        if not kinds <= {int, str, NoneType}:  # Others may be unhashable, or equal like 1 and True.
+            values = list(map(_format_cell, values))
+        values.insert(0, name.replace("_", " "))
+        # A long column usually has few distinct values.
+        cells = {value: _format_cell(value) for value in set(values)}
+        if is_plain and (is_number or name != columns[-1]):
+            cells = _align(cells, is_number=is_number)
+        texts.append(map(cells.__getitem__, values))
     lines = zip(*texts, strict=True)
-    if is_coloured and len(rows) < _MANY_ROWS:
+    if not is_plain:
         _print_coloured(list(lines), columns, are_numbers, wraps=wraps)
         return
     # In a pipe, lines are not wrapped or truncated.
-    layout = "  ".join(map(_build_placeholder, texts, are_numbers))
     while batch := list(islice(lines, _MANY_ROWS)):
-        print("\n".join(layout % line for line in batch))
+        print("\n".join(map("  ".join, batch)))
 
 
-def _format_column(values: Sequence[object], kinds: set[type]) -> Iterator[str]:
-    """Format the values of these types. A long column usually has few distinct values."""
-    if kinds <= {int, str, NoneType}:  # Others may be unhashable, or equal like 1 and True.
-        texts = {value: _format_cell(value) for value in set(values)}
-        return map(texts.__getitem__, values)
-    return map(_format_cell, values)
-
-
-def _build_placeholder(texts: Sequence[str], is_number: bool) -> str:
-    """Return the `%` format that aligns the cells of a column."""
-    width = max(map(len, texts))
-    return f"%{width}s" if is_number else f"%-{width}s"
+def _align(cells: Mapping[object, str], *, is_number: bool) -> dict[object, str]:
+    """Pad the cells of a column to the same width."""
+    width = max(map(len, cells.values()))
+    pad = str.rjust if is_number else str.ljust
+    return {value: pad(text, width) for value, text in cells.items()}
 
 
 def _print_coloured(

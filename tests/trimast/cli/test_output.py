@@ -23,3 +23,16 @@ def test_control_characters_in_errors_are_escaped_as_well(
 ) -> None:
     Failed("there is no job \x1b[2J\nsecond line").show()
     assert capsys.readouterr().err == "trimast: there is no job \\x1b[2J\nsecond line\n"
+
+
+def test_a_long_last_cell_does_not_pad_the_other_lines(capsys: pytest.CaptureFixture[str]) -> None:
+    rows = [
+        {"id": "first", "count": 1, "held": True, "reason": "a long reason"},
+        {"id": "id", "count": 20, "held": None, "reason": "short"},
+    ]
+    print_rows(rows, list(rows[0]), as_json=False, empty_message="")
+    assert capsys.readouterr().out.splitlines() == [
+        "id     count  held  reason",
+        "first      1  yes   a long reason",
+        "id        20  -     short",
+    ]

@@ -4,6 +4,7 @@ import shutil
 import sys
 import time
 from collections.abc import Mapping, Sequence
+from functools import cache
 from itertools import islice
 from typing import Any, Final
 
@@ -132,8 +133,9 @@ def _find_reason(api: ApiClient, name: str) -> str:
 def _add_durations(rows: Sequence[Any]) -> None:
     """Add `age` and `took` to the rows of jobs."""
     now_ms = round(time.time() * 1000)
+    format_seconds = cache(lambda seconds: format_duration(1000 * seconds))
     for row in rows:
         start_ms = row["submitted_at_ms"]
         end_ms = row["ended_at_ms"]
-        row["age"] = format_duration(now_ms - start_ms)
+        row["age"] = format_seconds((now_ms - start_ms) // 1000)
         row["took"] = None if end_ms is None else format_duration(end_ms - start_ms)
