@@ -262,6 +262,9 @@ def check_availability(state: LeaderState, stop: StopInstances, clock_ms: Cluste
     wanted = sum(number < job.info.count for number in numbers)
     stopping = [task for task in of_job(holding(registry), job.info) if task.kill is not None]
     others = [task for task in holding(registry) if task not in stopped and task not in stopping]
+    # As in `check_limits`, the replacement may use the quota of an agent that was given up.
+    given_up = given_up_agents(registry).difference(ready_agents(state))
+    others = [task for task in others if task.agent_id not in given_up]
     barred = _agents_without_data(registry, job.info, numbers)
     room = room_for(state, job.info, others, offers=False, barred=barred)
     require(not wanted or room >= wanted, "availability", f"{stop}, with room for {room}")

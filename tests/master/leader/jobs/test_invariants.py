@@ -73,6 +73,10 @@ def test_the_invariants_hold(seed: int) -> None:
         require(is_same, "strategy", "waiting jobs of other roles have changed a placement")
 
 
+def test_a_replacement_may_use_the_quota_of_an_agent_that_was_given_up() -> None:
+    RandomRun(109).run()
+
+
 def start_array_after_slow_pull() -> None:
     cluster = CheckedCluster()
     cluster.connect("a1", an_agent(cpus=4))
