@@ -7,7 +7,10 @@ from typing import Final
 from tests.pythons import VERSIONS
 from tests.soak import WORKLOADS
 
-LAST_RELEASE: Final = "7fa43fb6"
+RELEASES: Final = {"1.0": "7fa43fb6", "1.1": "ea1901ce"}
+"""The commits of the releases from which a cluster can be upgraded."""
+CHECKERS: Final = ("incident", "same_environment", "greedy_user", "theft", "two_years")
+"""The long tests that check a whole promise. Each is a part, so that the table names it."""
 SOAK_MINUTES: Final = 10
 CONSISTENCY_MINUTES: Final = 60
 """The soak of this workload is longer, so that it meets every pair of faults."""
@@ -55,13 +58,16 @@ def list_parts() -> list[Part]:
         Part("test", "test"),
         Part("rest", "test-rest"),
         Part("docs", "docs"),
-        Part("upgrade", "test-upgrade", {"FROM": LAST_RELEASE}),
+        *(
+            Part(f"upgrade-{release}", "test-upgrade", {"FROM": commit})
+            for release, commit in RELEASES.items()
+        ),
         Part("parsers", "fuzz"),
         Part("fuzz-api", "fuzz-api"),
         Part("mesos", "test-mesos"),
         Part("containers", "test-containers"),
         Part("cgroups-v2", "test-cgroups-v2"),
-        *split(Part("long", "test-long"), keywords=["incident"], shards=10),
+        *split(Part("long", "test-long"), keywords=CHECKERS, shards=10),
         *_list_machine_parts(),
         *split(Part("kubernetes", "test-kubernetes"), keywords=["upgrade"], shards=1),
         *(Part(f"pythons-{version}", "test-pythons", {"ONLY": version}) for version in VERSIONS),
@@ -76,7 +82,7 @@ def list_parts() -> list[Part]:
 
 def _list_machine_parts() -> list[Part]:
     suite = Part("machines", "test-machines", {"EXACT": "1"})
-    random_faults, *parts = split(suite, keywords=["random", "upgrade"], shards=2)
+    random_faults, *parts = split(suite, keywords=["random", "upgrade", "turnover"], shards=2)
     # The 200 faults of `make test-machines` take an hour. Each of these runs draws another seed.
     variables = {**random_faults.variables, "FAULTS": "50"}
     parts += [Part(f"{random_faults.name}-{run}", suite.target, variables) for run in (1, 2, 3, 4)]
