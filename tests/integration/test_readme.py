@@ -101,11 +101,9 @@ def test_a_sweep_is_repaired_and_tabulated_in_five_commands(
         assert OutputChecker().check_output(expected, done.stdout, ELLIPSIS), done.stdout
 
 
-def test_a_job_returns_the_outputs_of_its_tasks(shared_cluster: ClusterFile) -> None:
-    [job] = blocks_of(README, "python")
-    job = job.replace('["./simulate", "--seed", "{}"], count=1000', '["echo", "{}"], count=3')
-    outputs = output_of(f"{job}\nprint(squares[-1], results)", shared_cluster)
-    assert outputs == "998001 {0: b'0\\n', 1: b'1\\n', 2: b'2\\n'}\n"
+def test_a_map_returns_the_results_of_its_calls(shared_cluster: ClusterFile) -> None:
+    [program] = blocks_of(README, "python")
+    assert output_of(f"{program}\nprint(squares[-1])", shared_cluster) == "998001\n"
 
 
 def test_a_framework_launches_a_task_and_prints_its_states(shared_cluster: ClusterFile) -> None:
