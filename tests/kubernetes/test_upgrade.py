@@ -1,4 +1,4 @@
-"""The upgrade from the chart and image of release 1.0.0, as docs/kubernetes.md describes it."""
+"""The upgrade from the chart and image of the previous release, as in docs/kubernetes.md."""
 
 import json
 from collections.abc import Iterator
@@ -10,7 +10,8 @@ from deploy.release import ROOT
 from tests.harness.kubernetes.images import CURRENT_TAG, RELEASED_TAG
 from tests.harness.kubernetes.release import Release, commands_with
 from tests.harness.machines.cache import released_source
-from tests.upgrade.scenario import MASTERS, run_upgrade
+from tests.harness.releases import PREVIOUS_RELEASE
+from tests.upgrade.scenario import MASTERS, RETENTION_SETTINGS, YEAR_MS, run_upgrade
 from tests.upgrade.workload import AGENTS
 from tests.upgrade.workstation import Workstation
 
@@ -18,6 +19,7 @@ from tests.upgrade.workstation import Workstation
 class Pods:
     """A `Deployment` from the Helm chart."""
 
+    old_version = PREVIOUS_RELEASE
     test_host = "10.200.0.1"
     drains_agents = True
 
@@ -26,7 +28,7 @@ class Pods:
 
     def install_old_release(self, workstation: Workstation) -> str:
         release = self._release
-        release.use_chart_of(released_source())
+        release.use_chart_of(released_source(self.old_version))
         release.values["image"]["tag"] = RELEASED_TAG
         release.values["agents"]["replicas"] = AGENTS
         provision = commands_with("tls provision")
@@ -37,6 +39,9 @@ class Pods:
         release.shell(commands_with("delete secret"))
         release.use_chart_of(ROOT)
         release.values["image"]["tag"] = CURRENT_TAG
+        release.values["masters"]["env"] = [
+            {"name": f"TRIMAST_{name.upper()}", "value": YEAR_MS} for name in RETENTION_SETTINGS
+        ]
         return printed
 
     def run_on_first_master(self, command: str) -> str:
@@ -55,13 +60,7 @@ class Pods:
         self._release.kubectl(f"wait pod {pod} --for='{restart_count}=1' --timeout=2m")
 
     def upgrade_masters(self) -> Iterator[int]:
-        release = self._release
-        assert "is headless" in release.upgrade()
-        yield len(MASTERS)
-        pods = release.pod_uids("master")
-        assert "is headless" not in release.shell(commands_with("delete service"))
-        assert release.kubectl("get service trimast-m1 -o jsonpath={.spec.clusterIP}") != "None"
-        assert release.pod_uids("master") == pods
+        self._release.upgrade()
         yield len(MASTERS)
 
     def upgrade_agent(self, number: int) -> None:
@@ -78,5 +77,5 @@ class Pods:
 
 
 @pytest.mark.timeout(1800)
-def test_work_continues_through_an_upgrade_from_1_0(release: Release, tmp_path: Path) -> None:
+def test_work_continues_through_an_upgrade(release: Release, tmp_path: Path) -> None:
     run_upgrade(Pods(release), tmp_path / "workstation")

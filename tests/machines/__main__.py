@@ -11,6 +11,7 @@ from tests.harness.machines import cache
 from tests.harness.machines.cloud import CLOUD_PACKAGES
 from tests.harness.machines.images import build_caches
 from tests.harness.machines.isolation import SCRATCH, run_isolated
+from tests.harness.releases import RELEASES
 
 
 def main() -> int:
@@ -24,7 +25,8 @@ def main() -> int:
     os.umask(0o022)
     # The tests cannot download anything, since they have a network of their own.
     cache.kernel()
-    cache.disk(cache.released_package())
+    for version in RELEASES:
+        cache.disk(cache.released_package(version))
     package = cache.package(is_exact=options.exact)
     cache.disk(package)
     cache.disk(package, *CLOUD_PACKAGES)

@@ -69,7 +69,7 @@ def test_settings_and_data_survive_a_restart_and_a_removal(
 def test_an_upgrade_from_1_0_asks_nothing_and_restarts_nothing(
     bed: Bed, machine: Machine, package: Path, kind: str
 ) -> None:
-    install(bed, machine, cache.released_package(), kind)
+    install(bed, machine, cache.released_package("1.0.0"), kind)
     join = init_master(machine)
     machine.run(ADD_VARIABLE)
     show_state = f"cat /etc/trimast/*.env; {SHOW_PIDS} trimast-master"

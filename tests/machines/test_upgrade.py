@@ -1,4 +1,4 @@
-"""The upgrade from the package of release 1.0.0, with the commands of docs/deploying.md."""
+"""The upgrade from the package of each release, with the commands of docs/deploying.md."""
 
 import shutil
 from collections.abc import Iterator
@@ -13,6 +13,7 @@ from tests.harness.machines.bed import Bed
 from tests.harness.machines.cluster import join_command
 from tests.harness.machines.host import copy_disk, mounted
 from tests.harness.machines.machine import OUTSIDE, Machine
+from tests.harness.releases import PREVIOUS_RELEASE, RELEASES
 from tests.incident.documents import section
 from tests.upgrade.scenario import MASTERS, run_upgrade
 from tests.upgrade.workstation import Workstation
@@ -29,13 +30,15 @@ class Machines:
 
     drains_agents = False
 
-    def __init__(self, bed: Bed, package: Path) -> None:
+    def __init__(self, bed: Bed, package: Path, old_version: str) -> None:
+        self.old_version = old_version
         self.test_host = bed.networks[0].address(1)
         self._bed = bed
-        shutil.copy(cache.released_package(), bed.outside / "trimast_1.0.0_amd64.deb")
+        old_package = cache.released_package(old_version)
+        shutil.copy(old_package, bed.outside / f"trimast_{old_version}_amd64.deb")
         shutil.copy(package, bed.outside / f"trimast_{VERSION}_amd64.deb")
         disk = bed.directory / "released.img"
-        copy_disk(cache.disk(cache.released_package()), disk)
+        copy_disk(cache.disk(old_package), disk)
         with mounted(disk) as root:
             guest.configure(root)
         self._masters = [bed.add_container(disk) for _ in MASTERS]
@@ -52,11 +55,16 @@ class Machines:
         return self._first.run(command)
 
     def upgrade_first_master(self) -> None:
+        # The rollback must work with these settings, which the old release does not know.
+        [retention] = [command for command in UPDATES.commands() if "_RETENTION_MS" in command]
+        for machine in self._masters:
+            machine.run(retention)
         self._upgrade(self._first, "master")
 
     def roll_back_first_master(self) -> None:
         guide = section("deploying", "Roll back a master")
         commands = guide.command("apt-get", HOST=self._first.address)
+        commands = commands.replace(PREVIOUS_RELEASE, self.old_version)
         self._first.run(f"cd {OUTSIDE}\n{commands}")
 
     def kill_master(self, master_id: str) -> None:
@@ -94,5 +102,6 @@ class Machines:
 
 
 @pytest.mark.timeout(1800)
-def test_work_continues_through_an_upgrade_from_1_0(bed: Bed, package: Path) -> None:
-    run_upgrade(Machines(bed, package), bed.directory / "workstation")
+@pytest.mark.parametrize("old_version", RELEASES)
+def test_work_continues_through_an_upgrade(bed: Bed, package: Path, old_version: str) -> None:
+    run_upgrade(Machines(bed, package, old_version), bed.directory / "workstation")

@@ -4,11 +4,10 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
+from tests.harness.releases import RELEASES
 from tests.pythons import VERSIONS
 from tests.soak import WORKLOADS
 
-RELEASES: Final = {"1.0": "7fa43fb6", "1.1": "ea1901ce"}
-"""The commits of the releases from which a cluster can be upgraded."""
 CHECKERS: Final = ("incident", "same_environment", "greedy_user", "theft", "two_years")
 """The long tests that check a whole promise. Each is a part, so that the table names it."""
 SOAK_MINUTES: Final = 10
@@ -59,7 +58,7 @@ def list_parts() -> list[Part]:
         Part("rest", "test-rest"),
         Part("docs", "docs"),
         *(
-            Part(f"upgrade-{release}", "test-upgrade", {"FROM": commit})
+            Part(f"upgrade-{release.removesuffix('.0')}", "test-upgrade", {"FROM": commit})
             for release, commit in RELEASES.items()
         ),
         Part("parsers", "fuzz"),

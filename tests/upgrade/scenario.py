@@ -1,6 +1,6 @@
-"""The upgrade of a busy cluster from release 1.0.0, for `tests/machines` and `tests/kubernetes`.
+"""The upgrade of a busy cluster from an earlier release, on machines or in Kubernetes.
 
-Users keep the command line of 1.0.0 until the cluster is upgraded, and never log in again.
+Users keep the old command line until the cluster is upgraded, and their logins until a lockout.
 """
 
 import json
@@ -9,6 +9,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final, Protocol
+from urllib.request import ProxyHandler, build_opener
 
 from deploy.release import ROOT
 from tests.harness.clients.python_projects import publish
@@ -19,10 +20,17 @@ from tests.harness.machines.cluster import ADMIN, DEVELOPER
 from tests.incident.documents import section
 from tests.upgrade.witness import Witness, serve_witness
 from tests.upgrade.workload import AGENTS, PRINT_SECRET, SECRETS, SMALL, Workload, check_output
-from tests.upgrade.workstation import Workstation
+from tests.upgrade.workstation import PROXY_URL, Workstation
+from trimast.master.recovery.backup import open_backup
+from trimast.master.registry.versions import COMMAND_VERSION
 from trimast.model.version import VERSION
 
 MASTERS: Final = ("m1", "m2", "m3")
+YEAR_MS: Final = "31536000000"
+RETENTION_SETTINGS: Final = ("agent_retention_ms", "history_retention_ms")
+"""A deployment raises these settings to a year before it upgrades a master."""
+_RETIRED: Final = "retired"
+"""A user whose login is ended after the upgrade."""
 _ON_EACH_AGENT: Final = f"{SMALL} --count {AGENTS} --max-per-agent 1 --retries 0"
 
 
@@ -30,10 +38,12 @@ class Deployment(Protocol):
     """Masters and agents that are operated with the commands of a guide.
 
     Attributes:
+        old_version: The release that is installed first.
         test_host: The address at which tasks reach the test process.
         drains_agents: Whether tasks cannot survive the upgrade of their agent.
     """
 
+    old_version: str
     test_host: str
     drains_agents: bool
 
@@ -70,35 +80,46 @@ class _Scenario:
         self._workstation = workstation
         self._workload = Workload(workstation, witness)
         self._backup = workstation.directory / "old.backup"
+        self._key_file = workstation.directory / "recovery.key"
 
     def run(self) -> None:
-        self._workstation.install(released_source())
+        self._workstation.install(released_source(self._deployment.old_version))
         [key] = RECOVERY_KEY.findall(self._deployment.install_old_release(self._workstation))
+        self._key_file.write_text(key)
         self._add_user(ADMIN, "admin")
         self._add_user(DEVELOPER, "developer")
+        self._log_in(_RETIRED, "viewer")
         with self._workload.running():
+            self._back_up(self._backup)
             self._check("the old release runs", upgraded=0)
-            back_up = section("backup-and-recovery", "Back up")
-            self._workstation.run(ADMIN, back_up.command("--out", FILE=self._backup))
             self._try_first_master()
             self._upgrade_cluster()
             self._check_users()
             self._workstation.install(ROOT)
             self._check_users()
             self._check_environment(DEVELOPER)
+            self._turn_autopilot_on()
+            self._configure_prometheus()
+            self._end_old_login()
             self._revoke_master_tokens()
             self._workstation.run(ADMIN, "trimast status")
         self._report("the work has finished")
+        self._check_retention()
         self._restore(key)
         self._check_users()
         self._check_environment(ADMIN)
         self._report("the old backup is restored")
+        self._lock_out()
+        self._report("the lockout has finished")
 
-    def _add_user(self, user: str, level: str) -> None:
-        """Give the user a login, a secret and results."""
+    def _log_in(self, user: str, level: str) -> None:
         printed = self._deployment.run_on_first_master(f"trimast token user {user} --level {level}")
         [token] = TOKEN.findall(printed)
         self._workstation.run(user, f"echo {token} | trimast login -")
+
+    def _add_user(self, user: str, level: str) -> None:
+        """Give the user a login, a secret and results."""
+        self._log_in(user, level)
         self._workstation.run(user, f"printf {SECRETS[user]} | trimast secret set WORD")
         options = f"--name of-{user} --secret WORD {_ON_EACH_AGENT}"
         script = f"{PRINT_SECRET} | tee result"
@@ -139,6 +160,38 @@ class _Scenario:
             self._workstation.run(ADMIN, hold.command("job cancel", NAME=job))
         self._workstation.run(ADMIN, hold.command("hold release"))
 
+    def _check_retention(self) -> None:
+        opener = build_opener(ProxyHandler({}))
+        with self._workstation.proxy(ADMIN), opener.open(f"{PROXY_URL}/flags", timeout=60) as body:
+            flags = json.load(body)["flags"]
+        assert {flags[name] for name in RETENTION_SETTINGS} == {YEAR_MS}
+
+    def _turn_autopilot_on(self) -> None:
+        show = "trimast master autopilot --json"
+        assert not json.loads(self._workstation.run(ADMIN, show))["is_on"]
+        self._workstation.run(ADMIN, section("deploying", "Updates").command("autopilot"))
+        autopilot = json.loads(self._workstation.run(ADMIN, show))
+        assert (autopilot["is_on"], autopilot["size"]) == (True, len(MASTERS))
+
+    def _configure_prometheus(self) -> None:
+        output = self._workstation.directory / "prometheus"
+        self._workstation.run(ADMIN, f"trimast prometheus --output-dir {output}")
+        assert "TrimastAutopilotStuck" in (output / "alerts.yml").read_text()
+
+    def _end_old_login(self) -> None:
+        [login] = json.loads(self._workstation.run(_RETIRED, "trimast logins --json"))
+        self._workstation.run(ADMIN, f"trimast logout {login['id']}")
+        self._workstation.run(_RETIRED, "! trimast jobs")
+
+    def _lock_out(self) -> None:
+        """Replace the keys and logins of the old release, as after the theft of its backup."""
+        self._workstation.run(ADMIN, "trimast lockout --since 1s --yes")
+        self._workstation.run(DEVELOPER, "! trimast jobs")
+        [token] = TOKEN.findall(self._workstation.run(ADMIN, f"trimast token user {DEVELOPER}"))
+        self._workstation.run(DEVELOPER, f"echo {token} | trimast login -")
+        self._wait_for_versions(upgraded=len(MASTERS) + AGENTS)
+        self._check_users()
+
     def _revoke_master_tokens(self) -> None:
         for problem in self._status()["problems"]:
             for command in re.findall(r"trimast token revoke --id \S+", problem["remedy"]):
@@ -152,7 +205,29 @@ class _Scenario:
         self._wait_for_versions(upgraded=upgraded)
         self._workload.check()
         self._check_new_job(DEVELOPER)
+        self._check_rules(has_old_master=upgraded < len(MASTERS))
         self._report(step)
+
+    def _check_rules(self, *, has_old_master: bool) -> None:
+        """Check that the rules and commands change in one step, with the last master."""
+        backup = self._workstation.directory / "latest.backup"
+        expected = self._read_versions(self._backup) if has_old_master else {COMMAND_VERSION}
+
+        def has_expected_versions() -> bool:
+            self._back_up(backup)
+            return self._read_versions(backup) == expected
+
+        # The leader adopts rules in a periodic task. Versions never decrease.
+        assert eventually(has_expected_versions, 60), (self._read_versions(backup), expected)
+
+    def _back_up(self, path: Path) -> None:
+        path.unlink(missing_ok=True)
+        guide = section("backup-and-recovery", "Back up")
+        self._workstation.run(ADMIN, guide.command("--out", FILE=path))
+
+    def _read_versions(self, path: Path) -> set[int]:
+        with open_backup(str(path), str(self._key_file)) as backup:
+            return {backup.state.rules_version, backup.state.command_version}
 
     def _check_new_job(self, user: str) -> None:
         output = self._workstation.run(user, f"trimast run {SMALL} --secret WORD -- printenv WORD")

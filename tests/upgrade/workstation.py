@@ -43,7 +43,7 @@ class Workstation:
     def proxy(self, user: str) -> Iterator[None]:
         """Serve the API at `PROXY_URL`, with the certificate of the user."""
         log = self.directory / "proxy.log"
-        log.touch()
+        log.write_text("")
         with subprocess.Popen(self._command(user, f"exec trimast proxy &> {log}")) as process:
             try:
                 assert eventually(lambda: PROXY_URL in log.read_text()), log.read_text()

@@ -1,4 +1,4 @@
-"""Builds the images that the nodes get: that of this checkout, and that of release 1.0.0."""
+"""Builds the images that the nodes get: that of this checkout, and that of the previous release."""
 
 from pathlib import Path
 from typing import Final
@@ -6,6 +6,7 @@ from typing import Final
 from deploy import release
 from tests.harness.machines import cache
 from tests.harness.machines.host import run
+from tests.harness.releases import PREVIOUS_RELEASE
 
 REPOSITORY: Final = "localhost/trimast-kubernetes"
 CURRENT_TAG: Final = "current"
@@ -17,7 +18,7 @@ def save_images(archive: Path) -> None:
     if not run("podman", "images", "--quiet", release.BASE_IMAGE):
         release.build_base_image()
     current = _build(release.ROOT, CURRENT_TAG)
-    released = _build(cache.released_source(), RELEASED_TAG)
+    released = _build(cache.released_source(PREVIOUS_RELEASE), RELEASED_TAG)
     run("podman", "save", "--multi-image-archive", "--output", archive, current, released)
 
 

@@ -15,12 +15,12 @@ from typing import Final
 
 from deploy import release
 from tests.harness.machines.host import run
+from tests.harness.releases import RELEASES
 
 CACHE: Final = Path(os.environ.get("XDG_CACHE_HOME", Path.home() / ".cache"), "trimast-machines")
 _DEBIAN_PACKAGES: Final = (
     "systemd,systemd-sysv,dbus,iproute2,procps,kmod,ca-certificates,tzdata,libstdc++6,rpm"
 )
-_RELEASE_1_0: Final = "7fa43fb6feef33e7680d1c3b7d2406e08ae5faf6"
 _PACKAGING: Final = (
     "deploy/release.py",
     "deploy/requirements.lock",
@@ -99,26 +99,26 @@ def package(*, is_exact: bool) -> Path:
     return cached(f"trimast-{digest(checksums)}", build) / "trimast.deb"
 
 
-def released_package() -> Path:
-    """Return the package of release 1.0.0, like `package`."""
+def released_package(version: str) -> Path:
+    """Return the package of an earlier release, like `package`."""
 
     def build(target: Path) -> None:
         source = target.with_name("source")
-        _check_out_release(source)
+        _check_out_release(version, source)
         run(sys.executable, "-m", "deploy.release", "packages", cwd=source)
         _collect_packages(source / "dist", target)
 
-    return cached("trimast-1.0.0", build) / "trimast.deb"
+    return cached(f"trimast-{version}", build) / "trimast.deb"
 
 
-def released_source() -> Path:
-    """Return a directory with the source code of release 1.0.0."""
-    return cached("source-1.0.0", _check_out_release)
+def released_source(version: str) -> Path:
+    """Return a directory with the source code of an earlier release."""
+    return cached(f"source-{version}", lambda source: _check_out_release(version, source))
 
 
-def _check_out_release(source: Path) -> None:
+def _check_out_release(version: str, source: Path) -> None:
     run("git", "clone", "--shared", "--no-checkout", release.ROOT, source)
-    run("git", "checkout", _RELEASE_1_0, cwd=source)
+    run("git", "checkout", RELEASES[version], cwd=source)
 
 
 def _collect_packages(output: Path, target: Path) -> None:
