@@ -1,6 +1,6 @@
-"""This release reads what release 1.0.0 has stored. Never record these files again.
+"""This release reads what earlier releases have stored. Never record these files again.
 
-The archive has the directory of a master and the journal of its agent, copied from a running local
+Each archive has the directory of a master and the journal of its agent, copied from a running local
 cluster with the service `web`, the cron job `nightly` and one finished job. The snapshot is the one
 that the tests of that release had recorded. The launcher's journal has a record of each kind, which
 the class `Journal` of that release has written.
@@ -17,6 +17,7 @@ from msgspec import Raw, msgpack
 
 from tests.harness.agent.job_tasks import order_for, over_the_link
 from tests.harness.agent.one_agent import INFO, RULES
+from tests.harness.releases import RELEASES
 from trimast.agent.core.recovery import recover
 from trimast.agent.launcher.journal import Journal
 from trimast.agent.launcher.messages import LaunchPhase, Totals
@@ -29,19 +30,21 @@ from trimast.model.task_lifecycle import TaskState
 
 RECORDED: Final = Path(__file__).parent / "recorded"
 WEB_TASK: Final = TaskKey(JOBS, TaskId("web.0.0"))
-LAST_INDEX: Final = 12
+LAST_INDEX: Final = {"1.0.0": 12, "1.1.0": 14}
+
+pytestmark = pytest.mark.parametrize("version", RELEASES)
 
 
 @pytest.fixture
-def cluster(tmp_path: Path) -> Path:
-    subprocess.run(["tar", "-xzf", RECORDED / "data-1.0.0.tar.gz", "-C", tmp_path], check=True)
+def cluster(tmp_path: Path, version: str) -> Path:
+    subprocess.run(["tar", "-xzf", RECORDED / f"data-{version}.tar.gz", "-C", tmp_path], check=True)
     return tmp_path
 
 
-def test_the_jobs_in_a_log_can_be_launched(cluster: Path) -> None:
+def test_the_jobs_in_a_log_can_be_launched(cluster: Path, version: str) -> None:
     findings = inspect_directory(cluster / "m1").findings
     assert findings.is_sound
-    registry = registry_after(findings, LAST_INDEX)
+    registry = registry_after(findings, LAST_INDEX[version])
     assert registry.tasks[WEB_TASK].state is TaskState.RUNNING
     jobs = registry.jobs.records
     web, nightly = orders = [order_for(jobs[JobName(name)].info) for name in ("web", "nightly")]
@@ -49,8 +52,8 @@ def test_the_jobs_in_a_log_can_be_launched(cluster: Path) -> None:
     assert web.options == ProcessOptions(
         output="web.log", kill_signal="SIGINT", is_service=True, secret_variables=("PASSWORD",)
     )
-    # A new job could not have this variable.
-    assert ("TRIMAST_OUTPUT", "out") in nightly.task.command.environment
+    if version == "1.0.0":  # Later releases refuse this variable.
+        assert ("TRIMAST_OUTPUT", "out") in nightly.task.command.environment
     assert nightly.options == DEFAULT_OPTIONS
 
 
@@ -64,8 +67,8 @@ def test_a_task_in_a_journal_keeps_its_options(cluster: Path) -> None:
     assert metadata.watch.secret_variables == ("PASSWORD",)
 
 
-def test_a_launcher_finds_the_tasks_of_its_predecessor(tmp_path: Path) -> None:
-    shutil.copy(RECORDED / "launcher-journal-1.0.0", tmp_path / "journal")
+def test_a_launcher_finds_the_tasks_of_its_predecessor(tmp_path: Path, version: str) -> None:
+    shutil.copy(RECORDED / f"launcher-journal-{version}", tmp_path / "journal")
     journal = Journal(str(tmp_path))
     journal.close()
     assert journal.damage == []
@@ -80,9 +83,9 @@ def test_a_launcher_finds_the_tasks_of_its_predecessor(tmp_path: Path) -> None:
     assert (starting.pid, starting.cgroup, starting.launcher) == (0, "starting.0.0", "99-4000")
 
 
-def test_every_record_of_a_snapshot_is_read() -> None:
+def test_every_record_of_a_snapshot_is_read(version: str) -> None:
     decoder = SnapshotDecoder()
-    for line in (RECORDED / "snapshot-1.0.0").read_text(encoding="ascii").splitlines():
+    for line in (RECORDED / f"snapshot-{version}").read_text(encoding="ascii").splitlines():
         section, digits = line.split()
         decoder.take(msgpack.encode((section, [Raw(bytes.fromhex(digits))])))
     assert decoder.state.jobs.records[JobName("web")].info.run.routes is not None
