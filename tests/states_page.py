@@ -35,7 +35,7 @@ _PHASES: Final = {
     AgentPhase.STOPPING: "It has announced its exit, and terminates its tasks",
     AgentPhase.STOPPED: "It has exited as announced",
     AgentPhase.UNREACHABLE: "It has not responded in time; its tasks may still run",
-    AgentPhase.REPLACED: "A new agent has [taken its place](agents.md#replaced-agents)",
+    AgentPhase.REPLACED: "A new agent has [taken its place](agents-reference.md#replaced-agents)",
     AgentPhase.STRANDED: "A new agent has taken its place, but lacks its data",
     AgentPhase.RETIRED: "It was drained, and has been switched off",
     AgentPhase.GONE: "It was removed, and is about to be forgotten",
@@ -86,7 +86,7 @@ An invalid task also affects the whole job; see
 ## Agents
 
 The phase of an agent decides whether it gets new tasks, whether service discovery lists its
-instances, whether its silence can count for [the brake](agents.md#the-brake), and whether
+instances, whether its silence can count for [the brake](agents-reference.md#the-brake), and whether
 `trimast status` reports a problem if it does not work.
 
 | phase | meaning | new tasks | discovery | brake | reported |

@@ -38,7 +38,7 @@ def test_each_row_names_existing_tests(heading: str) -> None:
 
 
 def test_each_right_names_existing_tests() -> None:
-    lines = read_section("security.md", "Who can do what to whom").splitlines()
+    lines = read_section("security-reference.md", "Who can do what to whom").splitlines()
     _header, *rows = (line.strip("| ").split(" | ") for line in lines if line.startswith("| "))
     assert {row[0] for row in rows} >= {"anonymous", *Level, "an agent", "the account trimast"}
     for row in rows:

@@ -1,4 +1,4 @@
-"""Enforces the disk limits of tasks and the shares of users; see "Disk space" in docs/agents.md."""
+"""Enforces the disk limits of tasks and the shares of users; see docs/agents-reference.md."""
 
 import asyncio
 import time

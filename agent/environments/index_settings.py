@@ -65,7 +65,8 @@ def select_index_settings(
     # Falling back to PyPI would install a stranger's package in the place of a private one.
     raise BuildFailed(
         "the agent's package index or proxy has credentials that only the agent may read; an"
-        " operator must set the agent's --package-index (see docs/agents.md#the-package-index)"
+        " operator must set the agent's --package-index"
+        " (see docs/agents-reference.md#the-package-index)"
     )
 
 

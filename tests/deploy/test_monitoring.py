@@ -70,7 +70,7 @@ def test_no_group_depends_on_the_default_interval() -> None:
 
 
 def test_the_guide_has_the_flags_for_victoria_metrics() -> None:
-    guide = (ROOT / "docs" / "operating.md").read_text("utf-8")
+    guide = (ROOT / "docs" / "operating-reference.md").read_text("utf-8")
     for flags in VICTORIA_METRICS_FLAGS.values():
         assert [flag for flag in flags if flag not in guide] == []
 

@@ -1,4 +1,4 @@
-"""The garbage collector: see "Cleanup" in docs/agents.md for what it deletes first."""
+"""The garbage collector: see "Cleanup" in docs/agents-reference.md for what it deletes first."""
 
 import asyncio
 import heapq

@@ -19,6 +19,19 @@ GUIDES = (
     "operating",
     "changing-masters",
     "backup-and-recovery",
+    "templates",
+    "agents",
+    "roles",
+    "pools",
+    "security",
+    "deploying-reference",
+    "kubernetes-reference",
+    "operating-reference",
+    "agents-reference",
+    "pools-reference",
+    "security-reference",
+    "changing-masters-reference",
+    "backup-and-recovery-reference",
 )
 
 

@@ -49,7 +49,7 @@ VICTORIA_METRICS_FLAGS: Final = {
     "victoria-metrics": ("-search.latencyOffset=1s",),
     "vmalert": ("-rule.evalDelay=2s", "-remoteWrite.flushInterval=1s", "-datasource.queryStep=15s"),
 }
-"""The flags that each program needs beside the files. docs/operating.md explains them."""
+"""The flags that each program needs beside the files. docs/operating-reference.md explains them."""
 
 
 @click.command()
