@@ -70,7 +70,7 @@ def with_copies(lineage: Lineage, changed: Checkpoint) -> Lineage:
         return replace(lineage, checkpoints=tuple(checkpoints.values()))
     if changed.attempt == max(checkpoints):
         gap = f"the checkpoint of attempt {changed.attempt} was damaged or missing"
-        lineage = replace(lineage, gap=gap)
+        lineage = lineage.with_gap(gap)
     del checkpoints[changed.attempt]
     return replace(lineage, checkpoints=tuple(checkpoints.values()))
 

@@ -94,7 +94,7 @@ def _prune(state: RegistryState, job: JobRecord, team: Sequence[Lineage]) -> Non
     for lineage in team:
         gap = lineage.gap
         if lineage.checkpoints and lineage.checkpoints[-1].attempt != newest:
-            gap = _describe_incomplete(lineage.checkpoints[-1])
+            gap = lineage.with_gap(_describe_incomplete(lineage.checkpoints[-1])).gap
         needed = tuple(kept for kept in lineage.checkpoints if kept.attempt in attempts)
         state.jobs.checkpoints.put(replace(lineage, checkpoints=needed, gap=gap))
 
@@ -138,9 +138,11 @@ def _explain_choice(
         return lineage.gap
     skipped = lineage.checkpoints[-1]
     if _is_available(state, job, skipped):
-        return _describe_incomplete(skipped)
-    holders = ", ".join(skipped.holders)
-    return f"the checkpoint of attempt {skipped.attempt} was lost with agent {holders}"
+        reason = _describe_incomplete(skipped)
+    else:
+        holders = ", ".join(skipped.holders)
+        reason = f"the checkpoint of attempt {skipped.attempt} was lost with agent {holders}"
+    return lineage.with_gap(reason).gap
 
 
 def _describe_incomplete(checkpoint: Checkpoint) -> str:

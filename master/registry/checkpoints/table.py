@@ -73,7 +73,11 @@ class Lineage(Value):
 
     def after_restore(self) -> "Lineage":
         """Return this lineage with a gap for the attempts that a lost cluster may have run."""
-        gaps = dict.fromkeys(filter(None, [*self.gap.split("; "), _RESTORED]))
+        return self.with_gap(_RESTORED)
+
+    def with_gap(self, reason: str) -> "Lineage":
+        """Return this lineage with a further reason why work is missing."""
+        gaps = dict.fromkeys(filter(None, [*self.gap.split("; "), reason]))
         return replace(self, gap="; ".join(gaps))
 
     def resumption_of(self, attempt: int) -> Resumption:

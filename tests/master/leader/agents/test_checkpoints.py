@@ -270,6 +270,25 @@ def test_no_attempt_of_the_lost_cluster_hides_a_restore(
     assert error in note
 
 
+@pytest.mark.parametrize("count", [1, 2])
+@pytest.mark.parametrize("agent_id", [A1, A2])
+def test_a_missing_checkpoint_does_not_hide_a_restore(agent_id: AgentId, count: int) -> None:
+    training = Training(A1, count=count, gang=count > 1)
+    training.order(JOB, JobAction.CANCEL)
+    training.work()
+    restore(training)
+    training.wipe(A1)  # The lost cluster has deleted the checkpoints that later ones replaced.
+    training.connect(agent_id)
+    training.work(5)
+    training.feed(BrakeReleased())
+    training.order(JOB, JobAction.RETRY)
+    training.work(90)
+    for source, note in training.finish():
+        assert source is None
+        assert "checkpoint of attempt 0" in note
+        assert "the cluster was restored" in note
+
+
 @pytest.mark.parametrize("has_run", [True, False])
 def test_the_first_attempt_after_a_restore_says_that_it_may_lack_work(has_run: bool) -> None:
     training = Training()
@@ -410,7 +429,8 @@ def test_after_a_power_cut_the_holder_is_awaited_and_then_the_store_is_used(retu
         assert training.finish() == [(1, "attempt 2 left no checkpoint (lost)")]
     else:
         training.work(AWAITED_MS // 1000)
-        assert training.finish() == [(0, "the checkpoint of attempt 1 was lost with agent a1")]
+        loss = "the checkpoint of attempt 1 was lost with agent a1"
+        assert training.finish() == [(0, f"attempt 2 left no checkpoint (lost); {loss}")]
 
 
 def test_a_replaced_attempt_that_returns_cannot_overwrite_the_checkpoint() -> None:
