@@ -152,6 +152,14 @@ def test_a_forgotten_job_is_read_from_its_store_alone(
         assert (tmp_path / str(number) / "stdout").read_text() == f"{number}\n"
 
 
+def test_the_list_of_attempts_says_which_are_stored(cluster: JoinedCluster) -> None:
+    submit(cluster, f"--name listed --results {STORE}", "true", code=0)
+    fail_start(cluster, "unlisted", "s3://other")
+    for name, expected in (("listed", "yes"), ("unlisted", "no")):
+        header, row = cluster.run("job", "attempts", name).splitlines()
+        assert dict(zip(header.split(), row.split(), strict=False))["stored"] == expected
+
+
 def test_a_missing_output_fails_the_attempt(cluster: JoinedCluster) -> None:
     message = submit(
         cluster, "--name lazy --outputs model.pt", "ln -s /etc/passwd model.pt", code=1

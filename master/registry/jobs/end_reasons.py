@@ -65,6 +65,8 @@ def describe_attempt(
     is_stopped_before_start = False
     if stopping is not None and not is_success:
         stop_reason, message = _STOPS[stopping]
+        if clock_ms is not None and summary.upload is Upload.FAILED:
+            message += "; its results could not be uploaded"
         if outcome not in NEVER_STARTED:
             reason = stop_reason
         elif has_rules_of_1_1:

@@ -18,6 +18,7 @@ COLUMNS: Final = (
     "version",
     "item",
     "decides",
+    "stored",
     "reason",
     "exit",
     "agent",
@@ -38,8 +39,12 @@ def attempts(name: str, as_json: bool, target: Target) -> None:
 
     NAME.3 selects one instance. The attempt that decides an instance is its result.
     """
+    columns = list(COLUMNS)
     with open_jobs(target) as client:
-        found = client.attempts(*parse_instance(name))
+        job_name, number = parse_instance(name)
+        found = client.attempts(job_name, number)
+        if not as_json and not client.show(job_name)["job"]["results"]:
+            columns.remove("stored")
     if warning := validate_all_attempts(found):
         print_message(warning)
     if as_json:
@@ -47,7 +52,7 @@ def attempts(name: str, as_json: bool, target: Target) -> None:
         return
     print_rows(
         [_row(attempt) for attempt in found],
-        COLUMNS,
+        columns,
         as_json=False,
         empty_message=f"no attempt has finished yet; see: trimast job show {name}",
         optional_columns=("item", "resumed", "error"),
@@ -68,6 +73,7 @@ def _row(attempt: AttemptRow) -> Row:
         "version": attempt.get("version"),
         "item": attempt.get("item", ""),
         "decides": attempt["is_deciding"],
+        "stored": attempt["is_stored"],
         "reason": attempt["reason"],
         "exit": exit_status,
         "agent": attempt["agent_id"],
