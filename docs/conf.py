@@ -37,7 +37,7 @@ def _name_repository_pages(_app: Any, page: str, source: list[str]) -> None:
             return link[0]
         return f"`{target.relative_to(site.parent)}` in the repository"
 
-    source[0] = re.sub(r"\[([^]]+)\]\((\.\./[^)]+)\)", replace, source[0])
+    source[0] = re.sub(r"\[([^]]+)\]\((\.\./[^)#]+)[^)]*\)", replace, source[0])
 
 
 def _mark_diagrams(_app: Any, _page: str, source: list[str]) -> None:
