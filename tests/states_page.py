@@ -81,7 +81,7 @@ failure, while a service is restarted.
 {_instance_rows()}
 
 An invalid task also affects the whole job; see
-[what happens when an instance ends](jobs.md#what-happens-when-an-instance-ends).
+[what happens when an instance ends](jobs-reference.md#what-happens-when-an-instance-ends).
 
 ## Agents
 

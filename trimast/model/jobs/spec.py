@@ -2,7 +2,7 @@
 
 This is their only definition. Validation, defaults, the JSON schema in the OpenAPI document and the
 signature of `trimast.jobs.submit` derive from it at run time. The options of `trimast submit` and
-the field lists in docs/jobs.md are generated: run `python -m trimast.cli.job.option_generator`
+the field lists in docs/jobs-reference.md are generated: run `python -m trimast.cli.job.option_generator`
 after a change.
 """
 
