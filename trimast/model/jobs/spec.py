@@ -515,7 +515,7 @@ class JobSpec(Spec, frozen=True, kw_only=True):
         Annotated[int, Meta(ge=1, le=CALLS_MAX)] | None,
         doc(
             "Number of calls that all instances make together, as in `trimast.jobs.map`. Each"
-            " instance [counts its calls](python.md#counting-calls-in-your-own-programs).",
+            " instance [counts its calls](python-reference.md#counting-calls-in-your-own-programs).",
             option=None,
         ),
     ] = None
