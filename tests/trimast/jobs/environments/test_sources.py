@@ -1,4 +1,4 @@
-"""A job gets the project and the requirements that docs/environments.md promises."""
+"""A job gets the project and the requirements that docs/environments-reference.md promises."""
 
 import os
 from pathlib import Path
