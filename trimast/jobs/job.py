@@ -88,7 +88,7 @@ class Failure:
 
 @dataclass(frozen=True, slots=True)
 class Attempt:
-    """A finished attempt to run an instance. docs/results.md describes the fields.
+    """A finished attempt to run an instance. docs/results-reference.md describes the fields.
 
     Attributes:
         is_deciding: Whether it is the result of its instance, which is done or has failed.
