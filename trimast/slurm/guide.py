@@ -1,4 +1,4 @@
-"""Generates the tables of docs/migrating-from-slurm.md: `python -m trimast.slurm.guide`."""
+"""Generates the tables of docs/migrating-from-slurm-reference.md: `python -m trimast.slurm.guide`."""
 
 from collections.abc import Iterator
 from itertools import groupby
@@ -8,7 +8,7 @@ from typing import Final
 from trimast.slurm.engines import DASK_NAMES, SNAKEMAKE_NAMES, SUBMITIT_NAMES
 from trimast.slurm.options import IRREGULAR_VARIABLES, OPTIONS, Option
 
-PAGE: Final = Path(__file__).parents[2] / "docs" / "migrating-from-slurm.md"
+PAGE: Final = Path(__file__).parents[2] / "docs" / "migrating-from-slurm-reference.md"
 _MARKER: Final = "<!-- generated: options -->\n"
 _DIALECTS: Final = {
     "variable": IRREGULAR_VARIABLES,
