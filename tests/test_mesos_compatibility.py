@@ -123,7 +123,7 @@ async def mounted() -> set[str]:
     }
 
 
-@pytest.mark.parametrize("page", ["migrating-from-mesos.md", "mesos-compatibility.md"])
+@pytest.mark.parametrize("page", ["migrating-from-mesos-reference.md", "mesos-compatibility.md"])
 def test_every_flag_that_is_named_is_one(page: str) -> None:
     """Every flag in the column for Trimast exists."""
     text = (DOCS / page).read_text(encoding="utf-8")
