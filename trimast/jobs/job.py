@@ -493,7 +493,10 @@ class Instance:
 
     @property
     def state(self) -> str:
-        """Waiting, running, done, failed, cancelled, or a transient state; see docs/jobs-reference.md."""
+        """Waiting, running, done, failed, cancelled, or a transient state.
+
+        See docs/jobs-reference.md.
+        """
         return self.job._checked.instance(self.job.name, self.number)["state"]
 
     def cancel(self) -> None:
@@ -587,8 +590,8 @@ def submit(
         masters: HTTP addresses; default: those that the command line would use.
         check_index: Submit only if the job still has this `modify_index`; with 0, only a new job.
         owner: The user whose job this updates, if it is not yours. Only operators may do that.
-        fields: The fields of the job. `trimast.jobs.fields.JobFields` and docs/jobs-reference.md give the
-            type, unit and default of each. The most common ones follow.
+        fields: The fields of the job. `trimast.jobs.fields.JobFields` and docs/jobs-reference.md
+            give the type, unit and default of each. The most common ones follow.
 
     Keyword Args:
         count: The number of instances. The number of each replaces `{}` in the command.

@@ -1,4 +1,7 @@
-"""Generates the tables of docs/migrating-from-slurm-reference.md: `python -m trimast.slurm.guide`."""
+"""Generates the tables of docs/migrating-from-slurm-reference.md.
+
+Run it with `python -m trimast.slurm.guide`.
+"""
 
 from collections.abc import Iterator
 from itertools import groupby

@@ -1,7 +1,8 @@
 """Scales services with their CPU use.
 
 The desired count is the total use divided by the target of one instance, as in the Horizontal Pod
-Autoscaler of Kubernetes. All measurements are in the leader's memory; see docs/services-reference.md.
+Autoscaler of Kubernetes. All measurements are in the leader's memory; see
+docs/services-reference.md.
 """
 
 import math

@@ -2,8 +2,8 @@
 
 This is their only definition. Validation, defaults, the JSON schema in the OpenAPI document and the
 signature of `trimast.jobs.submit` derive from it at run time. The options of `trimast submit` and
-the field lists in docs/jobs-reference.md are generated: run `python -m trimast.cli.job.option_generator`
-after a change.
+the field lists in docs/jobs-reference.md are generated: run
+`python -m trimast.cli.job.option_generator` after a change.
 """
 
 # msgspec copies empty defaults for each instance.
@@ -515,7 +515,8 @@ class JobSpec(Spec, frozen=True, kw_only=True):
         Annotated[int, Meta(ge=1, le=CALLS_MAX)] | None,
         doc(
             "Number of calls that all instances make together, as in `trimast.jobs.map`. Each"
-            " instance [counts its calls](python-reference.md#counting-calls-in-your-own-programs).",
+            " instance"
+            " [counts its calls](python-reference.md#counting-calls-in-your-own-programs).",
             option=None,
         ),
     ] = None
