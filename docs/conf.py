@@ -31,7 +31,7 @@ def _name_repository_pages(_app: Any, page: str, source: list[str]) -> None:
     site = Path(__file__).resolve().parent
 
     def replace(link: re.Match[str]) -> str:
-        target = ((site / page).parent / link[2]).resolve()
+        target = ((site / page).parent / link[2].partition("#")[0]).resolve()
         is_page = target.is_dir() or (target.suffix == ".md" and target.exists())
         if target.is_relative_to(site) or not is_page:
             return link[0]
