@@ -1,4 +1,8 @@
-"""Gives each launch a cgroup of its own, and makes sure that nothing of it remains afterwards."""
+"""Gives each launch a cgroup of its own, and makes sure that nothing of it remains afterwards.
+
+A task is in its cgroup before it runs, and has finished when the cgroup is empty. Only then may its
+prefetched successor reuse that cgroup.
+"""
 
 import os
 import signal

@@ -8,6 +8,9 @@ file below `users/` names the user whose disk account has the volume.
 
 The task of a job gets only the directory `data` inside its volume. Whatever owner and mode an image
 gives that, the directory around it keeps other users out.
+
+A volume is destroyed only after a committed command, and never because the masters do not know it.
+Otherwise a cluster that was restored from a backup would destroy the newer volumes.
 """
 
 import asyncio

@@ -1,4 +1,8 @@
-"""Applies the changes of an agent's status to the rest of the leader."""
+"""Applies the changes of an agent's status to the rest of the leader.
+
+Handlers pass their events to `apply_agent_event`, which updates the tracker, the allocator, the
+ledger and offers together. All other code only reads `state.agents.status(agent_id)`.
+"""
 
 from typing import Final
 

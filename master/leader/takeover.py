@@ -1,4 +1,8 @@
-"""Builds the in-memory state of a new leader from the registry."""
+"""Builds the in-memory state of a new leader from the registry.
+
+The leader's memory may be lost at any time. So all unfinished work must follow from the registry:
+waiting jobs, staging launches, kills, unacknowledged updates and disconnected frameworks.
+"""
 
 from collections import deque
 from collections.abc import Iterator

@@ -1,4 +1,8 @@
-"""Runs the periodic tasks that are due, one per event loop iteration."""
+"""Runs the periodic tasks that are due, one per event loop iteration.
+
+A periodic task handles one batch and schedules itself again for the rest, because the leader sends
+no heartbeats during an iteration. `tests/master/leader/test_loop_latency.py` has the bound.
+"""
 
 from collections.abc import Callable, Mapping
 from itertools import islice

@@ -1,4 +1,8 @@
-"""Commands that register, trust, drain, remove and forget agents, and mark them unreachable."""
+"""Commands that register, trust, drain, remove and forget agents, and mark them unreachable.
+
+The registry limits the resources and attributes of an agent with a certificate to those that it is
+trusted with, so no other code has to check the agent's claims.
+"""
 
 from typing import ClassVar, Final
 

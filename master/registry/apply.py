@@ -3,6 +3,9 @@
 Deterministic: no clock, no randomness, no I/O. Every master applies the same commands in the same
 order, and must arrive at the same state. That holds for a command that raises, too: none of its
 changes remains. See docs/decisions/0026-commands-that-fail.md.
+
+Each entry carries the epoch of the leader that proposed it. Only `BeginEpoch` is accepted from
+another epoch than the current one, so a deposed leader can change nothing.
 """
 
 from trimast.master.registry.clock import ClockReading, ClusterMs

@@ -1,4 +1,8 @@
-"""Commands about the certificate authority, tokens, identities and permissions."""
+"""Commands about the certificate authority, tokens, identities and permissions.
+
+All of these are in the registry. So a revoked user stays revoked after a failover, and every leader
+can sign certificates.
+"""
 
 from typing import ClassVar, Final
 

@@ -3,6 +3,8 @@
 An entry carries the leader's wall time and its skew: the wall clock minus the cluster clock. Before
 the rules of release 1.2, the skew is 0, so the deadlines of earlier releases keep their meaning.
 See docs/decisions/0119-the-cluster-clock.md.
+
+Measure stored deadlines on this clock. Wall clocks are for calendars, certificates and display.
 """
 
 from typing import Final, NewType

@@ -1,4 +1,7 @@
-"""Collections of the registry: dicts with an undo log, and ordered indexes."""
+"""Collections of the registry: dicts with an undo log, and ordered indexes.
+
+The undo log lets `apply` roll back a command that raises, so that the command changes nothing.
+"""
 
 from collections import Counter
 from itertools import compress, count, repeat

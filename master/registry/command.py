@@ -1,4 +1,8 @@
-"""The base class of registry commands, and the log entry that carries a command."""
+"""The base class of registry commands, and the log entry that carries a command.
+
+The proposer chooses times, ids and random values, and puts them into the command or its entry. So
+`apply` gives the same result on every master.
+"""
 
 from typing import ClassVar, Final
 

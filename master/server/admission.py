@@ -2,6 +2,8 @@
 
 Agents wait at every master, at no cost but memory. An overloaded leader finishes the registrations
 that it has begun before it begins others, so its goodput does not fall as the backlog grows.
+
+The wait for an invitation has no timeout, so overload repeats no work.
 """
 
 import asyncio

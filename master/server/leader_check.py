@@ -1,4 +1,8 @@
-"""Confirms or transfers leadership, and redirects gRPC clients to the leader."""
+"""Confirms or transfers leadership, and redirects gRPC clients to the leader.
+
+Reads are linearizable: a leader confirms its leadership with a quorum before it serves a listing.
+Before a planned shutdown it transfers its leadership, so that no follower waits for a timeout.
+"""
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable

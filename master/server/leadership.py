@@ -2,6 +2,7 @@
 
 A newly elected master first commits `BeginEpoch`. Once that is applied, its registry holds
 everything that earlier leaders committed, and any commands that they still propose are refused.
+A proposal that times out may still be committed, so the leader then begins a new epoch too.
 
 If the leader's core raises, its in-memory state may be inconsistent, but the registry is not. The
 master therefore discards that state and takes over again in a new epoch. From then on, all masters

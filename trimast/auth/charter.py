@@ -1,4 +1,7 @@
-"""The part of a template that lets masters found a cluster."""
+"""The part of a template that lets masters found a cluster.
+
+The right to found expires, so that a later loss of all masters does not yield an empty cluster.
+"""
 
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from typing import Final

@@ -1,4 +1,8 @@
-"""Parses submitted jobs, and checks that agents would accept their tasks."""
+"""Parses submitted jobs, and checks that agents would accept their tasks.
+
+A value is accepted only if the log can store it and an agent can read it. Otherwise the request is
+refused with the name of the field, before anything changes.
+"""
 
 import json
 from typing import Final

@@ -2,6 +2,8 @@
 
 A wrong choice here cannot start a task twice: `registration.py` never sends a launch that an
 earlier incarnation may have received. See docs/decisions/0087-incarnations.md.
+
+One machine at a time has the id, and its copies are refused.
 """
 
 from enum import Enum, auto

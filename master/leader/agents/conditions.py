@@ -1,4 +1,8 @@
-"""Handles an agent's reports of a stall, a stop, a full disk or broken GPUs."""
+"""Handles an agent's reports of a stall, a stop, a full disk or broken GPUs.
+
+An agent that cannot start tasks gets the deadlines of a lost agent, but stays connected while its
+work moves.
+"""
 
 from trimast.master.leader.agent_changes import apply_agent_event
 from trimast.master.leader.agents.claims import amend_challenge

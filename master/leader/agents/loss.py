@@ -1,6 +1,9 @@
 """Handles agents that disconnect, become unreachable, or are removed by an operator.
 
 Their tasks are not abandoned: they are UNREACHABLE until the agent returns.
+
+The tasks then take the state that the agent reports. Jobs do not wait for that: see
+`replace_lost_instances`. `dead_agents.py` forgets an agent that stays away, unless it is needed.
 """
 
 from collections import deque

@@ -1,4 +1,12 @@
-"""Registers agents and reconciles their tasks with the registry."""
+"""Registers agents and reconciles their tasks with the registry.
+
+An agent connects with a digest of its tasks. A known agent sends its inventory only if the registry
+has another digest.
+
+A task starts at most once for each committed launch. A launch is resent only to the incarnation
+that was current at its commit, whose journal recognizes a duplicate. A reboot or a copied disk
+begins a new incarnation, which gets no earlier launch.
+"""
 
 from msgspec.structs import replace
 

@@ -1,4 +1,7 @@
-"""Accounts for each agent's resources (free, offered, promised or used), and signs offer ids."""
+"""Accounts for each agent's resources (free, offered, promised or used), and signs offer ids.
+
+Amounts are exact integers. After every change, free + offered + promised + used == total.
+"""
 
 import hashlib
 from collections.abc import Callable, Iterable, Iterator, Mapping, MutableMapping

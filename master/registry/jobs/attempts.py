@@ -3,6 +3,8 @@
 The latest attempt of an instance is the one that decides it, once the instance is done or has
 failed. It is a fixed-size row in a page of bytes, so that a million instances need less than 40 MB.
 Only the most recent of the attempts before it are kept. See docs/decisions/0057-attempt-records.md.
+
+A failure of the platform uses no retry. `BLAME` says which end reasons are such failures.
 """
 
 import math
