@@ -129,6 +129,7 @@ class BeginLockout(AccessCommand):
     """Ends every credential that a thief may have, and begins to rotate the authority.
 
     This is a single command, because any credential that outlived another could earn a new one.
+    It therefore visits all identities in one event loop iteration, however many there are.
 
     Attributes:
         replaces: The signing authority, as the leader has read it. Each lockout seals it anew, so

@@ -225,6 +225,10 @@ def find_replaceable(
 ) -> ReplacementPlan:
     """Return the instances that may be stopped, and what their replacements need.
 
+    This compares the service with all eligible agents, which exceeds the bound on an event loop
+    iteration from about 400 agents. A plan that was made in batches could be outdated, and stop a
+    healthy instance for room that is gone.
+
     Args:
         surges: The instances keep running, so their replacements need room beside them.
     """

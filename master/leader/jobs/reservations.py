@@ -523,7 +523,12 @@ def _release_batch_quota(snapshot: Snapshot, wanted: int, services: _GetServices
 
 
 def _service_usage(registry: RegistryState) -> _ServiceUsage:
-    """Return the tasks of services that are meant to stay, which may be of an earlier version."""
+    """Return the tasks of services that are meant to stay, which may be of an earlier version.
+
+    This walks over all instances of services in one event loop iteration. A sum in batches could
+    count both an instance and its successor, and drop a needed reservation. So call this only for a
+    job that a quota holds back, or for a surge that waits for a slot.
+    """
     usage = _ServiceUsage()
     for name in registry.jobs.running:
         if not _is_active_service(registry, name):

@@ -154,7 +154,7 @@ def reserve_agents(meter: Meter, size: Size) -> dict[str, int]:
         patch.setattr(reservations, "RESERVE_AFTER_MS", 5_000)
         _submit_job(cluster, cpus=64, count=reservations.RESERVED_MAX, gang=True)
         cluster.wait(3_000)
-        # The first search examines every agent. ARCHITECTURE.md lists it as an exception.
+        # The first search examines every agent. `agent_index.py` describes this exception.
         del cluster.peaks["MAKE_OFFERS"]
         cluster.wait(13_000)
     assert len(cluster.leader.state.jobs.reservations.by_agent) == reservations.RESERVED_MAX

@@ -3,6 +3,15 @@
 During an iteration the leader sends no heartbeats, and its followers may start an election. These
 tests count executed lines. `tests.bench.leader_iterations` times the same scenarios, and so also
 sees work in C.
+
+The bound holds with 200,000 tasks and 100 frameworks. `KNOWN_GROWTH` and `KNOWN_GROWTH_UNDER_LOAD`
+list the measured exceptions. A retry also walks over the dependents of its job. Four exceptions are
+by design, and their docstrings explain them:
+
+* `find_replaceable` in `master/leader/jobs/replacements.py`
+* `_service_usage` in `master/leader/jobs/reservations.py`
+* the first search in `master/leader/jobs/memory/agent_index.py`
+* `BeginLockout` in `master/registry/lockout.py`
 """
 
 import asyncio
@@ -83,23 +92,28 @@ with 23 lines for each agent. The scenario `reserve_agents` leaves that search o
 
 KNOWN_GROWTH_UNDER_LOAD: Final[dict[Scenario, dict[str, int]]] = {
     # The first batch of an ACCEPT walks over all of its tasks, as in `_record_waiting`.
+    # That exceeds the bound from about 7,000 tasks.
     accept_an_offer: {"OffersAccepted": 24},
     run_cron_jobs: {
         # `AgentIndex.search` examines the busy agents behind the first one that fits.
+        # That exceeds the bound from about 1,200 agents.
         "MAKE_OFFERS": 14,
         # `_trim_list` sorts all finished jobs.
         "EVICT_JOBS": 1,
     },
     # Both walk over all machines of pools.
+    # That exceeds the bound from about 4,000 machines.
     grow_a_pool: {"SCALE_POOLS": 15, "apply RequestMachines": 5},
     reboot_all_agents: {
         # `decide_challenges` looks for a hello that is due among all that wait.
         "DECIDE_CHALLENGES": 3,
         # `update_agent_index` handles all agents that have returned since its last call.
+        # That exceeds the bound from about 5,000 agents at once.
         "RETRY_INSTANCES": 7,
     },
     update_a_service: {
         # `find_replaceable` compares the service with all eligible agents.
+        # That exceeds the bound from about 400 agents.
         "ADVANCE_ROLLING_UPDATES": 251,
         # These walk over all instances of the service.
         "SCALE_SERVICES": 3,
@@ -111,10 +125,11 @@ KNOWN_GROWTH_UNDER_LOAD: Final[dict[Scenario, dict[str, int]]] = {
     move_a_service: {"DRAIN_AGENTS": 194},
     drain_all_agents: {
         # `drain.STOPPED_MAX` limits the kills on each agent, but not their sum.
+        # That exceeds the bound from about 3,000 tasks with the same deadline.
         "DRAIN_AGENTS": 86,
     },
 }
-"""Like `KNOWN_GROWTH`, but for one scenario. Several exceed `LINES_MAX` in a large cluster."""
+"""Like `KNOWN_GROWTH`, but for one scenario. The sizes in the comments are extrapolated."""
 
 
 class BatchSize(NamedTuple):

@@ -1,4 +1,9 @@
-"""Indexes the agents that are ready for tasks, so that a search rarely has to examine them all."""
+"""Indexes the agents that are ready for tasks, so that a search rarely has to examine them all.
+
+The first search for a new combination of resources, ports and constraints examines every agent with
+free CPUs if too few of them fit. With 10,000 agents, that can exceed the bound on an event loop
+iteration. Later searches resume at a cursor.
+"""
 
 from bisect import bisect_left
 from collections.abc import Callable, Hashable, Iterable, Iterator
