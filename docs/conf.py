@@ -10,6 +10,7 @@ from trimast.model.version import VERSION
 project = "Trimast"
 release = VERSION
 extensions = ["myst_parser", "sphinx.ext.autodoc", "sphinx.ext.napoleon"]
+exclude_patterns = ["decisions/README.md"]  # reference/decisions.md is generated from it.
 
 html_theme = "furo"
 html_show_copyright = False

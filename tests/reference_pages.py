@@ -64,6 +64,14 @@ def describe_routes(document: dict[str, Any]) -> Iterator[str]:
             )
 
 
+def describe_decisions() -> Iterator[str]:
+    """Yield the index of the decisions without its title, and add their pages to the site."""
+    index = (DIRECTORY.parent / "decisions" / "README.md").read_text(encoding="utf-8")
+    _title, body = index.split("\n\n", 1)
+    yield body.replace("](", "](../decisions/")
+    yield "```{toctree}\n:glob:\n:hidden:\n\n../decisions/*\n```"
+
+
 def describe_metrics(expositions: Iterable[str]) -> Iterator[str]:
     yield "These are the metrics of a local cluster. Certificates and optional features add some."
     for server, exposition in zip(_SERVERS, expositions, strict=True):
@@ -108,7 +116,7 @@ def main() -> None:
     _write("python", "Python API", describe_python())
     _write("http", "HTTP routes", describe_routes(json.loads(openapi)))
     _write("metrics", "Metrics", describe_metrics(metrics))
-    _write("decisions", "Decisions", ["```{toctree}\n:glob:\n:maxdepth: 1\n\n../decisions/*\n```"])
+    _write("decisions", "Decisions", describe_decisions())
 
 
 if __name__ == "__main__":
