@@ -8,9 +8,9 @@ from tempfile import TemporaryDirectory
 import pytest
 from msgspec.structs import replace
 
+from tests.harness.leader.fleet_cluster import FIRST, FleetCluster
 from tests.harness.leader.job_cluster import JobCluster
 from tests.harness.leader.led_cluster import AGENT_INFO
-from tests.harness.leader.machine_cluster import FIRST, MachineCluster
 from trimast.agent.results.manifests import write_manifest
 from trimast.agent.results.transfer import Transfer
 from trimast.master.leader.effects import LeaderEffect, SendOrder
@@ -37,7 +37,7 @@ def await_eviction(cluster: JobCluster) -> None:
 
 
 @dataclass
-class StoreCluster(MachineCluster):
+class StoreCluster(FleetCluster):
     """Its agents can write manifests, but do so only when the test says.
 
     Attributes:

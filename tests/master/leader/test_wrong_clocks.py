@@ -5,8 +5,8 @@ from random import Random
 
 import pytest
 
+from tests.harness.leader.fleet_cluster import FleetCluster
 from tests.harness.leader.led_cluster import AGENT
-from tests.harness.leader.machine_cluster import MachineCluster
 from tests.harness.leader.random_cluster import RandomRun
 from trimast.master.leader.jobs import cron
 from trimast.master.registry.agents import DrainAgent
@@ -45,14 +45,14 @@ def test_random_jobs_start_alike(seed: int, monkeypatch: pytest.MonkeyPatch) -> 
     assert list_decisions(skewed.cluster.log) == list_decisions(plain.cluster.log)
 
 
-def crash_loop(cluster: MachineCluster, step: int) -> None:
+def crash_loop(cluster: FleetCluster, step: int) -> None:
     if step == 0:
         cluster.connect(AGENT)
         cluster.submit(service=True)
     cluster.end(*cluster.all_running, state=TaskState.FAILED)
 
 
-def drain(cluster: MachineCluster, step: int) -> None:
+def drain(cluster: FleetCluster, step: int) -> None:
     if step == 0:
         cluster.connect(AGENT)
         cluster.submit()
@@ -60,7 +60,7 @@ def drain(cluster: MachineCluster, step: int) -> None:
         cluster.decide(DrainAgent(AGENT, Drain(deadline_ms)))
 
 
-def lost_agent(cluster: MachineCluster, step: int) -> None:
+def lost_agent(cluster: FleetCluster, step: int) -> None:
     if step == 0:
         cluster.connect(AGENT)
         cluster.submit(lost_after="50s")
@@ -68,7 +68,7 @@ def lost_agent(cluster: MachineCluster, step: int) -> None:
         cluster.disconnect(AGENT)
 
 
-def stuck_update(cluster: MachineCluster, step: int) -> None:
+def stuck_update(cluster: FleetCluster, step: int) -> None:
     if step == 0:
         cluster.connect(AGENT)
         cluster.submit(service=True)
@@ -76,13 +76,13 @@ def stuck_update(cluster: MachineCluster, step: int) -> None:
     cluster.end(*cluster.killed, state=TaskState.KILLED)
 
 
-def machines_that_never_boot(cluster: MachineCluster, step: int) -> None:
+def machines_that_never_boot(cluster: FleetCluster, step: int) -> None:
     if step == 0:
         cluster.set_pool(boot_timeout="20s", min=1)
     cluster.finish_hooks()
 
 
-def machine_with_results(cluster: MachineCluster, step: int) -> None:
+def machine_with_results(cluster: FleetCluster, step: int) -> None:
     if step == 0:
         cluster.set_pool(keep_results="50s")
         cluster.submit(outputs=["out"])
@@ -96,10 +96,10 @@ def machine_with_results(cluster: MachineCluster, step: int) -> None:
     "act",
     [crash_loop, drain, lost_agent, stuck_update, machines_that_never_boot, machine_with_results],
 )
-def test_deadlines_expire_alike(act: Callable[[MachineCluster, int], None], seed: int) -> None:
+def test_deadlines_expire_alike(act: Callable[[FleetCluster, int], None], seed: int) -> None:
     def run(*, has_wrong_clocks: bool) -> list[tuple[int, str]]:
         random = Random(seed)
-        cluster = MachineCluster()
+        cluster = FleetCluster()
         for step in range(20):
             error_ms = generate_error_ms(random)
             if has_wrong_clocks:

@@ -3,6 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
+from tests.harness.leader.fleet_cluster import FIRST, FleetCluster, with_job
 from tests.harness.leader.job_cluster import an_agent
 from tests.harness.leader.led_cluster import (
     AGENT,
@@ -15,7 +16,6 @@ from tests.harness.leader.led_cluster import (
     orders_in,
     updates_in,
 )
-from tests.harness.leader.machine_cluster import FIRST, MachineCluster, with_job
 from trimast.master.leader.agents.absences import RECORDED_MAX, TAKEOVER_GRACE_MS
 from trimast.master.leader.events import AgentDisconnected
 from trimast.master.leader.liveness.tracker import RESTART_GRACE_MS
@@ -38,13 +38,13 @@ from trimast.model.task_lifecycle import TaskState
 RECORDED_MS = 2_100
 
 
-def fail_over(cluster: MachineCluster) -> None:
+def fail_over(cluster: FleetCluster) -> None:
     """Elect a leader to which only a spare agent connects."""
     cluster.elect()
     cluster.connect("spare")
 
 
-def is_replaced(cluster: MachineCluster) -> bool:
+def is_replaced(cluster: FleetCluster) -> bool:
     return "job.0.1" in cluster.all_running
 
 
@@ -265,7 +265,7 @@ def test_a_deadline_survives_an_admission_and_a_failover_in_one_outage(gap_ms: i
 
 @pytest.mark.parametrize("absent_ms", [20_000, 60_000])
 def test_a_new_leader_counts_no_former_outage_against_new_work(absent_ms: int) -> None:
-    cluster = MachineCluster()
+    cluster = FleetCluster()
     cluster.hello()
     cluster.disconnect(AGENT)
     cluster.wait(absent_ms)

@@ -4,17 +4,17 @@ from typing import Any
 
 import pytest
 
+from tests.harness.leader.fleet_cluster import FleetCluster, with_job
 from tests.harness.leader.led_cluster import AGENT, SETTINGS
-from tests.harness.leader.machine_cluster import MachineCluster, with_job
 from trimast.master.leader.agents import loss
 from trimast.master.leader.events import BrakeReleased
 from trimast.master.leader.jobs import stops
 from trimast.master.leader.liveness import brake
 
 
-def after_loss(lost: int, working: int, **fields: Any) -> MachineCluster:
+def after_loss(lost: int, working: int, **fields: Any) -> FleetCluster:
     """Return a cluster that has just lost some agents, each with an instance."""
-    cluster = MachineCluster()
+    cluster = FleetCluster()
     agent_ids = [cluster.connect(f"lost{number}") for number in range(lost)]
     cluster.submit(count=lost, cpus=2, **fields)
     cluster.wait(100)

@@ -3,8 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
+from tests.harness.leader.fleet_cluster import CLONE, FIRST, REBOOTED, FleetCluster, with_job
 from tests.harness.leader.led_cluster import AGENT, AGENT_INFO, SETTINGS, orders_in
-from tests.harness.leader.machine_cluster import CLONE, FIRST, REBOOTED, MachineCluster, with_job
 from trimast.master.leader.agents.claims import (
     COPY_RECORDED_MS,
     DISPLACED_AGAIN_MS,
@@ -60,7 +60,7 @@ def test_a_claim_is_judged_by_place_and_descent(
     assert judge_claim(record, hello, is_vacant=is_vacant, has_volumes=False) is expected
 
 
-def repel(cluster: MachineCluster, incarnation: Incarnation) -> AgentRejected:
+def repel(cluster: FleetCluster, incarnation: Incarnation) -> AgentRejected:
     """Send the hello of another machine, and let the connected agent respond to the probe."""
     [ping] = orders_in(cluster.hello(incarnation, ip_address="10.0.0.2"), Ping)
     effects = cluster.feed(Pong(cluster.current_link, probe=ping.probe))
@@ -94,7 +94,7 @@ def test_a_copy_that_keeps_trying_is_rarely_recorded(after_ms: int, records: int
 
 
 def test_under_the_old_rules_a_copy_is_refused_without_a_record() -> None:
-    cluster = MachineCluster()
+    cluster = FleetCluster()
     cluster.keep_old_rules()
     cluster.hello()
     assert repel(cluster, CLONE).is_copy
@@ -102,7 +102,7 @@ def test_under_the_old_rules_a_copy_is_refused_without_a_record() -> None:
 
 
 def test_a_pong_of_an_old_agent_refuses_nobody_for_good() -> None:
-    cluster = MachineCluster()
+    cluster = FleetCluster()
     cluster.hello(NO_INCARNATION)
     [rejection] = orders_in(cluster.hello(FIRST), AgentRejected)
     assert not rejection.is_copy
@@ -176,7 +176,7 @@ def test_after_an_announced_stop_a_moved_disk_is_admitted_at_once() -> None:
 def test_another_machine_gets_the_volumes_of_an_absent_agent_only_after_a_confirmation(
     moved_from: str,
 ) -> None:
-    cluster = MachineCluster()
+    cluster = FleetCluster()
     cluster.hello(keeps_job_volumes=True)
     name = cluster.submit(volumes=["db:data"])
     cluster.feed(StopAnnounced(cluster.current_link))
@@ -204,7 +204,7 @@ def test_another_machine_gets_the_volumes_of_an_absent_agent_only_after_a_confir
 def test_a_report_counts_although_its_hello_still_waits(
     claimed: dict[str, object], report: Stall | DiskSpace | StopAnnounced, gets_work: bool
 ) -> None:
-    cluster = MachineCluster()
+    cluster = FleetCluster()
     cluster.hello()
     cluster.hello(REBOOTED, AGENT_INFO, **claimed)
     cluster.feed(report)

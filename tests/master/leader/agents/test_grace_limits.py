@@ -2,8 +2,8 @@
 
 import pytest
 
+from tests.harness.leader.fleet_cluster import with_job
 from tests.harness.leader.led_cluster import AGENT, orders_in
-from tests.harness.leader.machine_cluster import with_job
 from trimast.master.leader.effects import LeaderEffect
 from trimast.master.registry.agents import DrainAgent
 from trimast.master.registry.jobs.submission import ControlJob, JobAction

@@ -3,9 +3,9 @@
 import pytest
 from msgspec.structs import replace
 
+from tests.harness.leader.fleet_cluster import FIRST, REBOOTED, FleetCluster, with_job
 from tests.harness.leader.job_cluster import an_agent
 from tests.harness.leader.led_cluster import AGENT, AGENT_INFO, a_report, orders_in
-from tests.harness.leader.machine_cluster import FIRST, REBOOTED, MachineCluster, with_job
 from trimast.master.leader.effects import CloseAgentLink
 from trimast.master.registry.agents import UpdateAgent
 from trimast.master.registry.jobs.attempts import EndReason
@@ -62,7 +62,7 @@ def test_an_earlier_incarnation_cannot_change_the_record() -> None:
 
 
 def test_the_incarnation_is_stored_once_the_rules_are_adopted() -> None:
-    cluster = MachineCluster()
+    cluster = FleetCluster()
     cluster.keep_old_rules()
     cluster.hello()
     cluster.submit()
@@ -84,7 +84,7 @@ def test_an_old_disk_ends_a_task_with_a_used_sequence_number() -> None:
 
 
 def test_a_framework_learns_that_its_task_is_gone_with_the_machine() -> None:
-    cluster = MachineCluster()
+    cluster = FleetCluster()
     cluster.hello()
     cluster.framework_subscribes()
     lost = a_report(TaskState.LOST, 2, fence=cluster.running_task())

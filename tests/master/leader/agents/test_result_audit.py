@@ -4,8 +4,8 @@ from typing import Any
 
 import pytest
 
+from tests.harness.leader.fleet_cluster import REBOOTED, FleetCluster, with_job
 from tests.harness.leader.led_cluster import AGENT, SETTINGS, orders_in
-from tests.harness.leader.machine_cluster import REBOOTED, MachineCluster, with_job
 from trimast.master.leader.agents import result_audit
 from trimast.master.registry.jobs.lost_results import FinishResultAudit, MarkResultsLost
 from trimast.master.registry.jobs.submission import ControlJob, JobAction
@@ -16,7 +16,7 @@ from trimast.model.ids import JobName
 JOB = JobName("job")
 
 
-def rebooted_with_result(**fields: Any) -> MachineCluster:
+def rebooted_with_result(**fields: Any) -> FleetCluster:
     """Return a cluster whose agent has finished instance 0. Any other one runs elsewhere."""
     cluster = with_job(cpus=2, **fields)
     cluster.connect("spare")
@@ -26,11 +26,11 @@ def rebooted_with_result(**fields: Any) -> MachineCluster:
     return cluster
 
 
-def questions(cluster: MachineCluster) -> list[VerifyResults]:
+def questions(cluster: FleetCluster) -> list[VerifyResults]:
     return orders_in(cluster.wait(SETTINGS.tick_ms + 100), VerifyResults)
 
 
-def respond(cluster: MachineCluster, *lost: int) -> list[int]:
+def respond(cluster: FleetCluster, *lost: int) -> list[int]:
     """Respond to the next question, and return the instances that it was about."""
     [question] = questions(cluster)
     cluster.feed(ResultsVerified(cluster.current_link, lost))

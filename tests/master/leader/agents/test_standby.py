@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from tests.harness.leader.fleet_cluster import CLONE, FIRST, REBOOTED
 from tests.harness.leader.led_cluster import (
     AGENT,
     AGENT_INFO,
@@ -16,7 +17,6 @@ from tests.harness.leader.led_cluster import (
     a_task,
     orders_in,
 )
-from tests.harness.leader.machine_cluster import CLONE, FIRST, REBOOTED
 from tests.harness.registry.access_commands import FOUND
 from trimast.master.leader.agents.standby import BACKGROUND_AFTER_MS, INVITED_MAX
 from trimast.master.leader.effects import CloseAgentLink, InviteAgent, SendOrder

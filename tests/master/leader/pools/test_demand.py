@@ -3,9 +3,9 @@
 import pytest
 from msgspec.structs import replace
 
+from tests.harness.leader.fleet_cluster import FleetCluster
 from tests.harness.leader.job_cluster import an_agent
 from tests.harness.leader.led_cluster import AGENT
-from tests.harness.leader.machine_cluster import MachineCluster
 from trimast.master.leader.pools.demand import find_pools, measure_demand
 from trimast.master.leader.pools.memory import Demand
 from trimast.master.registry.pool_records import Stage
@@ -16,13 +16,13 @@ DELAY_MS = 1_000
 
 
 @pytest.fixture
-def cluster() -> MachineCluster:
-    cluster = MachineCluster()
+def cluster() -> FleetCluster:
+    cluster = FleetCluster()
     cluster.set_pool()
     return cluster
 
 
-def measure(cluster: MachineCluster, waited_ms: int = DELAY_MS) -> Demand:
+def measure(cluster: FleetCluster, waited_ms: int = DELAY_MS) -> Demand:
     memory = cluster.leader.state.pools
     memory.now_ms = cluster.now_ms
     memory.demand.since_ms = dict.fromkeys(
@@ -38,7 +38,7 @@ def measure(cluster: MachineCluster, waited_ms: int = DELAY_MS) -> Demand:
     [(DELAY_MS, 0, 1), (DELAY_MS - 1, 0, 0), (DELAY_MS, 1, 0)],
 )
 def test_machines_are_needed_after_the_delay_and_the_backoff(
-    cluster: MachineCluster, waited_ms: int, backoff_ms: int, machines: int
+    cluster: FleetCluster, waited_ms: int, backoff_ms: int, machines: int
 ) -> None:
     cluster.submit()
     cluster.back_off(backoff_ms)
@@ -47,21 +47,21 @@ def test_machines_are_needed_after_the_delay_and_the_backoff(
 
 @pytest.mark.parametrize(("cpus", "machines"), [(2, 1), (3, 2)])
 def test_jobs_share_a_new_machine_if_both_fit(
-    cluster: MachineCluster, cpus: int, machines: int
+    cluster: FleetCluster, cpus: int, machines: int
 ) -> None:
     cluster.submit(cpus=cpus)
     cluster.submit(name="other", cpus=cpus)
     assert measure(cluster).new["cpu"] == machines
 
 
-def test_a_pool_that_may_have_no_machines_can_run_no_job(cluster: MachineCluster) -> None:
+def test_a_pool_that_may_have_no_machines_can_run_no_job(cluster: FleetCluster) -> None:
     cluster.set_pool(max=0)
     cluster.submit()
     assert find_pools(cluster.leader.state, cluster.job().info) == []
 
 
 def test_a_gang_wants_the_idle_agents_as_well_as_the_coming_machines(
-    cluster: MachineCluster,
+    cluster: FleetCluster,
 ) -> None:
     cluster.connect(AGENT)
     cluster.submit(count=6, gang=True)
@@ -82,7 +82,7 @@ def test_a_gang_wants_the_idle_agents_as_well_as_the_coming_machines(
     ],
 )
 def test_a_job_waits_only_for_a_machine_that_is_about_to_take_tasks(
-    cluster: MachineCluster, stage: Stage, agent: str, is_awaited: bool
+    cluster: FleetCluster, stage: Stage, agent: str, is_awaited: bool
 ) -> None:
     cluster.connect(AGENT)
     cluster.submit(cpus=4)
@@ -97,7 +97,7 @@ def test_a_job_waits_only_for_a_machine_that_is_about_to_take_tasks(
 
 
 def test_a_blocked_update_needs_a_machine_unless_the_service_is_held_or_gone(
-    cluster: MachineCluster,
+    cluster: FleetCluster,
 ) -> None:
     cluster.connect(AGENT)
     cluster.submit(service=True, cpus=2)
@@ -109,7 +109,7 @@ def test_a_blocked_update_needs_a_machine_unless_the_service_is_held_or_gone(
 
 @pytest.mark.parametrize(("volume", "machines"), [("db", 0), ("new", 1)])
 def test_no_machine_is_needed_for_an_instance_whose_data_is_elsewhere(
-    cluster: MachineCluster, volume: str, machines: int
+    cluster: FleetCluster, volume: str, machines: int
 ) -> None:
     cluster.connect("home", an_agent(cpus=1))
     cluster.submit(name="writer", volumes=["db:data:1M"])

@@ -3,16 +3,16 @@
 import dataclasses
 from typing import Any
 
+from tests.harness.leader.fleet_cluster import FleetCluster
 from tests.harness.leader.led_cluster import SETTINGS
-from tests.harness.leader.machine_cluster import MachineCluster
 from trimast.master.leader.pools.machines import SETTLE_MS
 from trimast.model.agent_link import StopAnnounced
 from trimast.model.task_lifecycle import TaskState
 
 
-def full_pool(**fields: Any) -> MachineCluster:
+def full_pool(**fields: Any) -> FleetCluster:
     """Return a cluster whose pool has its only machine, which runs a job."""
-    cluster = MachineCluster(settings=dataclasses.replace(SETTINGS, token_key=lambda: b"key"))
+    cluster = FleetCluster(settings=dataclasses.replace(SETTINGS, token_key=lambda: b"key"))
     cluster.set_pool(max=1, boot_timeout="12h", keep_results="1h")
     cluster.wait(SETTLE_MS)
     cluster.submit(**fields)
@@ -22,7 +22,7 @@ def full_pool(**fields: Any) -> MachineCluster:
     return cluster
 
 
-def run_hooks(cluster: MachineCluster, seconds: int) -> list[str]:
+def run_hooks(cluster: FleetCluster, seconds: int) -> list[str]:
     actions: list[str] = []
     for _ in range(seconds):
         cluster.wait(1_000)
@@ -30,7 +30,7 @@ def run_hooks(cluster: MachineCluster, seconds: int) -> list[str]:
     return actions
 
 
-def stop_machine(cluster: MachineCluster, task_state: TaskState) -> None:
+def stop_machine(cluster: FleetCluster, task_state: TaskState) -> None:
     [link] = cluster.leader.state.agents.links.values()
     cluster.feed(StopAnnounced(link.link_id))
     cluster.end("job.0.0", state=task_state)

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from tests.harness.leader.fleet_cluster import FleetCluster
 from tests.harness.leader.led_cluster import AGENT, SETTINGS
-from tests.harness.leader.machine_cluster import MachineCluster
 from trimast.master.leader.effects import LeaderEffect, Propose, RunHook
 from trimast.master.leader.events import HookFinished
 from trimast.master.leader.liveness.states import Outage, OutageCause
@@ -55,8 +55,8 @@ class Situation:
     is_lost: bool = False
 
 
-def prepare(situation: Situation) -> MachineCluster:
-    cluster = MachineCluster(settings=dataclasses.replace(SETTINGS, token_key=lambda: b"key"))
+def prepare(situation: Situation) -> FleetCluster:
+    cluster = FleetCluster(settings=dataclasses.replace(SETTINGS, token_key=lambda: b"key"))
     state = cluster.leader.state
     if situation.stage in (Stage.ACTIVE, Stage.DRAINING):
         cluster.connect(AGENT)
@@ -84,16 +84,16 @@ def prepare(situation: Situation) -> MachineCluster:
     return cluster
 
 
-def change_job(cluster: MachineCluster, **fields: Any) -> None:
+def change_job(cluster: FleetCluster, **fields: Any) -> None:
     cluster.registry.jobs.records[JobName("job")] = replace(cluster.job(), **fields)
 
 
-def step(cluster: MachineCluster) -> list[LeaderEffect]:
+def step(cluster: FleetCluster) -> list[LeaderEffect]:
     cluster.leader.state.due_ms.clear()
     return scale_pools(cluster.leader.state, cluster.now_ms)
 
 
-def examine(cluster: MachineCluster) -> str | None:
+def examine(cluster: FleetCluster) -> str | None:
     """Return the stage that is proposed for the machine, or the action of its hook."""
     cluster.leader.state.pools.unexamined = [AGENT]
     effects = step(cluster)
@@ -233,7 +233,7 @@ def test_a_hook_gets_a_secret_only_to_create_a_machine_with_a_token(
 
 
 def test_a_request_is_proposed_once_and_starts_a_limited_number_of_hooks() -> None:
-    cluster = MachineCluster()
+    cluster = FleetCluster()
     cluster.set_pool(min=HOOKS_MAX + 1, max=20)
     [request] = step(cluster)
     assert isinstance(request, Propose)
@@ -245,7 +245,7 @@ def test_a_request_is_proposed_once_and_starts_a_limited_number_of_hooks() -> No
 
 
 def test_a_restore_hold_stops_requests_and_the_hooks_of_those_in_flight() -> None:
-    cluster = MachineCluster()
+    cluster = FleetCluster()
     cluster.set_pool(min=1)
     [request] = step(cluster)
     assert isinstance(request, Propose)
@@ -260,14 +260,14 @@ def test_a_restore_hold_stops_requests_and_the_hooks_of_those_in_flight() -> Non
 def test_the_minimum_is_requested_after_the_backoff(
     minimum: int, backoff_ms: int, requests: int
 ) -> None:
-    cluster = MachineCluster()
+    cluster = FleetCluster()
     cluster.set_pool(min=minimum)
     cluster.back_off(backoff_ms)
     assert len(step(cluster)) == requests
 
 
 def test_a_new_leader_waits_a_while_for_missing_agents_before_it_requests_machines() -> None:
-    cluster = MachineCluster()
+    cluster = FleetCluster()
     cluster.submit()
     cluster.set_pool()
     outage = Outage(cluster.now_ms, OutageCause.TAKEOVER, unreachable_at_ms=1 << 40)
@@ -280,7 +280,7 @@ def test_a_new_leader_waits_a_while_for_missing_agents_before_it_requests_machin
 
 
 def test_a_long_round_is_split_into_steps_and_followed_by_an_equally_long_pause() -> None:
-    cluster = MachineCluster()
+    cluster = FleetCluster()
     state = cluster.leader.state
     cluster.set_pool()
     for number in range(COST_MAX):

@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from tests.harness.leader.fleet_cluster import POOL, FleetCluster
 from tests.harness.leader.job_cluster import an_agent
 from tests.harness.leader.led_cluster import SETTINGS
-from tests.harness.leader.machine_cluster import POOL, MachineCluster
 from trimast.master.api.pool_routes import PoolSettings, change_pool
 from trimast.master.registry.jobs.submission import JobAction
 from trimast.master.registry.pool_records import Stage
@@ -21,8 +21,8 @@ from trimast.model.task_lifecycle import TaskState
 
 
 @pytest.fixture
-def cluster() -> MachineCluster:
-    cluster = MachineCluster(settings=dataclasses.replace(SETTINGS, token_key=lambda: b"key"))
+def cluster() -> FleetCluster:
+    cluster = FleetCluster(settings=dataclasses.replace(SETTINGS, token_key=lambda: b"key"))
     cluster.set_pool()
     return cluster
 
@@ -42,14 +42,14 @@ def cluster() -> MachineCluster:
         ({"constraints": ["pool=cpu"]}, 1),
     ],
 )
-def test_the_demand_follows_the_job(cluster: MachineCluster, fields: Any, machines: int) -> None:
+def test_the_demand_follows_the_job(cluster: FleetCluster, fields: Any, machines: int) -> None:
     name = cluster.submit(**fields)
     assert bool(warnings_about(cluster.leader.state, name)) == (not machines)
     cluster.wait(4_000)
     assert len(cluster.calls) == machines
 
 
-def test_the_hook_is_called_after_the_delay_and_the_commit(cluster: MachineCluster) -> None:
+def test_the_hook_is_called_after_the_delay_and_the_commit(cluster: FleetCluster) -> None:
     cluster.submit(count=5)
     cluster.wait(950)
     cluster.holds_log = True
@@ -63,7 +63,7 @@ def test_the_hook_is_called_after_the_delay_and_the_commit(cluster: MachineClust
     assert "no agents" not in cluster.explain()
 
 
-def test_jobs_share_machines_quotas_and_free_agents(cluster: MachineCluster) -> None:
+def test_jobs_share_machines_quotas_and_free_agents(cluster: FleetCluster) -> None:
     cluster.set_role("team", limit="cpus:6")
     cluster.connect("own", an_agent(cpus=2))
     for name in "abc":
@@ -73,20 +73,20 @@ def test_jobs_share_machines_quotas_and_free_agents(cluster: MachineCluster) -> 
     assert not cluster.deliver()
 
 
-def test_held_and_dependent_jobs_need_no_machines(cluster: MachineCluster) -> None:
+def test_held_and_dependent_jobs_need_no_machines(cluster: FleetCluster) -> None:
     cluster.order(cluster.submit(), JobAction.HOLD)
     cluster.submit(name="later", after=["job"])
     assert not cluster.deliver()
 
 
-def test_the_smallest_pool_is_used_first(cluster: MachineCluster) -> None:
+def test_the_smallest_pool_is_used_first(cluster: FleetCluster) -> None:
     cluster.set_pool("a-gpu", resources="cpus:4;mem:4096;gpus:1")
     cluster.submit(count=24)
     cluster.wait(2_000)
     assert sorted(call.pool.name for call in cluster.calls) == ["a-gpu", *["cpu"] * 5]
 
 
-def test_a_new_leader_repeats_the_call_with_the_same_token(cluster: MachineCluster) -> None:
+def test_a_new_leader_repeats_the_call_with_the_same_token(cluster: FleetCluster) -> None:
     cluster.submit()
     cluster.wait(2_000)
     decoder = SnapshotDecoder()
@@ -101,7 +101,7 @@ def test_a_new_leader_repeats_the_call_with_the_same_token(cluster: MachineClust
     assert (token.name, token.uses) == (first.machine.id, 1)
 
 
-def test_idle_machines_are_released_down_to_the_minimum(cluster: MachineCluster) -> None:
+def test_idle_machines_are_released_down_to_the_minimum(cluster: FleetCluster) -> None:
     cluster.set_pool(min=1, keep_results="0s")
     cluster.submit(count=8)
     cluster.deliver()
@@ -115,7 +115,7 @@ def test_idle_machines_are_released_down_to_the_minimum(cluster: MachineCluster)
     assert name not in cluster.registry.agents
 
 
-def test_a_draining_machine_returns_for_new_work(cluster: MachineCluster) -> None:
+def test_a_draining_machine_returns_for_new_work(cluster: FleetCluster) -> None:
     cluster.submit(retries=0)
     cluster.deliver()
     cluster.end(*cluster.all_running, state=TaskState.FAILED)
@@ -126,7 +126,7 @@ def test_a_draining_machine_returns_for_new_work(cluster: MachineCluster) -> Non
     assert (cluster.all_running, cluster.calls) == (["new.0.0"], [])
 
 
-def test_the_only_copy_of_results_keeps_a_machine(cluster: MachineCluster) -> None:
+def test_the_only_copy_of_results_keeps_a_machine(cluster: FleetCluster) -> None:
     name = cluster.submit()
     cluster.deliver()
     cluster.end(*cluster.all_running)
@@ -137,7 +137,7 @@ def test_the_only_copy_of_results_keeps_a_machine(cluster: MachineCluster) -> No
     assert cluster.calls[0].machine.reason.endswith(f"results of these jobs are lost: {name}")
 
 
-def test_idle_machines_stay_for_a_gang_that_waits_for_more(cluster: MachineCluster) -> None:
+def test_idle_machines_stay_for_a_gang_that_waits_for_more(cluster: FleetCluster) -> None:
     cluster.submit(count=8, gang=True)
     cluster.wait(2_000)
     cluster.boot(cluster.finish_hooks()[0][1])
@@ -145,7 +145,7 @@ def test_idle_machines_stay_for_a_gang_that_waits_for_more(cluster: MachineClust
     assert (cluster.stages, cluster.calls) == ([Stage.ACTIVE, Stage.BOOTING], [])
 
 
-def test_failures_back_off_and_pause_the_pool(cluster: MachineCluster) -> None:
+def test_failures_back_off_and_pause_the_pool(cluster: FleetCluster) -> None:
     cluster.submit(count=8)
     actions = []
     for _ in range(60):
@@ -159,7 +159,7 @@ def test_failures_back_off_and_pause_the_pool(cluster: MachineCluster) -> None:
     assert len(cluster.deliver()) == 2
 
 
-def test_a_machine_that_never_registers_is_deleted_twice(cluster: MachineCluster) -> None:
+def test_a_machine_that_never_registers_is_deleted_twice(cluster: FleetCluster) -> None:
     cluster.set_pool(boot_timeout="10s")
     name = cluster.submit()
     cluster.wait(2_000)
@@ -172,7 +172,7 @@ def test_a_machine_that_never_registers_is_deleted_twice(cluster: MachineCluster
     assert (cluster.stages, cluster.registry.pools["cpu"].failures) == ([], 1)
 
 
-def test_a_late_agent_gets_no_tasks_and_is_released_again(cluster: MachineCluster) -> None:
+def test_a_late_agent_gets_no_tasks_and_is_released_again(cluster: FleetCluster) -> None:
     cluster.submit()
     cluster.wait(2_000)
     [(_, machine)] = cluster.finish_hooks("timed out")
@@ -183,7 +183,7 @@ def test_a_late_agent_gets_no_tasks_and_is_released_again(cluster: MachineCluste
     assert (cluster.all_running, cluster.finish_hooks()) == ([], [("delete", machine)])
 
 
-def test_a_machine_that_is_too_small_is_a_failure(cluster: MachineCluster) -> None:
+def test_a_machine_that_is_too_small_is_a_failure(cluster: FleetCluster) -> None:
     cluster.submit(cpus=3)
     cluster.wait(2_000)
     [(_, machine)] = cluster.finish_hooks()
@@ -192,7 +192,7 @@ def test_a_machine_that_is_too_small_is_a_failure(cluster: MachineCluster) -> No
     assert "but the pool promises cpus:4" in cluster.registry.pools["cpu"].error
 
 
-def test_a_dead_machine_is_released_and_its_work_runs_again(cluster: MachineCluster) -> None:
+def test_a_dead_machine_is_released_and_its_work_runs_again(cluster: FleetCluster) -> None:
     cluster.set_pool(max=1, boot_timeout="10s")
     cluster.submit()
     [dead] = cluster.deliver()
@@ -206,7 +206,7 @@ def test_a_dead_machine_is_released_and_its_work_runs_again(cluster: MachineClus
     assert cluster.all_running == ["job.0.1"]
 
 
-def test_a_lower_maximum_drains_busy_machines(cluster: MachineCluster) -> None:
+def test_a_lower_maximum_drains_busy_machines(cluster: FleetCluster) -> None:
     cluster.submit(count=100, retries=0)
     cluster.deliver()
     cluster.set_pool(max=0)
@@ -217,7 +217,7 @@ def test_a_lower_maximum_drains_busy_machines(cluster: MachineCluster) -> None:
     assert len(cluster.finish_hooks()) == 5
 
 
-def test_no_hook_is_called_during_the_hold_after_a_restore(cluster: MachineCluster) -> None:
+def test_no_hook_is_called_during_the_hold_after_a_restore(cluster: FleetCluster) -> None:
     cluster.registry.restore = replace(cluster.registry.restore, is_held=True)
     cluster.set_pool(min=1)
     assert not cluster.deliver()
@@ -244,7 +244,7 @@ def test_an_invalid_setting_is_named_with_an_example(invalid: Any) -> None:
 
 
 def test_a_gang_in_a_cluster_with_guarantees_counts_the_idle_agents(
-    cluster: MachineCluster,
+    cluster: FleetCluster,
 ) -> None:
     cluster.connect("own", an_agent(cpus=4))
     cluster.set_role("other", guarantee="cpus:1")

@@ -5,8 +5,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from tests.harness.leader.fleet_cluster import FIRST, REBOOTED, with_job
 from tests.harness.leader.led_cluster import AGENT
-from tests.harness.leader.machine_cluster import FIRST, REBOOTED, with_job
 from trimast.master.registry.jobs.attempts import BLAME, EndReason
 from trimast.master.registry.jobs.lifecycle import (
     HEALTHY_MS,

@@ -4,9 +4,9 @@ import pytest
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 
+from tests.harness.leader.fleet_cluster import CLONE, FleetCluster, with_job
 from tests.harness.leader.job_cluster import an_agent
 from tests.harness.leader.led_cluster import AGENT, AGENT_INFO, LINK
-from tests.harness.leader.machine_cluster import CLONE, MachineCluster, with_job
 from trimast.master.leader.agent_changes import apply_agent_event
 from trimast.master.leader.liveness.availability import CONDITIONS, find_unavailability
 from trimast.master.leader.liveness.events import ConditionRaised
@@ -20,17 +20,17 @@ from trimast.model.refusal import RefusalReason
 from trimast.replication.replicated_log import LogStatus
 
 
-def health_of(cluster: MachineCluster) -> AgentHealth:
+def health_of(cluster: FleetCluster) -> AgentHealth:
     return describe_health(cluster.record(), cluster.leader.state)
 
 
-def explain_new_job(cluster: MachineCluster) -> str:
+def explain_new_job(cluster: FleetCluster) -> str:
     name = cluster.submit(name="new")
     assert not cluster.registry.jobs.running_on(name)
     return "\n".join(explanation(cluster.leader.state, cluster.job(name)))
 
 
-def read_gauge(cluster: MachineCluster, name: str, **labels: str) -> float | None:
+def read_gauge(cluster: FleetCluster, name: str, **labels: str) -> float | None:
     metrics = CollectorRegistry()
     metrics.register(
         StateCollector(
@@ -46,7 +46,7 @@ def read_gauge(cluster: MachineCluster, name: str, **labels: str) -> float | Non
 
 @pytest.mark.parametrize("condition", Condition)
 def test_every_condition_stops_placement_and_is_shown_everywhere(condition: Condition) -> None:
-    cluster = MachineCluster()
+    cluster = FleetCluster()
     cluster.hello()
     assert read_gauge(cluster, "agents_unavailable", reason=condition) == 0
     apply_agent_event(
@@ -83,7 +83,7 @@ def test_a_rejected_agent_is_not_active_until_it_is_welcomed() -> None:
 
 
 def test_an_unconfirmed_move_names_the_setting_that_confirms_it() -> None:
-    cluster = MachineCluster()
+    cluster = FleetCluster()
     cluster.hello(keeps_job_volumes=True)
     cluster.submit(volumes=["db:data"])
     cluster.feed(StopAnnounced(cluster.current_link))
@@ -112,7 +112,7 @@ def test_a_postponed_move_needs_no_operator() -> None:
 
 
 def test_an_agent_is_not_active_until_it_has_reported_its_tasks() -> None:
-    cluster = MachineCluster()
+    cluster = FleetCluster()
     cluster.feed(Hello(LINK, AGENT, AGENT_INFO, b"other tasks", 0))
     assert health_of(cluster).state == "registering"
     assert "1 agent is registering" in explain_new_job(cluster)

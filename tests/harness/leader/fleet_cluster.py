@@ -36,7 +36,7 @@ POOL: dict[str, Any] = {
 
 
 @dataclass
-class MachineCluster(JobCluster):
+class FleetCluster(JobCluster):
     """A leader with agents that have incarnations, and hooks that run until a test finishes them.
 
     The methods for incarnations concern the agent `AGENT`. Its automatic pongs repeat no probe.
@@ -142,9 +142,9 @@ class MachineCluster(JobCluster):
         return self._link_of(AGENT)
 
 
-def with_job(**fields: Any) -> MachineCluster:
+def with_job(**fields: Any) -> FleetCluster:
     """Return a cluster whose only agent runs the job `job`, in its first incarnation."""
-    cluster = MachineCluster()
+    cluster = FleetCluster()
     cluster.hello()
     cluster.submit(**fields)
     return cluster
