@@ -22,7 +22,7 @@ from msgspec.structs import replace
 from trimast.auth.access_log import FailedAttempts, current_peer
 from trimast.auth.authority import NoAuthority, authority_to_json
 from trimast.auth.endorsement import ENDORSEMENT_HEADER, endorse
-from trimast.auth.key_wrapping import wrap_key
+from trimast.auth.key_wrap import wrap_key
 from trimast.auth.paths import AUTHORITY_PATH, JOIN_PATH, RENEW_PATH
 from trimast.auth.principal import ANYBODY, acting_for
 from trimast.master.api.errors import ApiError

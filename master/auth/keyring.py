@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from trimast.auth.authority import Seal
 from trimast.auth.identity_directory import SEAL_FILE, TlsFilesRefused, write_private
-from trimast.auth.key_wrapping import unwrap_key
+from trimast.auth.key_wrap import unwrap_key
 from trimast.auth.own_identity import OwnIdentity
 from trimast.master.registry.auth_state import LockoutRecord
 from trimast.model.access import AuthorityRecord

@@ -20,7 +20,7 @@ from trimast.auth.certificates import key_digest
 from trimast.auth.client_context import context_trusting
 from trimast.auth.identification import is_signed_by_any, key_in
 from trimast.auth.identity_directory import KEY_FILE, TlsFilesRefused
-from trimast.auth.key_wrapping import wrap_key
+from trimast.auth.key_wrap import wrap_key
 from trimast.auth.own_identity import OwnIdentity
 from trimast.master.auth.keyring import reseal_authority
 from trimast.master.registry.auth_state import AccessState, LockoutRecord, PasswordHashes

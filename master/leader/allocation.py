@@ -5,7 +5,7 @@ from typing import Final
 
 from trimast.master.leader.allocator.allocator import is_worth_offering
 from trimast.master.leader.allocator.ledger import holder_of
-from trimast.master.leader.allocator.pacing import Prospect
+from trimast.master.leader.allocator.pacer import Prospect
 from trimast.master.leader.effects import LeaderEffect, propose
 from trimast.master.leader.frameworks.offers import open_offer, send_offers
 from trimast.master.leader.job_turns import CHECKS_MAX, take_turn

@@ -4,8 +4,8 @@ from collections import Counter
 from pathlib import Path
 from typing import Final
 
+from tests.incident.conditions import wait_until
 from tests.incident.machines import SHARED, Machine
-from tests.incident.waiting import wait_until
 
 INSTANCES: Final = 3
 """The number of instances of the service, and of running instances of the batch job."""

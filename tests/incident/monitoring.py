@@ -12,9 +12,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from tests.incident.conditions import wait_until
 from tests.incident.documents import section
 from tests.incident.machines import SHARED, Machine, say
-from tests.incident.waiting import wait_until
 
 SPEED: Final = 10
 SCRAPE_INTERVAL_S: Final = 1

@@ -7,11 +7,11 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Final
 
 from tests.harness.cluster.joined_cluster import RECOVERY_KEY, TOKEN
+from tests.incident.conditions import wait_until
 from tests.incident.documents import fill_in, section
 from tests.incident.load import Load
 from tests.incident.machines import Machine, Network, say
 from tests.incident.monitoring import Monitoring
-from tests.incident.waiting import wait_until
 
 MASTERS: Final = 5
 AGENTS: Final = 3

@@ -9,11 +9,11 @@ import pytest
 
 from tests.harness.cluster.joined_cluster import RECOVERY_KEY, TOKEN
 from tests.harness.programs.s3_server import MOTO
+from tests.incident.conditions import wait_until
 from tests.incident.documents import section
 from tests.incident.machines import NETWORK, SHARED, Machine, Network, needs_machines
 from tests.incident.monitoring import Monitoring
 from tests.incident.site import SETUP
-from tests.incident.waiting import wait_until
 
 pytestmark = [
     pytest.mark.long,

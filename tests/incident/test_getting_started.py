@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from tests.harness.cluster.joined_cluster import RECOVERY_KEY, TOKEN
+from tests.incident.conditions import wait_until
 from tests.incident.documents import DOCS, fill_in
 from tests.incident.machines import Machine, Network, needs_machines
 from tests.incident.monitoring import Monitoring
-from tests.incident.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(300), *needs_machines]
 

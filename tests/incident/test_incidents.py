@@ -15,12 +15,12 @@ import pytest
 
 from tests.harness.cluster.joined_cluster import RECOVERY_KEY, TOKEN
 from tests.harness.wheel import site_packages
+from tests.incident.conditions import wait_until
 from tests.incident.conftest import Sites
 from tests.incident.documents import fill_in, remedy, section
 from tests.incident.load import INSTANCES
 from tests.incident.machines import SHARED, Machine, needs_machines, say
 from tests.incident.site import MASTERS, SETUP, Site, id_of, in_parallel
-from tests.incident.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900), *needs_machines]
 

@@ -24,7 +24,7 @@ from trimast.auth.cluster_names import resolve_addresses
 from trimast.auth.endorsement import ENDORSEMENT_HEADER, is_endorsed
 from trimast.auth.expiry import EXPIRED_AUTHORITY_REMEDY
 from trimast.auth.identity_directory import KEY_FILE, Addresses, write_private
-from trimast.auth.key_wrapping import unwrap_key
+from trimast.auth.key_wrap import unwrap_key
 from trimast.auth.paths import AUTHORITY_PATH, JOIN_PATH, RENEW_PATH
 from trimast.auth.replacement_proof import find_replacement
 from trimast.model.addresses import address_in, is_loopback

@@ -11,7 +11,7 @@ from heapq import heappop, heappush
 from itertools import chain, islice
 from typing import Final, NamedTuple
 
-from trimast.master.leader.allocator.pacing import OfferPacer
+from trimast.master.leader.allocator.pacer import OfferPacer
 from trimast.master.leader.allocator.role_tree import RoleTree
 from trimast.master.leader.allocator.shares import within
 from trimast.master.registry.records import Participant

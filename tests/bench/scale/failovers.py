@@ -17,10 +17,10 @@ import aiohttp
 from tests.bench.processes import cpu_s, softirq_s
 from tests.bench.scale.cpu_limit import cpu_limit
 from tests.bench.scale.fleet import AgentFleet
+from tests.bench.scale.machine_loss import vanish
 from tests.bench.scale.masters import Masters, start_masters
 from tests.bench.scale.simulators import Simulator
 from tests.bench.scale.submitter import Job, Submitter, constrained_job
-from tests.bench.scale.vanishing import vanish
 from trimast.agent.server.master_link import SMALL_CLUSTER
 from trimast.local.cluster_file import Master
 from trimast.model.task_lifecycle import TaskState

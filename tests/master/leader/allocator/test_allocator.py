@@ -10,7 +10,7 @@ from trimast.master.leader.allocator.allocator import (
     Allocator,
     is_worth_offering,
 )
-from trimast.master.leader.allocator.pacing import Prospect
+from trimast.master.leader.allocator.pacer import Prospect
 from trimast.master.registry.records import Participant, RoleRecord
 from trimast.model.ids import AgentId, FrameworkId
 from trimast.model.jobs.info import JOBS

@@ -21,7 +21,7 @@ from tests.harness.leader.led_cluster import (
 )
 from tests.harness.registry.access_commands import FOUND
 from trimast.master.leader.allocator.ledger import holder_of
-from trimast.master.leader.allocator.pacing import BURST
+from trimast.master.leader.allocator.pacer import BURST
 from trimast.master.leader.effects import CountOffers, Propose, SendOrder, SendUpdate
 from trimast.master.leader.events import (
     CommandDecided,

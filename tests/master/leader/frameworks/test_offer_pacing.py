@@ -9,7 +9,11 @@ import pytest
 from tests.bench.crowded import agent_id_of, framework_id_of
 from tests.harness.leader.led_cluster import TWO_CORES, LedCluster, a_report, a_task
 from trimast.master.leader import events as ev
-from trimast.master.leader.allocator import pacing
+from trimast.master.leader.allocator.pacer import (
+    BURST,
+    OFFERS_PER_SECOND,
+    REVIVED_OFFERS_PER_SECOND,
+)
 from trimast.master.leader.presence import StreamId
 from trimast.master.registry.jobs.submission import SubmitJob
 from trimast.model.agent_link import LinkId
@@ -55,9 +59,9 @@ class Market(LedCluster):
 @pytest.mark.parametrize(("agents", "frameworks", "refuse_ms"), [(100, 1, 0), (1_000, 10, 5_000)])
 def test_declined_offers_are_bounded(agents: int, frameworks: int, refuse_ms: int) -> None:
     market = Market().open(agents, frameworks, refuse_ms)
-    assert len(market.run(1_000)) <= pacing.BURST + pacing.OFFERS_PER_SECOND
+    assert len(market.run(1_000)) <= BURST + OFFERS_PER_SECOND
     made = market.run(2_000)
-    assert len(made) == pytest.approx(2 * pacing.OFFERS_PER_SECOND, rel=0.1)
+    assert len(made) == pytest.approx(2 * OFFERS_PER_SECOND, rel=0.1)
     counts = Counter(offer.framework_id for offer in made)
     assert min(counts.values()) >= 0.9 * len(made) / frameworks
 
@@ -69,7 +73,7 @@ def test_a_small_cluster_is_never_paced() -> None:
 
 def test_returning_agents_are_not_all_offered_at_once() -> None:
     market = Market().open(agents=1_000, frameworks=10)
-    assert 0 < len(market.offers_within(STEP_MS)) <= pacing.BURST
+    assert 0 < len(market.offers_within(STEP_MS)) <= BURST
 
 
 @pytest.mark.parametrize("refuse_ms", [0, 1_000, 3_600_000])
@@ -108,7 +112,7 @@ def test_reconnecting_and_reviving_do_not_lift_the_bound() -> None:
         market.framework_subscribes(FIRST, stream_id=StreamId(number))
         market.feed(ev.OffersRevived(StreamId(number), ()))
         made += len(market.run(100))
-    assert 0 < made <= 1.1 * pacing.REVIVED_OFFERS_PER_SECOND
+    assert 0 < made <= 1.1 * REVIVED_OFFERS_PER_SECOND
 
 
 def test_a_framework_without_credit_is_offered_what_its_task_has_freed() -> None:

@@ -2,14 +2,21 @@
 
 import pytest
 
-from trimast.master.leader.allocator import pacing
-from trimast.master.leader.allocator.pacing import REFILL_MS, OfferPacer, Prospect
+from trimast.master.leader.allocator.pacer import (
+    BURST,
+    EARNED_PER_OFFER,
+    OFFERS_PER_SECOND,
+    REFILL_MS,
+    REVIVED_OFFERS_PER_SECOND,
+    OfferPacer,
+    Prospect,
+)
 from trimast.master.registry.records import Participant
 from trimast.model.ids import AgentId, FrameworkId
 
 TAKER = Participant(FrameworkId("f1"), "*")
 AGENTS = [AgentId(name) for name in ("a1", "a2", "a3")]
-INITIAL_CREDIT = pacing.BURST // 2
+INITIAL_CREDIT = BURST // 2
 
 
 def a_pacer() -> OfferPacer:
@@ -24,7 +31,7 @@ def a_pacer() -> OfferPacer:
 def spend_all(pacer: OfferPacer) -> int:
     """Return the number of offers that the credit has paid for."""
     without_ticket = AgentId("other")
-    for offers in range(pacing.BURST):
+    for offers in range(BURST):
         if not pacer.allows(TAKER, without_ticket):
             return offers
         pacer.charge(TAKER, without_ticket)
@@ -47,15 +54,15 @@ def test_used_offers_earn_credit_at_once() -> None:
     pacer = a_pacer()
     spend_all(pacer)
     pacer.reward(TAKER, offers=2)
-    assert spend_all(pacer) == 2 * pacing.EARNED_PER_OFFER
+    assert spend_all(pacer) == 2 * EARNED_PER_OFFER
 
 
 @pytest.mark.parametrize(
     ("is_revived", "is_sweeping", "rate"),
     [
-        (False, True, pacing.OFFERS_PER_SECOND),
-        (True, False, pacing.OFFERS_PER_SECOND),
-        (True, True, pacing.REVIVED_OFFERS_PER_SECOND),
+        (False, True, OFFERS_PER_SECOND),
+        (True, False, OFFERS_PER_SECOND),
+        (True, True, REVIVED_OFFERS_PER_SECOND),
     ],
 )
 def test_credit_accrues_faster_only_in_the_sweep_after_a_revive(
@@ -98,7 +105,7 @@ def test_later_sweeps_skip_agents_that_were_full() -> None:
 def test_a_sweep_that_finds_nothing_pauses_until_the_refill(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(pacing, "MISSES_PER_REFILL", 2)
+    monkeypatch.setattr("trimast.master.leader.allocator.pacer.MISSES_PER_REFILL", 2)
     pacer = a_pacer()
     sweep_lap(pacer, Prospect.UNWANTED)
     assert pacer.next_refill_ms == REFILL_MS
