@@ -35,7 +35,6 @@ from trimast.local.processes import launchers_under
 
 RESOURCES: Final = "cpus:1;mem:1024"
 CORES: Final = 2
-TIMEOUT_S: Final = 30.0
 
 
 async def job_s(cluster: ClusterFile, command: list[str], count: int, **more: object) -> float:

@@ -47,7 +47,6 @@ OF_AN_AGENT = {
     "trimast_agent_reports_resent",
     "trimast_agent_tasks",
 }
-UNITS = ("_seconds", "_bytes")
 
 
 def samples_of(address: str) -> Iterator[tuple[str, dict[str, str], float, str]]:

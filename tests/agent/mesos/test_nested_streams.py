@@ -28,7 +28,6 @@ from trimast.protos.mesos.v1.agent import agent_pb2
 Call = agent_pb2.Call
 IO = agent_pb2.ProcessIO
 RECORDS = ResponseFormat("application/recordio", JSON)
-REQUEST = make_mocked_request("POST", "/")
 
 
 class Container:

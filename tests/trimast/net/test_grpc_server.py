@@ -24,9 +24,6 @@ class _Quiet(cluster_pb2_grpc.ClusterServicer):
         return cluster_pb2.WatchLeaderReply(epoch=7)
 
 
-Ask = grpc.aio.UnaryUnaryMultiCallable[cluster_pb2.GetLeaderRequest, cluster_pb2.GetLeaderReply]
-
-
 def test_port_0_picks_a_free_port_and_a_port_in_use_is_named() -> None:
     async def main() -> None:
         first, second = new_grpc_server(), new_grpc_server()

@@ -6,7 +6,6 @@ from collections.abc import Awaitable, Callable, Iterable
 from typing import Final
 
 import aiohttp
-import structlog
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
@@ -18,8 +17,6 @@ from trimast.mesos.proxy.leader_stream import CallRefused, LeaderStream, StreamL
 from trimast.mesos.recordio import to_record
 from trimast.net.http_peer import HttpPeer
 from trimast.protos.mesos.v1.scheduler.scheduler_pb2 import Call, Event
-
-log = structlog.get_logger()
 
 CONNECT_MAX_S: Final = 2.0
 RESPONSE_TIMEOUT_S: Final = 8.0
