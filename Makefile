@@ -15,13 +15,13 @@ FUZZ_SECONDS ?= 60
 # Selects tests by name, and files by shard, such as 2/10.
 SELECTION = $(if $(ONLY),-k '$(ONLY)') $(if $(SHARD),--shard=$(SHARD))
 .DEFAULT_GOAL := help
-.PHONY: help help-all setup demo quick mutants test test-all test-rest lint types rest-tier bytecode test-unprivileged test-long test-notebook test-torch test-with-pauses test-containers test-machines test-kubernetes test-cgroups-v2 test-pythons test-mesos test-upgrade check test-tools long-tools release-check release-table sim soak fuzz fuzz-api bench bench-table bench-part bench-setup docs dist lock pictures protos clean
+.PHONY: help help-all setup demo quick mutants test test-all test-rest lint types tidy rest-tier bytecode test-unprivileged test-long test-notebook test-torch test-with-pauses test-containers test-machines test-kubernetes test-cgroups-v2 test-pythons test-mesos test-upgrade check test-tools long-tools release-check release-table sim soak fuzz fuzz-api bench bench-table bench-part bench-setup docs dist lock pictures protos clean
 
 help:
 	@echo "make demo      start a local cluster, run a job, and kill the leader halfway"
 	@echo "make quick     test only the cores, without clusters"
 	@echo "make test      unit tests, simulations, and a real quorum whose leaders are killed; needs no root"
-	@echo "make check     the same, after formatting, lint and types"
+	@echo "make check     the same, after formatting, lint, types and import rules"
 	@echo "make test-all  everything that CI runs; as root, it installs Debian packages"
 	@echo "make sim       simulate clusters under random faults (SEEDS=n; SEED=k replays one run)"
 	@echo "make docs      build the documentation site in build/site"
@@ -175,7 +175,7 @@ bytecode:
 test-all: test
 	@$(MAKE) --no-print-directory test-rest
 
-check: lint types test
+check: lint types tidy test
 
 # Types and tests run beside each other: many tests wait for processes, and leave a core to others.
 test-rest: lint test-tools .venv/pymesos/ready
@@ -189,6 +189,10 @@ lint: setup
 
 types: setup
 	$(BIN)/mypy .
+
+# The rules for imports, names and file sizes. In test-rest, they run with their tier.
+tidy: setup
+	$(BIN)/pytest -q tests/test_tidy.py
 
 # The main run comes last, so that the output ends with its summary.
 rest-tier: test-unprivileged
