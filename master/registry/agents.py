@@ -441,7 +441,7 @@ def _forget_oldest_unreachable(state: RegistryState) -> None:
         and not any(state.tasks_of_agent(agent_id))
         and agent_id not in state.reserved
         and agent_id not in state.volumes
-        and not count_only_on(state, agent_id)
+        and not (state.has_rules_of_1_2 and is_agent_needed(state, agent_id))
     ]
     for agent_id in idle[: max(0, len(idle) - UNREACHABLE_MAX)]:
         delete_agent(state, agent_id)

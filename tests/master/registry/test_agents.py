@@ -11,8 +11,10 @@ from tests.harness.registry.users import a_story_with_users
 from trimast.master.registry.agents import AdmitAgent, MarkAgentUnreachable, RemoveAgent, TrustAgent
 from trimast.master.registry.auth import CreateToken, EnrollIdentity, RevokeIdentity
 from trimast.master.registry.outcome import Applied
+from trimast.master.registry.pool_records import PoolMachine
 from trimast.master.registry.records import AgentRecord
 from trimast.master.registry.tasks import LaunchTask
+from trimast.master.registry.versions import AdoptRules
 from trimast.model.agent import AgentInfo, AgentTraits, HeldVolume, Incarnation, VolumeRecord
 from trimast.model.attributes import Attribute, attributes_from_text
 from trimast.model.identity import IdentityKind
@@ -154,6 +156,22 @@ def test_only_the_oldest_unreachable_agents_without_work_or_data_are_forgotten(
         told.decide(MarkAgentUnreachable(AgentId(name)))
     assert set(state.agents) == {AGENT, "active", "reserved", "volume", "new"}
     assert "old" not in state.used
+
+
+@pytest.mark.parametrize(("rules_version", "is_kept"), [(2, False), (3, True)])
+def test_the_bound_on_unreachable_agents_spares_needed_ones_under_the_rules_of_1_2(
+    monkeypatch: pytest.MonkeyPatch, rules_version: int, is_kept: bool
+) -> None:
+    monkeypatch.setattr("trimast.master.registry.agents.UNREACHABLE_MAX", 0)
+    story = Story()
+    story.decide(AdoptRules(rules_version))
+    for agent_id in (AGENT, ID):
+        story.decide(AdmitAgent(agent_id, AGENT_INFO))
+    story.state.pool_machines[AGENT] = PoolMachine(AGENT, "spot", SMALL, 0, 0)
+    for agent_id in (AGENT, ID):
+        story.decide(MarkAgentUnreachable(agent_id))
+    assert ID not in story.state.agents
+    assert (AGENT in story.state.agents) is is_kept
 
 
 def register_as(story: Story, machine_name: str, info: AgentInfo = HONEST) -> AgentRecord:
