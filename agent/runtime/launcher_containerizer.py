@@ -147,6 +147,7 @@ class LauncherContainerizer:
             secrets=self._secrets,
             volumes=volumes,
             can_close_devices=lambda: self.link.can_close_devices,
+            can_mount=lambda: self.link.can_mount,
             admit=admit,
             caches=None if environments is None else environments.caches,
         )

@@ -97,6 +97,7 @@ class LaunchPreparer:
         for_bridge: Returns a task's bridge network configuration. Raises CannotStart, OSError.
         terminals: Provides the socket paths of the tasks' terminals.
         can_close_devices: Returns whether the launcher can deny a task access to devices.
+        can_mount: Returns whether the launcher can give a task a private /dev/shm.
         caches: If None, tasks get no cache, and those with an environment fail.
     """
 
@@ -113,7 +114,9 @@ class LaunchPreparer:
         can_close_devices: Callable[[], bool] = lambda: False,
         caches: UserCaches | None = None,
         admit: Admit = lambda _order: None,
+        can_mount: Callable[[], bool] = lambda: False,
     ) -> None:
+        self._can_mount = can_mount
         self._admit = admit
         self._caches = caches
         self._can_close_devices = can_close_devices
@@ -122,6 +125,7 @@ class LaunchPreparer:
         self._for_container = for_container
         self._for_bridge = for_bridge
         self._sandboxes = sandboxes
+        self._is_below_shm = sandboxes.root.resolve().is_relative_to("/dev/shm")
         self._isolation = isolation
         self._has_cgroups = has_cgroups
         self._volumes = volumes
@@ -248,6 +252,7 @@ class LaunchPreparer:
         else:
             start = replace(start, streams=self._streams(launch, order))
         if container is None or container.image is None:
+            self._check_sandbox_visible(start)
             if client and user is not None:
                 passwd = write_passwd(sandbox, user) if order.user.isdecimal() else ""
                 start = replace(start, own_tmp=_make_tmp(sandbox, user), passwd=passwd)
@@ -255,6 +260,14 @@ class LaunchPreparer:
                 start = replace(start, bridge=self._for_bridge(launch, container.port_mappings))
             return self._with_gpus(order, start), None
         return self._for_container(order, start, shared, bounds, podman_options)
+
+    def _check_sandbox_visible(self, start: StartTask) -> None:
+        """Raise CannotStart if the task's private /dev/shm would hide its sandbox."""
+        if self._is_below_shm and start.own_shm and self._can_mount():
+            raise CannotStart(
+                f"its private /dev/shm would hide the sandboxes in {self._sandboxes.root}; move "
+                "the agent's work directory, or start the agent with --share-dev-shm"
+            )
 
     def _acquire_cache(self, order: StartProcess, sandbox: Path, user: User | None) -> Path | None:
         """Keep what a task needs from eviction, and return its cache if it gets one.

@@ -2,6 +2,7 @@
 
 import os
 import resource
+import tempfile
 from pathlib import Path
 from typing import Any, cast
 
@@ -34,11 +35,21 @@ def prepared(
     settings: IsolationSettings,
     user: str = "",
     options: ProcessOptions = DEFAULT_OPTIONS,
+    can_mount: bool = True,
     **command: Any,
 ) -> StartTask:
     boxes = Sandboxes(directory)
     none = cast("Any", None)
-    orders = LaunchPreparer(boxes, settings, lambda: False, none, none, Terminals(directory), none)
+    orders = LaunchPreparer(
+        boxes,
+        settings,
+        lambda: False,
+        none,
+        none,
+        Terminals(directory),
+        none,
+        can_mount=lambda: can_mount,
+    )
     task = replace(task_info(KEY), command=CommandInfo("true", **command))
     return orders.prepare(StartProcess(AGENT, KEY, 7, task, user, options=options))[0]
 
@@ -49,6 +60,16 @@ def test_tasks_share_the_machines_memory_only_on_request(
 ) -> None:
     settings = IsolationSettings(Isolation.PROCESS, share_dev_shm=share_dev_shm)
     assert prepared(tmp_path, settings).own_shm is not share_dev_shm
+
+
+def test_a_sandbox_that_a_private_dev_shm_would_hide_is_refused_with_the_remedy() -> None:
+    private = IsolationSettings(Isolation.PROCESS)
+    shared = IsolationSettings(Isolation.PROCESS, share_dev_shm=True)
+    with tempfile.TemporaryDirectory(dir="/dev/shm") as directory:
+        with pytest.raises(CannotStart, match="--share-dev-shm"):
+            prepared(Path(directory, "private"), private)
+        prepared(Path(directory, "shared"), shared)
+        prepared(Path(directory, "unprivileged"), private, can_mount=False)
 
 
 @pytest.mark.parametrize("but", ["", "shared", "executor", "launcher cannot", "counted", "no file"])
