@@ -87,8 +87,9 @@ async def bring_up(
         StartFailed: The cluster did not become ready, and was stopped again.
     """
     load(directory)  # Refuses a directory of another format before the lock file is written.
-    with _lock(_ensure_directory(directory)):
+    with _lock(_ensure_directory(directory)), contextlib.ExitStack() as claims:
         cluster = _prepare_cluster(directory, masters, agents, resources)
+        cluster = _on_free_ports(cluster, claims)
         if allow_users is not None:
             cluster = dataclasses.replace(cluster, allow_users=allow_users)
         save(cluster)
@@ -235,7 +236,7 @@ def _prepare_cluster(
     cluster = load(directory)
     if cluster is not None:
         _check_restartable(cluster, masters)
-        return _on_free_ports(_with_agents(cluster, agents, resources))
+        return _with_agents(cluster, agents, resources)
     if masters is None:
         masters = MASTERS_DEFAULT
     if agents is None:
@@ -277,11 +278,11 @@ def _with_agents(cluster: ClusterFile, agents: int | None, resources: str | None
     return with_agents(cluster, new_ports, count, resources)
 
 
-def _on_free_ports(cluster: ClusterFile) -> ClusterFile:
-    """Reassign the ports that are in use or that browsers block, and keep all others."""
+def _on_free_ports(cluster: ClusterFile, claims: contextlib.ExitStack) -> ClusterFile:
+    """Reassign the ports that are in use or that browsers block, and claim all others."""
     masters = [address for m in cluster.masters for address in (m.http, m.grpc, m.raft)]
     addresses = [*masters, *(agent.http for agent in cluster.agents)]
-    lost = [address for address in addresses if not is_free(_port(address))]
+    lost = [address for address in addresses if not _claim_port(_port(address), claims)]
     ports = free_ports(len(lost), Random(), map(_port, addresses))
     new = {old: f"127.0.0.1:{port}" for old, port in zip(lost, ports, strict=True)}
     return dataclasses.replace(
@@ -300,6 +301,20 @@ def _on_free_ports(cluster: ClusterFile) -> ClusterFile:
             for agent in cluster.agents
         ),
     )
+
+
+def _claim_port(port: int, claims: contextlib.ExitStack) -> bool:
+    """Keep other local clusters from a port until `claims` closes. Return False if it is taken.
+
+    A process listens only seconds after its start. Meanwhile, its port would look free to a
+    concurrent `trimast up`. Like a port, an abstract socket is exclusive among all users.
+    """
+    claim = claims.enter_context(socket.socket(socket.AF_UNIX))
+    try:
+        claim.bind(f"\0trimast-port-{port}")
+    except OSError:
+        return False
+    return is_free(port)
 
 
 def _port(address: str) -> int:

@@ -73,6 +73,24 @@ def test_a_stopped_cluster_can_get_other_agents(tmp_path: Path) -> None:
         bring_down(tmp_path)
 
 
+def test_clusters_that_start_at_the_same_time_get_different_ports(tmp_path: Path) -> None:
+    directories = [tmp_path / "first", tmp_path / "second"]
+    ports = free_ports(4, Random())
+    for directory in directories:
+        directory.mkdir()
+        save(plan_cluster(directory, ports, masters=1, agents=1, resources="cpus:1;mem:64"))
+
+    async def start_both() -> list[ClusterFile]:
+        return await asyncio.gather(*map(bring_up, directories))
+
+    try:
+        first, second = asyncio.run(start_both())
+    finally:
+        for directory in directories:
+            bring_down(directory)
+    assert first.agents[0].http != second.agents[0].http
+
+
 def test_a_cluster_with_a_drained_agent_is_ready(tmp_path: Path) -> None:
     cluster = asyncio.run(bring_up(tmp_path, masters=1, agents=1, resources="cpus:1;mem:64"))
     try:
