@@ -19,6 +19,7 @@ from pymesos import MesosSchedulerDriver, Scheduler
 AT_ONCE_MAX = 8
 TASK = {"cpus": 0.05, "mem": 16}
 EXECUTOR = {"cpus": 0.05, "mem": 32}
+EXECUTOR_ID = {"value": "by-pymesos"}
 ENDS = {"TASK_FINISHED", "TASK_FAILED", "TASK_KILLED", "TASK_ERROR"}
 NEVER_RAN = {"TASK_UNKNOWN", "TASK_LOST", "TASK_DROPPED", "TASK_GONE"}
 CONNECTION_ERRORS = (RuntimeError, OSError, HTTPException)
@@ -85,6 +86,13 @@ class CountingScheduler(Scheduler):  # type: ignore[misc]
         except CONNECTION_ERRORS as failure:
             say("cut_off", failure=repr(failure))
         if self._left == 0:
+            # An idle executor would outlive its framework, and later tests share the only agent.
+            driver.sendFrameworkMessage(
+                EXECUTOR_ID, update["agent_id"], b64encode(b"stop").decode()
+            )
+
+    def executorLost(self, driver: Any, *_details: Any) -> None:  # noqa: N802 - pymesos' name
+        if self._left == 0:
             self.done.set()
 
     def _ask_about_open(self, driver: Any) -> None:
@@ -112,7 +120,7 @@ class CountingScheduler(Scheduler):  # type: ignore[misc]
             line = f"{name} by an executor"
             task["data"] = b64encode(json.dumps([line, self._ledger]).encode()).decode()
             task["executor"] = {
-                "executor_id": {"value": "by-pymesos"},
+                "executor_id": EXECUTOR_ID,
                 "name": "by pymesos",
                 "command": {"value": self._executor},
                 "resources": resources(**EXECUTOR),

@@ -1,4 +1,7 @@
-"""An executor on pymesos: each task writes a line, waits, and is reported as finished."""
+"""An executor on pymesos: each task writes a line, waits, and is reported as finished.
+
+It exits at the first message of its framework.
+"""
 
 import json
 import threading
@@ -15,6 +18,9 @@ LASTS_S = 0.2
 class LedgerExecutor(Executor):  # type: ignore[misc]
     def launchTask(self, driver: Any, task: Any) -> None:  # noqa: N802 - pymesos' name
         threading.Thread(target=self._run, args=(driver, task), daemon=True).start()
+
+    def frameworkMessage(self, driver: Any, _data: str) -> None:  # noqa: N802 - pymesos' name
+        driver.stop()
 
     def _run(self, driver: Any, task: Any) -> None:
         tell(driver, task, "TASK_RUNNING")

@@ -7,13 +7,11 @@ import asyncio
 import json
 import os
 import shlex
-import signal
 import subprocess
 import sys
 import time
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -53,8 +51,6 @@ def test_a_pymesos_framework_survives_two_failovers(
     ledger = tmp_path / "ledger"
     executor = shlex.join([sys.executable, str(HERE / "an_executor.py")])
     executor = f"PYTHONPATH={shlex.quote(str(install.DIRECTORY))} exec {executor}"
-    pid_file = tmp_path / "executor.pid"
-    executor = f"echo $$ > {shlex.quote(str(pid_file))}; {executor}"
     address = disruptable.follower
     if knows == "ZooKeeper":
         address = zookeeper_address(cluster)
@@ -86,9 +82,6 @@ def test_a_pymesos_framework_survives_two_failovers(
                     # The first one was away until now. A majority has to be there, and so has the
                     # only address that pymesos knows.
                     asyncio.run(revive(cluster.directory))
-    # An idle executor outlives its framework by a minute, and later tests share the agent.
-    with suppress(FileNotFoundError, ProcessLookupError):
-        os.kill(int(pid_file.read_text()), signal.SIGKILL)
     assert scheduler.returncode == 0
     assert kills == []
     assert len(ids) == 1
