@@ -7,7 +7,6 @@ import signal
 import subprocess
 import sys
 import tempfile
-import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -96,13 +95,12 @@ def finish(run: Run, count: int) -> None:
     """Wait until the job is done and the pool is empty, and then read all results."""
 
     def is_empty() -> bool:
-        time.sleep(0.5)
         is_done = json.loads(run("job", "show", "array", "--json"))["job"]["state"] == "done"
         return is_done and not pool_of(run)["machines"]
 
-    assert eventually(is_empty, within_s=150), run("events", "--no-follow")[-3000:] + run(
-        "explain", "array"
-    )
+    assert eventually(is_empty, within_s=150, every_s=0.5), run("events", "--no-follow")[
+        -3000:
+    ] + run("explain", "array")
     assert json.loads(run("agents", "--json")) == []
     assert run("logs", "array").split() == [str(number) for number in range(count)]
 

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from tests.harness.cluster.long_task import TaskHolder, all_started, driver_for
+from tests.harness.conditions import until
 from trimast.local.cluster_file import ClusterFile, Master
 from trimast.local.failover import leader_of
 from trimast.local.processes import send
@@ -53,7 +54,7 @@ def test_a_leader_that_was_frozen_does_not_lead_afterwards(quorum: ClusterFile) 
                 earlier = len(holder.offers_seen)
                 await asyncio.sleep(FROZEN_S)
                 # The agents have disconnected from it, too, although their connections were open.
-                assert connected_agents(new) == 2
+                await until(lambda: connected_agents(new) == 2)
             finally:
                 send(old.process, signal.SIGCONT)
             # The resumed master follows from its first response on.

@@ -133,10 +133,10 @@ def test_an_idle_connection_is_closed() -> None:
 
 
 def test_connections_without_a_handshake_are_limited() -> None:
-    async def story(_: Network, user: User, dial: Dial) -> None:
+    async def story(network: Network, user: User, dial: Dial) -> None:
         for _number in range(HANDSHAKES_MAX):
             await dial()
-        await asyncio.sleep(0.05)
+        await until(lambda: len(network._handshakes) == HANDSHAKES_MAX)
         assert await (await dial()).is_closed()
 
     run(story)

@@ -49,7 +49,7 @@ from trimast.model.status_update import RunSummary
 
 Tell = Callable[[Story], None]
 STUBBORN = "trap '' TERM; while :; do sleep 1; done"
-POLITE = "trap 'exit 5' TERM; while :; do sleep 0.05; done"
+POLITE = "trap 'exit 5' TERM; echo ready; while :; do sleep 0.05; done"
 
 
 def play(root: Path, rules: PodmanRules, isolation: Isolation, image: str, story: Story) -> None:
@@ -179,7 +179,7 @@ def test_sigterm_reaches_the_container(tell: Tell) -> None:
     async def story(node: ContainerNode) -> None:
         node.start(POLITE)
         await node.next(ev.ProcessStarted)
-        await asyncio.sleep(0.5)
+        await until(lambda: "ready" in node.written())
         node.processes.terminate(KEY, 7, reports_killed=True)
         assert await node.exit_code() == 5
         assert not node.has_container()
