@@ -11,7 +11,7 @@ from tests.harness.replication.lone_replica import body_of
 from tests.simulation.raft.disk import failing
 from tests.simulation.raft.replica import Replica
 from tests.simulation.raft.world import World, simulated
-from trimast.replication.transport.messages import Append, SnapshotPart
+from trimast.replication.transport.messages import SnapshotPart
 
 SETTINGS: dict[str, Any] = {
     "snapshot_after_entries": 40,
@@ -26,7 +26,6 @@ class Tap:
     def __init__(self, world: World, receiver: str) -> None:
         self._receiver = receiver
         self.part_bytes = 0
-        self.appends = 0
         world.network.on_send = self._note
 
     def _note(self, _: str, receiver: str, frame: bytes) -> None:
@@ -35,8 +34,6 @@ class Tap:
         match body_of(frame):
             case SnapshotPart(data=data):
                 self.part_bytes += len(data)
-            case Append():
-                self.appends += 1
             case _:
                 pass
 
