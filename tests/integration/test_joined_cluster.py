@@ -12,6 +12,7 @@ import urllib.error
 import urllib.request
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from pathlib import Path
 
 import aiohttp
@@ -454,15 +455,18 @@ def test_secrets_are_in_no_log_page_or_file(cluster: JoinedCluster) -> None:
 
 
 @pytest.mark.long
-def test_a_revoked_agent_does_not_return(cluster: JoinedCluster) -> None:
-    [agent] = json.loads(cluster.run("agents", "--json"))
-    cluster.run("revoke", "agent", agent["id"])
-    machine = cluster.machines[3]
-    cluster.kill(machine, "agent")
-    log = machine / "agent" / "log"
-    start_detached("trimast.agent", ["--config", str(machine / "agent" / "settings.toml")], log)
-    assert eventually(lambda: "was revoked" in log.read_text())
-    assert json.loads(cluster.run("agents", "--json"))[0]["state"] != "active"
+def test_a_revoked_agent_does_not_return(tmp_path: Path) -> None:
+    with closing(JoinedCluster(tmp_path, in_process=True)) as cluster:
+        _, for_agents = TOKEN.findall(cluster.set_up("init"))
+        cluster.set_up("join", for_agents)
+        [agent] = json.loads(cluster.run("agents", "--json"))
+        cluster.run("revoke", "agent", agent["id"])
+        machine = cluster.machines[1]
+        cluster.kill(machine, "agent")
+        log = machine / "agent" / "log"
+        start_detached("trimast.agent", ["--config", str(machine / "agent" / "settings.toml")], log)
+        assert eventually(lambda: "was revoked" in log.read_text())
+        assert json.loads(cluster.run("agents", "--json"))[0]["state"] != "active"
 
 
 def test_status_bundle_and_scrape_certificate(cluster: JoinedCluster, tmp_path: Path) -> None:
