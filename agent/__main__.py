@@ -9,7 +9,7 @@ import sys
 from typing import Final
 
 from trimast.agent.assembly import run_agent
-from trimast.agent.config import AgentConfig
+from trimast.agent.config import OPTION_GROUPS, AgentConfig
 from trimast.agent.server.address import follow_address
 from trimast.auth.argv_tokens import hide_tokens
 from trimast.process.logs import set_up_logs
@@ -37,6 +37,7 @@ main = settings_command(
     run,
     name="agent",
     about="Run tasks on this machine for the masters of a cluster.",
+    option_groups=OPTION_GROUPS,
 )
 
 if __name__ == "__main__":

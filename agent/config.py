@@ -36,6 +36,55 @@ BRIDGE_PREFIX_MAX = 29
 _INDEX_SCHEMES: Final = ("https://", "http://", "file://")
 _DEFAULTS = AgentRules()
 
+OPTION_GROUPS: Final = {
+    "General": "--config --masters --work-dir --hostname --http-host --http-port",
+    "Security": (
+        "--identity --join --allow-users --allow-exec --host-names --jsonp-origins "
+        "--user-calls-max --open"
+    ),
+    "Resources": (
+        "--resources --attributes --agents-on-machine --ports --gpus --share-gpu-devices "
+        "--gpu-check-ms"
+    ),
+    "Stops and restarts": (
+        "--on-sigterm --kill-grace-ms --stop-grace-ms --stop-flush-ms --recover --reconfiguration "
+        "--moved-from"
+    ),
+    "Isolation": (
+        "--isolation --cgroups-root --enforce-cpu-limit --job-memory-limit-mib --pids-max "
+        "--share-dev-shm --bridge-subnet"
+    ),
+    "Task users and privileges": (
+        "--task-users --task-uids --image-uids --task-capabilities --allow-new-privileges"
+    ),
+    "Disk and sandboxes": (
+        "--disk-reserve-bytes --gc-disk-headroom --sandboxes-max --sandbox-age-max-ms "
+        "--sandbox-bytes-max --enforce-container-disk-quota --container-disk-watch-interval-ms "
+        "--log-bytes-max --log-files-max --journal-bytes-max"
+    ),
+    "Fetcher": (
+        "--fetcher-bytes-max --fetcher-unpacked-bytes-max --fetcher-entries-max "
+        "--fetcher-stall-ms --fetcher-timeout-ms --fetcher-parallel-max --fetcher-cache-bytes-max "
+        "--fetcher-file-roots --fetcher-allow-loopback"
+    ),
+    "Python environments": (
+        "--package-index --build-timeout-ms --build-memory-mib --user-cache-bytes-max"
+    ),
+    "Results": "--result-stores --upload-timeout-ms",
+    "Containers": (
+        "--podman --podman-args --podman-run-args --podman-devices --podman-parameters "
+        "--podman-start-timeout-ms --image-pull --image-auth-dir --image-keep-ms "
+        "--image-pull-timeout-ms --volume-host-roots"
+    ),
+    "Executors": (
+        "--executor-registration-ms --executor-reregistration-ms --executor-shutdown-grace-ms "
+        "--executor-idle-ms --executor-token"
+    ),
+    "Connection to the masters": "--link-timeout-ms --resend-first-ms --resend-max-ms --ended-max",
+    "Logging and supervision": "--log-level --log-json --ready-file",
+}
+"""The sections of `--help`."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AgentConfig:

@@ -13,7 +13,7 @@ import click
 from trimast.auth.identity_directory import TlsFilesRefused
 from trimast.master.assembly import run_master
 from trimast.master.auth.basic_auth import CredentialsRefused
-from trimast.master.config import MasterConfig
+from trimast.master.config import OPTION_GROUPS, MasterConfig
 from trimast.master.server.replication_settings import (
     check_members_known,
     follow_address,
@@ -82,9 +82,10 @@ def _exit_with_error(text: str) -> NoReturn:
 
 
 def main() -> None:
-    settings_command(MasterConfig, start, name="master", about=ABOUT)(
-        prog_name="trimast master run"
+    command = settings_command(
+        MasterConfig, start, name="master", about=ABOUT, option_groups=OPTION_GROUPS
     )
+    command(prog_name="trimast master run")
 
 
 if __name__ == "__main__":

@@ -31,6 +31,38 @@ _PORT = Between(0, 65_535)
 CONTENT_BYTES_MAX: Final = 16 * 1024**3
 _DEFAULTS = LeaderSettings()
 
+OPTION_GROUPS: Final = {
+    "General": "--config --id --data-dir --cluster --zone",
+    "Addresses and ports": (
+        "--host --advertise --follow-address --http-port --grpc-port --raft-port --zookeeper-port "
+        "--dns-port --dns-forward"
+    ),
+    "Security": (
+        "--identity --join --secrets-key --credentials --allow-users --host-names --jsonp-origins "
+        "--open --raft-insecure"
+    ),
+    "Quorum": "--peers --election-timeout-min-ms --election-timeout-max-ms",
+    "Storage": (
+        "--snapshot-after-bytes --disk-reserve-bytes --content-bytes-max --history-retention-ms "
+        "--results"
+    ),
+    "Backups": "--backup-dir --backup-store --backup-interval-ms --backups-kept",
+    "Agents": (
+        "--agent-ping-ms --agent-timeout-ms --agent-reregister-timeout-ms --agent-retention-ms"
+    ),
+    "Frameworks": "--offer-timeout-ms --heartbeat-ms --framework-reregister-timeout-ms",
+    "Scheduling": "--job-order --place-jobs --preempt --share-half-life-ms",
+    "Cluster limits": (
+        "--jobs-max --job-bytes-max --agents-max --frameworks-max --operator-calls-max"
+    ),
+    "Per-user limits": (
+        "--user-jobs-max --user-job-bytes-max --user-frameworks-max --user-task-bytes-max "
+        "--user-reserved-percent-max --user-calls-max"
+    ),
+    "Logging and supervision": "--log-level --log-json --supervisor --ready-file --local-dir",
+}
+"""The sections of `--help`."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MasterConfig:

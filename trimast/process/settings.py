@@ -14,6 +14,7 @@ from typing import Any, Final, NoReturn, TypeVar
 import click
 
 from trimast.model.strings import correct_typo
+from trimast.process.option_groups import GroupedCommand, OptionGroups
 from trimast.process.service_account import MASTER_ACCOUNT, is_controlled_by_master_account
 
 ENVIRONMENT_PREFIX: Final = "TRIMAST_"
@@ -108,8 +109,13 @@ class StringList(click.ParamType[tuple[str, ...]]):
 
 
 def settings_command(
-    config_type: type[ConfigT], run: Callable[[ConfigT], None], *, name: str, about: str
-) -> click.Command:
+    config_type: type[ConfigT],
+    run: Callable[[ConfigT], None],
+    *,
+    name: str,
+    about: str,
+    option_groups: OptionGroups | None = None,
+) -> GroupedCommand:
     """Return the command of a process. Flags override the environment, which overrides the file.
 
     A field `its_name` is set by `--its-name`, by `TRIMAST_ITS_NAME`, or by `its_name` in the table
@@ -145,8 +151,9 @@ def settings_command(
             raise click.UsageError(str(error)) from error
         run(config)
 
-    return click.Command(
+    return GroupedCommand(
         name,
+        option_groups=option_groups or {},
         params=[config_file, *options],
         callback=start,
         help=about,

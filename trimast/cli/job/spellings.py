@@ -7,6 +7,7 @@ from typing import Final
 
 import click
 
+from trimast.cli.job.help_text import SummarizedCommand
 from trimast.slurm.options import Option, Treatment, match_options
 from trimast.slurm.terms import Precedence, Term
 
@@ -20,7 +21,6 @@ _ALIASES: Final = {
     "--label": ("-l",),
     "--volume": ("-v",),
     "--tty": ("-it", "-ti", "--pty"),
-    "--help": ("-h",),
 }
 _OWN_NAMES: Final = {alias: name for name, aliases in _ALIASES.items() for alias in aliases}
 _DEFAULTS: Final = frozenset({"-i", "--interactive", "--rm", "--parsable", "--unbuffered"})
@@ -45,7 +45,7 @@ class NoEquivalent(ValueError):
     """An option of another program cannot be translated. The message gives the remedy."""
 
 
-class JobCommand(click.Command):
+class JobCommand(SummarizedCommand):
     """A command that accepts the spellings of Slurm and Docker, or names the option to use."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:

@@ -13,6 +13,7 @@ import click
 from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, InvalidUsage, cli_errors, interrupt_on_signals
 from trimast.cli.job.dry_run import print_dry_run
+from trimast.cli.job.help_text import RUN_EXAMPLES, SUBMIT_EXAMPLES
 from trimast.cli.job.item_files import read_lines, read_rows
 from trimast.cli.job.option_table import JOB_OPTIONS
 from trimast.cli.job.progress import JobWatch
@@ -102,7 +103,7 @@ def build_job_fields(command: Sequence[str], options: Mapping[str, Any]) -> dict
 
 
 @add_job_options()
-@click.command(cls=JobCommand)
+@click.command(cls=JobCommand, examples=SUBMIT_EXAMPLES)
 @click.option(
     "--each-line",
     type=click.File("rb"),
@@ -321,7 +322,9 @@ def _from_file(path: Path, options: Mapping[str, Any]) -> dict[str, Any]:
 
 
 @add_job_options(finite_only=True)
-@click.command(cls=JobCommand, context_settings={"allow_interspersed_args": False})
+@click.command(
+    cls=JobCommand, examples=RUN_EXAMPLES, context_settings={"allow_interspersed_args": False}
+)
 @click.option("--tty", "has_terminal", is_flag=True, help="Run in a terminal, as for a shell.")
 @click.option("-n", "--no-stdin", "ignores_stdin", is_flag=True, help="Do not read from stdin.")
 @_dry_run_option
