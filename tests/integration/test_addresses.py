@@ -123,7 +123,7 @@ def test_clients_outlive_all_masters_that_they_knew(cluster: JoinedCluster) -> N
         cluster.set_up("join", cluster.token("master"), "--replace", f"m{number}")
         cluster.run("jobs", user="ann")
     cluster.restart(agent, "agent")
-    first = f"{cluster.address(originals[0])}:5052"
+    first = f"{cluster.address(originals[0])}:5050"
     assert cluster.run("run", "--master", first, "--", "echo", "hi", user="ann") == "hi\n"
     where = ("--dir", str(cluster.directory / "new"), "--address", f"{cluster.network}.99")
     assert "retired" in cluster.run("join", cluster.token("master"), "--id", "m1", *where, code=1)

@@ -36,7 +36,7 @@ def cluster(start_cluster: StartCluster) -> ClusterFile:
 def test_a_command_runs_in_a_task(cluster: ClusterFile) -> None:
     async def story() -> None:
         launches = Launches()
-        to = ("--master", cluster.master_addresses[0])
+        to = ("--master", cluster.masters[0].http)
         async with asyncio.timeout(90), SchedulerDriver(launches, "exec", to[1]):
             await launches.run("t", "echo here > mark; exec sleep 600")
             while (await launches.updates.get()).state is not TaskState.RUNNING:

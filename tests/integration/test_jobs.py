@@ -234,7 +234,8 @@ def test_logs_follow_a_job_from_waiting_through_a_retry(
     first = submit(f"until test -e {gate}; do sleep 0.05; done", masters=masters)
     script = f"test -e {tried} && echo second || {{ echo first; touch {tried}; exit 1; }}"
     job = submit(script, after=[first.name], retries=1, masters=masters)
-    command = [sys.executable, "-m", "trimast.cli", "logs", "-f", job.name, "--master", masters[0]]
+    http = shared_cluster.masters[0].http
+    command = [sys.executable, "-m", "trimast.cli", "logs", "-f", job.name, "--master", http]
     pipe = subprocess.PIPE
     with subprocess.Popen(command, stdout=pipe, stderr=pipe, text=True) as follower:
         assert follower.stderr is not None

@@ -26,7 +26,7 @@ RUN = (sys.executable, "-P", "-m", "trimast.cli", "run")
 def run(
     cluster: ClusterFile, directory: Path, *arguments: str, data: bytes = b""
 ) -> subprocess.CompletedProcess[bytes]:
-    command = [*RUN, "--master", cluster.master_addresses[0], *arguments]
+    command = [*RUN, "--master", cluster.masters[0].http, *arguments]
     return subprocess.run(
         command, input=data, cwd=directory, capture_output=True, timeout=WAIT_MAX_S, check=False
     )

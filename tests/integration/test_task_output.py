@@ -33,7 +33,7 @@ def test_excess_output_does_not_fill_the_disk(start_cluster: StartCluster) -> No
             await launches.run("flood", f"{flood}; echo the end; sleep 600")
             while True:
                 await asyncio.sleep(0.5)
-                to = ("--master", masters[0])
+                to = ("--master", cluster.masters[0].http)
                 last = await trimast("task", "logs", "flood", "--tail", "1", *to)
                 if last.out == "the end\n":
                     break
@@ -77,7 +77,9 @@ def test_a_follower_misses_nothing_when_output_is_rotated(start_cluster: StartCl
             line = "for i in $(seq 30); do seq -f %.0f 1 100000; sleep 0.3; done"
             await launches.run("talk", f"{line}; echo done")
             await conditions.until(lambda: bool(bytes_on_disk(cluster).get("stdout")))
-            followed = await trimast("task", "logs", "talk", "-f", "--master", masters[0])
+            followed = await trimast(
+                "task", "logs", "talk", "-f", "--master", cluster.masters[0].http
+            )
         assert (followed.code, followed.err) == (0, "")
         once = "".join(f"{n}\n" for n in range(1, 100_001))
         assert followed.out == once * 30 + "done\n"

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from functools import wraps
+from functools import cache, wraps
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
@@ -70,6 +70,7 @@ class Masters:
         identity: The directory of the certificate; by default, it is found by the addresses.
         is_local, name, directory, local_http: See `FoundCluster`.
         budget: The limit for all requests of the command together.
+        on_grpc_address: See `ApiClient`.
     """
 
     addresses: tuple[str, ...]
@@ -80,6 +81,7 @@ class Masters:
     directory: Path | None = None
     local_http: Mapping[str, str] = field(default_factory=dict)
     budget: TimeBudget = field(default_factory=TimeBudget, compare=False)
+    on_grpc_address: Callable[[str, str], None] | None = field(default=None, compare=False)
 
     @property
     def is_patient(self) -> bool:
@@ -100,6 +102,7 @@ class Masters:
             warn=lambda message: click.echo(f"trimast: {message}", err=True),
             local_http=self.local_http,
             budget=self.budget,
+            on_grpc_address=self.on_grpc_address,
         )
 
     @contextmanager
@@ -229,7 +232,15 @@ def resolve_masters(target: Target, *, waits: bool = False) -> Masters:
         directory=found.directory,
         local_http=found.local_http,
         budget=TimeBudget(timeout_s) if limits_command else TimeBudget(),
+        # TRIMAST_MASTERS gets no warning, because agents need gRPC addresses in that variable.
+        # With the cache, a command that opens several clients warns only once.
+        on_grpc_address=cache(_warn_about_grpc_address) if target.master else None,
     )
+
+
+def _warn_about_grpc_address(grpc: str, http: str) -> None:
+    message = f"a gRPC address in --master is deprecated; replace {grpc} with {http}"
+    click.echo(f"trimast: warning: {message}", err=True)
 
 
 @contextmanager

@@ -126,6 +126,7 @@ class ApiClient:
         warn: Receives a message when a follower responds in place of an unreachable leader.
         local_http: Where a master on this machine listens, by its advertised address.
         budget: A limit for all requests together, which several clients may share.
+        on_grpc_address: Receives each gRPC address in `addresses`, and its master's HTTP address.
     """
 
     def __init__(
@@ -137,12 +138,13 @@ class ApiClient:
         warn: Callable[[str], None] = lambda _message: None,
         local_http: Mapping[str, str] | None = None,
         budget: TimeBudget | None = None,
+        on_grpc_address: Callable[[str, str], None] | None = None,
     ) -> None:
         self.addresses = addresses
         self._timeout_s = timeout_s
         self._budget = budget or TimeBudget()
         self._warn = warn
-        self._locator = MasterLocator(addresses, identity, local_http or {})
+        self._locator = MasterLocator(addresses, identity, local_http or {}, on_grpc_address)
         self._idle: list[MasterConnection] = []
         self._pid = os.getpid()
 

@@ -8,7 +8,7 @@ import json
 import math
 import socket
 import time
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from errno import EHOSTUNREACH, ENETUNREACH
@@ -81,17 +81,24 @@ class MasterLocator:
     take a deadline raise `Denied` if the cluster refuses the user's certificate.
 
     Args:
-        addresses, identity, local_http: See `ApiClient`.
+        addresses, identity, local_http, on_grpc_address: See `ApiClient`.
     """
 
     def __init__(
-        self, addresses: Sequence[str], identity: Path | None, local_http: Mapping[str, str]
+        self,
+        addresses: Sequence[str],
+        identity: Path | None,
+        local_http: Mapping[str, str],
+        on_grpc_address: Callable[[str, str], None] | None = None,
     ) -> None:
         self.identity: Final = identity
         self._local_http = local_http
+        self._on_grpc_address = on_grpc_address
         stored = {} if identity is None else masters_in(identity)
         # The user's addresses are never forgotten: a DNS name may outlive all of today's masters.
         self._seeds = translate_stored(addresses, stored)
+        for address, http in zip(addresses, self._seeds, strict=True):
+            self._report_translation(address, http)
         self._balancer = "" if identity is None else balancer_in(identity)
         if self._balancer:
             self._seeds.append(self._balancer)
@@ -375,7 +382,13 @@ class MasterLocator:
             lookup = fetch_http_addresses(rejecting, self.identity, min(timeout_s, POLL_TIMEOUT_S))
             http_by_grpc = run_in_thread(lookup, timeout_s)
             self._add_members(http_by_grpc.values())
+            for address in self._seeds:
+                self._report_translation(address, http_by_grpc.get(address, address))
             self._seeds = [address for address in self._seeds if address not in http_by_grpc]
+
+    def _report_translation(self, address: str, http: str) -> None:
+        if address != http and self._on_grpc_address is not None:
+            self._on_grpc_address(address, http)
 
     def _renew_certificate(self, timeout_s: float) -> None:
         credentials = None if self.identity is None else load_identity(self.identity)

@@ -12,7 +12,7 @@ def test_masters_that_do_not_respond_are_listed_too() -> None:
         async with FakeMaster("m1") as one, FakeMaster("m2", leads=False) as two:
             async with FakeMaster("m3", leads=False) as three:
                 one.peers, two.peers = [two, three], [one, three]
-            result = await invoke("masters", "--master", two.address, "--json")
+            result = await invoke("masters", "--master", two.http, "--json")
         assert result.code == 0
         told = [(row["id"], row["state"], row["leading"], row["term"]) for row in result.document]
         assert told == [
@@ -30,7 +30,7 @@ def test_masters_that_are_short_of_space_are_shown() -> None:
         async with FakeMaster("m1") as one, FakeMaster("m2", leads=False) as two:
             one.peers = [two]
             two.is_short_of_space = True
-            result = await invoke("masters", "--master", one.address, "--json")
+            result = await invoke("masters", "--master", one.http, "--json")
         assert [row["disk"] for row in result.document] == ["ok", "nearly full"]
 
     run(story())
@@ -41,7 +41,7 @@ def test_agents_are_listed_if_the_master_does_not_report_stalls() -> None:
         async with FakeMaster() as master:
             master.agents.append(a_row(AgentRow, id="a1", state="active"))
             del master.agents[0]["stall"]
-            table = await invoke("agents", "--master", master.address)
+            table = await invoke("agents", "--master", master.http)
         assert "a1  active" in table.out
 
     run(story())
@@ -55,8 +55,8 @@ def test_json_listings_have_the_columns_that_the_client_computes() -> None:
         async with FakeMaster() as master:
             master.api.responses["GET /v1/secrets"] = [secret]
             master.api.responses["GET /v1/pools"] = [{"name": "p", "machines": [machine]}]
-            secrets = await invoke("secret", "list", "--master", master.address, "--json")
-            machines = await invoke("pool", "machines", "--master", master.address, "--json")
+            secrets = await invoke("secret", "list", "--master", master.http, "--json")
+            machines = await invoke("pool", "machines", "--master", master.http, "--json")
         assert secrets.document[0]["set_at"]
         assert machines.document[0]["since"]
 
@@ -80,15 +80,15 @@ def test_json_listings_are_arrays_of_objects_with_id_and_state() -> None:
                 ("tasks", "t1", "failed"),
                 ("offers", "o1", "offered"),
             ):
-                result = await invoke(noun, "--master", master.address, "--json")
+                result = await invoke(noun, "--master", master.http, "--json")
                 assert result.code == 0
                 assert [(row["id"], row["state"]) for row in result.document] == [(first, state)]
-            tasks = await invoke("tasks", "--master", master.address, "--framework", "f2")
+            tasks = await invoke("tasks", "--master", master.http, "--framework", "f2")
             ever = ("--completed", "--framework", "f2")
-            tasks_ever = await invoke("tasks", "--master", master.address, *ever)
-            table = await invoke("tasks", "--master", master.address)
+            tasks_ever = await invoke("tasks", "--master", master.http, *ever)
+            table = await invoke("tasks", "--master", master.http)
             master.tasks[0]["gpus"] = "0,2"
-            with_gpus = await invoke("tasks", "--master", master.address)
+            with_gpus = await invoke("tasks", "--master", master.http)
         none_now = "no current tasks match (--completed lists earlier ones)\n"
         assert (tasks.out, tasks.err) == ("", none_now)
         assert tasks_ever.err == "no tasks match\n"

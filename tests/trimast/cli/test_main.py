@@ -162,7 +162,7 @@ def test_without_a_leader_the_exit_code_is_3(command: list[str]) -> None:
     async def story() -> None:
         async with FakeMaster(leads=False) as master:
             name, *tail = command
-            options = ["--master", master.address, "--timeout", "1"]
+            options = ["--master", master.http, "--timeout", "1"]
             result = await trimast(name, *options, *tail)
         assert result.code == 3
         assert "no master leads" in result.err
@@ -177,7 +177,20 @@ def test_masters_can_be_set_in_the_environment() -> None:
     async def story() -> None:
         async with FakeMaster() as master:
             result = await invoke("agents", "--json", TRIMAST_MASTERS=master.address)
-        assert (result.code, result.document) == (0, [])
+        assert (result.code, result.document, result.err) == (0, [], "")
+
+    run(story())
+
+
+def test_a_grpc_address_in_the_master_option_works_with_a_warning() -> None:
+    async def story() -> None:
+        async with FakeMaster() as master:
+            by_grpc = await invoke("agents", "--json", "--master", master.address)
+            by_http = await invoke("agents", "--json", "--master", master.http)
+        assert by_http == CommandResult(0, by_grpc.out, "")
+        assert by_grpc.code == 0
+        [warning] = by_grpc.err.splitlines()
+        assert warning.endswith(f"deprecated; replace {master.address} with {master.http}")
 
     run(story())
 

@@ -102,7 +102,7 @@ async def run_with_timeout(
 ) -> CommandResult:
     """Run a command with --timeout. Raise TimeoutError if it hangs."""
     if isinstance(master, FakeMaster):
-        address = master.address
+        address = master.http
     else:
         address = f"127.0.0.1:{master.getsockname()[1]}"
     words = f"{name} --master {address} --timeout 1 {arguments}".split()
@@ -140,7 +140,7 @@ async def check_hung_writes(name: str, arguments: str) -> None:
         master.api.remembers_requests = False
         master.api.hung_methods = {"POST", "PUT", "PATCH", "DELETE"}
         result = await run_with_timeout(name, arguments, master)
-    reads = {"POST /v1/job-states", "POST /v1/backups"}
+    reads = {"GET /v1/status/master", "POST /v1/job-states", "POST /v1/backups"}
     routes = {request.route for request in master.api.received} - reads
     if routes == {"POST /v1/leader/confirm"}:
         assert NO_EFFECT in result.err, result.err
@@ -165,7 +165,8 @@ def test_the_requests_of_a_command_share_its_timeout() -> None:
             master.api.responses["POST /v1/jobs/x/cancel"] = cancel_slowly
             result = await run_with_timeout("cancel", "x " * 40, master)
         assert "the next request was not sent" in result.err
-        assert result.err.count("is being cancelled") == len(master.api.received)
+        routes = [request.route for request in master.api.received]
+        assert result.err.count("is being cancelled") == routes.count("POST /v1/jobs/x/cancel")
 
     asyncio.run(story())
 

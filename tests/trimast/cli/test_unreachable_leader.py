@@ -29,7 +29,7 @@ def test_a_follower_serves_listings_from_its_replica(monkeypatch: pytest.MonkeyP
         async with FakeMaster("m2", leads=False) as two:
             two.peers = [out_of_reach()]
             two.api.responses["GET /v1/frameworks"] = []
-            result = await invoke("frameworks", "--master", two.address, "--json")
+            result = await invoke("frameworks", "--master", two.http, "--json")
         assert (result.code, result.document) == (0, [])
         assert result.err == (
             f"trimast: the leader at {NOWHERE} cannot be reached from here, although m2 follows "
@@ -51,7 +51,7 @@ def test_other_commands_say_where_they_searched_for_the_leader(
         async with FakeMaster("m2", leads=False) as two, FakeMaster("m3", leads=False) as three:
             two.peers, three.peers = [out_of_reach(), three], [out_of_reach(), two]
             name, *tail = command
-            options = ("--master", two.address, "--timeout", "1")
+            options = ("--master", two.http, "--timeout", "1")
             result = await trimast(name, *options, *tail)
         # Either follower may respond first.
         assert (result.code, result.err.replace("m3", "m2")) == (

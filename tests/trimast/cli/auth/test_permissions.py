@@ -13,10 +13,10 @@ def test_a_grant_for_an_unknown_user_gets_a_note() -> None:
         async with master:
             for user, expected in {"bbo": note, "bob": "", "ann": ""}.items():
                 master.api.responses[f"PUT /v1/grants/{user}"] = {}
-                result = await invoke("grant", user, "developer", "--master", master.address)
+                result = await invoke("grant", user, "developer", "--master", master.http)
                 assert (result.code, result.err) == (0, expected)
             del master.api.responses["GET /v1/access"]
-            result = await invoke("grant", "bbo", "developer", "--master", master.address)
+            result = await invoke("grant", "bbo", "developer", "--master", master.http)
             assert (result.code, result.err) == (0, "")
 
     run(story())

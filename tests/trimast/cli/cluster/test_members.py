@@ -71,7 +71,7 @@ def test_a_new_master_is_added_and_awaited() -> None:
     async def story() -> None:
         async with FakeMaster() as master, new_master() as new:
             members = Members(master)
-            result = await invoke("master", "add", f"m4={new}", "--master", master.address)
+            result = await invoke("master", "add", f"m4={new}", "--master", master.http)
             assert members.addresses["m4"] == new
         assert result.code == 0
         assert result.out == "the masters are m1, m2, m4 (configuration 2)\n"
@@ -83,7 +83,7 @@ def test_a_removed_master_can_be_switched_off_afterwards() -> None:
     async def story() -> None:
         async with FakeMaster() as master:
             Members(master)
-            result = await invoke("master", "remove", "m2", "--master", master.address)
+            result = await invoke("master", "remove", "m2", "--master", master.http)
         assert (result.code, result.err) == (0, "m2 can be shut down\n")
 
     run(story())
@@ -94,7 +94,7 @@ def test_a_master_can_be_replaced_in_one_step() -> None:
         async with FakeMaster() as master, new_master() as new:
             Members(master)
             result = await invoke(
-                "master", "replace", "m2", f"m3={new}", "--json", "--master", master.address
+                "master", "replace", "m2", f"m3={new}", "--json", "--master", master.http
             )
         assert json.loads(result.out) == {"configuration": 2, "members": ["m1", "m3"]}
 
@@ -107,7 +107,7 @@ def test_a_change_is_repeated_after_a_failover() -> None:
             members = Members(master)
             master.api.remembers_requests = False
             members.changes_to_lose = 1
-            result = await invoke("master", "remove", "m2", "--master", master.address)
+            result = await invoke("master", "remove", "m2", "--master", master.http)
             assert "m2" not in members.addresses
         assert result.code == 0
 
@@ -121,7 +121,7 @@ def test_a_change_that_crashed_two_leaders_is_not_sent_to_a_third() -> None:
             master.api.remembers_requests = False
             members.changes_to_lose = 2
             members.lags = {}  # After any progress, the command would try a third leader.
-            result = await invoke("master", "remove", "m2", "--master", master.address)
+            result = await invoke("master", "remove", "m2", "--master", master.http)
             assert "m2" in members.addresses
         assert result.code == 1
         assert "m1 failed during this request" in result.err
@@ -140,7 +140,7 @@ def test_a_change_that_was_made_is_not_said_to_have_had_no_effect() -> None:
                 return json_error(503, "no master leads", code=ErrorCode.NO_LEADER)
 
             master.api.responses["POST /v1/leader/confirm"] = confirm
-            options = ("--retry-timeout", "1", "--master", master.address)
+            options = ("--retry-timeout", "1", "--master", master.http)
             result = await invoke("master", "remove", "m2", *options)
         assert "the change was made" in result.err
         assert "no effect" not in result.err
@@ -152,7 +152,7 @@ def test_a_refusal_says_why() -> None:
     async def story() -> None:
         async with FakeMaster() as master:
             Members(master)
-            result = await invoke("master", "remove", "m9", "--master", master.address)
+            result = await invoke("master", "remove", "m9", "--master", master.http)
         assert result.code == 1
         assert "m9 is no member" in result.err
 
@@ -174,7 +174,7 @@ def test_the_list_shows_voting_and_catching_up_masters(lag: int, shown: int | No
     async def story() -> None:
         async with FakeMaster() as master:
             Members(master).lags["m2"] = lag
-            result = await invoke("master", "list", "--json", "--master", master.address)
+            result = await invoke("master", "list", "--json", "--master", master.http)
         rows = json.loads(result.out)
         assert [(r["id"], r["state"], r["votes"], r["lacks"]) for r in rows] == [
             ("m1", "leading", True, None),

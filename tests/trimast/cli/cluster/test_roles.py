@@ -12,8 +12,8 @@ def test_roles_are_listed_as_a_tree() -> None:
             a_row(Role, name=name, weight=2, limit="cpus:3") for name in ("eng", "eng/ml")
         ]
         async with master:
-            table = await invoke("role", "list", "--master", master.address)
-            listed = await invoke("role", "list", "--master", master.address, "--json")
+            table = await invoke("role", "list", "--master", master.http)
+            listed = await invoke("role", "list", "--master", master.http, "--json")
         assert [line[:14] for line in table.out.splitlines()[1:]] == [
             "eng       2   ",
             "  eng/ml  2   ",
@@ -31,10 +31,11 @@ def test_only_named_settings_are_changed() -> None:
         master = FakeMaster()
         master.api.responses |= {"PUT /v1/roles/eng": {}, "DELETE /v1/roles/eng": {}}
         async with master:
-            where = ("--master", master.address)
+            where = ("--master", master.http)
             assert (await invoke("role", "set", "eng", "--limit", "cpus:3", *where)).code == 0
             assert (await invoke("role", "remove", "eng", *where)).code == 0
-        assert [each.body for each in master.api.received] == [
+        requests = [sent for sent in master.api.received if sent.route != "GET /v1/status/master"]
+        assert [request.body for request in requests] == [
             {"limit": "cpus:3", "force": False},
             None,  # The query for the grants, which this master fails.
             None,
@@ -52,7 +53,7 @@ def test_a_role_that_is_mistaken_for_a_user_gets_a_note() -> None:
         async with master:
             for name, expected in {"bob": note, "ann": "", "eng": ""}.items():
                 master.api.responses[f"PUT /v1/roles/{name}"] = {}
-                result = await invoke("role", "set", name, "--weight=2", "--master", master.address)
+                result = await invoke("role", "set", name, "--weight=2", "--master", master.http)
                 assert (result.code, result.err) == (0, expected)
 
     run(story())
@@ -63,10 +64,10 @@ def test_use_is_listed() -> None:
         async with FakeMaster() as master:
             numbers = {"cpu_hours": 48.0, "mem_gib_hours": 0.0, "gpu_hours": 0.0}
             master.api.responses["GET /v1/usage"] = [{"name": "user", **numbers}]
-            address = ("--master", master.address)
+            address = ("--master", master.http)
             result = await invoke("usage", "--since", "2d", "--by", "user", *address, "--json")
             wrong = await invoke("usage", "--since", "week", *address)
-        assert master.api.received[0].query.items() >= {("period_ms", "172800000"), ("by", "user")}
+        assert master.api.received[1].query.items() >= {("period_ms", "172800000"), ("by", "user")}
         assert result.document == [{"name": "user", **numbers}]
         assert wrong.code == 2
         assert "is not a valid duration (examples: 90s, 1h30m, 2:00:00)" in wrong.err

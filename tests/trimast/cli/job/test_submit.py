@@ -148,7 +148,7 @@ def test_a_job_that_can_never_start_is_submitted_with_a_warning() -> None:
         submitted = {"name": "big", "is_changed": True, "warnings": warnings}
         master.api.responses["POST /v1/jobs"] = submitted
         async with master:
-            to = ("--master", master.address)
+            to = ("--master", master.http)
             result = await invoke("submit", "--name", "big", *to, "--", "true")
         assert (result.code, result.out) == (0, "big\n")
         assert result.err == (
@@ -171,7 +171,7 @@ def test_a_job_that_the_master_finds_invalid_is_a_usage_error(verb: str) -> None
         master = FakeMaster()
         master.api.responses["POST /v1/jobs"] = json_error(400, "retries: must be an integer")
         async with master:
-            result = await trimast(verb, "--retries", "x", "--master", master.address, "--", "true")
+            result = await trimast(verb, "--retries", "x", "--master", master.http, "--", "true")
         assert (result.code, result.err) == (2, "trimast: retries: must be an integer\n")
 
     run(story())
