@@ -54,6 +54,7 @@ ARGUMENTS = {
     "run": "-- true",
     "secret set": "x --file input",
     "submit": "-- true",
+    "template issue": "templates --masters 127.0.0.1",
     "token revoke": "token",
     "volume delete": "x",
 }
