@@ -17,6 +17,7 @@ from tests.harness.leader.led_cluster import (
     a_cluster_with_agent_and_framework,
     a_report,
 )
+from tests.harness.master.gauges import export_gauges
 from tests.harness.registry.story import a_story_with_a_task
 from trimast.master.metrics.counters import MasterMetrics
 from trimast.master.metrics.gauges import StateCollector
@@ -72,17 +73,7 @@ def test_compared_and_mismatched_digests_are_counted() -> None:
 def test_counting_tasks_does_not_loop_over_them() -> None:
     state = a_story_with_a_task().state
     state.tasks = Unseen(state.tasks)
-    status = LogStatus("m1", "m1", True, 1, 1, 1, 1, 1, 1)
-    registry = CollectorRegistry()
-    registry.register(
-        StateCollector(
-            clock_ms=lambda: ClusterMs(0),
-            log_status=lambda: status,
-            peers=list,
-            registry=state,
-            leader=lambda: None,
-        )
-    )
+    registry = export_gauges(state)
     name = "trimast_master_tasks"
     assert registry.get_sample_value(name, {"state": "staging"}) == 1
     assert registry.get_sample_value(name, {"state": "running"}) == 0
@@ -93,16 +84,7 @@ def test_a_drained_agent_that_was_stopped_is_not_missed() -> None:
     drained = replace(agent, agent_id=AgentId("a2"), drain=Drain(None))
     drained = replace(drained, claimed=replace(AGENT_INFO.traits, hostname="db-1"))
     state = RegistryState(agents={each.agent_id: each for each in (agent, drained)})
-    registry = CollectorRegistry()
-    registry.register(
-        StateCollector(
-            clock_ms=lambda: ClusterMs(0),
-            log_status=lambda: LogStatus("m1", "m1", True, 1, 1, 1, 1, 1, 1),
-            peers=list,
-            registry=state,
-            leader=lambda: None,
-        )
-    )
+    registry = export_gauges(state)
     for name, number in (("active", 0), ("unreachable", 1), ("retired", 1)):
         assert registry.get_sample_value("trimast_master_agents", {"state": name}) == number
     assert registry.get_sample_value("trimast_master_agents_distrusted") == 1
@@ -113,16 +95,7 @@ def test_the_largest_share_of_a_client_in_the_jobs_is_shown() -> None:
     jobs = [job_from_fields({"name": name, "command": "x"}) for name in "abc"]
     for index, (job, by) in enumerate(zip(jobs, ("ann", "ann", "bob"), strict=True), 1):
         apply(state, index, Entry(0, 0, SubmitJob(job), by))
-    registry = CollectorRegistry()
-    registry.register(
-        StateCollector(
-            clock_ms=lambda: ClusterMs(0),
-            log_status=lambda: LogStatus("m1", "m1", True, 1, 1, 1, 1, 1, 1),
-            peers=list,
-            registry=state,
-            leader=lambda: None,
-        )
-    )
+    registry = export_gauges(state)
     assert registry.get_sample_value("trimast_master_client_jobs_most") == 2
     size = sum(map(size_of_info, jobs))
     assert registry.get_sample_value("trimast_master_job_descriptions_bytes") == size
@@ -154,17 +127,7 @@ def test_calls_and_finished_tasks_are_counted_by_kind() -> None:
 
 def shown(cluster: LedCluster) -> CollectorRegistry:
     """The numbers of the leader."""
-    registry = CollectorRegistry()
-    registry.register(
-        StateCollector(
-            clock_ms=lambda: ClusterMs(0),
-            log_status=lambda: LogStatus("m1", "m1", True, 1, 1, 1, 1, 1, 1),
-            peers=list,
-            registry=cluster.registry,
-            leader=lambda: cluster.leader.state,
-        )
-    )
-    return registry
+    return export_gauges(cluster.registry, cluster.leader.state)
 
 
 def test_total_used_and_offered_resources_are_shown() -> None:

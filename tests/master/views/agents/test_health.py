@@ -2,22 +2,19 @@
 
 import pytest
 from msgspec.structs import replace
-from prometheus_client import CollectorRegistry
 
 from tests.harness.leader.fleet_cluster import CLONE, FleetCluster, with_job
 from tests.harness.leader.job_cluster import an_agent
 from tests.harness.leader.led_cluster import AGENT, AGENT_INFO, LINK
+from tests.harness.master.gauges import export_gauges
 from trimast.master.leader.agent_changes import apply_agent_event
 from trimast.master.leader.liveness.availability import CONDITIONS, find_unavailability
 from trimast.master.leader.liveness.events import ConditionRaised
 from trimast.master.leader.liveness.states import AgentStatus, Condition, Connection, Rejection
-from trimast.master.metrics.gauges import StateCollector
-from trimast.master.registry.clock import ClusterMs
 from trimast.master.views.agents.health import LISTED_STATES, AgentHealth, describe_health
 from trimast.master.views.job_explanations import explanation
 from trimast.model.agent_link import Hello, Inventory, StopAnnounced
 from trimast.model.refusal import RefusalReason
-from trimast.replication.replicated_log import LogStatus
 
 
 def health_of(cluster: FleetCluster) -> AgentHealth:
@@ -31,16 +28,7 @@ def explain_new_job(cluster: FleetCluster) -> str:
 
 
 def read_gauge(cluster: FleetCluster, name: str, **labels: str) -> float | None:
-    metrics = CollectorRegistry()
-    metrics.register(
-        StateCollector(
-            clock_ms=lambda: ClusterMs(0),
-            log_status=lambda: LogStatus("m1", "m1", True, 1, 1, 1, 1, 1, 1),
-            peers=list,
-            registry=cluster.registry,
-            leader=lambda: cluster.leader.state,
-        )
-    )
+    metrics = export_gauges(cluster.registry, cluster.leader.state)
     return metrics.get_sample_value(f"trimast_master_{name}", labels)
 
 
