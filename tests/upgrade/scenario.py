@@ -161,10 +161,12 @@ class _Scenario:
         self._workstation.run(ADMIN, hold.command("hold release"))
 
     def _check_retention(self) -> None:
+        """Check that the settings have survived the rollback of the first master."""
+        self._transfer_leadership("m1")
         opener = build_opener(ProxyHandler({}))
         with self._workstation.proxy(ADMIN), opener.open(f"{PROXY_URL}/flags", timeout=60) as body:
             flags = json.load(body)["flags"]
-        assert {flags[name] for name in RETENTION_SETTINGS} == {YEAR_MS}
+        assert {flags[name] for name in RETENTION_SETTINGS} == {YEAR_MS}, flags
 
     def _turn_autopilot_on(self) -> None:
         show = "trimast master autopilot --json"
