@@ -18,10 +18,12 @@ from typing import Final
 _FREEZE_COUNT_MIN: Final = 2_000_000
 """Number of objects below which it is cheaper to keep garbage than to visit everything."""
 _COUNTED_EVERY: Final = 4_096
+_NEW_OBJECTS_MAX: Final = 700
+"""New objects before a collection of the young generation, as in Python 3.11. The command line,
+which may have started this process, allows many more."""
 _BATCH: Final = 3
 """Collections of the middle generation before a full one, which then takes milliseconds for some
-20,000 objects (60,000 since Python 3.13). Python's default waits until a quarter of all objects are
-new."""
+20,000 objects. Python's default waits until a quarter of all objects are new."""
 
 
 class _GcCallback:
@@ -100,8 +102,11 @@ def enable_incremental_gc(
     # would take seconds, just when the cluster may need this process as leader.
     gc.freeze()
     gc.callbacks.append(callback)
+    thresholds = gc.get_threshold()
+    gc.set_threshold(_NEW_OBJECTS_MAX)
 
     def end() -> None:
+        gc.set_threshold(*thresholds)
         gc.callbacks.remove(callback)
         gc.unfreeze()
 

@@ -7,6 +7,7 @@ from contextlib import contextmanager
 
 import pytest
 
+from trimast.cli.__main__ import GC_THRESHOLD
 from trimast.process.garbage_collector import enable_incremental_gc
 
 
@@ -109,6 +110,17 @@ def test_a_full_collection_is_requested_long_before_python_would_start_one() -> 
         assert gone() is None
         assert gc.get_count()[2] == 0
         assert len(kept) == 80_000
+
+
+def test_batches_are_small_in_a_process_that_the_command_line_started() -> None:
+    thresholds = gc.get_threshold()
+    gc.set_threshold(GC_THRESHOLD)
+    try:
+        with small_batches(10**9) as asked:
+            kept = [[number] for number in range(80_000)]
+            assert asked, f"no collection after {len(kept)} objects"
+    finally:
+        gc.set_threshold(*thresholds)
 
 
 def test_frozen_objects_are_not_visited_while_a_pause_would_do_harm() -> None:
