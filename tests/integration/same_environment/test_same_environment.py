@@ -38,7 +38,11 @@ def workplace() -> Iterator[Workplace]:
 
 
 def compare(checkout: Checkout, spelling: Spelling, expected: set[str]) -> None:
-    """Check that exactly the expected facts differ in a job, and that its submission names them."""
+    """Check that exactly the expected facts differ in a job, and that its submission names them.
+
+    The files with a token must always differ.
+    """
+    expected = expected | {f"file {path}" for path in checkout.list_files_with_token()}
     here = checkout.observe(spelling.local).facts
     there, messages = checkout.observe(spelling.remote)
     differences = {

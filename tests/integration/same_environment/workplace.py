@@ -48,10 +48,15 @@ class Observation(NamedTuple):
 
 
 class Checkout(NamedTuple):
-    """A project, and the variables of the shell in which its user works."""
+    """A project, the variables of the shell in which its user works, and its private index."""
 
     directory: Path
     variables: dict[str, str]
+    index_url: str = ""
+
+    def list_files_with_token(self) -> list[str]:
+        """Return the files that name the private index, whose random path could be a token."""
+        return self.run(f"git grep --untracked -lF {self.index_url}").stdout.splitlines()
 
     def run(self, script: str, code: int = 0) -> subprocess.CompletedProcess[str]:
         """Run a shell script, which must exit with `code`. $JOB is an unused name for a job."""
@@ -91,13 +96,15 @@ class Workplace(NamedTuple):
         index = self.home / "indexes" / repository.name
         publish(index, "idna", "3.4", code="PATCHED = True")
         publish(index, "iniconfig", "900")
-        write_files(project, render_project(combination, f"{self.url}/{index.name}"))
+        index_url = f"{self.url}/{index.name}"
+        write_files(project, render_project(combination, index_url))
         (project / "wrapper.sh").chmod(0o755)
 
         path = f"{_LOCK_TOOLS / combination.tool}/bin:{self.variables['PATH']}"
         if not tool.launcher:
             path = f"{project}/.venv/bin:{path}"
-        checkout = Checkout(project, {**self.variables, "PATH": path, "RUN": tool.launcher})
+        variables = {**self.variables, "PATH": path, "RUN": tool.launcher}
+        checkout = Checkout(project, variables, index_url)
         checkout.run(f"cd {repository}; git init; git add -f .; git commit -m Begin; git tag v0.3")
         checkout.run(f"SHARED={layout.shared}; {tool.install}")
 
