@@ -178,7 +178,7 @@ def test_a_failover_changes_nothing_for_clients(cluster: JoinedCluster) -> None:
 
 def test_python_uses_the_last_login_and_sends_files(cluster: JoinedCluster) -> None:
     cluster.log_in("ada", "developer")
-    (cluster.directory / "hello").write_text("hello")
+    (cluster.make_project_directory() / "hello").write_text("hello")
     assert cluster.python(FROM_PYTHON, user="ada") == "{0: b'hello'}\n"
 
 

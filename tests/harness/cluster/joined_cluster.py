@@ -40,6 +40,8 @@ from trimast.net.http_peer import HttpPeer
 TOKEN = re.compile(r"trimast1-\S+")
 RECOVERY_KEY = re.compile(KEY_PATTERN)
 WAIT_MAX_S = 60.0
+PROGRAM_TIMEOUT_S = 300.0
+"""A program may wait for several jobs, whose environments must be built."""
 IN_PROCESS_COMMANDS = {
     *("join", "start", "token", "login", "grant", "revoke", "role", "secret", "hold"),
     *("logins", "logout", "handover", "tls"),
@@ -131,16 +133,22 @@ class JoinedCluster:
         assert result.code == code, result.out + result.err
         return result.out if code == 0 else result.err
 
+    def make_project_directory(self) -> Path:
+        """Return the working directory of `python`, which travels with the calls of functions."""
+        project = self.directory / "python-project"
+        project.mkdir(exist_ok=True)
+        return project
+
     def python(self, program: str, *, user: str) -> str:
         """Return the output of a Python program of this user."""
         command = [sys.executable, "-P", "-c", program]
         return subprocess.run(
             command,
             env=self._environment(user),
-            cwd=self.directory,
+            cwd=self.make_project_directory(),
             stdout=subprocess.PIPE,
             text=True,
-            timeout=WAIT_MAX_S,
+            timeout=PROGRAM_TIMEOUT_S,
             check=True,
         ).stdout
 
