@@ -14,8 +14,8 @@ from trimast.cli.job.help_text import RUN_EXAMPLES, SUBMIT_EXAMPLES
 pytestmark = pytest.mark.timeout(300)
 
 
-@pytest.mark.parametrize("is_local", [True, False], ids=["local", "remote"])
-def test_the_examples_succeed(start_cluster: StartCluster, tmp_path: Path, is_local: bool) -> None:
+@pytest.mark.parametrize("is_clean", [False, True], ids=["in_place", "in_sandbox"])
+def test_the_examples_succeed(start_cluster: StartCluster, tmp_path: Path, is_clean: bool) -> None:
     cluster = start_cluster(masters=1)
     directory = tmp_path / "work"
     directory.mkdir()
@@ -23,16 +23,16 @@ def test_the_examples_succeed(start_cluster: StartCluster, tmp_path: Path, is_lo
     (directory / "inputs.txt").write_text("b\na\n")
     (directory / "serve.py").write_text("import os, signal; os.environ['PORT']; signal.pause()\n")
     (directory / "job.sh").write_text("#!/bin/sh\n#SBATCH --time=5\ntrue\n")
-    target = f"--master={cluster.masters[0].http}"
-    if is_local:
-        target = f"--dir={cluster.directory}"
+    options = [f"--dir={cluster.directory}"]
+    if is_clean:
+        options.append("--clean")  # As on a remote cluster, tasks find only the uploaded files.
     program = (sys.executable, "-m", "trimast.cli")
     for example in (*RUN_EXAMPLES.values(), *SUBMIT_EXAMPLES.values()):
         _, command, arguments = example.split(maxsplit=2)
         if command == "submit":
             arguments = f"--wait {arguments}"
         result = subprocess.run(
-            ["sh", "-c", f"{shlex.join([*program, command, target])} {arguments}"],
+            ["sh", "-c", f"{shlex.join([*program, command, *options])} {arguments}"],
             cwd=directory,
             env={"PATH": os.environ["PATH"], "HOME": str(tmp_path)},
             input="exit\n",

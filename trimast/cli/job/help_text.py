@@ -10,24 +10,20 @@ from trimast.process.option_groups import GroupedCommand
 
 SUBMIT_EXAMPLES: Final = {
     "One job, whose output `trimast logs -f fit` follows": (
-        "trimast submit --name fit --cpus 1 --memory 512M -- python3 fit.py"
+        "trimast submit --name fit --cpus 1 --memory 512M fit.py"
     ),
     "A job array, with one instance per line of a file": (
-        "trimast submit --each-line inputs.txt -- python3 fit.py {}"
+        "trimast submit --each-line inputs.txt fit.py {}"
     ),
     "A parameter sweep": (
         "trimast submit --grid rate=0.1,0.01 --file fit.py -- python3 fit.py {rate}"
     ),
-    "A service that listens on $PORT": (
-        "trimast submit --service --name web --ports 1 -- python3 serve.py"
-    ),
+    "A service that listens on $PORT": ("trimast submit --service --name web --ports 1 serve.py"),
     "A script, which may have #SBATCH lines": "trimast submit job.sh",
 }
 RUN_EXAMPLES: Final = {
     "One command": "trimast run -- uname -n",
-    "A script, with a core and 512 MiB of memory": (
-        "trimast run --cpus 1 --memory 512M -- python3 fit.py"
-    ),
+    "A script, with a core and 512 MiB of memory": ("trimast run --cpus 1 --memory 512M fit.py"),
     "Three instances, each with its number": "trimast run --count 3 -- echo instance {}",
     "A filter, which reads your stdin": "trimast run -- sort < inputs.txt",
     "An interactive shell": "trimast run --tty -- bash",
