@@ -178,6 +178,14 @@ def test_an_unfinished_job_has_logs_but_no_results(served: ServedCluster, tmp_pa
     assert (result.exit_code, "instance 8: cancelled" in result.stderr) == (1, True)
 
 
+def test_a_job_that_was_cancelled_in_the_queue_is_not_called_waiting(served: ServedCluster) -> None:
+    served.core.submit(cpus=99)
+    served.core.order(NAME, JobAction.CANCEL)
+    result = run("logs", "-f", "job")
+    assert "instance 0: cancelled" in result.stderr
+    assert "is waiting" not in result.stderr
+
+
 def test_the_output_of_a_failed_instance_is_marked(served: ServedCluster, tmp_path: Path) -> None:
     served.core.submit(count=2)
     served.finish("job.0.0")

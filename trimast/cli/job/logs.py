@@ -307,12 +307,13 @@ class _Follower:
             found = locate(self._client, shown["job"]["name"], self._number)
             job = found.job
             self._is_single = self._number is not None or job["count"] == 1
-            if is_first and all(location.attempt is None for location in found.locations):
+            is_last = is_over(shown, self._number)
+            has_started = any(location.attempt is not None for location in found.locations)
+            if is_first and not has_started and not is_last:
                 print_message(f"{job['name']} is waiting; see: trimast explain {job['name']}")
             if is_first:
                 self._printer = _Printer(job["name"], self._client.items(job["name"]))
             is_first = False
-            is_last = is_over(shown, self._number)
             # An unreachable agent would delay the output of the others.
             asked = [
                 replace(location, numbers=[n for n in location.numbers if n not in complete])
