@@ -69,6 +69,11 @@ class Destination:
 
     def __enter__(self) -> Self:
         self._is_new = not self.directory.exists()
+        if not self._is_new and not self.directory.is_dir():
+            raise FileExistsError(
+                f"nothing was copied, because {self.directory} is not a directory; name another"
+                " directory for the results"
+            )
         self.directory.mkdir(parents=True, exist_ok=True)
         self.staging = Path(tempfile.mkdtemp(prefix=".trimast-staging-", dir=self.directory))
         return self

@@ -347,3 +347,14 @@ def check_readers(served: ServedCluster, succeeded: set[str], directory: Path) -
         assert logs.stdout.split() == [each.decode() for each in partial.values() if is_complete]
         assert {int(p.parent.name): p.read_bytes() for p in directory.glob("*/a")} == partial
     return is_complete
+
+
+def test_a_file_in_the_place_of_the_destination_is_explained(
+    served: ServedCluster, tmp_path: Path
+) -> None:
+    spread(served)
+    program = tmp_path / "job"
+    program.write_text("precious")
+    with pytest.raises(FileExistsError, match="job is not a directory; name another directory"):
+        JOB.fetch(program)
+    assert program.read_text() == "precious"
