@@ -391,7 +391,7 @@ def _master_key_problems(
         yield Problem(
             f"{name} has the keys of a master, but is not a member of the quorum",
             f"to use it, on its machine: trimast join; otherwise: trimast revoke master "
-            f"{name}, and if you do not know that machine: trimast tls rotate",
+            f"{name}, or if you do not know that machine: trimast lockout {name}",
         )
     for token in summary.master_tokens:
         left_ms = token.expires_at_ms - now_ms

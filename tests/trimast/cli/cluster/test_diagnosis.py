@@ -296,6 +296,7 @@ def test_an_agent_with_untrusted_claims_is_a_problem() -> None:
 def test_a_machine_with_the_keys_of_a_master_must_be_a_member() -> None:
     [found] = diagnose(reports(), replace(SUMMARY, master_identities=[*IDS, "m6"]), 0).problems
     assert "trimast revoke master m6" in found.remedy
+    assert found.remedy.endswith("if you do not know that machine: trimast lockout m6")
 
 
 def test_a_refused_copy_is_named_with_both_addresses() -> None:
