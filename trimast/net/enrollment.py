@@ -66,6 +66,10 @@ class LeaderUnknown(CannotEnroll):
     """A master responds, but knows no leader."""
 
 
+class MastersUnreachable(CannotEnroll):
+    """No master accepts a connection or responds in time."""
+
+
 _ERRORS: Final[Mapping[int, type[CannotEnroll]]] = {403: KeyRefused, 503: LeaderUnknown}
 
 
@@ -464,10 +468,18 @@ def _failed(failures: Mapping[str, Exception]) -> CannotEnroll:
         kind = LeaderUnknown
     elif any(map(_is_untrusted, failures.values())):
         kind = UnknownAuthority
+    elif all(map(_is_unreachable, failures.values())):
+        kind = MastersUnreachable
     texts = {address: _describe(error) for address, error in failures.items()}
     if len(reasons := set(texts.values())) == 1:
         return kind(f"{', '.join(texts)}: {reasons.pop()}")
     return kind("; ".join(f"{address}: {reason}" for address, reason in sorted(texts.items())))
+
+
+def _is_unreachable(error: Exception) -> bool:
+    if isinstance(error, aiohttp.ClientSSLError):
+        return False
+    return isinstance(error, aiohttp.ClientConnectorError | TimeoutError)
 
 
 def _describe(error: Exception) -> str:

@@ -57,6 +57,7 @@ from trimast.net.enrollment import (
     CannotEnroll,
     EnrollmentRefused,
     LeaderUnknown,
+    MastersUnreachable,
     is_key_known,
     is_named_by,
     load_or_create_key,
@@ -208,6 +209,11 @@ def _find_unchanged(
 def _enrollment_errors() -> Iterator[None]:
     try:
         yield
+    except MastersUnreachable as error:
+        raise Failed(
+            f"cannot join: {error}\nCheck the network. If the masters have changed since the token "
+            "was created, get a new one with `trimast token`."
+        ) from error
     except CannotEnroll as error:
         raise Failed(f"cannot join: {error}") from error
 
