@@ -13,6 +13,7 @@ import pytest
 
 from tests.harness.clients.python_projects import write_files
 from tests.harness.cluster.local_cluster import StartCluster
+from tests.harness.sources import ROOT
 
 pytestmark = pytest.mark.long
 PLATFORM = "linux-64" if platform.machine() == "x86_64" else "linux-aarch64"
@@ -48,6 +49,7 @@ def run_shell(line: str) -> subprocess.CompletedProcess[str]:
 def test_the_recipe_in_the_refusal_works(
     start_cluster: StartCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, tool: str
 ) -> None:
+    monkeypatch.setenv("PATH", str(ROOT / ".venv/pixi/bin"), prepend=os.pathsep)
     if shutil.which(tool) is None:
         pytest.skip(f"needs {tool}")
     channel = create_channel(tmp_path / "channel")
