@@ -86,11 +86,11 @@ def test_versions_of_python_are_combined() -> None:
 def test_versions_are_kept_until_an_input_changes(
     project: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    first = obtain("inline.py")
-    assert list_packages(read_tar(first)) == ["beta==2.0"]
+    first_tar = read_tar(obtain("inline.py"))
+    assert list_packages(first_tar) == ["beta==2.0"]
     publish(project.parent / "index", "beta", "3.0")
     write_files(project, {"inline.py": a_script("beta") + "edited = True"})
-    assert obtain("inline.py") == first
+    assert read_tar(obtain("inline.py")) == first_tar
 
     [entry] = Path("../cache/trimast/environments").iterdir()
     os.truncate(entry, entry.stat().st_size - 1)
