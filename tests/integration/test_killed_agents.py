@@ -28,8 +28,8 @@ PAUSE_S_MAX = 2.0
 """Longer than a start, so that agents are killed both while they start and afterwards."""
 
 
-async def kill_on(cluster: ClusterFile, random: Random) -> None:
-    for _ in range(KILLS):
+async def kill_on(cluster: ClusterFile, random: Random, ledger: Path) -> None:
+    for kills in range(1, KILLS + 1):
         await asyncio.sleep(random.uniform(0.0, PAUSE_S_MAX))
         what = random.choice(["agent", "agent", "launcher", "both"])
         now = cluster_in(cluster.directory)
@@ -42,9 +42,17 @@ async def kill_on(cluster: ClusterFile, random: Random) -> None:
                 send(launcher, signal.SIGKILL)
         if what != "launcher":
             start_one(cluster_in(cluster.directory), AGENT)
+        if kills % 4 == 0 or kills == KILLS:
+            # On a slow machine, nearly all kills would hit an agent that has yet to start.
+            await wait_for_exits(ledger, 2 * kills + 1)
 
 
-@pytest.mark.timeout(600)
+async def wait_for_exits(ledger: Path, count: int) -> None:
+    while sum("end" in records for records in ledger_of(ledger).values()) < count:  # noqa: ASYNC110
+        await asyncio.sleep(0.1)
+
+
+@pytest.mark.timeout(600 + 5 * KILLS)
 def test_every_task_runs_once_and_its_exit_code_is_reported(start_cluster: StartCluster) -> None:
     cluster = start_cluster(masters=1, agents=1)
     ledger = cluster.directory / "ledger"
@@ -52,8 +60,8 @@ def test_every_task_runs_once_and_its_exit_code_is_reported(start_cluster: Start
 
     async def story() -> None:
         writer = Writer(ledger, random)
-        async with asyncio.timeout(40 + 3 * KILLS), driver_for(writer, cluster):
-            await kill_on(cluster, random)
+        async with asyncio.timeout(120 + 5 * KILLS), driver_for(writer, cluster):
+            await kill_on(cluster, random, ledger)
             await revive(cluster.directory)
             writer.is_enough = True
             try:
