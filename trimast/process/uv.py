@@ -1,6 +1,11 @@
 """Finds uv, which resolves and builds the Python environments of jobs."""
 
 import shutil
+import threading
+from typing import Final
+
+_SEARCH_LOCK: Final = threading.Lock()
+"""The search uses `sysconfig`. Before Python 3.12, a second thread may see it half initialized."""
 
 
 def find_uv() -> str:
@@ -12,7 +17,8 @@ def find_uv() -> str:
     try:
         from uv import find_uv_bin
 
-        return find_uv_bin()
+        with _SEARCH_LOCK:
+            return find_uv_bin()
     except (ImportError, FileNotFoundError):
         program = shutil.which("uv")
     if program is None:
