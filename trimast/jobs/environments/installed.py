@@ -175,6 +175,7 @@ def _is_satisfied(requirement: Requirement, installed: Mapping[str, Distribution
 def _index_distributions(paths: list[str]) -> dict[str, Distribution]:
     """Return the distributions by normalized name. As for imports, the first of a name counts."""
     found: dict[str, Distribution] = {}
+    paths = [path for path in paths if not _is_vendored(Path(path))]
     # The egg-info that a build leaves in a source directory must not hide the installation.
     for file in ("METADATA", "PKG-INFO"):
         for distribution in distributions(path=paths):
@@ -182,6 +183,15 @@ def _index_distributions(paths: list[str]) -> dict[str, Distribution]:
             if "Name:" in (distribution.read_text(file) or ""):
                 found.setdefault(normalize_name(distribution.name), distribution)
     return dict(sorted(found.items()))
+
+
+def _is_vendored(directory: Path) -> bool:
+    """Return whether a directory is inside an installed package, and therefore comes with it.
+
+    Importing setuptools adds such a directory to `sys.path`, with incomplete copies of packages.
+    """
+    is_installed = not {"site-packages", "dist-packages"}.isdisjoint(directory.parent.parts)
+    return is_installed and (directory.parent / "__init__.py").exists()
 
 
 def _find_records(name: str, distribution: Distribution) -> list[Path]:

@@ -141,6 +141,20 @@ def test_a_member_of_a_workspace_gets_its_local_dependencies(
     assert obtain("app/pyproject.toml").digest != archive.digest
 
 
+def test_the_vendored_copies_of_a_package_do_not_count_as_installed(
+    project: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    site = project.parent / "site-packages"
+    vendored = site / "host/_vendor"
+    run_uv("pip", "install", "--target", site, "beta==1.0")
+    run_uv("pip", "install", "--target", vendored, "--no-deps", "alpha")
+    write_files(site, {"host/__init__.py": ""})
+    with monkeypatch.context() as patch:
+        patch.setattr(sys, "path", [str(site), str(vendored), os.path.dirname(os.__file__)])
+        archive = obtain("current")
+    assert list_packages(read_tar(archive)) == ["beta==1.0"]
+
+
 @pytest.mark.long
 def test_installed_packages_can_be_installed_again(
     project: Path, monkeypatch: pytest.MonkeyPatch
