@@ -90,9 +90,7 @@ def test_an_agent_is_used_again_once_the_task_that_filled_its_disk_is_gone(
         return str(json.loads(cluster.run("agents", "--json"))[0]["state"])
 
     cluster.run("submit", "--name", "hog", "--memory", "600", "--", "sh", "-c", HOG)
-    assert eventually(lambda: state() == "short_of_space")
-    cluster.run("status", code=1)
-    cluster.run("job", "cancel", "hog")
+    assert eventually(lambda: "out_of_disk" in cluster.run("job", "attempts", "hog", "--json"))
     assert eventually(lambda: state() == "active")
     assert cluster.run("run", "--", "echo", "again") == "again\n"
     assert json.loads(cluster.run("tasks", "--json")) == before
