@@ -165,6 +165,7 @@ def _read_to_end(chunks: Iterator[bytes]) -> None:
 
 
 def _read_store(source: CheckpointSource) -> _Chunks:
+    earlier_reason = validate_mounted(source.store, source.prefix)
     try:
         yield from open_confined(source.store).read(f"{source.prefix}/{OBJECT_NAME}")
     except StoreError as observed:
@@ -172,7 +173,7 @@ def _read_store(source: CheckpointSource) -> _Chunks:
         # Even after a permanent error, such as denied access, another agent may get it.
         if not isinstance(error, ObjectLost):
             raise Unavailable(str(error)) from None
-        if reason := validate_mounted(source.store, source.prefix):
+        if reason := earlier_reason or validate_mounted(source.store, source.prefix):
             raise Unavailable(reason) from None
         raise CheckpointLost("it is missing") from None
 

@@ -34,7 +34,10 @@ def classify_store_error(error: StoreError) -> FetchFailed:
 
 
 def validate_mounted(store: str, prefix: str) -> str | None:
-    """Return an error if a store has no job of the owner of a prefix, like a bare mount point."""
+    """Return an error if a store has no job of the owner of a prefix, like a bare mount point.
+
+    A file is lost only if this passes before and after the read, since mounts come and go.
+    """
     if not store.startswith(FILE_SCHEME):
         return None
     owner_directory = prefix.partition("/")[0]
@@ -116,6 +119,7 @@ class InputDownload:
         wanted = self.wanted
         prefix = f"{wanted.prefix}/{number}/{wanted.attempts[number]}"
         size_bytes = 0
+        earlier_reason = validate_mounted(wanted.store, wanted.prefix)
         try:
             store = open_confined(wanted.store)
             for file in stream_manifest(store, prefix, self.tree.path):
@@ -124,17 +128,14 @@ class InputDownload:
             self.tree.directory(self._directory_of(number))
         except StoreError as observed:
             error = allow_for_cache(observed, wanted.store, prefix)
-            if not isinstance(error, NotVisibleYet):
-                self._check_mounted()
+            reason = earlier_reason or validate_mounted(wanted.store, wanted.prefix)
+            if reason and not isinstance(error, NotVisibleYet):
+                raise Unavailable(f"{reason}, or {self._remedy}") from None
             if isinstance(error, ObjectLost):
                 message = f"instance {number}: in {wanted.store}, {error}; {self._remedy}"
                 raise FetchFailed(message) from None
             raise classify_store_error(error).within(f"cannot read {wanted.store}") from None
         self.copied[number] = size_bytes
-
-    def _check_mounted(self) -> None:
-        if reason := validate_mounted(self.wanted.store, self.wanted.prefix):
-            raise Unavailable(f"{reason}, or {self._remedy}")
 
     def _copy_from_agent(self, source: InputSource) -> None:
         self.stop.check()

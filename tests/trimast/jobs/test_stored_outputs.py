@@ -136,6 +136,22 @@ def test_an_input_waits_for_a_store_that_is_not_mounted(
     assert sorted(download.copied) == [0, 1]
 
 
+def test_an_input_is_not_lost_if_its_store_returns_just_after_the_read(
+    served: ServedCluster, stored: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    served.core.submit(name="sum", input_from=["job"])
+    [wanted] = served.core.started[-1].inputs
+    away = stored.parent.rename(tmp_path / "away")
+
+    def mount_store(error: Exception, *_: str) -> Exception:
+        away.rename(stored.parent)
+        return error
+
+    monkeypatch.setattr("trimast.agent.results.inputs.allow_for_cache", mount_store)
+    with closing(SandboxTree(tmp_path, None)) as tree, pytest.raises(Unavailable):
+        InputDownload(wanted, tree, StopFlag(), 100, copied={0: 0}).run()
+
+
 def test_the_default_store_applies_unless_a_job_opts_out() -> None:
     def store_of(**fields: object) -> tuple[str, bool]:
         job = job_from_fields({"command": "true", **fields}, "s3://default")
