@@ -230,8 +230,14 @@ def test_the_invariants_of_rollouts_hold(seed: int) -> None:
 
 @pytest.mark.long
 def test_the_stories_draw_quotas_frameworks_actions_and_faults() -> None:
+    expected = {
+        *("SetRoles", "LaunchTask", "DrainAgent", "PrefetchInstances"),
+        *("failover", "cut", "crash", "reboot", "MarkAgentUnreachable"),
+        *("UPDATED", "DRAINED", "MOVED", "LOST", *(action.name for action in ACTIONS)),
+    }
     seen: set[str] = set()
-    for story in map(RandomJobs, range(20)):
+    # Any change of the scheduler changes the stories, and few of them update a running service.
+    for story in map(RandomJobs, range(100)):
         story.tell()
         for data in story.masters.committed:
             command = command_from_bytes(data).command
@@ -247,9 +253,9 @@ def test_the_stories_draw_quotas_frameworks_actions_and_faults() -> None:
             "reboot": any(agent.boot_id != "boot" for agent in story.agents),
         }
         seen.update(fault for fault, has_struck in faults.items() if has_struck)
-    assert seen >= {"SetRoles", "LaunchTask", "DrainAgent", "PrefetchInstances"}
-    assert seen >= {"failover", "cut", "crash", "reboot", "MarkAgentUnreachable"}
-    assert seen >= {"UPDATED", "DRAINED", "MOVED", "LOST", *(each.name for each in ACTIONS)}
+        if seen >= expected:
+            break
+    assert seen >= expected
 
 
 @pytest.mark.long
