@@ -90,10 +90,10 @@ def test_an_expired_authority_is_replaced(
         cluster.log_in(user, "developer")
     cluster.run("revoke", "user", "mallory")
     ledger = start_service(cluster)
-    cluster.run("backup", "--out", str(root / "backup"))
     assert read_expiries(cluster)["authority"] == int(until.timestamp())
     assert eventually(lambda: len(json.loads(cluster.run("masters", "--json"))) == 3)
     cluster.run("template", "issue", str(root / "templates"), "--masters", addresses)
+    cluster.run("backup", "--out", str(root / "backup"))
     if expiring == "generated":
         assert "step 1 of 3" in cluster.run("tls", "rotate")  # It is begun too late.
     clocks.set("all", 2 * LIFETIME_S)
