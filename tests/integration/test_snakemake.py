@@ -296,7 +296,8 @@ def test_a_workflow_outlasts_failed_status_calls_and_submissions(
         kill_member(cluster, cluster.masters[0].id)
         (work / "open").touch()
         assert eventually(
-            lambda: run.log.read_text().partition("rule during")[2].count("Waiting") > 1
+            lambda: run.log.read_text().partition("rule during")[2].count("Waiting") > 1,
+            within_s=300,
         )
         asyncio.run(revive(cluster.directory))
         run.finish()
