@@ -1,6 +1,7 @@
 """Commands and engines submit their sources in a form that masters accept."""
 
 import sys
+from importlib.metadata import distribution
 from pathlib import Path
 from types import ModuleType
 from typing import Any
@@ -96,8 +97,15 @@ def test_local_workers_need_nothing() -> None:
     assert prepare(client, files=["inline.py"], requirements="none").fields["clean"]
 
 
+@pytest.fixture
+def few_packages(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Hide the tools of developers. The index of the tests lacks them, so all would be uploaded."""
+    visible = [distribution("cloudpickle"), distribution("trimast")]
+    monkeypatch.setattr("trimast.jobs.environments.installed.distributions", lambda **_: visible)
+
+
 @pytest.mark.long
-@pytest.mark.usefixtures("main")
+@pytest.mark.usefixtures("main", "few_packages")
 def test_only_a_default_environment_yields_to_a_shared_interpreter() -> None:
     api = AcceptingApi()
     client = JobApi(api)
@@ -136,7 +144,7 @@ def test_a_prologue_provides_the_interpreter() -> None:
 
 
 @pytest.mark.long
-@pytest.mark.usefixtures("main")
+@pytest.mark.usefixtures("main", "few_packages")
 def test_defaults_that_masters_refuse_do_not_stop_an_engine(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
