@@ -339,11 +339,18 @@ class HealthMonitor:
     def _find_deaf_followers(
         self, voters: Collection[str], leader_id: str | None
     ) -> tuple[str, ...]:
-        """Return the followers that hear the leader, but not this replica, which hears them."""
+        """Return the followers that do not hear this replica, although it hears them.
+
+        A follower that does not hear the leader is for the leader to report. Without that report,
+        a spare that cannot connect to the follower would blame itself, and could not replace it.
+        """
+        is_leader = leader_id == self._replica_id
         deaf: list[str] = []
         for peer in voters:
-            report = self.report_of(peer) or HealthReport()
-            if leader_id in report.echoes and self._replica_id not in report.echoes:
+            report = self.report_of(peer)
+            if report is None or self._replica_id in report.echoes:
+                continue
+            if is_leader or leader_id in report.echoes:
                 deaf.append(peer)
         return tuple(deaf)
 

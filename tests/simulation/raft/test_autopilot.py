@@ -152,6 +152,22 @@ def test_a_link_that_fails_in_one_direction_causes_a_swap(link: str) -> None:
         quorum.check_heals()
 
 
+def test_a_spare_that_cannot_connect_to_a_deaf_voter_replaces_it() -> None:
+    with piloted(0, "abc", "d") as quorum:
+        spare = quorum.world.replicas["d"]
+        spare.crash(power=False)
+        quorum.inject(Fault("deaf", "b"))
+        spare.start()
+        # The spare has the time to judge its links before it can get a vote.
+        leader = quorum.world.replicas["a"]
+        assert isinstance(leader, PilotedReplica)
+        leader.goal = replace(leader.goal, is_on=False)
+        quorum.run(RECOVERY_S)
+        assert spare.engine.status().health.impairment is None
+        leader.goal = replace(leader.goal, is_on=True)
+        quorum.check_heals()
+
+
 @pytest.mark.parametrize("kind", long_if_in(DEATHS, ("kill", "power_loss", "isolated")))
 def test_a_new_leader_never_counts_its_dead_predecessor(kind: str) -> None:
     with piloted(0, "abc", "") as quorum:
