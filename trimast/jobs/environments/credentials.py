@@ -119,7 +119,8 @@ def _redact_location(url: str) -> str:
         return url if parameters <= _PUBLIC_PARAMETERS else f"{origin}{path}{fragment}"
     directory, _, filename = path.rpartition("/")
     if not filename.partition("@")[0].endswith(_FILE_SUFFIXES):
-        directory, filename = path, ""
+        directory = path
+        filename = ""
     shown = "/".join(_redact_segment(segment, filename) for segment in directory.split("/"))
     return f"{origin}{shown}{path.removeprefix(directory)}{fragment}"
 
