@@ -97,7 +97,7 @@ def _restore_checkpoints(kept: RegistrySnapshot) -> list[list[Lineage]]:
     known = {(lineage.job, lineage.number): lineage for job in kept.checkpoints for lineage in job}
 
     def with_gap(name: JobName, number: int) -> Lineage:
-        lineage = known.get((name, number), Lineage(name, number, gap=""))
+        lineage = known.get((name, number), Lineage(name, number, gaps=()))
         return lineage.after_restore()
 
     jobs = (job.info for job in kept.jobs if job.info.run.checkpoint and job.schedule is None)

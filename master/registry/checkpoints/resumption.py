@@ -41,7 +41,7 @@ def record_end(
     if record.is_success and (not is_gang or job.done == job.info.count):
         gap = f"its checkpoints were deleted when attempt {record.attempt} succeeded"
         for lineage in _team_of(state, job, record):
-            table.put(replace(lineage, checkpoints=(), offered=(), gap=gap))
+            table.put(replace(lineage, checkpoints=(), offered=(), gaps=(gap,)))
         return
     table.put(_with_end(table.of(name, record.number), record, fence, taken))
     if is_gang and state.jobs.number_running(name):
@@ -67,7 +67,7 @@ def _with_end(
         return lineage
     if taken is None or taken.error:
         cause = record.reason if taken is None else taken.error
-        return replace(lineage, gap=f"attempt {record.attempt} left no checkpoint ({cause})")
+        return replace(lineage, gaps=(f"attempt {record.attempt} left no checkpoint ({cause})",))
     checkpoint = Checkpoint(
         attempt=record.attempt,
         fence=fence,
@@ -77,7 +77,7 @@ def _with_end(
         is_stored=taken.is_stored,
         is_empty=taken.is_empty,
     )
-    return replace(lineage, checkpoints=(*lineage.checkpoints, checkpoint), gap="")
+    return replace(lineage, checkpoints=(*lineage.checkpoints, checkpoint), gaps=())
 
 
 def _prune(state: RegistryState, job: JobRecord, team: Sequence[Lineage]) -> None:
@@ -92,11 +92,11 @@ def _prune(state: RegistryState, job: JobRecord, team: Sequence[Lineage]) -> Non
         ]
         attempts.add(_find_newest(gang, lambda _checkpoint: True))
     for lineage in team:
-        gap = lineage.gap
+        gaps = lineage.gaps
         if lineage.checkpoints and lineage.checkpoints[-1].attempt != newest:
-            gap = lineage.with_gap(_describe_incomplete(lineage.checkpoints[-1])).gap
+            gaps = lineage.with_gap(_describe_incomplete(lineage.checkpoints[-1])).gaps
         needed = tuple(kept for kept in lineage.checkpoints if kept.attempt in attempts)
-        state.jobs.checkpoints.put(replace(lineage, checkpoints=needed, gap=gap))
+        state.jobs.checkpoints.put(replace(lineage, checkpoints=needed, gaps=gaps))
 
 
 def choose_checkpoints(state: RegistryState, job: JobRecord, started: Sequence[TaskRecord]) -> None:
@@ -135,14 +135,14 @@ def _explain_choice(
 ) -> str:
     """Return why the checkpoint of `source` lacks the latest work of an instance, or ""."""
     if not lineage.checkpoints or lineage.checkpoints[-1].attempt == source:
-        return lineage.gap
+        return lineage.describe_gaps()
     skipped = lineage.checkpoints[-1]
     if _is_available(state, job, skipped):
         reason = _describe_incomplete(skipped)
     else:
         holders = ", ".join(skipped.holders)
         reason = f"the checkpoint of attempt {skipped.attempt} was lost with agent {holders}"
-    return lineage.with_gap(reason).gap
+    return lineage.with_gap(reason).describe_gaps()
 
 
 def _describe_incomplete(checkpoint: Checkpoint) -> str:

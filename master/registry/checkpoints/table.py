@@ -57,7 +57,7 @@ class Lineage(Value):
         checkpoints: Those from which an attempt may still resume, oldest first.
         resumptions: The recent choices, oldest first.
         offered: The holders from which the newest attempt fetches its checkpoint.
-        gap: Why the newest of `checkpoints` lacks the latest work, or "".
+        gaps: The reasons why the newest of `checkpoints` lacks the latest work, oldest first.
     """
 
     job: JobName
@@ -65,7 +65,7 @@ class Lineage(Value):
     checkpoints: tuple[Checkpoint, ...] = ()
     resumptions: tuple[Resumption, ...] = (_FIRST_START,)
     offered: Holders = ()
-    gap: str = _FIRST_START.note
+    gaps: tuple[str, ...] = (_FIRST_START.note,)
 
     def find(self, attempt: int | None) -> Checkpoint | None:
         """Return the checkpoint that this attempt has left, if it is still kept."""
@@ -77,8 +77,12 @@ class Lineage(Value):
 
     def with_gap(self, reason: str) -> "Lineage":
         """Return this lineage with a further reason why work is missing."""
-        gaps = dict.fromkeys(filter(None, [*self.gap.split("; "), reason]))
-        return replace(self, gap="; ".join(gaps))
+        if reason in self.gaps:
+            return self
+        return replace(self, gaps=(*self.gaps, reason))
+
+    def describe_gaps(self) -> str:
+        return "; ".join(self.gaps)
 
     def resumption_of(self, attempt: int) -> Resumption:
         for resumption in reversed(self.resumptions):
