@@ -5,6 +5,7 @@ from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Final
 
 from trimast.agent.sandbox.fetcher.sandbox_tree import SandboxTree
@@ -99,7 +100,7 @@ class InputDownload:
             numbers = self._select_missing(range(len(wanted.attempts)))
             # A future for each instance of a large array would take too much memory.
             for first in range(0, len(numbers), _BATCH_SIZE):
-                list(pool.map(self._copy_from_store, numbers[first : first + _BATCH_SIZE]))
+                self._copy_batch(pool, numbers[first : first + _BATCH_SIZE])
             list(pool.map(self._copy_from_agent, wanted.sources))
         finally:
             pool.shutdown(cancel_futures=True)
@@ -114,12 +115,16 @@ class InputDownload:
     def _directory_of(self, number: int) -> str:
         return f"{INPUTS_DIRECTORY}/{self.wanted.job}/{number}"
 
-    def _copy_from_store(self, number: int) -> None:
+    def _copy_batch(self, pool: ThreadPoolExecutor, numbers: list[int]) -> None:
+        mount_error = validate_mounted(self.wanted.store, self.wanted.prefix)
+        list(pool.map(partial(self._copy_from_store, mount_error=mount_error), numbers))
+
+    def _copy_from_store(self, number: int, *, mount_error: str | None) -> None:
+        """Copy one instance. `mount_error` is the result of `validate_mounted` before its batch."""
         self.stop.check()
         wanted = self.wanted
         prefix = f"{wanted.prefix}/{number}/{wanted.attempts[number]}"
         size_bytes = 0
-        earlier_reason = validate_mounted(wanted.store, wanted.prefix)
         try:
             store = open_confined(wanted.store)
             for file in stream_manifest(store, prefix, self.tree.path):
@@ -128,7 +133,7 @@ class InputDownload:
             self.tree.directory(self._directory_of(number))
         except StoreError as observed:
             error = allow_for_cache(observed, wanted.store, prefix)
-            reason = earlier_reason or validate_mounted(wanted.store, wanted.prefix)
+            reason = mount_error or validate_mounted(wanted.store, wanted.prefix)
             if reason and not isinstance(error, NotVisibleYet):
                 raise Unavailable(f"{reason}, or {self._remedy}") from None
             if isinstance(error, ObjectLost):
