@@ -267,6 +267,25 @@ def test_what_cannot_be_restored_is_not_taken(
     assert list_contents(attempts.restored) == {}
 
 
+def test_a_checkpoint_is_not_lost_if_its_store_returns_just_after_the_read(
+    attempts: Attempts, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    source = attempts.store()
+    assert source is not None
+    mounted = attempts.root / "store" / "ann"
+    away = mounted.rename(attempts.root / "away")
+
+    def mount_store(error: Exception, *_: str) -> Exception:
+        away.rename(mounted)
+        return error
+
+    monkeypatch.setattr("trimast.agent.checkpoints.downloads.allow_for_cache", mount_store)
+    with pytest.raises(Unavailable, match="mount it"):
+        attempts.restore(source, attempts.other_storage)
+    attempts.restore(source, attempts.other_storage)
+    assert (attempts.restored / "state").read_text() == "step 5"
+
+
 def test_a_hung_store_does_not_keep_the_next_attempt_waiting(
     attempts: Attempts, monkeypatch: pytest.MonkeyPatch
 ) -> None:
