@@ -31,7 +31,7 @@ from trimast.master.leader.frameworks.offers import expire_filters, rescind_expi
 from trimast.master.leader.frameworks.operation_feedback import repeat_operation_updates
 from trimast.master.leader.frameworks.status_updates import retry_deliveries
 from trimast.master.leader.frameworks.subscription import retire_tasks_of_removed
-from trimast.master.leader.jobs.autoscaling import scale_services
+from trimast.master.leader.jobs.autoscaler import scale_services
 from trimast.master.leader.jobs.cron import run_cron_jobs
 from trimast.master.leader.jobs.eviction import evict_jobs
 from trimast.master.leader.jobs.offer_reclaim import reclaim_offers

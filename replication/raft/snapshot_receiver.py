@@ -31,7 +31,7 @@ Install = Callable[[SnapshotInfo, Restoration], None]
 
 
 @dataclass(slots=True, eq=False)
-class _Incoming:
+class _IncomingSnapshot:
     """A snapshot that is being received.
 
     Attributes:
@@ -80,7 +80,7 @@ class SnapshotReceiver:
         self._jobs = jobs
         self._observer = observer
         self._install = install
-        self._incoming: _Incoming | None = None
+        self._incoming: _IncomingSnapshot | None = None
 
     def on_part(self, peer: str, term: int, part: SnapshotPart) -> None:
         if not self._follower.is_from_leader(peer, term):
@@ -93,7 +93,7 @@ class SnapshotReceiver:
             return
         incoming = self._incoming
         if incoming is None or incoming.snapshot != part.snapshot:
-            incoming = self._incoming = _Incoming(part.snapshot, peer, term, part.sequence)
+            incoming = self._incoming = _IncomingSnapshot(part.snapshot, peer, term, part.sequence)
         incoming.leader = peer
         incoming.term = term
         incoming.echo = part.sequence
@@ -122,7 +122,7 @@ class SnapshotReceiver:
             or self._wal.term_at(snapshot.index) == snapshot.term
         )
 
-    def _write(self, incoming: _Incoming) -> None:
+    def _write(self, incoming: _IncomingSnapshot) -> None:
         data = b"".join(incoming.unwritten)
         incoming.unwritten.clear()
         incoming.is_being_written = True
@@ -147,7 +147,7 @@ class SnapshotReceiver:
         job = Job("write_part", steps(), done, lambda error: self._failed(incoming, error))
         self._jobs.add(job)
 
-    def _check_and_install(self, incoming: _Incoming) -> None:
+    def _check_and_install(self, incoming: _IncomingSnapshot) -> None:
         snapshot = incoming.snapshot
         restoration = self._state_machine.restore(snapshot.index)
 
@@ -169,7 +169,7 @@ class SnapshotReceiver:
         job = Job("install", steps(), done, lambda error: self._failed(incoming, error))
         self._jobs.add(job)
 
-    def _failed(self, incoming: _Incoming, error: Exception) -> None:
+    def _failed(self, incoming: _IncomingSnapshot, error: Exception) -> None:
         if not isinstance(error, OSError | SnapshotDamaged | SnapshotUnreadable):
             raise error
         log.error("snapshot_not_installed", index=incoming.snapshot.index, error=str(error))
@@ -178,6 +178,8 @@ class SnapshotReceiver:
             self._incoming = None
             self._send_progress(incoming, 0, resume=True)
 
-    def _send_progress(self, incoming: _Incoming, received_bytes: int, *, resume: bool) -> None:
+    def _send_progress(
+        self, incoming: _IncomingSnapshot, received_bytes: int, *, resume: bool
+    ) -> None:
         progress = SnapshotProgress(incoming.snapshot.checksum, received_bytes, resume)
         self._outbox.send(incoming.leader, progress, echo=incoming.echo)

@@ -12,7 +12,7 @@ EXPIRED_AUTHORITY_REMEDY: Final = (
 
 
 @dataclass(frozen=True, slots=True)
-class Expiring:
+class CredentialKind:
     """One kind of credential.
 
     Attributes:
@@ -26,18 +26,18 @@ class Expiring:
     remedy: str
 
 
-EXPIRING: Final[Mapping[str, Expiring]] = {
-    "authority": Expiring("certificate", "the authority", 30 * DAY_MS, "trimast tls rotate"),
-    "own": Expiring(
+EXPIRING: Final[Mapping[str, CredentialKind]] = {
+    "authority": CredentialKind("certificate", "the authority", 30 * DAY_MS, "trimast tls rotate"),
+    "own": CredentialKind(
         "certificate",
         "master {master}",
         14 * DAY_MS,
         "look for certificate_not_renewed in its log: trimast debug",
     ),
-    "scraper": Expiring(
+    "scraper": CredentialKind(
         "certificate", "Prometheus", 14 * DAY_MS, "on its host, repeat: trimast prometheus"
     ),
-    "agent_token": Expiring(
+    "agent_token": CredentialKind(
         "token",
         "new agents",
         14 * DAY_MS,

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from tests.harness.leader.job_cluster import JobCluster, an_agent
 from trimast.master.leader.effects import LeaderEffect, Propose
-from trimast.master.leader.jobs.autoscaling import INTERVAL_MS, SETTLE_MS, STABLE_MS, scale_services
+from trimast.master.leader.jobs.autoscaler import INTERVAL_MS, SETTLE_MS, STABLE_MS, scale_services
 from trimast.master.leader.jobs.memory.scaling_history import ScalingHistory
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.registry.jobs.submission import ScaleJob
