@@ -7,7 +7,6 @@ name of the copy, and the intact records remain in use.
 """
 
 import os
-import sys
 from typing import Final
 
 from trimast.agent.launcher.journal_format import (
@@ -177,12 +176,8 @@ class Journal:
             os.fdatasync(self._file)
             self._has_unsynced_exits = False
 
-    def read_free_space(self) -> tuple[int, int]:
-        """Return the bytes and the inodes that tasks can still use on the journal's disk."""
-        disk = os.fstatvfs(self._file)
-        # A file system without a fixed number of inodes reports a total of 0.
-        free_inodes = disk.f_favail if disk.f_files else sys.maxsize
-        return disk.f_bavail * disk.f_frsize, free_inodes
+    def fileno(self) -> int:
+        return self._file
 
     def shrink(self, launches: dict[LaunchId, Launch]) -> None:
         """Compact the journal if it has grown too large."""

@@ -3,11 +3,13 @@ if it is killed.
 
 Only the parent of a process learns its exit status. When a launcher dies, the kernel reparents its
 tasks to the nearest ancestor that is a subreaper, which is this process. The keeper records each
-task's exit status for the next launcher, and exits after the last task.
+task's exit status for the next launcher, and exits after the last task. It also records when the
+disk is full; see `shortage_file.py`.
 
 There is one keeper per launcher, and the two share most of their memory.
 """
 
+import _thread
 import ctypes
 import gc
 import math
@@ -33,6 +35,7 @@ from trimast.agent.launcher.proc_stat import (
     mark_of,
     stat_of,
 )
+from trimast.agent.launcher.shortage_file import watch_disk
 from trimast.process.durable_files import replace_file
 
 LAUNCHER_NAME: Final = "launcher"
@@ -66,6 +69,7 @@ def main(directory: str, idle_s: str, cgroup_root: str = "") -> None:
     devnull = os.open(os.devnull, os.O_WRONLY)
     os.dup2(devnull, 1)
     os.close(devnull)
+    _thread.start_new_thread(watch_disk, (directory,))
     keep(launcher, directory)
 
 

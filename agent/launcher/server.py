@@ -64,6 +64,7 @@ class Launcher:
     def serve(self) -> None:
         """Run until the launcher is idle or an agent shuts it down. Raises OSError."""
         self._selector.register(self._listener, selectors.EVENT_READ)
+        self._disk.check()
         self._supervisor.find_orphans()
         while not self._is_done():
             ready = self._selector.select(self._wait_s())
@@ -80,8 +81,8 @@ class Launcher:
                     self._execs.handle_ready(key.data, key.fd)
                 elif key.data is self._agent:
                     self._receive(mask)
-            self._start_batch()
             self._disk.check()
+            self._start_batch()
             self._supervisor.check_running()
             self._supervisor.kill_leftovers()
             while ended := self._supervisor.read_exits():  # Repeat for failed starts.

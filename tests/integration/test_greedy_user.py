@@ -19,11 +19,13 @@ from pathlib import Path
 from random import Random
 from typing import Any, Final
 
+import psutil
 import pytest
 
 from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster, response_to
 from tests.harness.conditions import eventually
 from tests.harness.faults.small_disks import needs_small_disks, small_disk
+from trimast.agent.launcher.keeper import LAUNCHER_NAME
 from trimast.model.units import MIB
 
 pytestmark = needs_small_disks
@@ -302,12 +304,51 @@ def restart_agent(scene: Scene) -> Iterator[None]:
     scene.cluster.revive(scene.cluster.machines[1], "agent")
 
 
+def find_launcher(scene: Scene) -> psutil.Process:
+    launchers = [
+        process
+        for process in psutil.process_iter(["name", "cmdline"])
+        if process.info["name"] == LAUNCHER_NAME
+        and str(scene.directory) in str(process.info["cmdline"])
+    ]
+    return min(launchers, key=psutil.Process.create_time)  # The others are its forks.
+
+
+@contextmanager
+def pause_agent_and_launcher(scene: Scene) -> Iterator[None]:
+    launcher = find_launcher(scene)
+    with pause_agent(scene):
+        launcher.suspend()
+        try:
+            yield
+        finally:
+            launcher.resume()
+
+
+@contextmanager
+def fill_disk(scene: Scene) -> Iterator[None]:
+    """Keep the agent's disk full, and tell its tasks by the markers `full` and `free`."""
+    filler = scene.directory / "machine-2/agent/data/foreign"
+    with pytest.raises(OSError, match="No space"):
+        filler.write_bytes(bytes(DISK_MIB * MIB))
+    (scene.markers / "full").touch()
+    yield
+    filler.unlink()
+    (scene.markers / "free").touch()
+
+
 def wait_for_marker(path: Path) -> str:
     return f"until [ -e {path} ]; do sleep 0.02; done"
 
 
 @pytest.mark.parametrize(
-    ("absence", "is_deleted"), [(pause_agent, False), (pause_agent, True), (restart_agent, True)]
+    ("absence", "is_deleted"),
+    [
+        (pause_agent, False),
+        (pause_agent, True),
+        (restart_agent, True),
+        (pause_agent_and_launcher, True),
+    ],
 )
 def test_tasks_whose_writes_fail_during_a_burst_run_again(
     scene: Scene, absence: Callable[[Scene], AbstractContextManager[None]], is_deleted: bool
@@ -344,6 +385,20 @@ def test_tasks_whose_writes_fail_during_a_burst_run_again(
     if not is_deleted:
         scene.wait(GREEDY, greedy)
         assert scene.show(GREEDY, greedy)["job"]["state"] == "failed"
+
+
+def test_a_burst_is_noticed_after_agent_and_launcher_have_crashed(scene: Scene) -> None:
+    markers = scene.markers
+    wait = f"touch {markers}/ready; {wait_for_marker(markers / 'full')}"
+    write = f"echo whole; rm {markers}/ready; {wait_for_marker(markers / 'free')}"
+    name = scene.submit(MODEST, f"{wait}; {write}")
+    assert eventually((markers / "ready").exists)
+    with restart_agent(scene):
+        find_launcher(scene).kill()
+        with fill_disk(scene):
+            assert eventually(lambda: not (markers / "ready").exists())
+    scene.wait(MODEST, name)
+    assert scene.cluster.run("logs", name, user=MODEST).strip() == "whole"
 
 
 def test_a_task_that_hides_its_own_burst_neither_succeeds_nor_repeats_forever(scene: Scene) -> None:

@@ -9,7 +9,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from trimast.agent.launcher.disk_monitor import BYTES_PER_S_MAX, DiskMonitor, FreeSpace
+from trimast.agent.launcher.disk_monitor import DiskMonitor
+from trimast.agent.launcher.disk_sampler import BYTES_PER_S_MAX, FreeSpace
 from trimast.agent.launcher.journal import Journal
 from trimast.agent.launcher.launch import Launch
 from trimast.agent.launcher.messages import ClearShortage, Hello, ShortageReport
@@ -86,3 +87,14 @@ def test_a_burst_is_noticed_if_its_task_exits_before_the_next_reading() -> None:
     assert not space.update(6 * MIB, 1.0)
     assert not space.update(2 * MIB, 1.002)
     assert space.update(100 * MIB, 1.0029)
+
+
+def test_a_launcher_that_crashes_on_a_full_disk_leaves_its_marks(journal: Journal) -> None:
+    crashed = DiskMonitor(journal, lambda _report: None)
+    crashed.subscribe(FULL)
+    crashed.check()
+    marks = crashed.subscribe(ROOMY)
+    journal.launches[LAUNCH] = Launch(LAUNCH, pid=1)
+    successor = DiskMonitor(journal, lambda _report: None)
+    successor.check()
+    assert successor.subscribe(ROOMY) == marks != ()

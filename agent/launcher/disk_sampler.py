@@ -1,0 +1,94 @@
+"""Polls the free space of a disk, since Linux has no event for a full one."""
+
+import os
+import sys
+import time
+from typing import Final, NamedTuple
+
+from trimast.agent.launcher.messages import Shortage
+
+BYTES_PER_S_MAX: Final = 4 * 1024**3
+INODES_PER_S_MAX: Final = 100_000
+INTERVAL_MIN_S: Final = 0.001
+INTERVAL_MAX_S: Final = 0.1
+
+
+class Floors(NamedTuple):
+    """The disk is full below these free amounts. With 0 bytes, it is not watched."""
+
+    bytes: int
+    inodes: int
+
+
+class FreeSpace:
+    """The free amount of bytes or inodes. It is read more often as it approaches its floor.
+
+    Attributes:
+        floor: The amount below which writes are assumed to fail, or 0 to assume that none does.
+        due_s: When the next reading is due, on a monotonic clock.
+    """
+
+    def __init__(self, rate_max: float) -> None:
+        self.floor = 0
+        self.due_s = 0.0
+        self._rate_max = rate_max
+        self._amount = 0
+        self._read_s = 0.0
+        self._rate = 0.0
+
+    def forget_trend(self) -> None:
+        self._rate = 0.0
+
+    def update(self, amount: int, now_s: float) -> bool:
+        """Record a reading, and return whether the amount has run out since the previous one."""
+        is_exhausted = amount < self.floor
+        elapsed_s = now_s - self._read_s
+        expected = self._amount - self._rate * elapsed_s
+        # A writer that runs out of room often deletes its file at once, between two readings.
+        has_rebounded = expected < self.floor and amount > self._amount >= self.floor
+        if now_s < self.due_s and not has_rebounded:
+            return is_exhausted
+        self._rate = min((self._amount - amount) / elapsed_s, self._rate_max)
+        self._amount = amount
+        self._read_s = now_s
+        interval_s = INTERVAL_MAX_S
+        if not is_exhausted:
+            # Even the fastest writer takes only half of what is left until the next reading.
+            interval_s = min(interval_s, amount / self._rate_max / 2)
+        self.due_s = now_s + max(interval_s, INTERVAL_MIN_S)
+        return is_exhausted or has_rebounded
+
+
+class DiskSampler:
+    """The readings that one process takes of the bytes and inodes of a disk."""
+
+    def __init__(self) -> None:
+        self._bytes = FreeSpace(BYTES_PER_S_MAX)
+        self._inodes = FreeSpace(INODES_PER_S_MAX)
+        self._had_room_s = 0.0
+        """A time of the wall clock, which stamps files."""
+
+    @property
+    def due_s(self) -> float:
+        """When the next reading is due, on the monotonic clock."""
+        return min(self._bytes.due_s, self._inodes.due_s)
+
+    def sample(self, file: int, floors: Floors) -> Shortage | None:
+        """Return the shortage if the disk of an open file has been full since the last reading."""
+        self._bytes.floor = floors.bytes
+        self._inodes.floor = floors.inodes
+        wall_s = time.time()
+        disk = os.fstatvfs(file)
+        now_s = time.monotonic()
+        # A file system without a fixed number of inodes reports a total of 0.
+        free_inodes = disk.f_favail if disk.f_files else sys.maxsize
+        lacks_bytes = self._bytes.update(disk.f_bavail * disk.f_frsize, now_s)
+        lacks_inodes = self._inodes.update(free_inodes, now_s)
+        if lacks_bytes or lacks_inodes:
+            return Shortage(self._had_room_s, lacks_inodes)
+        self._had_room_s = wall_s
+        return None
+
+    def forget_trend(self) -> None:
+        self._bytes.forget_trend()
+        self._inodes.forget_trend()

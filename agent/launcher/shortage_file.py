@@ -1,0 +1,84 @@
+"""The file that holds a shortage of disk space until the launcher's journal has it.
+
+The keeper also watches the disk and writes to this file, because a launcher can crash, and waits
+longest for its syncs just when a task fills the disk. The file is overwritten in place, which
+needs no free space. It is not synced, since a power failure ends all attempts.
+"""
+
+import os
+import struct
+import time
+from contextlib import suppress
+from typing import Final, NoReturn
+
+from trimast.agent.launcher.disk_sampler import INTERVAL_MAX_S, DiskSampler, Floors
+from trimast.agent.launcher.messages import Shortage
+
+NAME: Final = "shortage"
+_FLOORS: Final = struct.Struct("=QQ")
+_SHORTAGE: Final = struct.Struct("=d??")
+"""The fields of a `Shortage`, and whether there is one. They follow the floors."""
+
+
+class ShortageFile:
+    """The shared file. It reads as zeros until it exists, so a launcher starts on a full disk."""
+
+    def __init__(self, directory: str) -> None:
+        self._path = os.path.join(directory, NAME)
+        self._file: int | None = None
+
+    def fileno(self) -> int:
+        """Return the descriptor of the file, which is opened on demand. Raises OSError."""
+        if self._file is None:
+            self._file = os.open(self._path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        return self._file
+
+    def read_floors(self) -> Floors:
+        return Floors(*_FLOORS.unpack(self._read(0, _FLOORS.size)))
+
+    def write_floors(self, floors: Floors) -> None:
+        self._write(0, _FLOORS.pack(*floors))
+
+    def read_shortage(self) -> Shortage | None:
+        since_s, lacks_inodes, is_set = _SHORTAGE.unpack(self._read(_FLOORS.size, _SHORTAGE.size))
+        return Shortage(since_s, lacks_inodes) if is_set else None
+
+    def add_shortage(self, shortage: Shortage) -> None:
+        if adds_to(shortage, self.read_shortage()):
+            self._write(_FLOORS.size, _SHORTAGE.pack(shortage.since_s, shortage.lacks_inodes, True))
+
+    def remove_shortage(self) -> None:
+        self._write(_FLOORS.size, bytes(_SHORTAGE.size))
+
+    def _read(self, offset: int, size: int) -> bytes:
+        try:
+            return os.pread(self.fileno(), size, offset).ljust(size, b"\0")
+        except OSError:
+            return bytes(size)
+
+    def _write(self, offset: int, data: bytes) -> None:
+        with suppress(OSError):  # Callers write again once the disk has room.
+            os.pwrite(self.fileno(), data, offset)
+
+
+def adds_to(shortage: Shortage, known: Shortage | None) -> bool:
+    """Return whether a shortage puts more writes in doubt than an earlier one."""
+    return known is None or (shortage.lacks_inodes and not known.lacks_inodes)
+
+
+def watch_disk(directory: str) -> NoReturn:
+    """Record the shortages of a launcher's disk. This runs in a thread of the keeper."""
+    file = ShortageFile(directory)
+    sampler = DiskSampler()
+    unwritten: Shortage | None = None
+    while True:
+        floors = file.read_floors()
+        if not floors.bytes:
+            time.sleep(INTERVAL_MAX_S)
+            continue
+        shortage = sampler.sample(file.fileno(), floors) or unwritten
+        if shortage is not None:
+            file.add_shortage(shortage)
+            # A file system that copies on write needs room even for this.
+            unwritten = None if file.read_shortage() else shortage
+        time.sleep(max(0.0, sampler.due_s - time.monotonic()))
