@@ -48,13 +48,15 @@ class FreeSpace:
         has_rebounded = expected < self.floor and amount > self._amount >= self.floor
         if now_s < self.due_s and not has_rebounded:
             return is_exhausted
-        self._rate = min((self._amount - amount) / elapsed_s, self._rate_max)
+        rate = (self._amount - amount) / elapsed_s
+        self._rate = min(rate, self._rate_max)
         self._amount = amount
         self._read_s = now_s
         interval_s = INTERVAL_MAX_S
         if not is_exhausted:
             # Even the fastest writer takes only half of what is left until the next reading.
-            interval_s = min(interval_s, amount / self._rate_max / 2)
+            # `fallocate` is faster still, since it writes nothing.
+            interval_s = min(interval_s, amount / max(rate, self._rate_max) / 2)
         self.due_s = now_s + max(interval_s, INTERVAL_MIN_S)
         return is_exhausted or has_rebounded
 

@@ -46,6 +46,17 @@ def test_a_file_that_nearly_fills_the_disk_is_harmless(room: int, rate: int) -> 
     assert not is_noticed(room=room, size=room - 8 * MIB, rate=rate)
 
 
+@given(rate=st.integers(BYTES_PER_S_MAX, 100 * BYTES_PER_S_MAX), duration_s=st.floats(0.2, 10))
+def test_readings_follow_a_reservation_to_its_end(rate: int, duration_s: float) -> None:
+    space = FreeSpace(BYTES_PER_S_MAX)
+    now_s = 1.0
+    end_s = now_s + duration_s
+    while now_s < end_s:
+        space.update(int((end_s - now_s) * rate), now_s)
+        now_s = space.due_s
+    assert now_s < end_s + 0.002
+
+
 @pytest.fixture
 def journal(tmp_path: Path) -> Iterator[Journal]:
     with closing(Journal(str(tmp_path))) as opened:
