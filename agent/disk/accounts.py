@@ -15,7 +15,7 @@ import structlog
 
 from trimast.agent.core.state import AgentState
 from trimast.agent.core.tasks.task import Phase
-from trimast.agent.disk.deleted_files import measure_deleted_files
+from trimast.agent.disk.deleted_files import find_deleted_file_writers, measure_deleted_files
 from trimast.agent.disk.kernel_quotas import limit_growth
 from trimast.agent.disk.shares import NOBODY, Account, TaskUse
 from trimast.agent.environments.caches import UserCaches
@@ -167,6 +167,13 @@ class DiskAccounts:
         """Let the kernel hold each user to this much more, if the file system has quotas."""
         owners = [cache.owner for cache in self._sources.caches]
         self._kernel_counts = await asyncio.to_thread(_limit_uids, self._work_dir, owners, room)
+
+    async def find_deleted_file_writers(self, launches: Iterable[LaunchId]) -> set[LaunchId]:
+        """Return those of these launches that can write to a file which no directory shows."""
+        tasks = filter(None, (self._sources.state.tasks.get(launch.key) for launch in launches))
+        pids = {LaunchId(task.key, task.fence): task.pid for task in tasks if task.pid}
+        main_pids = await self._sources.find_main_pids(pids)
+        return await asyncio.to_thread(find_deleted_file_writers, main_pids, self._device)
 
     def close(self) -> None:
         for task in self._in_progress.values():

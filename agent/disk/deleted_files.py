@@ -1,6 +1,7 @@
 """Finds the files that tasks have deleted but still hold, which no walk of a directory shows."""
 
 import os
+import stat
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -23,20 +24,24 @@ def measure_deleted_files(main_pids: Mapping[LaunchId, int], device: int) -> dic
     sizes: dict[LaunchId, Size] = {}
     seen: set[int] = set()
     for pid, launch in _find_processes(main_pids).items():
-        devices = {device}
-        with suppress(OSError):
-            # The files of a container have the device of its overlay, not that of the disk.
-            root_device = os.stat(f"/proc/{pid}/root").st_dev
-            if root_device != os.stat("/").st_dev:
-                devices.add(root_device)
-        for info in _list_deleted(pid):
-            if info.st_dev not in devices or info.st_nlink or info.st_ino in seen:
+        for _link, info in _list_deleted(pid, device):
+            if info.st_ino in seen:
                 continue
             if len(seen) < _REMEMBERED_MAX:
                 seen.add(info.st_ino)
             size = Size(info.st_blocks * _BLOCK_BYTES, 1)
             sizes[launch] = sizes.get(launch, Size()).plus(size)
     return sizes
+
+
+def find_deleted_file_writers(main_pids: Mapping[LaunchId, int], device: int) -> set[LaunchId]:
+    """Return the tasks that have a deleted file on a device open for writing. This blocks."""
+    return {
+        launch
+        for pid, launch in _find_processes(main_pids).items()
+        # The mode of a link in /proc is the access mode of its descriptor.
+        if any(link.st_mode & stat.S_IWUSR for link, _info in _list_deleted(pid, device))
+    }
 
 
 def _find_processes(main_pids: Mapping[LaunchId, int]) -> dict[int, LaunchId]:
@@ -65,11 +70,21 @@ def _find_processes(main_pids: Mapping[LaunchId, int]) -> dict[int, LaunchId]:
     return launches
 
 
-def _list_deleted(pid: int) -> Iterator[os.stat_result]:
+def _list_deleted(pid: int, device: int) -> Iterator[tuple[os.stat_result, os.stat_result]]:
+    """Yield the status of each link in /proc to a deleted file on a device, and of that file."""
+    devices = {device}
+    with suppress(OSError):
+        # The files of a container have the device of its overlay, not that of the disk.
+        root_device = os.stat(f"/proc/{pid}/root").st_dev
+        if root_device != os.stat("/").st_dev:
+            devices.add(root_device)
     for table in ("fd", "map_files"):
         with suppress(OSError), os.scandir(f"/proc/{pid}/{table}") as links:
             for link in links:
                 with suppress(OSError):
                     # The name comes first, because the status of a file on a hung mount blocks.
-                    if os.readlink(link.path).endswith(" (deleted)"):
-                        yield link.stat()
+                    if not os.readlink(link.path).endswith(" (deleted)"):
+                        continue
+                    info = link.stat()
+                    if info.st_dev in devices and not info.st_nlink:
+                        yield link.stat(follow_symlinks=False), info

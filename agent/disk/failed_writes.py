@@ -72,8 +72,16 @@ class FailedWrites:
         exposure = self._exposures.setdefault(launch, _Exposure())
         exposure.is_innocent = exposure.is_innocent or is_innocent
 
-    def on_container_exited(self, launch: LaunchId) -> None:
-        """Assume that a container has written if its layer is removed before the search."""
+    def list_undecided(self) -> list[LaunchId]:
+        """Return the launches that a search may yet find unharmed."""
+        return [
+            launch
+            for launch, exposure in self._exposures.items()
+            if exposure.since_s is not None and not exposure.has_written
+        ]
+
+    def assume_written(self, launch: LaunchId) -> None:
+        """Decide against a launch whose search is due, since it has files that no search sees."""
         exposure = self._exposures.get(launch)
         if exposure is not None and exposure.since_s is not None:
             exposure.has_written = True

@@ -184,8 +184,8 @@ class DiskGuard:
         A fast writer fails before it is measured, and may be unable to write why. Later events
         wait too, because the core relies on their order.
         """
-        if isinstance(event, ev.ContainerExited):
-            self._failed_writes.on_container_exited(LaunchId(event.key, event.fence))
+        if isinstance(event, ev.ContainerExited):  # Its layer is about to be removed.
+            self._failed_writes.assume_written(LaunchId(event.key, event.fence))
         is_failure = isinstance(event, ev.ProcessExited) and event.exit_code != 0
         needs_review = is_failure and self._has_filled_up()
         if (launch := find_finished_launch(event)) is not None:
@@ -260,6 +260,7 @@ class DiskGuard:
                 self._enforce_shares(accounts, free)
             if (unit := self._find_exhausted_unit()) is not None:
                 self._assign_blame(accounts, unit)
+                await self._check_deleted_files()
             self._report = self._make_report(accounts)
             restrictions = self._policy.restrictions.values()
             self._is_stopping = any(restriction.to_stop for restriction in restrictions)
@@ -324,7 +325,13 @@ class DiskGuard:
         is_traceable = not (report.shortage.lacks_inodes or task.metadata.volume_ids)
         self._failed_writes.add(launch, report.shortage.since_s, is_traceable=is_traceable)
 
+    async def _check_deleted_files(self) -> None:
+        if undecided := self._failed_writes.list_undecided():
+            for launch in await self._accounts.find_deleted_file_writers(undecided):
+                self._failed_writes.assume_written(launch)
+
     async def _clear_shortages(self) -> None:
+        await self._check_deleted_files()
         for order in await self._failed_writes.find_unharmed():
             if self._launcher is not None and self._launcher.watches_disk:
                 self._launcher.send(order)
