@@ -2,6 +2,9 @@
 
 It also records the verdicts of rollouts. No rollout depends on the entries of the history. One is
 stored only once something happens to its version, so services of release 1.0 need no conversion.
+
+Version 1 has no rollout that could prove it. It becomes a target for `job rollback` once one of its
+tasks has passed the health check, or has worked as far as that can be told without a check.
 """
 
 from typing import Any, Final
@@ -12,8 +15,11 @@ from trimast.master.registry.jobs.attempts import BLAME, Attempt, Blame
 from trimast.master.registry.jobs.records import JobRecord, VersionRecord, size_of_history
 from trimast.master.registry.jobs.stored_sentences import UPDATE_STOPPED, without_update_stopped
 from trimast.master.registry.jobs.targets import runs_other_version
+from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.state import RegistryState
 from trimast.model.jobs.info import JobInfo
+from trimast.model.status_update import StatusUpdate
+from trimast.model.task_lifecycle import TaskState
 
 VERSIONS_MAX: Final = 10
 HISTORY_BYTES_MAX: Final = 1024 * 1024
@@ -57,14 +63,67 @@ def definition_of_attempt(job: JobRecord, attempt: int) -> JobInfo:
 
 def find_rollback_target(job: JobRecord) -> int | None:
     """Return the newest proven version before the current one, or None."""
-    proven = (version.number for version in history_of(job) if version.is_proven)
+    proven = {version.number for version in history_of(job) if version.is_proven}
+    if job.is_first_version_unproven:
+        proven.discard(1)
     return max((number for number in proven if number < job.version), default=None)
+
+
+def record_health(state: RegistryState, task: TaskRecord, update: StatusUpdate) -> None:
+    """Prove version 1 of a service if an update, which is not yet applied, shows that it works."""
+    job = state.jobs.records.get(task.instance_id.job)
+    if job is None or not job.is_first_version_unproven or task.fence < job.index:
+        return
+    if not _runs_first_version(state, job, task):
+        return
+    if task.info.health_check is not None:
+        is_healthy = bool(update.healthy)
+    else:
+        is_healthy = update.state is TaskState.FINISHED or _is_stable(state, job, task)
+    if is_healthy:
+        state.jobs.put(replace(job, is_first_version_unproven=False), state.at_ms)
+
+
+def _runs_first_version(state: RegistryState, job: JobRecord, task: TaskRecord) -> bool:
+    if job.newest_version == 1:
+        return True
+    instance = state.jobs.instance(job.info.name, task.instance_id.number)
+    if instance is None:
+        return False
+    attempt = task.instance_id.attempt
+    if instance.outgoing is not None and instance.outgoing.attempt == attempt:
+        return instance.outgoing.version == 1
+    return instance.attempt == attempt and instance.version == 1
+
+
+def _is_stable(state: RegistryState, job: JobRecord, task: TaskRecord) -> bool:
+    """Return whether a task has been running for `min_healthy_time`."""
+    if task.state is not TaskState.RUNNING:
+        return False
+    return state.clock_ms - task.running_since_ms >= job.info.policy.update.healthy_ms
+
+
+def _is_first_version_running(state: RegistryState, job: JobRecord) -> bool:
+    """Return whether version 1 has a task without a health check that is not in a crash loop."""
+    name = job.info.name
+    for number, instance in state.jobs.instances.get(name, {}).items():
+        if instance.version != 1 or not instance.is_running:
+            continue
+        task = state.task_of_instance(name, number)
+        if task.info.health_check is not None or task.state is not TaskState.RUNNING:
+            continue
+        if not instance.failures or _is_stable(state, job, task):
+            return True
+    return False
 
 
 def note_submission(state: RegistryState, job: JobRecord, info: JobInfo) -> JobRecord:
     """Return the job with an entry for its next version. Call this before the version changes."""
     if not state.has_rules_of_1_1:
         return job
+    # A task without a health check sends no update for as long as it works.
+    if job.is_first_version_unproven and _is_first_version_running(state, job):
+        job = replace(job, is_first_version_unproven=False)
     job = _change(job, job.version, info=job.info, replaced_at_ms=state.at_ms)
     history = [*job.history, VersionRecord(job.newest_version + 1, info, state.at_ms)]
     # A series of bad versions must not displace the last good one.

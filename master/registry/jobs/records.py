@@ -333,6 +333,8 @@ class JobRecord(Value):
         stored_hold_cause: See `hold_cause`. It is None before the rules of release 1.2.
         is_update_error_final: See `is_update_stopped`. It is None before these rules, too.
         item_bytes: The estimated memory of its items, once it was evicted from the list.
+        is_first_version_unproven: Whether no task of version 1 of a service is known to have been
+            healthy; see `history.py`. It is False for a submission before the rules of release 1.2.
     """
 
     info: JobInfo
@@ -378,6 +380,7 @@ class JobRecord(Value):
     stored_hold_cause: HoldCause | None = None
     is_update_error_final: bool | None = None
     item_bytes: int = 0
+    is_first_version_unproven: bool = False
 
     @property
     def submitted_clock_ms(self) -> ClusterMs:

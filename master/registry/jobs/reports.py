@@ -10,7 +10,7 @@ from trimast.master.registry.command import Commit
 from trimast.master.registry.jobs.attempts import Attempt, EndReason
 from trimast.master.registry.jobs.command import JobCommand, format_numbers, weight_of
 from trimast.master.registry.jobs.end_reasons import describe_attempt, explain_loss
-from trimast.master.registry.jobs.history import note_attempt
+from trimast.master.registry.jobs.history import note_attempt, record_health
 from trimast.master.registry.jobs.images import record_digest
 from trimast.master.registry.jobs.lifecycle import (
     NEVER_AGAIN,
@@ -68,6 +68,7 @@ class UpdateInstanceStatuses(JobCommand):
             if is_image_rejected:
                 update = replace(update, state=TaskState.FAILED, exit_code=None, message=TAG_MOVED)
             taken.append(update)
+            record_health(state, task, update)
             note_written(state, task, update.state)
             if update.state.is_terminal:
                 next_id = state.next_of.get(update.task_id)

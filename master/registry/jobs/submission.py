@@ -171,6 +171,7 @@ class SubmitJob(JobCommand):
             met=tuple(met),
             is_enrolled=commit.is_enrolled,
             request_id=self.request_id,
+            is_first_version_unproven=state.has_rules_of_1_2 and self.info.policy.is_service,
         )
         job = job.starting_at(choose_first_attempt(state, self.info))
         if name in state.jobs.running:

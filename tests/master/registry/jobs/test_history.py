@@ -1,5 +1,6 @@
 """The history of a service is bounded, and each version has its own failures."""
 
+import pytest
 from msgspec.structs import replace
 
 from tests.harness.leader.job_cluster import JobCluster, an_agent
@@ -29,10 +30,60 @@ def test_each_version_has_its_own_failures() -> None:
     assert find_rollback_target(job) == 1
 
 
+@pytest.mark.parametrize("cpus", [1, 1_000], ids=["crashes", "unschedulable"])
+def test_a_first_version_that_never_worked_is_no_rollback_target(cpus: int) -> None:
+    cluster = JobCluster()
+    cluster.connect("a1", an_agent())
+    cluster.deploy("bad", count=1, cpus=cpus)
+    cluster.settle(2_000, fails="bad")
+    for program, target in (("v2", None), ("v3", 2)):
+        cluster.deploy(program, count=1, update={"min_healthy_time": "1s"})
+        cluster.settle(8_000, fails="bad")
+        assert not cluster.job(WEB).is_updating
+        assert find_rollback_target(cluster.job(WEB)) == target
+
+
+@pytest.mark.parametrize(("was_healthy", "target"), [(False, None), (True, 1)])
+def test_a_health_check_proves_the_first_version(was_healthy: bool, target: int | None) -> None:
+    cluster = JobCluster()
+    agent_id = cluster.connect("a1", an_agent())
+    cluster.deploy("v1", count=1, health={"command": "x"}, update={"min_healthy_time": "1s"})
+    cluster.settle(2_000)
+    task = cluster.registry.task_of_instance(WEB, 0)
+    for is_healthy in (was_healthy, False):
+        cluster.report_from(agent_id, cluster.running_report(task, healthy=is_healthy))
+        cluster.settle(800)
+    cluster.deploy("v2", count=1)
+    assert find_rollback_target(cluster.job(WEB)) == target
+
+
+@pytest.mark.parametrize(("run_ms", "target"), [(800, None), (4_000, 1)])
+def test_a_long_run_proves_the_first_version(run_ms: int, target: int | None) -> None:
+    cluster = JobCluster()
+    cluster.connect("a1", an_agent())
+    cluster.deploy("v1", count=1, update={"min_healthy_time": "3s"})
+    cluster.settle(run_ms)
+    cluster.settle(200, fails="v1")
+    cluster.settle(2_500)
+    cluster.deploy("v2", count=1)
+    assert find_rollback_target(cluster.job(WEB)) == target
+
+
+def test_the_first_version_needs_no_proof_under_the_rules_of_1_1() -> None:
+    cluster = JobCluster()
+    cluster.registry.rules_version = 2
+    cluster.deploy("v1")
+    cluster.deploy("v2")
+    assert find_rollback_target(cluster.job(WEB)) == 1
+
+
 def test_the_history_is_bounded_and_keeps_the_last_good_version() -> None:
     cluster = JobCluster()
+    cluster.connect("a1", an_agent())
+    cluster.deploy("good", count=1)
+    cluster.settle(800)
     for number in range(2 * VERSIONS_MAX):
-        cluster.deploy(f"v{number}", count=0)
+        cluster.deploy(f"v{number}", count=1)
     job = cluster.job(WEB)
     assert len(job.history) == VERSIONS_MAX
     assert find_rollback_target(job) == 1
