@@ -42,12 +42,14 @@ class PreparedJob(NamedTuple):
         warnings: A line for each request in Slurm's terms that has no effect.
         output: The file that receives its stdout, or "".
         waits: Its script asks to wait for it.
+        unsent: The local files that the command names, but that its tasks will not find.
     """
 
     fields: dict[str, Any]
     warnings: list[str]
     output: str
     waits: bool = False
+    unsent: Sequence[str] = ()
 
 
 def prepare_job(
@@ -80,7 +82,8 @@ def prepare_job(
             is_sent = choose_for_command(job, is_local=is_local).script_position is not None
             if not is_sent:
                 job = with_script(job, is_local=is_local)
-        return PreparedJob(job, request.warnings, job.get("output", ""))
+        unsent = _list_unsent_arguments(job, is_local=is_local)
+        return PreparedJob(job, request.warnings, job.get("output", ""), unsent=unsent)
     batch = BatchJob(script, terms, fields, is_local=is_local)
     if script.is_for_sbatch and not is_interactive:
         batch.add_default_output()
@@ -96,19 +99,39 @@ def prepare_job(
     return PreparedJob(job, batch.warnings, batch.fields.get("output", ""), batch.waits)
 
 
-def _describe_unsent_files(script: Script, fields: Mapping[str, Any]) -> list[str]:
-    """Warn about files that a batch script names. Few scripts fail if one of their steps does."""
+def _select_unsent(words: Sequence[str], fields: Mapping[str, Any]) -> list[str]:
+    """Return the words that are relative paths of local files, unless the job may have them."""
     if any(fields.get(name) for name in ("cwd", "image", "uris")):
         return []
-    sent = [os.path.abspath(path) for path in (script.path, *fields.get("files", ()))]
-    words = split_shell_words("\n".join([script.text, *fields["command"]]))
-    unsent = [
+    sent = [os.path.abspath(path) for path in fields.get("files", ())]
+    return [
         word
         for word in dict.fromkeys(words)
         if os.path.isfile(word)
         and not os.path.isabs(word)
         and not any(map(Path(os.path.abspath(word)).is_relative_to, sent))
     ]
+
+
+def _list_unsent_arguments(fields: Mapping[str, Any], *, is_local: bool) -> list[str]:
+    """Return the unsent files among the arguments of a job. A project reports its own omissions."""
+    command = fields["command"] or []
+    unsent = _select_unsent(command[1:], fields)
+    if not unsent or inherits_environment(fields, is_local=is_local):
+        return []
+    sources = choose_for_command(fields, is_local=is_local)
+    if sources.project is not None:
+        return []
+    if sources.script_position is None:
+        return unsent
+    script = (sources.command or command)[sources.script_position]
+    return [path for path in unsent if path != script]
+
+
+def _describe_unsent_files(script: Script, fields: Mapping[str, Any]) -> list[str]:
+    """Warn about files that a batch script names. Few scripts fail if one of their steps does."""
+    words = split_shell_words("\n".join([script.text, *fields["command"]]))
+    unsent = _select_unsent(words, {**fields, "files": [script.path, *fields.get("files", ())]})
     if not unsent:
         return []
     remedy = "pass --project . to send this directory, or --cwd . if the agents share it"

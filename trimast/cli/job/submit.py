@@ -2,6 +2,7 @@
 
 import json
 import os
+import shlex
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
@@ -42,7 +43,7 @@ from trimast.jobs.environment import (
     stays_in_sandbox,
 )
 from trimast.jobs.environments.summary import Summary
-from trimast.jobs.environments.summary_text import describe_summary
+from trimast.jobs.environments.summary_text import describe_summary, join_names
 from trimast.model.jobs.arrays import parse_array
 from trimast.model.jobs.names import validate_job_name
 from trimast.model.strings import printable, printable_lines
@@ -210,6 +211,7 @@ def _prepare(
     _warn_about_slurm(job.warnings)
     for warning in describe_unused_parameters(fields):
         click.echo(f"trimast: warning: {printable(warning)}", err=True)
+    _note_unsent_files(job.unsent)
     _note_sandboxed_output({**job.fields, "output": job.output}, is_local=is_local)
     return job
 
@@ -217,6 +219,13 @@ def _prepare(
 def _warn_about_slurm(warnings: Sequence[str]) -> None:
     if warnings:
         click.echo(f"trimast: warning: {printable_lines(format_warning(warnings))}", err=True)
+
+
+def _note_unsent_files(paths: Sequence[str]) -> None:
+    if paths:
+        remedy = f"to send a file, pass --file {shlex.quote(paths[0])}"
+        note = f"not sent with the job: {join_names(paths)}; {remedy}"
+        click.echo(f"trimast: {printable(note)}", err=True)
 
 
 def _note_sandboxed_output(fields: Mapping[str, Any], *, is_local: bool) -> None:
