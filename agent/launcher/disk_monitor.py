@@ -35,6 +35,8 @@ class DiskMonitor:
 
     def subscribe(self, hello: Hello) -> tuple[ShortageReport, ...]:
         """Adopt the floors of a new agent, and return the marks that it has yet to learn."""
+        if not (self._floors.bytes and hello.free_bytes_min):
+            self._forget_readings()
         self._floors = Floors(hello.free_bytes_min, hello.free_inodes_min)
         self._file.write_floors(self._floors)
         return tuple(
@@ -82,6 +84,12 @@ class DiskMonitor:
         for launch in ended:
             if launch.shortage is not None and self._floors.bytes:
                 self._send(ShortageReport(launch.name, launch.shortage))
+
+    def _forget_readings(self) -> None:
+        """Keep a shortage or a trend from lasting for as long as the disk is not watched."""
+        self._current = None
+        self._file.remove_shortage()
+        self._sampler.forget_trend()
 
     def _mark_running(self, shortage: Shortage) -> None:
         for launch in self._journal.launches.values():

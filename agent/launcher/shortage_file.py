@@ -74,6 +74,9 @@ def watch_disk(directory: str) -> NoReturn:
     while True:
         floors = file.read_floors()
         if not floors.bytes:
+            # Both would be out of date when the readings resume.
+            sampler.forget_trend()
+            unwritten = None
             time.sleep(INTERVAL_MAX_S)
             continue
         shortage = sampler.sample(file.fileno(), floors) or unwritten

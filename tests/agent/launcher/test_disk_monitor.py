@@ -4,16 +4,20 @@ import math
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests.harness.faults.small_disks import needs_small_disks, small_disk
+from trimast.agent.launcher import disk_sampler, shortage_file
 from trimast.agent.launcher.disk_monitor import DiskMonitor
-from trimast.agent.launcher.disk_sampler import BYTES_PER_S_MAX, FreeSpace
+from trimast.agent.launcher.disk_sampler import BYTES_PER_S_MAX, Floors, FreeSpace
 from trimast.agent.launcher.journal import Journal
 from trimast.agent.launcher.launch import Launch
 from trimast.agent.launcher.messages import ClearShortage, Hello, ShortageReport
+from trimast.agent.launcher.shortage_file import ShortageFile, watch_disk
 from trimast.model.ids import JOBS, LaunchId, TaskId, TaskKey
 from trimast.model.units import MIB
 
@@ -109,3 +113,59 @@ def test_a_launcher_that_crashes_on_a_full_disk_leaves_its_marks(journal: Journa
     successor = DiskMonitor(journal, lambda _report: None)
     successor.check()
     assert successor.subscribe(ROOMY) == marks != ()
+
+
+def test_a_shortage_from_before_an_unwatched_period_marks_no_later_task(journal: Journal) -> None:
+    reports: list[ShortageReport] = []
+    monitor = DiskMonitor(journal, reports.append)
+    launch = journal.launches.pop(LAUNCH)
+    for hello in (FULL, Hello()):
+        monitor.subscribe(hello)
+        monitor.check()
+    journal.launches[LAUNCH] = launch
+    monitor.subscribe(ROOMY)
+    monitor.check()
+    assert reports == []
+
+
+def test_an_agent_without_a_reserve_can_clear_a_mark(journal: Journal) -> None:
+    monitor = DiskMonitor(journal, lambda _report: None)
+    monitor.subscribe(FULL)
+    monitor.check()
+    monitor.subscribe(Hello())
+    monitor.clear(ClearShortage(LAUNCH, math.inf))
+    assert journal.launches[LAUNCH].shortage is None
+
+
+@needs_small_disks
+def test_the_keeper_extends_no_trend_across_an_unwatched_period(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    file = ShortageFile(str(tmp_path))
+    data = tmp_path / "data"
+    now_s = 1.0
+
+    def act_between_readings() -> Iterator[float]:
+        data.write_bytes(bytes(MIB))
+        yield 2.0
+        file.write_floors(Floors(0, 0))
+        yield 3.0
+        data.unlink()
+        file.write_floors(Floors(1, 0))
+        yield 3600.0
+
+    times_s = act_between_readings()
+
+    def sleep(_duration_s: float) -> None:
+        nonlocal now_s
+        now_s = next(times_s)
+
+    clock = SimpleNamespace(sleep=sleep, monotonic=lambda: now_s, time=lambda: now_s)
+    monkeypatch.setattr(disk_sampler, "time", clock)
+    monkeypatch.setattr(shortage_file, "time", clock)
+    monkeypatch.setattr(shortage_file, "ShortageFile", lambda _directory: file)
+    with small_disk(tmp_path, 8), open(file.fileno(), "rb"):
+        file.write_floors(Floors(1, 0))
+        with pytest.raises(StopIteration):
+            watch_disk(str(tmp_path))
+        assert file.read_shortage() is None
