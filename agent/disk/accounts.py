@@ -168,12 +168,15 @@ class DiskAccounts:
         owners = [cache.owner for cache in self._sources.caches]
         self._kernel_counts = await asyncio.to_thread(_limit_uids, self._work_dir, owners, room)
 
-    async def find_deleted_file_writers(self, launches: Iterable[LaunchId]) -> set[LaunchId]:
-        """Return those of these launches that can write to a file which no directory shows."""
-        tasks = filter(None, (self._sources.state.tasks.get(launch.key) for launch in launches))
-        pids = {LaunchId(task.key, task.fence): task.pid for task in tasks if task.pid}
+    async def find_deleted_file_writers(self, since_s: Mapping[LaunchId, float]) -> set[LaunchId]:
+        """Return the launches that may have written to a deleted file since the given times."""
+        pids: dict[LaunchId, int] = {}
+        for launch in since_s:
+            task = self._sources.state.tasks.get(launch.key)
+            if task is not None and task.fence == launch.fence and task.pid:
+                pids[launch] = task.pid
         main_pids = await self._sources.find_main_pids(pids)
-        return await asyncio.to_thread(find_deleted_file_writers, main_pids, self._device)
+        return await asyncio.to_thread(find_deleted_file_writers, main_pids, self._device, since_s)
 
     def close(self) -> None:
         for task in self._in_progress.values():

@@ -34,13 +34,20 @@ def measure_deleted_files(main_pids: Mapping[LaunchId, int], device: int) -> dic
     return sizes
 
 
-def find_deleted_file_writers(main_pids: Mapping[LaunchId, int], device: int) -> set[LaunchId]:
-    """Return the tasks that have a deleted file on a device open for writing. This blocks."""
+def find_deleted_file_writers(
+    main_pids: Mapping[LaunchId, int], device: int, since_s: Mapping[LaunchId, float]
+) -> set[LaunchId]:
+    """Return the tasks that may have written to a deleted file on a device. This blocks.
+
+    Args:
+        since_s: For each task, the time of the wall clock before which writes do not count.
+    """
     return {
         launch
         for pid, launch in _find_processes(main_pids).items()
+        for link, info in _list_deleted(pid, device)
         # The mode of a link in /proc is the access mode of its descriptor.
-        if any(link.st_mode & stat.S_IWUSR for link, _info in _list_deleted(pid, device))
+        if link.st_mode & stat.S_IWUSR or info.st_mtime >= since_s[launch]
     }
 
 

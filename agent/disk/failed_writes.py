@@ -72,13 +72,13 @@ class FailedWrites:
         exposure = self._exposures.setdefault(launch, _Exposure())
         exposure.is_innocent = exposure.is_innocent or is_innocent
 
-    def list_undecided(self) -> list[LaunchId]:
-        """Return the launches that a search may yet find unharmed."""
-        return [
-            launch
+    def list_undecided(self) -> dict[LaunchId, float]:
+        """Return the earliest suspect file time of each launch that may yet be found unharmed."""
+        return {
+            launch: exposure.since_s - _TIMESTAMP_LAG_S
             for launch, exposure in self._exposures.items()
             if exposure.since_s is not None and not exposure.has_written
-        ]
+        }
 
     def assume_written(self, launch: LaunchId) -> None:
         """Decide against a launch whose search is due, since it has files that no search sees."""

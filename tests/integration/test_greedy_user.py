@@ -401,12 +401,13 @@ def test_a_burst_is_noticed_after_agent_and_launcher_have_crashed(scene: Scene) 
     assert scene.cluster.run("logs", name, user=MODEST).strip() == "whole"
 
 
-def test_a_failed_write_to_a_deleted_file_gives_no_short_result(scene: Scene) -> None:
+@pytest.mark.parametrize("close", ["true", "exec 3>&-"], ids=["open", "closed"])
+def test_a_failed_write_to_a_deleted_file_gives_no_short_result(scene: Scene, close: str) -> None:
     markers = scene.markers
     # The pauses let the agent tell the writes to the sandbox from those on the full disk.
     prepare = "exec 3> part 4< part; rm part; sleep 0.5"
     wait = f"touch {markers}/ready; {wait_for_marker(markers / 'full')}"
-    write = f"echo whole >&3; rm {markers}/ready; {wait_for_marker(markers / 'free')}"
+    write = f"echo whole >&3; {close}; rm {markers}/ready; {wait_for_marker(markers / 'free')}"
     name = scene.submit(MODEST, f"exec 2> /dev/null; {prepare}; {wait}; {write}; sleep 2; cat <&4")
     assert eventually((markers / "ready").exists)
     with pause_agent(scene), fill_disk(scene):
