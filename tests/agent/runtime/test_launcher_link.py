@@ -39,4 +39,4 @@ def test_an_incompatible_launcher_is_refused(tmp_path: Path, response: bytes, pr
         asyncio.run(connect())
     os.close(lock)
     assert received == {hello}
-    assert {path.name for path in tmp_path.iterdir()} <= {LOCK_NAME, SOCKET_NAME, "log"}
+    assert {path.name for path in tmp_path.iterdir()} <= {LOCK_NAME, SOCKET_NAME, "log", "shortage"}
