@@ -5,7 +5,6 @@ from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from functools import partial
 from typing import Final
 
 from trimast.agent.sandbox.fetcher.sandbox_tree import SandboxTree
@@ -100,7 +99,7 @@ class InputDownload:
             numbers = self._select_missing(range(len(wanted.attempts)))
             # A future for each instance of a large array would take too much memory.
             for first in range(0, len(numbers), _BATCH_SIZE):
-                self._copy_batch(pool, numbers[first : first + _BATCH_SIZE])
+                list(pool.map(self._copy_from_store, numbers[first : first + _BATCH_SIZE]))
             list(pool.map(self._copy_from_agent, wanted.sources))
         finally:
             pool.shutdown(cancel_futures=True)
@@ -115,16 +114,13 @@ class InputDownload:
     def _directory_of(self, number: int) -> str:
         return f"{INPUTS_DIRECTORY}/{self.wanted.job}/{number}"
 
-    def _copy_batch(self, pool: ThreadPoolExecutor, numbers: list[int]) -> None:
-        mount_error = validate_mounted(self.wanted.store, self.wanted.prefix)
-        list(pool.map(partial(self._copy_from_store, mount_error=mount_error), numbers))
-
-    def _copy_from_store(self, number: int, *, mount_error: str | None) -> None:
-        """Copy one instance. `mount_error` is the result of `validate_mounted` before its batch."""
+    def _copy_from_store(self, number: int) -> None:
         self.stop.check()
         wanted = self.wanted
         prefix = f"{wanted.prefix}/{number}/{wanted.attempts[number]}"
         size_bytes = 0
+        # The store may be unmounted during the batch, and be back just after the read has failed.
+        earlier_reason = validate_mounted(wanted.store, wanted.prefix)
         try:
             store = open_confined(wanted.store)
             for file in stream_manifest(store, prefix, self.tree.path):
@@ -133,7 +129,7 @@ class InputDownload:
             self.tree.directory(self._directory_of(number))
         except StoreError as observed:
             error = allow_for_cache(observed, wanted.store, prefix)
-            reason = mount_error or validate_mounted(wanted.store, wanted.prefix)
+            reason = earlier_reason or validate_mounted(wanted.store, wanted.prefix)
             if reason and not isinstance(error, NotVisibleYet):
                 raise Unavailable(f"{reason}, or {self._remedy}") from None
             if isinstance(error, ObjectLost):

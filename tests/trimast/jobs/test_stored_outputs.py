@@ -152,22 +152,6 @@ def test_an_input_is_not_lost_if_its_store_returns_just_after_the_read(
         InputDownload(wanted, tree, StopFlag(), 100, copied={0: 0}).run()
 
 
-def test_an_input_checks_the_mount_once_for_a_batch(
-    served: ServedCluster, stored: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    served.core.submit(name="sum", input_from=["job"])
-    [wanted] = served.core.started[-1].inputs
-    checked: list[str] = []
-    monkeypatch.setattr(
-        "trimast.agent.results.inputs.validate_mounted", lambda store, _: checked.append(store)
-    )
-    with closing(SandboxTree(tmp_path, None)) as tree:
-        download = InputDownload(wanted, tree, StopFlag(), 100)
-        download.run()
-    assert sorted(download.copied) == [0, 1]
-    assert checked == [wanted.store]
-
-
 def test_the_default_store_applies_unless_a_job_opts_out() -> None:
     def store_of(**fields: object) -> tuple[str, bool]:
         job = job_from_fields({"command": "true", **fields}, "s3://default")
