@@ -12,7 +12,11 @@ from google.protobuf.message import DecodeError, Message
 
 from tests.harness.master.applied_log import FakeAppliedLog
 from trimast.agent.core.records import records_from_bytes
-from trimast.agent.launcher.journal_format import JournalDamagedError, read_frames
+from trimast.agent.launcher.journal_format import (
+    JournalDamagedError,
+    JournalVersionError,
+    read_frames,
+)
 from trimast.agent.launcher.json_codec import DecodeError as AgentDecodeError
 from trimast.master.api.jobs.parser import parse_job
 from trimast.master.api.log_routes import select_lines
@@ -161,7 +165,7 @@ def registry_command(data: bytes) -> None:
 
 
 def agent_journal(data: bytes) -> None:
-    with contextlib.suppress(JournalDamagedError):
+    with contextlib.suppress(JournalDamagedError, JournalVersionError):
         payloads, end = read_frames(data)
         assert end <= len(data)
         for payload in payloads:
