@@ -18,8 +18,23 @@ from typing import Final
 
 ROOT: Final = Path(__file__).parent.parent
 KERNEL: Final = Path(sys.prefix, "kernel")
-TESTS: Final = ("tests/agent/launcher", "--tier=rest", "-m", "not cgroups_v1")
-MODULES: Final = ("virtio_pci", "9pnet_virtio", "9p", "overlay")
+TESTS: Final = (
+    "tests/agent/launcher",
+    "tests/with_quotas.py",
+    "--tier=rest",
+    "-m",
+    "not cgroups_v1",
+)
+MODULES: Final = (
+    "virtio_pci",
+    "9pnet_virtio",
+    "9p",
+    "overlay",
+    "loop",
+    "crc32c_generic",
+    "ext4",
+    "quota_v2",
+)
 QEMU: Final = "qemu-system-x86_64"
 _RESULT: Final = "exit code of the tests:"
 _INIT: Final = """#!/bin/busybox sh

@@ -9,15 +9,10 @@ from pathlib import Path
 from typing import Final
 
 from trimast.agent.sandbox.contents import Size
+from trimast.process.disk_quotas import read_quota, set_quota
 from trimast.process.system_calls import quotactl_fd
 from trimast.process.user_paths import open_directory
 
-GET_USER_QUOTA: Final = 0x800007 << 8
-SET_USER_QUOTA: Final = 0x800008 << 8
-DQBLK: Final = struct.Struct("=8QI4x")
-"""The hard limit, soft limit and use of space, the same of inodes, two times, and flags."""
-_QIF_LIMITS: Final = 1 | 4
-_LIMIT_BLOCK_BYTES: Final = 1024
 _GET_QUOTA_STATE: Final = 0x5805 << 8
 _QUOTA_STATE: Final = struct.Struct("=2xH76x")
 """The flags in `struct fs_quota_stat`, which all file systems with quotas report."""
@@ -45,14 +40,10 @@ def limit_growth(directory: Path, uid: int, room: Size) -> Size:
     """
     disk = open_directory(directory)
     try:
-        quota = DQBLK.unpack(quotactl_fd(disk, GET_USER_QUOTA, uid, bytes(DQBLK.size)))
-        used = Size(bytes=quota[2], files=quota[5])
+        quota = read_quota(disk, uid)
+        used = Size(quota.used_bytes, quota.used_inodes)
         limit = used.plus(room)
-        # To the kernel, 0 means no limit.
-        blocks_max = max(1, limit.bytes // _LIMIT_BLOCK_BYTES)
-        files_max = max(1, limit.files)
-        limits = (blocks_max, 0, 0, files_max, 0, 0, 0, 0, _QIF_LIMITS)
-        quotactl_fd(disk, SET_USER_QUOTA, uid, DQBLK.pack(*limits))
+        set_quota(disk, uid, bytes_max=limit.bytes, inodes_max=limit.files)
     finally:
         os.close(disk)
     return used

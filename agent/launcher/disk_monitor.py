@@ -4,6 +4,7 @@ The launcher does this because it also runs while the agent is busy or down. Wha
 mark is decided in `agent/disk/failed_writes.py`.
 """
 
+import os
 import time
 from collections.abc import Callable
 
@@ -11,6 +12,7 @@ from trimast.agent.launcher.disk_sampler import DiskSampler, Floors
 from trimast.agent.launcher.journal import Journal, records_of
 from trimast.agent.launcher.launch import Launch
 from trimast.agent.launcher.messages import ClearShortage, Hello, Shortage, ShortageReport
+from trimast.agent.launcher.quota_monitor import QuotaMonitor
 from trimast.agent.launcher.shortage_file import ShortageFile, adds_to
 
 
@@ -21,12 +23,15 @@ class DiskMonitor:
         self._journal = journal
         self._send = send
         self._sampler = DiskSampler()
+        self._quotas = QuotaMonitor(map(_find_owner, self._list_running()))
         self._file = ShortageFile(journal.directory)
         self._floors = self._file.read_floors()
         self._current: Shortage | None = None
         """The shortage at the last reading, if any."""
         self._recovered_s = 0.0
         """When the last shortage ended, on the wall clock."""
+        self._at_quota_s: dict[int, float] = {}
+        """The same for the quota of each uid."""
 
     @property
     def due_s(self) -> float | None:
@@ -49,19 +54,8 @@ class DiskMonitor:
         """Read the free space. Call this when it is due, and before starts and exits."""
         if not self._floors.bytes:
             return
-        previous = self._current
-        self._current = self._sampler.sample(self._journal.fileno(), self._floors)
-        if self._current is not None:
-            self._file.add_shortage(self._current)
-        shortage = self._file.read_shortage() or self._current or previous
-        if shortage is None:
-            return
-        self._mark_running(shortage)
-        if self._current is None:
-            self._record_marks()
-            self._file.remove_shortage()
-            self._file.write_floors(self._floors)  # There may have been no room for the file.
-            self._recovered_s = time.time()
+        self._check_disk()
+        self._check_quotas()
 
     def pause(self) -> None:
         """Note that no task runs. No reading follows, and the last writer's rate is over."""
@@ -72,7 +66,8 @@ class DiskMonitor:
         launch = self._journal.launches.get(order.launch)
         if launch is None or launch.shortage is None or not launch.is_live:
             return
-        is_outdated = self._current is not None or self._recovered_s > order.searched_s
+        recovered_s = max(self._recovered_s, self._at_quota_s.get(_find_owner(launch), 0.0))
+        is_outdated = self._current is not None or recovered_s > order.searched_s
         if is_outdated or launch.shortage.lacks_inodes:
             self._send(ShortageReport(launch.name, launch.shortage))
             return
@@ -85,20 +80,66 @@ class DiskMonitor:
             if launch.shortage is not None and self._floors.bytes:
                 self._send(ShortageReport(launch.name, launch.shortage))
 
+    def close(self) -> None:
+        self._quotas.close()
+
+    def _check_disk(self) -> None:
+        previous = self._current
+        self._current = self._sampler.sample(self._journal.fileno(), self._floors)
+        if self._current is not None:
+            self._file.add_shortage(self._current)
+        shortage = self._file.read_shortage() or self._current or previous
+        if shortage is None:
+            return
+        for launch in self._list_running():
+            self._mark(launch, shortage)
+        if self._current is None:
+            self._record_marks()
+            self._file.remove_shortage()
+            self._file.write_floors(self._floors)  # There may have been no room for the file.
+            self._recovered_s = time.time()
+
+    def _check_quotas(self) -> None:
+        shortages = self._quotas.sample(self._journal.fileno(), self._floors)
+        if not shortages:
+            return
+        self._at_quota_s |= dict.fromkeys(shortages, time.time())
+        for launch in self._list_running():
+            shortage = shortages.get(_find_owner(launch))
+            if shortage is None:
+                continue
+            is_new = self._mark(launch, shortage)
+            if is_new and self._current is None:
+                self._journal.append(records_of(launch))
+
     def _forget_readings(self) -> None:
         """Keep a shortage or a trend from lasting for as long as the disk is not watched."""
         self._current = None
         self._file.remove_shortage()
         self._sampler.forget_trend()
 
-    def _mark_running(self, shortage: Shortage) -> None:
-        for launch in self._journal.launches.values():
-            if launch.is_live and launch.is_of_job and adds_to(shortage, launch.shortage):
-                launch.shortage = shortage
-                self._send(ShortageReport(launch.name, launch.shortage))
+    def _list_running(self) -> list[Launch]:
+        launches = self._journal.launches.values()
+        return [launch for launch in launches if launch.is_live and launch.is_of_job]
+
+    def _mark(self, launch: Launch, shortage: Shortage) -> bool:
+        """Mark a launch, and return whether that has changed its mark."""
+        if not adds_to(shortage, launch.shortage):
+            return False
+        launch.shortage = shortage
+        self._send(ShortageReport(launch.name, shortage))
+        return True
 
     def _record_marks(self) -> None:
         """Record the marks once there is room. The journal's reserved space is for exits."""
         for launch in self._journal.launches.values():
             if launch.is_live and launch.shortage is not None:
                 self._journal.append(records_of(launch))
+
+
+def _find_owner(launch: Launch) -> int:
+    """Return the uid whose quota a task uses. Without a sandbox, that is the launcher's own."""
+    try:
+        return os.stat(launch.directory).st_uid
+    except OSError:
+        return os.geteuid()

@@ -96,6 +96,7 @@ class Launcher:
         self._send_due(math.inf)
         self._flush()
         self._cgroups.close()
+        self._disk.close()
         if self._agent is not None:
             self._agent.close()
 

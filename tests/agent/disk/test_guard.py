@@ -17,7 +17,6 @@ from tests.harness.agent.sandbox_files import make_deep
 from trimast.agent.core.events import AgentEvent, ContainerExited, DiskExceeded, ProcessExited
 from trimast.agent.disk import accounts, failed_writes, guard, kernel_quotas
 from trimast.agent.disk.failed_writes import FailedWrites
-from trimast.agent.disk.kernel_quotas import DQBLK, SET_USER_QUOTA
 from trimast.agent.environments.caches import UserCaches
 from trimast.agent.sandbox.contents import Size
 from trimast.agent.sandbox.disk_usage import DiskLimits
@@ -25,6 +24,8 @@ from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.agent.sandbox.volumes import Volumes
 from trimast.model.ids import JOBS, LaunchId, TaskId, TaskKey
 from trimast.model.units import MIB
+from trimast.process import disk_quotas
+from trimast.process.disk_quotas import DQBLK, SET_USER_QUOTA
 
 LAUNCH = LaunchId(KEY, 7)
 
@@ -135,7 +136,7 @@ def test_a_quota_is_the_present_use_plus_the_room(
         requests[command] = DQBLK.unpack(data)
         return DQBLK.pack(0, 0, MIB, 0, 0, 7, 0, 0, 0)
 
-    monkeypatch.setattr(kernel_quotas, "quotactl_fd", quotactl_fd)
+    monkeypatch.setattr(disk_quotas, "quotactl_fd", quotactl_fd)
     assert kernel_quotas.limit_growth(tmp_path, 70_000, Size(MIB, 3)) == Size(MIB, 7)
     assert requests[SET_USER_QUOTA] == (2048, 0, 0, 10, 0, 0, 0, 0, 5)
 

@@ -1,8 +1,8 @@
 """No burst of writes fills the disk unnoticed, and the marks outlive agent and launcher."""
 
 import math
-from collections.abc import Iterator
-from contextlib import closing
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -61,6 +61,15 @@ def test_readings_follow_a_reservation_to_its_end(rate: int, duration_s: float) 
     assert now_s < end_s + 0.002
 
 
+OpenMonitor = Callable[[Journal, Callable[[ShortageReport], None]], DiskMonitor]
+
+
+@pytest.fixture
+def open_monitor() -> Iterator[OpenMonitor]:
+    with ExitStack() as stack:
+        yield lambda journal, send: stack.enter_context(closing(DiskMonitor(journal, send)))
+
+
 @pytest.fixture
 def journal(tmp_path: Path) -> Iterator[Journal]:
     with closing(Journal(str(tmp_path))) as opened:
@@ -70,10 +79,10 @@ def journal(tmp_path: Path) -> Iterator[Journal]:
 
 @pytest.mark.parametrize(("searched_s", "stays"), [(0.0, True), (math.inf, False)])
 def test_only_a_search_after_the_shortage_clears_it_for_later_launchers(
-    journal: Journal, searched_s: float, stays: bool
+    journal: Journal, open_monitor: OpenMonitor, searched_s: float, stays: bool
 ) -> None:
     reports: list[ShortageReport] = []
-    monitor = DiskMonitor(journal, reports.append)
+    monitor = open_monitor(journal, reports.append)
     for hello in (FULL, ROOMY):
         monitor.subscribe(hello)
         monitor.check()
@@ -81,12 +90,14 @@ def test_only_a_search_after_the_shortage_clears_it_for_later_launchers(
     monitor.clear(ClearShortage(LAUNCH, searched_s))
     assert bool(reports) == stays
     with closing(Journal(journal.directory)) as reopened:
-        assert DiskMonitor(reopened, reports.append).subscribe(ROOMY) == tuple(reports)
+        assert open_monitor(reopened, reports.append).subscribe(ROOMY) == tuple(reports)
 
 
-def test_an_agent_of_an_earlier_release_gets_no_report(journal: Journal) -> None:
+def test_an_agent_of_an_earlier_release_gets_no_report(
+    journal: Journal, open_monitor: OpenMonitor
+) -> None:
     reports: list[ShortageReport] = []
-    monitor = DiskMonitor(journal, reports.append)
+    monitor = open_monitor(journal, reports.append)
     monitor.subscribe(FULL)
     monitor.check()
     reports.clear()
@@ -104,20 +115,24 @@ def test_a_burst_is_noticed_if_its_task_exits_before_the_next_reading() -> None:
     assert space.update(100 * MIB, 1.0029)
 
 
-def test_a_launcher_that_crashes_on_a_full_disk_leaves_its_marks(journal: Journal) -> None:
-    crashed = DiskMonitor(journal, lambda _report: None)
+def test_a_launcher_that_crashes_on_a_full_disk_leaves_its_marks(
+    journal: Journal, open_monitor: OpenMonitor
+) -> None:
+    crashed = open_monitor(journal, lambda _report: None)
     crashed.subscribe(FULL)
     crashed.check()
     marks = crashed.subscribe(ROOMY)
     journal.launches[LAUNCH] = Launch(LAUNCH, pid=1)
-    successor = DiskMonitor(journal, lambda _report: None)
+    successor = open_monitor(journal, lambda _report: None)
     successor.check()
     assert successor.subscribe(ROOMY) == marks != ()
 
 
-def test_a_shortage_from_before_an_unwatched_period_marks_no_later_task(journal: Journal) -> None:
+def test_a_shortage_from_before_an_unwatched_period_marks_no_later_task(
+    journal: Journal, open_monitor: OpenMonitor
+) -> None:
     reports: list[ShortageReport] = []
-    monitor = DiskMonitor(journal, reports.append)
+    monitor = open_monitor(journal, reports.append)
     launch = journal.launches.pop(LAUNCH)
     for hello in (FULL, Hello()):
         monitor.subscribe(hello)
@@ -128,8 +143,10 @@ def test_a_shortage_from_before_an_unwatched_period_marks_no_later_task(journal:
     assert reports == []
 
 
-def test_an_agent_without_a_reserve_can_clear_a_mark(journal: Journal) -> None:
-    monitor = DiskMonitor(journal, lambda _report: None)
+def test_an_agent_without_a_reserve_can_clear_a_mark(
+    journal: Journal, open_monitor: OpenMonitor
+) -> None:
+    monitor = open_monitor(journal, lambda _report: None)
     monitor.subscribe(FULL)
     monitor.check()
     monitor.subscribe(Hello())

@@ -55,7 +55,7 @@ def report_fields(report: messages.Report) -> Plain:
     kind, *values = json.loads(encode(report))
     plain = {"type": kind, **dict(zip(report.__struct_fields__, values, strict=True))}
     match report:
-        case messages.TaskReport():
+        case messages.TaskReport() | messages.ShortageReport():
             plain["launch"] = report.launch.key.task_id
         case messages.TaskList():
             plain["live"] = [launch.key.task_id for launch in report.live]
@@ -119,7 +119,7 @@ class Rig:
         assert process.stdout is not None
         return len(process.stdout.read(1))
 
-    def connect(self) -> Plain:
+    def connect(self, *, free_bytes_min: int = 0) -> Plain:
         """Connect to the launcher, and return its greeting."""
         if self.connection is not None:
             self.connection.close()
@@ -131,7 +131,7 @@ class Rig:
         os.close(directory)
         self.reader = FrameReader(REPORTS)
         self.told = []
-        self.say(type="Hello", version=1)
+        self.say(type="Hello", version=1, free_bytes_min=free_bytes_min)
         greeting = self.next()
         self.has_cgroups = greeting["isolation"] != PROCESS
         self.launcher = greeting["pid"]
