@@ -48,6 +48,7 @@ MAY_IMPORT = {
     "agent/core": _MODEL | {"trimast.agent.core", *_LAUNCHER_VALUES},
     "agent/launcher": {
         "trimast.agent.launcher",
+        "trimast.process.disk_quotas",
         "trimast.process.durable_files",
         "trimast.process.mounts",
         "trimast.process.system_calls",
