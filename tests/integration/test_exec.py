@@ -37,7 +37,7 @@ def test_a_command_runs_in_a_task(cluster: ClusterFile) -> None:
     async def story() -> None:
         launches = Launches()
         to = ("--master", cluster.masters[0].http)
-        async with asyncio.timeout(90), SchedulerDriver(launches, "exec", to[1]):
+        async with asyncio.timeout(90), SchedulerDriver(launches, "exec", cluster.master_addresses):
             await launches.run("t", "echo here > mark; exec sleep 600")
             while (await launches.updates.get()).state is not TaskState.RUNNING:
                 pass
