@@ -39,7 +39,7 @@ world.destroy_process_group()
 
 pytestmark = [
     pytest.mark.long,
-    pytest.mark.timeout(300),
+    pytest.mark.timeout(900),
     pytest.mark.skipif(not shutil.which("torchrun", path=TOOLS), reason="needs make test-torch"),
 ]
 
@@ -62,7 +62,8 @@ def test_four_processes_finish_though_one_of_their_two_machines_dies(
         masters=cluster.master_addresses,
     )
     halfway = [tmp_path / f"halfway-{rank}" for rank in range(4)]
-    assert eventually(lambda: all(link.exists() for link in halfway), retry_on=(OSError,))
+    # Eight processes import PyTorch first, which takes minutes on a busy machine.
+    assert eventually(lambda: all(link.exists() for link in halfway), 300, retry_on=(OSError,))
     assert {link.readlink().relative_to(cluster.directory).parts[0] for link in halfway} == {
         "a1",
         "a2",
