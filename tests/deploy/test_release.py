@@ -70,5 +70,6 @@ def test_the_package_survives_a_failover_and_leaves_nothing_behind(
         *("podman", "run", "--rm", "--init", "--network=none"),
         *(f"--volume={dist}:/dist:ro", f"--volume={script}:/install.sh:ro", "--rootfs", root),
         *("sh", "/install.sh", install),
+        timeout_s=400,
     )
     assert left == ""
