@@ -41,6 +41,7 @@ def test_an_unsent_file_gets_a_hint(
         ("--project . -- cat fit.py", False),
         ("--cwd . -- python3 fit.py", False),
         ("--image python -- python3 fit.py", False),
+        ("--name web --image python", False),
     ],
 )
 def test_a_file_that_the_job_may_have_gets_no_hint(

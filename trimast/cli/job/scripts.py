@@ -115,7 +115,7 @@ def _select_unsent(words: Sequence[str], fields: Mapping[str, Any]) -> list[str]
 
 def _list_unsent_arguments(fields: Mapping[str, Any], *, is_local: bool) -> list[str]:
     """Return the unsent files among the arguments of a job. A project reports its own omissions."""
-    command = fields["command"] or []
+    command = fields.get("command") or []
     unsent = _select_unsent(command[1:], fields)
     if not unsent or inherits_environment(fields, is_local=is_local):
         return []
