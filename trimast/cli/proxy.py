@@ -3,8 +3,10 @@
 import asyncio
 import json
 import socket
+import time
 import uuid
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any, Final, NoReturn
@@ -18,13 +20,14 @@ from trimast.cli.cluster.masters import master_rows
 from trimast.cli.cluster.reports import find_required_balancer
 from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, LeaderMissing, cli_errors, run_async
+from trimast.cli.output import Row
 from trimast.mesos.proxy.driver_api import DriverApi, serve_zookeeper
 from trimast.mesos.proxy.liveness import MasterUnresponsive, await_while_responsive
 from trimast.mesos.proxy.v1_api import V1Api
 from trimast.mesos.zookeeper.server import ZooKeeperServer
 from trimast.model.addresses import address_in, is_loopback, is_wildcard, join_host_port, local_host
 from trimast.model.units import format_duration
-from trimast.net.errors import DO_NOT_FORWARD, REQUEST_ID_HEADER, CannotListen, NotFound
+from trimast.net.errors import DO_NOT_FORWARD, REQUEST_ID_HEADER, CannotListen, NoLeader, NotFound
 from trimast.net.http_guard import restrict_to_local_users
 from trimast.net.http_peer import HttpPeer
 from trimast.net.http_server import HttpServer, is_client_connected, json_error, new_application
@@ -37,6 +40,7 @@ LOOPBACK: Final = "127.0.0.1"
 PORT_DEFAULT: Final = 5080
 CONNECT_TIMEOUT_S: Final = 2.0
 REFRESH_INTERVAL_S: Final = 60.0
+RETRY_S: Final = 0.2
 IDLE_MAX_S: Final = 366 * 86_400.0
 """The idle timeout, which is long because libmesos drivers must never lose their connection."""
 POLICY: Final = "Content-Security-Policy"
@@ -168,10 +172,20 @@ async def _serve(
 
 async def _addresses(masters: Masters) -> list[str]:
     """Return the HTTP addresses of the masters. Raises Failed if there are none."""
-    known = [row["http"] for row in await asyncio.to_thread(master_rows, masters) if row["http"]]
+    known = [row["http"] for row in await _wait_for_rows(masters) if row["http"]]
     if not known:
         raise LeaderMissing(f"no master is reachable at {', '.join(masters.addresses)}")
     return known
+
+
+async def _wait_for_rows(masters: Masters) -> list[Row]:
+    """Describe the masters. New ones refuse all users until their first election."""
+    deadline_s = time.monotonic() + masters.timeout_s
+    while time.monotonic() < deadline_s:
+        with suppress(NoLeader):
+            return await asyncio.to_thread(master_rows, masters)
+        await asyncio.sleep(RETRY_S)
+    return await asyncio.to_thread(master_rows, masters)
 
 
 def _is_ipv4(host: str) -> bool:
@@ -185,7 +199,11 @@ async def refresh_addresses(masters: Masters, known: list[str]) -> NoReturn:
     """
     while True:
         await asyncio.sleep(REFRESH_INTERVAL_S)
-        members = [row for row in await asyncio.to_thread(master_rows, masters) if row["http"]]
+        try:
+            rows = await asyncio.to_thread(master_rows, masters)
+        except NoLeader:  # The masters may be waiting for a restore.
+            continue
+        members = [row for row in rows if row["http"]]
         if any(row["state"] != "unreachable" for row in members):
             known[:] = [row["http"] for row in members]
             masters = replace(masters, addresses=tuple(row["http"] for row in members))

@@ -4,6 +4,7 @@ import asyncio
 import json
 import socket
 from pathlib import Path
+from unittest.mock import Mock
 
 import aiohttp
 import pytest
@@ -16,7 +17,7 @@ from trimast.cli.connection import Masters
 from trimast.cli.proxy import Forwarder, open_web
 from trimast.local.cluster_file import plan_cluster, save
 from trimast.mesos.proxy import liveness
-from trimast.net.errors import REQUEST_ID_HEADER
+from trimast.net.errors import REQUEST_ID_HEADER, NoLeader
 from trimast.net.http_server import HttpServer, new_application
 
 
@@ -191,6 +192,19 @@ def test_masters_that_were_replaced_are_known(monkeypatch: pytest.MonkeyPatch) -
         asyncio.run(subject.refresh_addresses(Masters(("a:1",), 1.0), known))
     assert known == ["b:2"]
     assert asked == [("a:1",), ("b:2",), ("b:2",)]
+
+
+def test_masters_without_access_rules_do_not_stop_the_proxy(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    refusal = NoLeader("no access rules yet")
+    rows = [{"state": "leading", "grpc": "a:1", "http": "a:2"}]
+    responses = [refusal, rows, refusal, EOFError()]
+    monkeypatch.setattr(subject, "REFRESH_INTERVAL_S", 0)
+    monkeypatch.setattr(subject, "master_rows", Mock(side_effect=responses))
+    monkeypatch.setattr(subject, "set_up_logs", Mock())
+    with pytest.raises(EOFError):
+        asyncio.run(subject._serve(Masters(("a:1",), 60.0), "127.0.0.1", 0))
 
 
 @pytest.mark.parametrize("host", ["0.0.0.0", "::1", "proxy.example"])
