@@ -19,6 +19,7 @@ RESPONSE_TIMEOUT_S: Final = 20.0
 STREAM_S: Final = 0.2
 """How long streams are read."""
 TEXT_BYTES_MAX: Final = 1_000
+_AGENT_STREAM: Final = "/trimast.v1.AgentLink/Connect"
 _LATE: Final = "no answer"
 _DISCONNECTED: Final = "disconnected"
 _OWN_ERROR: Final = "Internal error from Core"
@@ -120,8 +121,15 @@ class Sender:
 async def _exchange(channel: Any, request: GrpcRequest) -> None:
     if request.sends_stream:
         call = channel.stream_stream(request.method)(timeout=RESPONSE_TIMEOUT_S)
-        for message in request.messages:
-            await call.write(message)
+        # A follower reads nothing after an agent's hello, so flow control may block the rest.
+        is_parked = request.to is Port.FOLLOWER and request.method == _AGENT_STREAM
+        try:
+            async with asyncio.timeout(STREAM_S if is_parked else None):
+                for message in request.messages:
+                    await call.write(message)
+        except TimeoutError:
+            call.cancel()
+            return
     else:
         method = channel.unary_stream(request.method)
         call = method(request.messages[0], timeout=RESPONSE_TIMEOUT_S)
