@@ -82,6 +82,7 @@ class DiskMonitor:
 
     def close(self) -> None:
         self._quotas.close()
+        self._file.close()
 
     def _check_disk(self) -> None:
         previous = self._current

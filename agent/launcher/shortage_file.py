@@ -50,6 +50,11 @@ class ShortageFile:
     def remove_shortage(self) -> None:
         self._write(_FLOORS.size, bytes(_SHORTAGE.size))
 
+    def close(self) -> None:
+        if self._file is not None:
+            os.close(self._file)
+            self._file = None
+
     def _read(self, offset: int, size: int) -> bytes:
         try:
             return os.pread(self.fileno(), size, offset).ljust(size, b"\0")
