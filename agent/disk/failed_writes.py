@@ -6,7 +6,7 @@ See docs/decisions/0144-who-pays-for-a-full-disk.md.
 import asyncio
 import time
 from collections import deque
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -35,19 +35,32 @@ class _Exposure:
 
     Attributes:
         since_s: When the disk last had room before, or None if no search of its sandbox is due.
+        report_count: How often a shortage was reported. It shows one that came during a search.
         is_innocent: Whether another user has filled the disk, or None if that is unknown.
     """
 
     since_s: float | None = None
+    report_count: int = 0
     has_written: bool = False
     is_innocent: bool | None = None
 
 
 class FailedWrites:
-    """The launches of jobs whose writes may have failed. A framework judges its tasks by itself."""
+    """The launches of jobs whose writes may have failed. A framework judges its tasks by itself.
 
-    def __init__(self, list_writable: Callable[[LaunchId], Awaitable[list[Path]]]) -> None:
+    Args:
+        list_writable: Returns the directories in which a launch can write.
+        find_deleted_file_writers: Returns the launches that may have written to a deleted file
+            since the given times of the wall clock.
+    """
+
+    def __init__(
+        self,
+        list_writable: Callable[[LaunchId], Awaitable[list[Path]]],
+        find_deleted_file_writers: Callable[[Mapping[LaunchId, float]], Awaitable[set[LaunchId]]],
+    ) -> None:
         self._list_writable = list_writable
+        self._find_deleted_file_writers = find_deleted_file_writers
         self._unexplained = deque[tuple[JobName, int]](maxlen=_REMEMBERED_ATTEMPTS_MAX)
         """The instance of each attempt that was excused although nobody could be blamed."""
         self._exposures: dict[LaunchId, _Exposure] = {}
@@ -63,6 +76,7 @@ class FailedWrites:
             is_traceable: Whether a failed write would show in the times of the sandbox's files.
         """
         exposure = self._exposures.setdefault(launch, _Exposure())
+        exposure.report_count += 1
         exposure.has_written |= not is_traceable
         if exposure.since_s is None or since_s < exposure.since_s:
             exposure.since_s = since_s
@@ -72,29 +86,30 @@ class FailedWrites:
         exposure = self._exposures.setdefault(launch, _Exposure())
         exposure.is_innocent = exposure.is_innocent or is_innocent
 
-    def list_undecided(self) -> dict[LaunchId, float]:
-        """Return the earliest suspect file time of each launch that may yet be found unharmed."""
-        return {
-            launch: exposure.since_s - _TIMESTAMP_LAG_S
-            for launch, exposure in self._exposures.items()
-            if exposure.since_s is not None and not exposure.has_written
-        }
-
     def assume_written(self, launch: LaunchId) -> None:
         """Decide against a launch whose search is due, since it has files that no search sees."""
         exposure = self._exposures.get(launch)
         if exposure is not None and exposure.since_s is not None:
             exposure.has_written = True
 
+    async def check_deleted_files(self) -> None:
+        """Look for writes to deleted files, which leave no trace once they are closed."""
+        if undecided := self._list_undecided():
+            for launch in await self._find_deleted_file_writers(undecided):
+                self.assume_written(launch)
+
     async def find_unharmed(self) -> list[ClearShortage]:
         """Search the sandboxes as soon as the disk has room, since later writes are harmless."""
+        searched_s = time.time()
+        counts = {launch: self._exposures[launch].report_count for launch in self._list_undecided()}
+        await self.check_deleted_files()
         orders = []
-        for launch, exposure in list(self._exposures.items()):
-            if exposure.since_s is None:
-                continue
-            searched_s = time.time()
+        for launch, report_count in counts.items():
+            exposure = self._exposures[launch]
             await self._search(launch, exposure)
-            if not exposure.has_written:
+            # A shortage that was reported meanwhile needs a whole search of its own.
+            if not exposure.has_written and exposure.report_count == report_count:
+                exposure.since_s = None
                 orders.append(ClearShortage(launch, searched_s))
         return orders
 
@@ -117,6 +132,14 @@ class FailedWrites:
             return replace(event, may_have_partial_files=has_written)
         return event
 
+    def _list_undecided(self) -> dict[LaunchId, float]:
+        """Return the earliest suspect file time of each launch that may yet be found unharmed."""
+        return {
+            launch: exposure.since_s - _TIMESTAMP_LAG_S
+            for launch, exposure in self._exposures.items()
+            if exposure.since_s is not None and not exposure.has_written
+        }
+
     def _excuse(self, launch: LaunchId, exposure: _Exposure) -> bool:
         """Return whether an attempt is repeated for free, and count it if nobody is to blame."""
         if exposure.is_innocent is not None:
@@ -132,7 +155,6 @@ class FailedWrites:
     async def _search(self, launch: LaunchId, exposure: _Exposure) -> None:
         roots = await self._list_writable(launch)
         since_s = exposure.since_s
-        exposure.since_s = None
         if since_s is None or exposure.has_written:
             return
         for root in roots:

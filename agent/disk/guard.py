@@ -96,7 +96,9 @@ class DiskGuard:
         self._is_stopping = False
         self._held_events: list[ev.AgentEvent] = []
         self._cleanup_reasons: dict[LaunchId, str] = {}
-        self._failed_writes = FailedWrites(self._list_writable)
+        self._failed_writes = FailedWrites(
+            self._list_writable, self._accounts.find_deleted_file_writers
+        )
         self._launcher: LauncherLink | None = None
         self._floor = Size()
         self._had_room_s = 0.0
@@ -260,7 +262,7 @@ class DiskGuard:
                 self._enforce_shares(accounts, free)
             if (unit := self._find_exhausted_unit()) is not None:
                 self._assign_blame(accounts, unit)
-                await self._check_deleted_files()
+                await self._failed_writes.check_deleted_files()
             self._report = self._make_report(accounts)
             restrictions = self._policy.restrictions.values()
             self._is_stopping = any(restriction.to_stop for restriction in restrictions)
@@ -325,13 +327,7 @@ class DiskGuard:
         is_traceable = not (report.shortage.lacks_inodes or task.metadata.volume_ids)
         self._failed_writes.add(launch, report.shortage.since_s, is_traceable=is_traceable)
 
-    async def _check_deleted_files(self) -> None:
-        if undecided := self._failed_writes.list_undecided():
-            for launch in await self._accounts.find_deleted_file_writers(undecided):
-                self._failed_writes.assume_written(launch)
-
     async def _clear_shortages(self) -> None:
-        await self._check_deleted_files()
         for order in await self._failed_writes.find_unharmed():
             if self._launcher is not None and self._launcher.watches_disk:
                 self._launcher.send(order)

@@ -91,7 +91,9 @@ def test_a_success_a_reboot_and_a_filled_disk_leave_none(events: list[ev.AgentEv
 
 
 def as_victim(events: list[ev.AgentEvent], *, has_written: bool) -> list[ev.AgentEvent]:
-    writes = FailedWrites(lambda _launch: asyncio.sleep(0, []))
+    writes = FailedWrites(
+        lambda _launch: asyncio.sleep(0, []), lambda _since_s: asyncio.sleep(0, set())
+    )
     writes.add(LaunchId(KEY, 7), 0, is_traceable=not has_written)
     writes.assign_blame(LaunchId(KEY, 7), is_innocent=True)
     return [asyncio.run(writes.amend(event)) for event in events]
