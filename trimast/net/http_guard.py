@@ -118,6 +118,8 @@ class HttpAccess:
         self._connections: WeakKeyDictionary[web.RequestHandler, tuple[Credential, Principal]] = (
             WeakKeyDictionary()
         )
+        self._owned_requests: dict[web.RequestHandler, tuple[web.Request, Verb]] = {}
+        """The request in progress on each connection, if its permission depends on an owner."""
 
     @web.middleware
     async def middleware(self, request: web.Request, handler: Handler) -> web.StreamResponse:
@@ -160,9 +162,15 @@ class HttpAccess:
                     return json_error(404, "this agent has no files of such a task")
                 record_refused(f"{request.method} {_subject_of(request)}", error)
                 return json_error(403, error)
-            if verb is Verb.LOGS and owner is not None:
+            if owner is None:
+                return await handler(request)
+            if verb is Verb.LOGS:
                 record_read(_subject_of(request), owner)
-            return await handler(request)
+            self._owned_requests[request.protocol] = request, verb
+            try:
+                return await handler(request)
+            finally:
+                del self._owned_requests[request.protocol]
 
     def _principal(self, request: web.Request) -> Principal:
         """Authenticate the request, or raise Unidentified."""
@@ -203,14 +211,26 @@ class HttpAccess:
         return identify
 
     def close_outdated_connections(self) -> None:
-        """Close connections whose identity or permissions changed; streams may last for days."""
+        """Close connections whose identity, permissions or ownership changed; streams last long."""
         for connection, (credential, principal) in list(self._connections.items()):
             try:
-                is_outdated = credential() != principal
+                is_outdated = credential() != principal or self._is_handed_over(
+                    connection, principal
+                )
             except Unidentified:
                 is_outdated = True
             if is_outdated and connection.transport is not None:
                 connection.transport.abort()
+
+    def _is_handed_over(self, connection: web.RequestHandler, principal: Principal) -> bool:
+        """Return whether a connection serves work whose present owner excludes the client."""
+        if connection not in self._owned_requests:
+            return False
+        request, verb = self._owned_requests[connection]
+        owner = self._owner_of(request)
+        if not owner:
+            return False  # The files were deleted meanwhile, which gives them to nobody else.
+        return principal.validate_permission(verb, owner) is not None
 
 
 def certificate_of(request: web.Request) -> bytes | None:

@@ -57,7 +57,11 @@ def _short_stop_grace(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("trimast.net.http_server.STOP_GRACE_S", 0.05)
 
 
-def tell(tmp_path: Path, story: Story) -> None:
+def tell(
+    tmp_path: Path,
+    story: Story,
+    owner_of: Callable[[web.Request], str | None] = lambda request: request.query.get("owner"),
+) -> None:
     async def page(request: web.Request) -> web.Response:
         if "wait" in request.query:
             await asyncio.Event().wait()
@@ -72,7 +76,7 @@ def tell(tmp_path: Path, story: Story) -> None:
             Identifier("blue", known, now=lambda: NOW),
             ROUTES,
             find_credential=_with_password,
-            owner_of=lambda request: request.query.get("owner"),
+            owner_of=owner_of,
             is_missing=lambda request: "missing" in request.query,
         )
         app = new_application()
@@ -245,6 +249,28 @@ def test_connections_of_outdated_clients_are_closed(tmp_path: Path, change: str)
         waiting[1].cancel()
 
     tell(tmp_path, story)
+
+
+def test_a_stream_ends_when_its_work_is_handed_over(tmp_path: Path) -> None:
+    owners = {"web": "alice", "kept": "alice", "deleted": "alice"}
+
+    async def story(get: Get, known: Known, access: HttpAccess) -> None:
+        alice = identity_of(tmp_path, known, IdentityKind.USER, "alice", Level.DEVELOPER)
+        context = alice.client_context()
+        streams = {
+            job: asyncio.ensure_future(get(f"/files/read?wait&job={job}", context))
+            for job in owners
+        }
+        await wait_for_connections(access, len(streams))
+        owners.update(web="bob", deleted="")
+        access.close_outdated_connections()
+        status, _text = await asyncio.wait_for(streams.pop("web"), 10)
+        assert status == 403, "the client has tried again by itself"
+        for stream in streams.values():
+            assert not stream.done()
+            stream.cancel()
+
+    tell(tmp_path, story, lambda request: owners[request.query["job"]])
 
 
 def test_clients_that_do_not_complete_the_handshake_are_disconnected(
