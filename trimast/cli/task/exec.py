@@ -79,6 +79,8 @@ async def _run(agent: HttpPeer, path: str, command: tuple[str, ...], has_stdin: 
                 code = _print(json.loads(line))
                 if code is not None:
                     return code
+    except aiohttp.ClientPayloadError:
+        pass  # The command has started. An agent also ends the stream when access is withdrawn.
     except (aiohttp.ClientError, OSError, ValueError) as error:
         raise Failed(f"the agent at {agent} cannot be reached: {error}") from error
     raise Failed("lost the connection to the agent; the command's exit code is unknown")

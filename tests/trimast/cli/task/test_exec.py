@@ -5,10 +5,14 @@ import os
 import sys
 from collections.abc import Awaitable, Callable
 
+import pytest
 from aiohttp import web
 
 from tests.harness.clients.command import ROOT
 from trimast.agent.launcher.terminal import set_size
+from trimast.cli.errors import Failed
+from trimast.cli.task.exec import _run
+from trimast.net.http_peer import HttpPeer
 from trimast.net.http_server import HttpServer, new_application
 
 CLIENT = (
@@ -88,3 +92,26 @@ def test_a_refusal_is_an_error() -> None:
     code, shown = with_client(story)
     assert code == 1
     assert "the agent refused: no such task" in shown
+
+
+def test_a_stream_that_is_cut_does_not_claim_that_the_agent_is_unreachable() -> None:
+    async def page(request: web.Request) -> web.StreamResponse:
+        await request.read()
+        response = web.StreamResponse()
+        await response.prepare(request)
+        assert request.transport is not None
+        request.transport.close()
+        return response
+
+    async def main() -> None:
+        app = new_application()
+        app.router.add_post("/", page)
+        server = HttpServer(app, host="127.0.0.1", port=0)
+        await server.start()
+        try:
+            await _run(HttpPeer(server.address), "/", ("true",), has_stdin=False)
+        finally:
+            await server.stop()
+
+    with pytest.raises(Failed, match="exit code is unknown"):
+        asyncio.run(main())
