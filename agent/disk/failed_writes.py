@@ -4,6 +4,8 @@ See docs/decisions/0144-who-pays-for-a-full-disk.md.
 """
 
 import asyncio
+import os
+import stat
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping
@@ -23,10 +25,17 @@ ENTRIES_MAX: Final = 10_000
 """A larger tree counts as written to, since the reports of other tasks wait for the search."""
 _TIMESTAMP_LAG_S: Final = 0.05
 """The kernel stamps files with the time of its last tick."""
+_WRITTEN_BYTES_PER_S_MIN: Final = 10 * 1024**2
+_WRITE_BYTES_MAX: Final = 2 * 1024**3
+"""Linux writes no more in one call; see write(2)."""
 UNEXPLAINED_ATTEMPTS_MAX: Final = 2
 """If nobody is known to have filled the disk, only this many attempts of an instance are repeated
 for free, since it may have done so itself."""
 _REMEMBERED_ATTEMPTS_MAX: Final = 10_000
+_WARNING: Final = (
+    "the agent's disk was full for a while; no failed write was found, but check the results if"
+    " the program ignores errors"
+)
 
 
 @dataclass(slots=True)
@@ -128,6 +137,10 @@ class FailedWrites:
         if isinstance(event, ev.ProcessExited) and (has_written or event.exit_code != 0):
             is_excused = self._excuse(launch, exposure)
             return replace(event, is_excused=is_excused, may_have_partial_files=has_written)
+        if isinstance(event, ev.ProcessExited) and exposure.report_count:
+            # Some failures leave no trace, such as that of `mkdir`. To repeat every such attempt
+            # would let one user destroy the work of all others, so its owner decides.
+            return replace(event, summary=replace(event.summary, last_error_line=_WARNING))
         if isinstance(event, ev.ProcessVanished):
             return replace(event, may_have_partial_files=has_written)
         return event
@@ -175,8 +188,15 @@ def _has_changed(root: Path, since_s: float) -> bool:
     try:
         # A file that was used and then deleted shows only in the time of its directory.
         return root.stat().st_ctime >= since_s or any(
-            count > ENTRIES_MAX or entry.info.st_ctime >= since_s
+            count > ENTRIES_MAX or _estimate_end_of_write(entry.info) >= since_s
             for count, entry in enumerate(walk_tree(root), 1)
         )
     except OSError:
         return True
+
+
+def _estimate_end_of_write(info: os.stat_result) -> float:
+    """Return until when the last write to a file may have lasted. Only its start is stamped."""
+    if not stat.S_ISREG(info.st_mode):
+        return info.st_ctime
+    return info.st_ctime + min(info.st_size, _WRITE_BYTES_MAX) / _WRITTEN_BYTES_PER_S_MIN

@@ -138,8 +138,7 @@ class InstanceRow:
         agent_key: The `key` of the agent, as in the list of agents.
         gpus: The numbers of the instance's GPUs.
         restart_reason: Why the previous attempt terminated, or "" if there was none.
-        last_error_line: The last line of the stderr of an instance that has failed. It is "" for
-            users who may not read the job's output.
+        last_error_line: That of its latest attempt, once it has ended; see `AttemptRow`.
         hostname: The address of its agent, or "".
         agent_name: The host name of the agent's machine if that is known, and otherwise `hostname`.
         item: Its array index, its item, or its parameters as in `rate=0.1 seed=3`. It is ""

@@ -101,7 +101,7 @@ class Attempt(Value):
 
     Attributes:
         exit_code, signal: How its process ended, if it did; at most one of them.
-        last_error_line: The last line of its stderr, unless it has succeeded.
+        last_error_line: The last line of its stderr. After a success, a warning of its agent or "".
         is_stored: Whether its results are in the job's result store.
         is_lost: Whether its agent has found its results damaged or missing.
         is_stopped_before_start: Whether it was stopped on purpose while it waited, as for its

@@ -216,6 +216,29 @@ def test_a_container_that_is_removed_before_the_search_may_have_written(
     assert succeed(writes, LAUNCH).may_have_partial_files != is_searched
 
 
+@pytest.mark.parametrize(("size_bytes", "is_suspect"), [(1024, False), (1024**3, True)])
+def test_a_long_write_may_have_begun_before_the_disk_was_full(
+    tmp_path: Path, size_bytes: int, is_suspect: bool
+) -> None:
+    rig = Rig(tmp_path)
+    result = rig.sandbox / "result"
+    result.touch()
+    os.truncate(result, size_bytes)
+    writes = rig.guard._failed_writes
+    writes.add(LAUNCH, result.stat().st_ctime + 2, is_traceable=True)
+    writes.assign_blame(LAUNCH, is_innocent=True)
+    assert succeed(writes, LAUNCH).may_have_partial_files == is_suspect
+
+
+def test_a_success_without_a_trace_of_writes_gets_a_warning(tmp_path: Path) -> None:
+    writes = Rig(tmp_path).guard._failed_writes
+    writes.add(LAUNCH, math.inf, is_traceable=True)
+    asyncio.run(writes.find_unharmed())
+    event = succeed(writes, LAUNCH)
+    assert not event.may_have_partial_files
+    assert "disk was full" in event.summary.last_error_line
+
+
 def test_two_unexplained_attempts_are_free_whatever_their_numbers(tmp_path: Path) -> None:
     writes = Rig(tmp_path).guard._failed_writes
     excused = []

@@ -105,7 +105,7 @@ function describe({ task: row, hostname, agent_name = hostname, command: line, a
     attempt?.cpu_ms && run_ms && ["mean cores", beside("cpus", amount("cpus", (1000 * attempt.cpu_ms) / run_ms))],
     attempt && attempt.reason !== "exited" && ["end reason", attempt.reason.replaceAll("_", " ")],
     ["message", row.message],
-    attempt?.last_error_line && ["error on stderr", h("code", {}, attempt.last_error_line), true],
+    attempt?.last_error_line && [attempt.exit_code === 0 ? "warning" : "error on stderr", h("code", {}, attempt.last_error_line), true],
   ]);
 }
 
