@@ -193,6 +193,7 @@ async def _connect(agent: aiohttp.ClientWebSocketResponse) -> dict[str, Any]:
         await asyncio.wait({showing, typing}, return_when=asyncio.FIRST_COMPLETED)
         if showing.done():
             return showing.result()
+        typing.result()  # Keystrokes that cannot be sent are an error, and no detach.
         return {}
     finally:
         loop.remove_signal_handler(signal.SIGWINCH)
@@ -202,14 +203,15 @@ async def _connect(agent: aiohttp.ClientWebSocketResponse) -> dict[str, Any]:
 
 
 async def _forward_output(agent: aiohttp.ClientWebSocketResponse) -> dict[str, Any]:
-    last: dict[str, Any] = {}
+    """Return the message with which the agent ends each session, or raise ConnectionError."""
     async for message in agent:
         if message.type is aiohttp.WSMsgType.BINARY:
             sys.stdout.buffer.write(message.data)
             sys.stdout.buffer.flush()
         elif message.type is aiohttp.WSMsgType.TEXT:
-            last = json.loads(message.data)
-    return last
+            last: dict[str, Any] = json.loads(message.data)
+            return last
+    raise ConnectionError("the agent has stopped, or your access to the task has ended")
 
 
 async def _forward_input(agent: aiohttp.ClientWebSocketResponse) -> None:

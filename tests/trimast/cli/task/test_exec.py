@@ -94,6 +94,15 @@ def test_a_refusal_is_an_error() -> None:
     assert "the agent refused: no such task" in shown
 
 
+def test_a_session_that_is_cut_is_no_success() -> None:
+    async def story(agent: web.WebSocketResponse, terminal: int) -> None:
+        await agent.receive_json()
+
+    code, shown = with_client(story)
+    assert code == 1
+    assert "lost the connection to the agent" in shown
+
+
 def test_a_stream_that_is_cut_does_not_claim_that_the_agent_is_unreachable() -> None:
     async def page(request: web.Request) -> web.StreamResponse:
         await request.read()
