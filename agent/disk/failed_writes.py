@@ -199,4 +199,5 @@ def _estimate_end_of_write(info: os.stat_result) -> float:
     """Return until when the last write to a file may have lasted. Only its start is stamped."""
     if not stat.S_ISREG(info.st_mode):
         return info.st_ctime
-    return info.st_ctime + min(info.st_size, _WRITE_BYTES_MAX) / _WRITTEN_BYTES_PER_S_MIN
+    written_bytes = min(info.st_blocks * 512, _WRITE_BYTES_MAX)
+    return info.st_ctime + written_bytes / _WRITTEN_BYTES_PER_S_MIN

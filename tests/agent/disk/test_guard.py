@@ -216,16 +216,16 @@ def test_a_container_that_is_removed_before_the_search_may_have_written(
     assert succeed(writes, LAUNCH).may_have_partial_files != is_searched
 
 
-@pytest.mark.parametrize(("size_bytes", "is_suspect"), [(1024, False), (1024**3, True)])
+@pytest.mark.parametrize(("size_bytes", "is_suspect"), [(1024, False), (8 * 1024**2, True)])
 def test_a_long_write_may_have_begun_before_the_disk_was_full(
     tmp_path: Path, size_bytes: int, is_suspect: bool
 ) -> None:
     rig = Rig(tmp_path)
     result = rig.sandbox / "result"
-    result.touch()
-    os.truncate(result, size_bytes)
+    result.write_bytes(os.urandom(size_bytes))
+    os.truncate(result, 1024**3)
     writes = rig.guard._failed_writes
-    writes.add(LAUNCH, result.stat().st_ctime + 2, is_traceable=True)
+    writes.add(LAUNCH, result.stat().st_ctime + 0.5, is_traceable=True)
     writes.assign_blame(LAUNCH, is_innocent=True)
     assert succeed(writes, LAUNCH).may_have_partial_files == is_suspect
 
