@@ -37,7 +37,7 @@ class TaskStreams:
         job_index: Tells this job's task from one of an earlier job with the same name.
 
     Attributes:
-        connection_error: Why the agent cannot be reached, once that has lasted for a while.
+        connection_error: Why the agent cannot be reached or refuses, once that has lasted a while.
     """
 
     def __init__(
@@ -130,7 +130,8 @@ class TaskStreams:
                 pause_s = 0  # The next query blocks until something changes.
                 reached_s = time.monotonic()
             except ReadError as error:  # The task has not started yet, or the agent is restarting.
-                if not isinstance(error, AgentUnreachable):
+                is_cut_off = isinstance(error, AgentUnreachable) or error.is_refused
+                if not is_cut_off:
                     reached_s = time.monotonic()
                 elif time.monotonic() - reached_s > UNREACHABLE_AFTER_S:
                     self.connection_error = self.connection_error or str(error)
