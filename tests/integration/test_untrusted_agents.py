@@ -109,6 +109,8 @@ def test_a_forgotten_agent_returns_at_a_new_address_without_help(cluster: Joined
     settings = machine / "agent" / "settings.toml"
     lost_address = "203.0.113.7"
     settings.write_text(settings.read_text().replace(cluster.address(machine), lost_address))
+    with settings.open("a") as file:
+        file.write("http_port = 0\n")  # Other tests may use the default port of 127.0.0.1.
     cluster.revive(machine, "agent")
     assert "hello" in cluster.run("run", "--", "echo", "hello")
     agent = only_agent(cluster)
