@@ -67,7 +67,8 @@ def use_the_cluster(cluster: JoinedCluster) -> None:
     cluster.log_in("ann", "developer")
     run_with_a_file(cluster, "--master", f"{host}:5050")
     run_with_a_file(cluster, "--master", f"{host}:5052")  # The login knows the HTTP port.
-    program = "import trimast.jobs; print(list(trimast.jobs.map(abs, [-1, -2])))"
+    # The default environment would have all packages of the tests, which take minutes to install.
+    program = "import trimast.jobs; print(trimast.jobs.map(abs, [-1, -2], requirements=[]))"
     assert cluster.python(program, user="ann") == "[1, 2]\n"
     assert cluster.run("events", "--no-follow", user="ann")
     open_the_web_ui(cluster)
