@@ -379,8 +379,10 @@ def test_tasks_whose_writes_fail_during_a_burst_run_again(
         scene.wait(MODEST, name)
         assert scene.show(MODEST, name)["job"]["state"] == "done"
         attempts = scene.cluster.run("job", "attempts", name, "--json", user=MODEST)
-        assert ("disk was full" in attempts) == (kind != "computes")
-        if kind != "computes":
+        assert ("writes may have failed" in attempts) == (kind != "computes")
+        if kind == "computes":
+            assert "no failed write was found" in attempts
+        else:
             assert scene.cluster.run("logs", name, user=MODEST).strip() == "whole"
     if not is_deleted:
         scene.wait(GREEDY, greedy)

@@ -1,4 +1,4 @@
-"""What happens during the search for failed writes is not lost."""
+"""A shortage that is reported during the search for failed writes is not lost."""
 
 import asyncio
 import time
