@@ -13,10 +13,10 @@ from pathlib import Path
 from typing import Final
 
 from trimast.agent.sandbox.fetcher.transfer import CHUNK_BYTES
+from trimast.model.units import STAT_BLOCK_BYTES
 from trimast.process.durable_files import write_all
 
 COPIED_BYTES_MAX: Final = 64 * 1024
-_BLOCK_BYTES: Final = 512
 
 
 class SegmentWriter:
@@ -49,7 +49,7 @@ class SegmentWriter:
     def add_file(self, file: int, info: os.stat_result) -> None:
         """Append the contents of an open regular file."""
         # Copies of holes and of hard links would take space that the user has not paid for.
-        is_paid = info.st_nlink == 1 and info.st_blocks * _BLOCK_BYTES >= info.st_size
+        is_paid = info.st_nlink == 1 and info.st_blocks * STAT_BLOCK_BYTES >= info.st_size
         if info.st_size > COPIED_BYTES_MAX or not is_paid:
             # An unprivileged agent may be unable to link to the files of a container.
             with suppress(OSError):

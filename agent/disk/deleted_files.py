@@ -10,8 +10,8 @@ from typing import Final
 from trimast.agent.runtime.isolation import cgroup_name
 from trimast.agent.sandbox.contents import Size
 from trimast.model.ids import LaunchId
+from trimast.model.units import STAT_BLOCK_BYTES
 
-_BLOCK_BYTES: Final = 512
 _REMEMBERED_MAX: Final = 50_000
 """Further files count once for each descriptor, which bounds the memory of the agent."""
 
@@ -29,7 +29,7 @@ def measure_deleted_files(main_pids: Mapping[LaunchId, int], device: int) -> dic
                 continue
             if len(seen) < _REMEMBERED_MAX:
                 seen.add(info.st_ino)
-            size = Size(info.st_blocks * _BLOCK_BYTES, 1)
+            size = Size(info.st_blocks * STAT_BLOCK_BYTES, 1)
             sizes[launch] = sizes.get(launch, Size()).plus(size)
     return sizes
 

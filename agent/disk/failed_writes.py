@@ -19,6 +19,7 @@ from trimast.agent.core import events as ev
 from trimast.agent.launcher.messages import ClearShortage
 from trimast.model.ids import JobName, LaunchId
 from trimast.model.jobs.info import InstanceId
+from trimast.model.units import STAT_BLOCK_BYTES
 from trimast.process.tree_walk import walk_tree
 
 ENTRIES_MAX: Final = 10_000
@@ -199,5 +200,5 @@ def _estimate_end_of_write(info: os.stat_result) -> float:
     """Return until when the last write to a file may have lasted. Only its start is stamped."""
     if not stat.S_ISREG(info.st_mode):
         return info.st_ctime
-    written_bytes = min(info.st_blocks * 512, _WRITE_BYTES_MAX)
+    written_bytes = min(info.st_blocks * STAT_BLOCK_BYTES, _WRITE_BYTES_MAX)
     return info.st_ctime + written_bytes / _WRITTEN_BYTES_PER_S_MIN

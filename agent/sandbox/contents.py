@@ -31,6 +31,7 @@ from trimast.model.jobs.sandbox_paths import (
     is_within,
     list_result_paths,
 )
+from trimast.model.units import STAT_BLOCK_BYTES
 from trimast.process.tree_walk import TreeEntry, TreeTooLarge, skip_error, skip_forbidden, walk_tree
 from trimast.process.user_paths import open_beneath
 
@@ -50,7 +51,6 @@ STAMPS_BYTES_MAX: Final = 2 * 1024 * 1024
 _CHECKS_RESULT_FILE: Final = "/checks-result-file"
 """Marks the `OUTPUTS` notes since release 1.2. As a pattern, it matches no path of a sandbox."""
 _STAMP_BYTES: Final = 256
-_BLOCK_BYTES: Final = 512
 _CLOCK_REALTIME_COARSE: Final = 5
 _TICK_NS_MAX: Final = 10_000_000
 
@@ -335,11 +335,11 @@ def measure(sandbox: Path) -> tuple[Size, Size]:
     """
     contents = Contents.load(sandbox)
     # Two parent directories, a link and a note are deleted with the sandbox.
-    total = Size(3 * os.lstat(sandbox).st_blocks * _BLOCK_BYTES, 5)
+    total = Size(3 * os.lstat(sandbox).st_blocks * STAT_BLOCK_BYTES, 5)
     other = Size()
     for _, _, path, info in walk_tree(sandbox, on_error=skip_forbidden):
         is_directory = stat.S_ISDIR(info.st_mode)
-        size_bytes = info.st_blocks * _BLOCK_BYTES
+        size_bytes = info.st_blocks * STAT_BLOCK_BYTES
         if not is_directory:
             size_bytes //= info.st_nlink or 1  # The hard links of a file share its blocks.
         size = Size(size_bytes, 1)
@@ -368,7 +368,7 @@ def measure_entries(directory: Path) -> dict[Path, EntryUsage]:
 
     for _, _, path, info in walk_tree(directory, on_error=on_error):
         entry = find_entry(path)
-        size_bytes = max(info.st_blocks * _BLOCK_BYTES, FILE_BYTES_MIN)
+        size_bytes = max(info.st_blocks * STAT_BLOCK_BYTES, FILE_BYTES_MIN)
         entry.used_s = max(entry.used_s, info.st_mtime)
         if stat.S_ISREG(info.st_mode):  # This walk itself changes the atime of directories.
             size_bytes //= info.st_nlink or 1

@@ -13,7 +13,7 @@ from trimast.agent.core.tasks.task import Phase, Task
 from trimast.agent.sandbox.contents import UNMEASURABLE_BYTES, Size
 from trimast.agent.sandbox.file_set import FileSet
 from trimast.model.resource_syntax import resources_from_text
-from trimast.model.units import MIB
+from trimast.model.units import MIB, STAT_BLOCK_BYTES
 from trimast.process.clock import monotonic_ms
 from trimast.process.tree_walk import TreeTooLarge, skip_forbidden, walk_tree
 
@@ -56,9 +56,6 @@ def find_requested_bytes(task: Task) -> int:
     return milli_mib * MIB // 1000
 
 
-_BLOCK_BYTES: Final = 512
-
-
 def measure_tree(root: Path, on_forbidden: Callable[[], None] = lambda: None) -> Size:
     """Return the size of all that is in a directory. Holes take no space, nor do further links.
 
@@ -81,7 +78,7 @@ def measure_tree(root: Path, on_forbidden: Callable[[], None] = lambda: None) ->
         if not has_links or linked.add(f"{info.st_dev}/{info.st_ino}"):
             blocks += info.st_blocks
             files += 1
-    return Size(blocks * _BLOCK_BYTES, files)
+    return Size(blocks * STAT_BLOCK_BYTES, files)
 
 
 LOAD_MAX: Final = 20

@@ -6,6 +6,8 @@ from functools import lru_cache
 from typing import Final
 
 MIB: Final = 1024 * 1024
+STAT_BLOCK_BYTES: Final = 512
+"""The unit of `st_blocks`, whatever the block size of the file system is; see stat(2)."""
 DAY_MS: Final = 86_400_000
 NS_PER_MS: Final = 1_000_000
 
