@@ -7,6 +7,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from trimast.agent.disk.failed_writes import estimate_end_of_write
 from trimast.agent.runtime.isolation import cgroup_name
 from trimast.agent.sandbox.contents import Size
 from trimast.model.ids import LaunchId
@@ -47,7 +48,7 @@ def find_deleted_file_writers(
         for pid, launch in _find_processes(main_pids).items()
         for link, info in _list_deleted(pid, device)
         # The mode of a link in /proc is the access mode of its descriptor.
-        if link.st_mode & stat.S_IWUSR or info.st_mtime >= since_s[launch]
+        if link.st_mode & stat.S_IWUSR or estimate_end_of_write(info) >= since_s[launch]
     }
 
 

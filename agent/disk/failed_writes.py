@@ -189,14 +189,14 @@ def _has_changed(root: Path, since_s: float) -> bool:
     try:
         # A file that was used and then deleted shows only in the time of its directory.
         return root.stat().st_ctime >= since_s or any(
-            count > ENTRIES_MAX or _estimate_end_of_write(entry.info) >= since_s
+            count > ENTRIES_MAX or estimate_end_of_write(entry.info) >= since_s
             for count, entry in enumerate(walk_tree(root), 1)
         )
     except OSError:
         return True
 
 
-def _estimate_end_of_write(info: os.stat_result) -> float:
+def estimate_end_of_write(info: os.stat_result) -> float:
     """Return until when the last write to a file may have lasted. Only its start is stamped."""
     if not stat.S_ISREG(info.st_mode):
         return info.st_ctime

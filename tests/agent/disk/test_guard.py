@@ -8,6 +8,7 @@ import subprocess
 import tempfile
 import threading
 from pathlib import Path
+from subprocess import PIPE
 
 import pytest
 from prometheus_client import CollectorRegistry
@@ -98,9 +99,7 @@ def test_all_files_of_a_user_are_in_one_account(rig: Rig) -> None:
         (directory / "file").write_bytes(bytes(MIB))
     with tempfile.TemporaryFile(dir=rig.sandbox, buffering=0) as deleted:
         deleted.write(bytes(MIB))
-        with subprocess.Popen(
-            ["cat"], stdin=subprocess.PIPE, stdout=deleted, stderr=deleted
-        ) as holder:
+        with subprocess.Popen(["cat"], stdin=PIPE, stdout=deleted, stderr=deleted) as holder:
             rig.state.tasks[KEY].pid = holder.pid
             rig.review()
     [use] = rig.guard.report().users
@@ -227,6 +226,27 @@ def test_a_long_write_may_have_begun_before_the_disk_was_full(
     writes = rig.guard._failed_writes
     writes.add(LAUNCH, result.stat().st_ctime + 0.5, is_traceable=True)
     writes.assign_blame(LAUNCH, is_innocent=True)
+    assert succeed(writes, LAUNCH).may_have_partial_files == is_suspect
+
+
+@pytest.mark.parametrize(("size_bytes", "is_suspect"), [(1024, False), (8 * MIB, True)])
+def test_a_long_write_to_a_deleted_file_may_also_have_begun_earlier(
+    rig: Rig, size_bytes: int, is_suspect: bool
+) -> None:
+    part = rig.sandbox / "part"
+    part.write_bytes(os.urandom(size_bytes))
+    with (
+        part.open("rb") as reader,
+        subprocess.Popen(
+            ["cat"], stdin=PIPE, stdout=PIPE, stderr=PIPE, pass_fds=[reader.fileno()]
+        ) as holder,
+    ):
+        part.unlink()
+        rig.state.tasks[KEY].pid = holder.pid
+        writes = rig.guard._failed_writes
+        writes.add(LAUNCH, os.fstat(reader.fileno()).st_ctime + 0.5, is_traceable=True)
+        writes.assign_blame(LAUNCH, is_innocent=True)
+        asyncio.run(writes.check_deleted_files())
     assert succeed(writes, LAUNCH).may_have_partial_files == is_suspect
 
 
