@@ -91,6 +91,11 @@ class FailedWrites:
         if exposure.since_s is None or since_s < exposure.since_s:
             exposure.since_s = since_s
 
+    def add_cleared(self, launch: LaunchId) -> None:
+        """Record a shortage for which an earlier search has found no write."""
+        exposure = self._exposures.setdefault(launch, _Exposure())
+        exposure.report_count = max(exposure.report_count, 1)
+
     def assign_blame(self, launch: LaunchId, *, is_innocent: bool) -> None:
         """Record whether another user has filled the disk. Once is enough to excuse a launch."""
         exposure = self._exposures.setdefault(launch, _Exposure())

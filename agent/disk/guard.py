@@ -323,6 +323,9 @@ class DiskGuard:
         # A cleanup starts on a full disk, and must be able to succeed there.
         if task is None or task.fence != launch.fence or launch in self._cleanup_reasons:
             return
+        if report.shortage.is_cleared:
+            self._failed_writes.add_cleared(launch)
+            return
         # A file that could not be created leaves no trace, and volumes are not searched.
         is_traceable = not (report.shortage.lacks_inodes or task.metadata.volume_ids)
         self._failed_writes.add(launch, report.shortage.since_s, is_traceable=is_traceable)

@@ -62,7 +62,7 @@ class DiskMonitor:
         self._sampler.forget_trend()
 
     def clear(self, order: ClearShortage) -> None:
-        """Remove a mark, or report it again if the disk has been full since the agent's search."""
+        """Clear a mark, or report it again if the disk has been full since the agent's search."""
         launch = self._journal.launches.get(order.launch)
         if launch is None or launch.shortage is None or not launch.is_live:
             return
@@ -71,7 +71,8 @@ class DiskMonitor:
         if is_outdated or launch.shortage.lacks_inodes:
             self._send(ShortageReport(launch.name, launch.shortage))
             return
-        launch.shortage = None
+        # The mark stays, so that an agent which restarts before the exit still gives its warning.
+        launch.shortage = Shortage(launch.shortage.since_s, lacks_inodes=False, is_cleared=True)
         self._journal.append(records_of(launch))
 
     def repeat_marks(self, ended: list[Launch]) -> None:

@@ -104,10 +104,12 @@ class Shortage(Value):
 
     Attributes:
         since_s: The Unix time at which the disk last had room before, or 0 if that is unknown.
+        is_cleared: Whether the agent has found no write of the task in that time.
     """
 
     since_s: float
     lacks_inodes: bool
+    is_cleared: bool = False
 
 
 # Orders, from the agent.
@@ -220,7 +222,7 @@ class ResizeTask(Value, tag=True):
 
 
 class ClearShortage(Value, tag=True):
-    """Forget a shortage, since the task had written nothing when the disk had room again.
+    """Mark a shortage as cleared, since the task had written nothing when the disk had room again.
 
     Attributes:
         searched_s: The Unix time at which the search of its sandbox began.

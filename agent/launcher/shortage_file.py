@@ -68,7 +68,9 @@ class ShortageFile:
 
 def adds_to(shortage: Shortage, known: Shortage | None) -> bool:
     """Return whether a shortage puts more writes in doubt than an earlier one."""
-    return known is None or (shortage.lacks_inodes and not known.lacks_inodes)
+    if known is None or known.is_cleared:
+        return True
+    return shortage.lacks_inodes and not known.lacks_inodes
 
 
 def watch_disk(directory: str) -> NoReturn:

@@ -19,6 +19,7 @@ from trimast.agent.core.events import AgentEvent, ContainerExited, DiskExceeded,
 from trimast.agent.disk import accounts, failed_writes, guard, kernel_quotas
 from trimast.agent.disk.failed_writes import FailedWrites
 from trimast.agent.environments.caches import UserCaches
+from trimast.agent.launcher.messages import Shortage, ShortageReport
 from trimast.agent.sandbox.contents import Size
 from trimast.agent.sandbox.disk_usage import DiskLimits
 from trimast.agent.sandbox.sandboxes import Sandboxes
@@ -255,6 +256,15 @@ def test_a_success_without_a_trace_of_writes_gets_a_warning(tmp_path: Path) -> N
     writes.add(LAUNCH, math.inf, is_traceable=True)
     asyncio.run(writes.find_unharmed())
     event = succeed(writes, LAUNCH)
+    assert not event.may_have_partial_files
+    assert "disk was full" in event.summary.last_error_line
+
+
+def test_a_restarted_agent_warns_about_a_shortage_that_it_had_cleared(rig: Rig) -> None:
+    (rig.sandbox / "later").touch()
+    shortage = Shortage(0, lacks_inodes=False, is_cleared=True)
+    rig.guard._on_shortage(ShortageReport(LAUNCH, shortage))
+    event = succeed(rig.guard._failed_writes, LAUNCH)
     assert not event.may_have_partial_files
     assert "disk was full" in event.summary.last_error_line
 

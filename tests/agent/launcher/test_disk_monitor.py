@@ -16,7 +16,7 @@ from trimast.agent.launcher.disk_monitor import DiskMonitor
 from trimast.agent.launcher.disk_sampler import BYTES_PER_S_MAX, Floors, FreeSpace
 from trimast.agent.launcher.journal import Journal
 from trimast.agent.launcher.launch import Launch
-from trimast.agent.launcher.messages import ClearShortage, Hello, ShortageReport
+from trimast.agent.launcher.messages import ClearShortage, Hello, Shortage, ShortageReport
 from trimast.agent.launcher.shortage_file import ShortageFile, watch_disk
 from trimast.model.ids import JOBS, LaunchId, TaskId, TaskKey
 from trimast.model.units import MIB
@@ -90,7 +90,20 @@ def test_only_a_search_after_the_shortage_clears_it_for_later_launchers(
     monitor.clear(ClearShortage(LAUNCH, searched_s))
     assert bool(reports) == stays
     with closing(Journal(journal.directory)) as reopened:
-        assert open_monitor(reopened, reports.append).subscribe(ROOMY) == tuple(reports)
+        [mark] = open_monitor(reopened, reports.append).subscribe(ROOMY)
+    assert mark.shortage.is_cleared != stays
+    assert reports == [mark] * stays
+
+
+def test_a_later_shortage_replaces_a_cleared_one(
+    journal: Journal, open_monitor: OpenMonitor
+) -> None:
+    reports: list[ShortageReport] = []
+    journal.launches[LAUNCH].shortage = Shortage(1.0, lacks_inodes=False, is_cleared=True)
+    monitor = open_monitor(journal, reports.append)
+    monitor.subscribe(FULL)
+    monitor.check()
+    assert [report.shortage.is_cleared for report in reports] == [False]
 
 
 def test_an_agent_of_an_earlier_release_gets_no_report(
@@ -151,7 +164,8 @@ def test_an_agent_without_a_reserve_can_clear_a_mark(
     monitor.check()
     monitor.subscribe(Hello())
     monitor.clear(ClearShortage(LAUNCH, math.inf))
-    assert journal.launches[LAUNCH].shortage is None
+    [mark] = monitor.subscribe(Hello())
+    assert mark.shortage.is_cleared
 
 
 @needs_small_disks
