@@ -50,6 +50,8 @@ class Run:
 
 
 _Found = Mapping[int, Run]
+_ValidateAccess = Callable[[Path], str | None]
+"""Returns why the caller may not read a sandbox, or None."""
 
 
 class OutputRoutes:
@@ -109,7 +111,8 @@ class OutputRoutes:
             owners = {self._sandboxes.current_owner_of(run.sandbox) for run in found.values()}
             for owner in sorted(owners):
                 record_read(what, owner)
-        return await self._send_runs(request, job, since, found, query)
+        validate = self._sandboxes.validate_read_access
+        return await self._send_runs(request, job, since, found, query, validate=validate)
 
     async def send_results(
         self, request: web.Request, since: int, owner: str
@@ -132,10 +135,18 @@ class OutputRoutes:
         )
         if denial:
             return json_error(403, denial)
-        return await self._send_runs(request, job, since, found, FileQuery("*"))
+        query = FileQuery("*")
+        return await self._send_runs(request, job, since, found, query, validate=validate_owner)
 
     async def _send_runs(
-        self, request: web.Request, job: JobName, since: int, found: _Found, query: FileQuery
+        self,
+        request: web.Request,
+        job: JobName,
+        since: int,
+        found: _Found,
+        query: FileQuery,
+        *,
+        validate: _ValidateAccess,
     ) -> web.StreamResponse:
         explanation = self._explain_deletion(job, since)
         if damaged := await asyncio.to_thread(self._find_damaged, found, query):
@@ -144,7 +155,8 @@ class OutputRoutes:
         if query.holds:
             for run in found.values():
                 self._hold(run.sandbox)
-        return await _respond(request, self._encode(found, query), {DELETED_HEADER: explanation})
+        body = self._encode(found, query, validate=validate)
+        return await _respond(request, body, {DELETED_HEADER: explanation})
 
     async def _read_launch(self, request: web.Request) -> web.StreamResponse:
         """Serve one file of a task of any framework. It refuses what the files API refuses."""
@@ -207,9 +219,19 @@ class OutputRoutes:
         }
 
     def _encode(
-        self, found: _Found, query: FileQuery, *, checks_hard_links: bool = False
+        self,
+        found: _Found,
+        query: FileQuery,
+        *,
+        checks_hard_links: bool = False,
+        validate: _ValidateAccess = lambda _sandbox: None,
     ) -> Iterator[bytes]:
-        """Yield the body of a response. This blocks."""
+        """Yield the body of a response. This blocks.
+
+        Args:
+            validate: Checks each sandbox again before it is read, since a slow reader can keep the
+                response open beyond a handover. `HttpAccess` does that for a single launch.
+        """
         pattern = query.pattern
         is_one_file = unescape_pattern(pattern) is not None
         for number, run in found.items():
@@ -222,9 +244,9 @@ class OutputRoutes:
                 checks_hard_links=checks_hard_links,
                 is_result=query.is_result,
             )
-            error = ""
+            error = validate(run.sandbox) or ""
             may_lack_files = pattern not in STREAMS and not query.is_result
-            while True:
+            while not error:
                 try:
                     file = next(files, None)
                     if file is None:
@@ -288,7 +310,7 @@ def find_runs(
     numbers: Collection[int],
     attempt: int,
     *,
-    validate: Callable[[Path], str | None] | None = None,
+    validate: _ValidateAccess | None = None,
 ) -> tuple[dict[int, Run], str]:
     """Return one attempt of each instance, like `newest_runs`."""
     validate = validate or sandboxes.validate_read_access

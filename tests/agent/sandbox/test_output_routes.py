@@ -16,7 +16,7 @@ from trimast.agent.sandbox.output_routes import newest_runs
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.auth.access_log import AccessLog
 from trimast.auth.principal import Principal, acting_for, unrestricted
-from trimast.model.access import Grant, Level
+from trimast.model.access import Grant, Handover, Level
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, task_id_of
@@ -99,6 +99,25 @@ def test_a_client_gets_files_of_its_own_launches_only(tmp_path: Path) -> None:
         found[name] = [run.fence for run in runs.values()]
         assert reason, "those of others are left out"
     assert found == {"ann": [0], "bob": [1, 10], "eve": []}
+
+
+def test_an_open_download_gets_no_further_instance_after_a_handover(tmp_path: Path) -> None:
+    handovers: dict[str, Handover] = {}
+    boxes = Sandboxes(tmp_path, owner_of=lambda *_: "ann", find_handover=handovers.get)
+    for number in (1, 2):
+        (sandbox(boxes, number, 0) / "stdout").write_text(f"output {number}\n")
+
+    def hand_over(_sandbox: Path) -> Integrity:
+        """Change the owner after the request has been admitted, and before its first byte."""
+        handovers["job"] = Handover(JobName("job"), job_index=0, index=100, owner="bob")
+        return Integrity.INTACT
+
+    ann = Principal(IdentityKind.USER, "ann", Grant(Level.DEVELOPER))
+    assert b"output 2" in get_file(boxes, "/jobs/job/files?pattern=stdout", caller=ann)[1]
+    status, body = get_file(boxes, "/jobs/job/files?pattern=stdout", hand_over, caller=ann)
+    assert status == 200
+    end_marks = [json.loads(line) for line in body.splitlines()]
+    assert [(mark["number"], bool(mark["error"])) for mark in end_marks] == [(1, True), (2, True)]
 
 
 def test_a_client_keeps_its_files_when_another_has_reused_the_names_of_its_tasks(
