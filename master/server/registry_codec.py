@@ -467,8 +467,7 @@ class SnapshotDecoder:
                 prefix, number, page = record
                 state.jobs.manifests.pending[prefix].attempts.pages[number] = page
             case "attempt_pages":
-                name, number, page = record
-                state.jobs.attempts.pages.setdefault(name, {})[number] = page
+                state.jobs.attempts.restore_page(*record)
             case _:
                 raise AssertionError(f"section {section} has no records")
 

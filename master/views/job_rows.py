@@ -32,7 +32,7 @@ from trimast.master.views.service_addresses import InstanceAddress, address_of, 
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, items_of, ports_of, task_id_of
 from trimast.model.jobs.items import Parameter
-from trimast.model.jobs.results import describe_mixed_inputs
+from trimast.model.jobs.results import describe_full_disk, describe_mixed_inputs
 from trimast.model.jobs.start_error import StartError
 from trimast.model.strings import pluralize
 
@@ -90,6 +90,8 @@ class JobRow(Struct, frozen=True, gc=False):
         lost_results: The number of instances whose results a restart of a machine has destroyed.
         mixed_inputs: The jobs in `input_from` of which its running and successful instances have
             read different attempts. `reason` then has the remedy.
+        done_on_full_disk: The number of successful instances during which the disk of their agent
+            was full, although no failed write was found. `reason` then has the remedy.
     """
 
     name: JobName
@@ -119,6 +121,7 @@ class JobRow(Struct, frozen=True, gc=False):
     calls: Calls | None
     lost_results: int = 0
     mixed_inputs: tuple[JobName, ...] = ()
+    done_on_full_disk: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -265,6 +268,7 @@ def _with_progress(
         calls=count_calls(state, job),
         lost_results=registry.jobs.count_lost(info.name),
         mixed_inputs=mixed_inputs,
+        done_on_full_disk=jobs.count_done_on_full_disk(job),
     )
 
 
@@ -286,6 +290,8 @@ def describe_state(
     if mixed_inputs:
         is_service = job.info.policy.is_service
         reasons.append(describe_mixed_inputs(job.info.name, mixed_inputs, is_service=is_service))
+    if count := registry.jobs.count_done_on_full_disk(job):
+        reasons.append(describe_full_disk(job.info.name, count))
     return "; ".join(filter(None, reasons))
 
 

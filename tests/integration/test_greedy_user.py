@@ -382,6 +382,7 @@ def test_tasks_whose_writes_fail_during_a_burst_run_again(
         assert ("writes may have failed" in attempts) == (kind != "computes")
         if kind == "computes":
             assert "no failed write was found" in attempts
+            assert "the disk was full" in scene.cluster.run("job", "show", name, user=MODEST)
         else:
             assert scene.cluster.run("logs", name, user=MODEST).strip() == "whole"
     if not is_deleted:

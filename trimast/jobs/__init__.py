@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from trimast.jobs.connections import has_cluster
     from trimast.jobs.errors import (
         CallFailed,
+        DiskWasFull,
         FailedInstances,
         JobDiffers,
         JobFailed,
@@ -47,6 +48,7 @@ else:
         "jobs.connections": ("has_cluster",),
         "jobs.errors": (
             "CallFailed",
+            "DiskWasFull",
             "FailedInstances",
             "JobDiffers",
             "JobFailed",
@@ -88,6 +90,7 @@ __all__ = [
     "ClusterError",
     "Conflict",
     "Denied",
+    "DiskWasFull",
     "FailedInstances",
     "Failure",
     "Instance",

@@ -44,6 +44,10 @@ class MixedInputs(UserWarning):
     """The instances of a job have read different attempts of an input, which the message names."""
 
 
+class DiskWasFull(UserWarning):
+    """A disk was full while successful instances ran, which may have ignored a failed write."""
+
+
 class JobDiffers(UserWarning):
     """A job lacks files of its project, or gets other packages than the user has."""
 
@@ -61,19 +65,26 @@ def warn_about(submission: Submission) -> None:
         warnings.warn(f"{submission['name']}: {reason}", NeverStarts, stacklevel=3)
 
 
-def validate_same_inputs(job: JobRow) -> str | None:
-    """Return a warning if the instances have read different attempts of an input, or None."""
+def list_caveats(job: JobRow) -> list[UserWarning]:
+    """Return the reasons to doubt those results of a job that look like any others."""
     inputs = job.get("mixed_inputs")
-    if not inputs:
-        return None
+    full_disk_count = job.get("done_on_full_disk")
+    if not inputs and not full_disk_count:
+        return []
     # Short commands avoid this slow import.
-    from trimast.model.jobs.results import describe_mixed_inputs
+    from trimast.model.jobs.results import describe_full_disk, describe_mixed_inputs
 
     name = job["name"]
-    return f"{name}: {describe_mixed_inputs(name, inputs, is_service=job['is_service'])}"
+    caveats: list[UserWarning] = []
+    if inputs:
+        note = describe_mixed_inputs(name, inputs, is_service=job["is_service"])
+        caveats.append(MixedInputs(f"{name}: {note}"))
+    if full_disk_count:
+        caveats.append(DiskWasFull(f"{name}: {describe_full_disk(name, full_disk_count)}"))
+    return caveats
 
 
-def warn_about_inputs(job: JobRow, stacklevel: int = 2) -> None:
-    """Warn with MixedInputs if that applies. `stacklevel` counts from the calling function."""
-    if message := validate_same_inputs(job):
-        warnings.warn(message, MixedInputs, stacklevel=stacklevel + 1)
+def warn_about_caveats(job: JobRow, stacklevel: int = 2) -> None:
+    """Warn with each caveat of a job. `stacklevel` counts from the calling function."""
+    for caveat in list_caveats(job):
+        warnings.warn(caveat, stacklevel=stacklevel + 1)

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from trimast.jobs.api import JobApi, has_finished
 from trimast.jobs.connections import as_addresses, connect
-from trimast.jobs.errors import warn_about_inputs
+from trimast.jobs.errors import warn_about_caveats
 from trimast.jobs.job import Job
 from trimast.net.responses import JobRow
 
@@ -33,7 +33,7 @@ def wait_any(jobs: Iterable[Job | str], timeout: float | None = None) -> Job:
         raise ValueError("jobs: is empty, so none can finish")
     rows = _wait(client, found, "any", timeout)
     _, first = min((row["ended_at_ms"], at) for at, row in enumerate(rows) if has_finished(row))
-    warn_about_inputs(rows[first])
+    warn_about_caveats(rows[first])
     return found[first]
 
 
@@ -48,7 +48,7 @@ def wait_all(jobs: Iterable[Job | str], timeout: float | None = None) -> None:
     for job, row in zip(found, _wait(client, found, "all", timeout), strict=True):
         if row["state"] != "done":
             job.wait()
-        warn_about_inputs(row)
+        warn_about_caveats(row)
 
 
 def list_jobs(

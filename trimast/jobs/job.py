@@ -22,7 +22,7 @@ from trimast.jobs.errors import (
     NeverStarts,
     PartialResults,
     warn_about,
-    warn_about_inputs,
+    warn_about_caveats,
 )
 from trimast.jobs.failure_causes import REMEDIES, FailureCause, classify_failure, classify_row
 from trimast.jobs.fields import JobFields
@@ -149,7 +149,7 @@ class Job:
         self.check_row(row)
         if row["state"] != "done":
             raise self._explain_failure(row)
-        warn_about_inputs(row)
+        warn_about_caveats(row)
 
     def _explain_failure(self, row: JobRow) -> JobFailed:
         name = row["name"]
@@ -530,7 +530,7 @@ class Instance:
 
 
 def _warn_about_results(found: JobLocations, stacklevel: int) -> None:
-    warn_about_inputs(found.job, stacklevel)
+    warn_about_caveats(found.job, stacklevel)
     if failed := found.numbers_in("failed"):
         message = f"{format_instances(failed)} of {found.job['name']} failed; see its `attempts`"
         warnings.warn(message, FailedInstances, stacklevel=stacklevel)

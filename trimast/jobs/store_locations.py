@@ -210,4 +210,5 @@ def _describe(job_url: str, manifest: JobManifest) -> JobRow:
         healthy=None,
         calls=None,
         mixed_inputs=list(manifest.job.mixed_inputs),
+        done_on_full_disk=manifest.job.done_on_full_disk,
     )

@@ -501,6 +501,7 @@ class JobRow(TypedDict):
     calls: Calls | None
     lost_results: NotRequired[int]
     mixed_inputs: NotRequired[list[str]]
+    done_on_full_disk: NotRequired[int]
 
 # trimast.master.api.jobs.routes.JobStates
 class JobStates(TypedDict):

@@ -69,7 +69,7 @@ ADDED_KEYS: Final[Mapping[str, set[str]]] = {
     "JobDetails": {"omitted"},
     "JobExplanation": {"is_waiting", "needs"},
     "JobReport": {"failure_group_count"},
-    "JobRow": {"lost_results", "mixed_inputs", "modify_index"},
+    "JobRow": {"done_on_full_disk", "lost_results", "mixed_inputs", "modify_index"},
     "JobSummary": {"forbidden", "omitted", "set_aside"},
     "JobVolumeRow": {"used_bytes", "used_inodes"},
     "KnownName": {"expires_at_ms"},

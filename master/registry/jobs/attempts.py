@@ -155,10 +155,12 @@ _ROW: Final = Struct("<BIIIHfffBBHH")
 flags, exit code or signal, message and error line. A float has seven significant digits."""
 _HEAD: Final = Struct("<BII18xB5x")
 _FLAGS_OFFSET: Final = 27
+_ERROR_LINE_OFFSET: Final = 31
 _STRING_BYTES: Final = 300
 """The typical memory of a message or an agent id that rows refer to."""
 _REASONS: Final = tuple(EndReason)
 _CODES: Final = {reason: code for code, reason in enumerate(_REASONS, 1)}
+_EXITED_CODE: Final = _CODES[EndReason.EXITED]
 _HAS_EXITED: Final = 1
 _IS_SIGNALLED: Final = 2
 _IS_STORED: Final = 4
@@ -244,7 +246,6 @@ class JobAttempts(Value):
     def spans(self) -> Iterator[list[Span]]:
         """Yield the latest attempts in order, a page at a time. This is faster than `latest`."""
         agents = self.agents
-        exited = _CODES[EndReason.EXITED]
         for page in sorted(self.pages):
             rows = enumerate(_ROW.iter_unpack(self.pages[page]), page * ROWS_PER_PAGE)
             spans: list[Span] = []
@@ -265,7 +266,7 @@ class JobAttempts(Value):
                 ) = row
                 if not reason:
                     continue
-                is_success = reason == exited and flags & _HAS_EXITED and not status
+                is_success = _is_success(reason, flags, status)
                 span = Span(
                     number=number,
                     attempt=attempt,
@@ -298,7 +299,12 @@ class JobAttempts(Value):
 
 @dataclass(slots=True)
 class AttemptTable:
-    """The records of all jobs. Each attribute maps a job's name to that part of `JobAttempts`."""
+    """The records of all jobs. Each attribute maps a job's name to that part of `JobAttempts`.
+
+    Attributes:
+        warned: How many latest attempts are successes with a warning about a full disk. This is
+            derived from the pages, and so is in no snapshot.
+    """
 
     pages: dict[JobName, dict[int, bytes]] = field(default_factory=dict)
     agents: dict[JobName, dict[AgentId, int]] = field(default_factory=dict)
@@ -306,6 +312,7 @@ class AttemptTable:
     earlier: dict[JobName, tuple[Attempt, ...]] = field(default_factory=dict)
     unstored: dict[JobName, Counter[AgentId]] = field(default_factory=dict)
     lost: dict[JobName, Counter[AgentId]] = field(default_factory=dict)
+    warned: dict[JobName, int] = field(default_factory=dict)
 
     @property
     def jobs(self) -> list[JobName]:
@@ -354,6 +361,8 @@ class AttemptTable:
         row = self._pack(job, attempt)
         # Instances finish in any order. The padding reads as empty rows.
         pages[page] = data[:begin].ljust(begin, b"\0") + row + data[begin + _ROW.size :]
+        replaced_row = data[begin : begin + _ROW.size]
+        self._add_warned(job, _count_warned(row) - _count_warned(replaced_row))
 
     def add_earlier(self, job: JobName, attempt: Attempt) -> None:
         """Record an attempt that decides nothing and has no output worth reading."""
@@ -376,6 +385,7 @@ class AttemptTable:
     def forget(self, job: JobName) -> None:
         for part in (self.pages, self.agents, self.texts, self.earlier, self.unstored, self.lost):
             part.pop(job, None)
+        self.warned.pop(job, None)
 
     def restore(self, records: JobAttempts) -> None:
         """Add records from a snapshot. Their pages follow separately, since they may be many."""
@@ -390,6 +400,16 @@ class AttemptTable:
             add_to(self.unstored, job, agent_id, count)
         for agent_id, count in records.lost:
             add_to(self.lost, job, agent_id, count)
+
+    def restore_page(self, job: JobName, number: int, page: bytes) -> None:
+        """Add a page of rows from a snapshot."""
+        self.pages.setdefault(job, {})[number] = page
+        self._add_warned(job, _count_warned(page))
+
+    def _add_warned(self, job: JobName, change: int) -> None:
+        total = self.warned.pop(job, 0) + change
+        if total:
+            self.warned[job] = total
 
     def _count(self, job: JobName, attempt: Attempt, by: int) -> None:
         if attempt.is_lost:
@@ -436,6 +456,24 @@ class AttemptTable:
         if len(texts) >= TEXTS_MAX:
             return texts.get(text, 0)
         return texts.setdefault(text, len(texts) + 1)
+
+
+def _count_warned(rows: bytes) -> int:
+    """Return how many rows are successes with an error line, which can only be a warning."""
+    low_bytes = rows[_ERROR_LINE_OFFSET :: _ROW.size]
+    high_bytes = rows[_ERROR_LINE_OFFSET + 1 :: _ROW.size]
+    if not any(low_bytes) and not any(high_bytes):
+        return 0
+    count = 0
+    for reason, *_, flags, status, _message, error_line in _ROW.iter_unpack(rows):
+        if error_line and _is_success(reason, flags, status):
+            count += 1
+    return count
+
+
+def _is_success(reason: int, flags: int, status: int) -> bool:
+    """Return `Attempt.is_success` for the fields of a row."""
+    return reason == _EXITED_CODE and bool(flags & _HAS_EXITED) and not status
 
 
 def _text_at(texts: Sequence[str], position: int) -> str:

@@ -125,6 +125,12 @@ class JobsState:
         found = ((self.find(name), on[agent_id]) for name, on in unstored if agent_id in on)
         return {job.info.name: n for job, n in found if job and not job.info.policy.is_service}
 
+    def count_done_on_full_disk(self, record: JobRecord) -> int:
+        """Return how many instances of a batch job have succeeded with a warning of their agent."""
+        if record.info.policy.is_service:
+            return 0
+        return self.attempts.warned.get(record.info.name, 0)
+
     def count_lost(self, name: JobName) -> int:
         """Return how many results of a job their agents have found damaged or missing."""
         if name not in self.attempts.lost:
@@ -241,6 +247,8 @@ class JobsState:
             manifest = describe_job(record, state, attempts, self.commit_index, at_ms)
             if self.has_rules_of_1_2:
                 manifest = manifest.with_definition(record)
+                count = self.count_done_on_full_disk(record)
+                manifest = replace(manifest, job=replace(manifest.job, done_on_full_disk=count))
             skew_ms = record.end_skew_ms if record.ended_at_ms else self.skew_ms
             self.manifests.put(replace(manifest, skew_ms=skew_ms))
 

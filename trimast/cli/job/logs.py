@@ -17,7 +17,7 @@ from trimast.cli.output import print_message
 from trimast.jobs import outputs
 from trimast.jobs.api import JobApi, is_over
 from trimast.jobs.destination import Destination, Origin, find_origins
-from trimast.jobs.errors import ResultsMissing, validate_same_inputs
+from trimast.jobs.errors import ResultsMissing, list_caveats
 from trimast.jobs.locations import TRUNCATED, Gaps, JobLocations, Location, format_instances, locate
 from trimast.model.jobs.items import JobItems, label_instance
 from trimast.model.jobs.patterns import BOTH_STREAMS, escape_pattern
@@ -247,9 +247,9 @@ def _write_outputs(found: JobLocations, contents: dict[int, bytes], out: Destina
 
 
 def print_caveats(found: JobLocations) -> None:
-    """Say if output comes from a failure or from mixed inputs, since it looks like any other."""
-    if warning := validate_same_inputs(found.job):
-        print_message(warning)
+    """Say if output comes from a failure or is in doubt, since it looks like any other."""
+    for caveat in list_caveats(found.job):
+        print_message(str(caveat))
     failed = found.numbers_in("failed")
     if failed:
         name = found.job["name"]
@@ -363,8 +363,8 @@ class _Follower:
             print_message(f"and {omitted} more; see: trimast job show {name}")
         if shown["job"]["state"] == "cancelled":
             print_message(f"{name} was cancelled")
-        if warning := validate_same_inputs(shown["job"]):
-            print_message(warning)
+        for caveat in list_caveats(shown["job"]):
+            print_message(str(caveat))
 
     def _update(self, job: JobRow, location: Location, file: Entry) -> _FollowedFile:
         """Print what is new in a file, after the rest of any attempt that it replaces."""

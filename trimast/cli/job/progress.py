@@ -13,7 +13,7 @@ from trimast.cli.job.task_input import TaskInput
 from trimast.cli.job.task_streams import InputFailed, TaskStreams
 from trimast.cli.output import print_message
 from trimast.jobs.api import JobApi
-from trimast.jobs.errors import JobFailed, ResultsMissing, validate_same_inputs
+from trimast.jobs.errors import JobFailed, ResultsMissing, list_caveats
 from trimast.jobs.failure_causes import REMEDIES, FailureCause, classify_row, end_reason_of
 from trimast.jobs.report import advise_retry, describe_failures, describe_time_left
 from trimast.model.strings import printable
@@ -246,8 +246,8 @@ class JobWatch:
         job = shown["job"]
         failures = shown["failures"]
         if job["state"] == "done":
-            if warning := validate_same_inputs(job):
-                print_message(warning)
+            for caveat in list_caveats(job):
+                print_message(str(caveat))
             return
         if job["count"] > 1 and job["failed"]:
             report = self._client.report(self._name)

@@ -9,7 +9,7 @@ from trimast.jobs.api import JobApi, has_finished
 from trimast.jobs.calls.payload import unpack_outcomes
 from trimast.jobs.calls.worker import CRASHED, RESULTS, Outcome, has_outcomes, indexes_of
 from trimast.jobs.environments.build_log import read_build_log
-from trimast.jobs.errors import warn_about_inputs
+from trimast.jobs.errors import warn_about_caveats
 from trimast.jobs.failure_causes import FailureCause, classify_row
 from trimast.jobs.job import Job
 from trimast.jobs.locations import Gaps, JobLocations, Location, locate
@@ -74,7 +74,7 @@ class Receiver:
                 unfinished, gaps = self._close_finished(found.only(self._missing), problems)
                 reached_s = time.monotonic()
                 if not self._missing:
-                    warn_about_inputs(found.job)
+                    warn_about_caveats(found.job)
                 yield sorted(outcomes + unfinished)
                 if not gaps:
                     complete_s = time.monotonic()

@@ -38,6 +38,7 @@ class JobSummary(Struct, frozen=True, omit_defaults=True):
         count: The number of instances, or 0 if the job is unfinished.
         at_ms: When the job entered this state, in milliseconds since the Unix epoch.
         mixed_inputs: The jobs of which its instances have read different attempts.
+        done_on_full_disk: The number of successful instances during which a disk was full.
     """
 
     prefix: str
@@ -46,6 +47,7 @@ class JobSummary(Struct, frozen=True, omit_defaults=True):
     count: _Count
     at_ms: int
     mixed_inputs: tuple[str, ...] = ()
+    done_on_full_disk: int = 0
 
 
 class JobVersion(Struct, frozen=True):

@@ -8,6 +8,7 @@ import re
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
+from trimast.model.strings import pluralize
 from trimast.model.value import Value
 
 OUTPUTS_MAX: Final = 100
@@ -106,6 +107,14 @@ def describe_mixed_inputs(name: str, inputs: Sequence[str], *, is_service: bool)
         remedy = f"run: trimast job restart {name}"
     sources = ", ".join(inputs)
     return f"its instances have read different attempts of {sources}; if these differ, {remedy}"
+
+
+def describe_full_disk(name: str, count: int) -> str:
+    """Return the note, with its remedy, for a job with successes during which a disk was full."""
+    return (
+        f"the disk was full while {pluralize(count, 'successful instance')} ran, so check the"
+        f" results if the program ignores failed writes; see: trimast job attempts {name}"
+    )
 
 
 def is_in_store(location: str) -> bool:
