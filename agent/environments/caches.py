@@ -467,8 +467,12 @@ def make_passable(directory: Path) -> None:
 def make_private(directory: Path, owner: Owner) -> None:
     """Provide a directory of a user, in a directory of the agent. Raises OSError."""
     directory.mkdir(PRIVATE, exist_ok=True)
-    directory.chmod(PRIVATE)
-    os.chown(directory, *owner)
+    info = directory.stat()
+    # Both calls change the file time, which the search for failed writes takes for a task's write.
+    if stat.S_IMODE(info.st_mode) != PRIVATE:
+        directory.chmod(PRIVATE)
+    if (info.st_uid, info.st_gid) != owner:
+        os.chown(directory, *owner)
 
 
 def _name_directory(user: str, uid: int) -> str:

@@ -269,6 +269,20 @@ def test_a_restarted_agent_warns_about_a_shortage_that_it_had_cleared(rig: Rig) 
     assert "disk was full" in event.summary.last_error_line
 
 
+def test_a_restarted_agent_does_not_take_its_own_use_of_a_cache_for_a_write(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(failed_writes, "_TIMESTAMP_LAG_S", 0)
+    owner = (os.geteuid(), os.getegid())
+    UserCaches(tmp_path / "caches", "boot").acquire(LAUNCH, "bob", owner)
+    rig = Rig(tmp_path)
+    writes = rig.guard._failed_writes
+    writes.add(LAUNCH, wait_for_next_timestamp(tmp_path / "probe"), is_traceable=True)
+    writes.assign_blame(LAUNCH, is_innocent=True)
+    rig.caches.acquire(LaunchId(OTHER, 8), "bob", owner)
+    assert not succeed(writes, LAUNCH).may_have_partial_files
+
+
 def test_two_unexplained_attempts_are_free_whatever_their_numbers(tmp_path: Path) -> None:
     writes = Rig(tmp_path).guard._failed_writes
     excused = []
