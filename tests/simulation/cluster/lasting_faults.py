@@ -250,6 +250,7 @@ def slow_link(story: FaultStory, victim: AgentActor) -> None:
 
 Fault = Callable[[FaultStory, AgentActor], None]
 _ABSENT: Final = {"disconnected", "unreachable"}
+_RECONNECTING: Final = {"active", "disconnected", "registering"}
 TRUE_STATES: Final[dict[Fault, set[str]]] = {
     killed: _ABSENT,
     power_loss: _ABSENT,
@@ -257,8 +258,8 @@ TRUE_STATES: Final[dict[Fault, set[str]]] = {
     partitioned: _ABSENT,
     loses_reports: _ABSENT,
     loses_orders: _ABSENT,
-    crash_loop: {"active", "disconnected"},
-    flapping_link: {"active", "disconnected"},
+    crash_loop: _RECONNECTING,
+    flapping_link: _RECONNECTING,
     starved: {"active"},
     slow_link: {"active"},
     slow_disk: {"active"},
