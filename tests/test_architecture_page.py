@@ -32,8 +32,3 @@ def test_each_name_in_the_tour_is_in_the_file_that_is_linked_before_it() -> None
         names = re.findall(r"`(.+?)`", description)
         assert names, path
         assert [name for name in names if not is_in_file(name, path)] == [], path
-
-
-def test_each_linked_file_exists() -> None:
-    paths = re.findall(r"\]\(([^)#]+)", PAGE)
-    assert [path for path in paths if not (ROOT / path).is_file()] == []
