@@ -45,8 +45,10 @@ def test_nothing_expires_on_day_31(sites: Sites) -> None:
     # The operator's certificate has expired, and the masters have just seen their clocks jump.
     wait_until(lambda: site.status()["failure_tolerance"] == 2, "all masters are healthy")
     for agent in site.agents:
-        health = section("deploying", "Updates").line(":5051", HOST=agent.address)
-        wait_until(lambda: site.laptop.try_to_run(health).code == 0, "it has renewed")  # noqa: B023
+        # `trimast health` would not notice an expired certificate, unlike Prometheus.
+        show_certificate = f"openssl s_client -connect {agent.address}:5051 </dev/null"
+        check = f"{{ {show_certificate} || true; }} | openssl x509 -noout -checkend 0"
+        wait_until(lambda: site.laptop.try_to_run(check).code == 0, "it has renewed")  # noqa: B023
     site.alerts.start()
     site.settle()
 
