@@ -265,9 +265,14 @@ class BackupScheduler:
         store = self._config.backup_url
         if store and backups.path and not backups.path.startswith(f"{store}/"):
             return False  # The operator should learn at once whether a new store works.
+        interval_ms = self._config.backup_interval_ms
+        # `status` and the alerts use the wall clock. Unlike the cluster clock, it also counts steps
+        # and the time in which all masters were off.
+        wall_age_ms = self._source.registry.clock.to_wall(clock_ms) - backups.made_at_ms
+        if wall_age_ms >= interval_ms:
+            return False
         # A last backup in the future was recorded before release 1.2, with a wrong clock.
         age_ms = clock_ms - backups.scheduled_at_ms
-        interval_ms = self._config.backup_interval_ms
         return -min(interval_ms, _CLOCK_SKEW_MS) < age_ms < interval_ms
 
     def _write(self, header: BackupHeader, writer: ArchiveWriter) -> str:

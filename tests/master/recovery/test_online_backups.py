@@ -37,6 +37,7 @@ from trimast.master.recovery.online_backups import (
 )
 from trimast.master.registry.auth import RotateAuthority
 from trimast.master.registry.backups import RecordBackup, RecordBackupFailure, SetRecoveryKey
+from trimast.master.registry.clock import ClockReading
 from trimast.master.registry.command import Commit
 from trimast.master.registry.state import RegistryState
 from trimast.master.server import streamed_replies
@@ -235,6 +236,18 @@ def test_leaders_share_one_schedule_and_keep_the_newest_backups(tmp_path: Path) 
         "prod-mine.backup",
     ]
     assert source.registry.backups.made_at_ms == NOW_MS + 2 * HOUR_MS
+
+
+@pytest.mark.parametrize(("step_ms", "count"), [(72 * HOUR_MS, 2), (-72 * HOUR_MS, 1)])
+def test_a_backup_is_due_when_the_wall_clock_says_that_the_last_one_is_old(
+    tmp_path: Path, step_ms: int, count: int
+) -> None:
+    source = a_source(RegistryState())
+    scheduler = BackupScheduler(source, tmp_path)
+    tick(scheduler, source, 0)
+    source.registry.clock = ClockReading(source.registry.clock.clock_ms, skew_ms=step_ms)
+    tick(scheduler, source, 120_000)
+    assert len(list(tmp_path.iterdir())) == count
 
 
 def test_a_follower_takes_no_backup(tmp_path: Path) -> None:
