@@ -26,6 +26,8 @@ BYTES_PER_INSTANCE: Final = 40
 """What the records of a job count against its owner's budget."""
 TEXTS_MAX: Final = 1_000
 """The most distinct messages and error lines of one job. Rows with further ones have none."""
+WARNINGS_MAX: Final = 10
+"""The room beyond `TEXTS_MAX` for the warnings of successes, which agents word alike."""
 
 
 class EndReason(StrEnum):
@@ -363,6 +365,12 @@ class AttemptTable:
         pages[page] = data[:begin].ljust(begin, b"\0") + row + data[begin + _ROW.size :]
         replaced_row = data[begin : begin + _ROW.size]
         self._add_warned(job, _count_warned(row) - _count_warned(replaced_row))
+
+    def keep_warning(self, job: JobName, warning: str) -> None:
+        """Let `add` store this error line of a success, however many messages the job has."""
+        texts = self.texts.setdefault(job, {})
+        if len(texts) < TEXTS_MAX + WARNINGS_MAX:
+            texts.setdefault(warning, len(texts) + 1)
 
     def add_earlier(self, job: JobName, attempt: Attempt) -> None:
         """Record an attempt that decides nothing and has no output worth reading."""

@@ -211,6 +211,8 @@ def _finish_attempt(
             reason_of_loss = explain_loss(update, is_inherited=state.is_inherited(task))
             record = replace(record, reason=reason_of_loss)
         finished = replace(finished, reason=record.reason)
+    if record.last_error_line and record.is_success and state.has_rules_of_1_2:
+        state.jobs.attempts.keep_warning(name, record.last_error_line)
     summary = update.summary or NO_SUMMARY
     calls = summary.calls
     if attempt != instance.attempt or not instance.is_running:

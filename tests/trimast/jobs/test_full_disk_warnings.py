@@ -15,7 +15,13 @@ from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.leader.stored_jobs import StoreCluster
 from trimast.cli.job.progress import JobWatch
 from trimast.jobs import DiskWasFull, Job
-from trimast.master.registry.jobs.attempts import Attempt, AttemptTable, EndReason
+from trimast.master.registry.jobs.attempts import (
+    TEXTS_MAX,
+    WARNINGS_MAX,
+    Attempt,
+    AttemptTable,
+    EndReason,
+)
 from trimast.master.views.job_rows import job_row
 from trimast.model.ids import AgentId, TaskId
 from trimast.model.status_update import RunSummary, Upload
@@ -63,6 +69,23 @@ def test_the_warning_outlives_a_failover_and_the_cluster(tmp_path: Path) -> None
     assert NOTE in job_row(cluster.registry, cluster.job()).reason
     with pytest.warns(DiskWasFull, match=NOTE):
         Job("job", results=f"file://{tmp_path}").outputs()
+
+
+def test_the_warning_is_kept_in_a_job_with_the_most_messages() -> None:
+    cluster = JobCluster()
+    cluster.connect("a1", an_agent(cpus=4))
+    cluster.submit()
+    messages = {f"message {position}": position for position in range(1, TEXTS_MAX + 1)}
+    cluster.registry.jobs.attempts.texts[NAME] = messages
+    succeed(cluster, "job.0.0", RunSummary(last_error_line="a warning"))
+    assert NOTE in job_row(cluster.registry, cluster.job()).reason
+
+
+def test_warnings_cannot_grow_the_records_without_bound() -> None:
+    table = AttemptTable()
+    for number in range(2 * TEXTS_MAX):
+        table.keep_warning(NAME, f"warning {number}")
+    assert len(table.texts[NAME]) == TEXTS_MAX + WARNINGS_MAX
 
 
 @given(st.lists(st.tuples(st.integers(0, 130), st.integers(0, 1), st.sampled_from(["", "line"]))))
