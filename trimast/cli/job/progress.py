@@ -179,7 +179,7 @@ class JobWatch:
             return
         self._streams.check()
         if self._streams.connection_error:
-            self._print_once(f"input and output are delayed: {self._streams.connection_error}")
+            self._print_once(self._streams.connection_error)
         if job["unreachable"] and not self._is_unreachable:
             print_message(f"the agent of {self._name} is unreachable; waiting for it to return")
         self._is_unreachable = bool(job["unreachable"])

@@ -37,7 +37,8 @@ class TaskStreams:
         job_index: Tells this job's task from one of an earlier job with the same name.
 
     Attributes:
-        connection_error: Why the agent cannot be reached or refuses, once that has lasted a while.
+        connection_error: What to tell the user once the agent has been unreachable, or has refused,
+            for a while.
     """
 
     def __init__(
@@ -134,8 +135,17 @@ class TaskStreams:
                 if not is_cut_off:
                     reached_s = time.monotonic()
                 elif time.monotonic() - reached_s > UNREACHABLE_AFTER_S:
-                    self.connection_error = self.connection_error or str(error)
+                    self._record_connection_error(error)
                 pause_s = min(1.2 * pause_s or FIRST_PAUSE_S, LONGEST_PAUSE_S)
+
+    def _record_connection_error(self, error: ReadError) -> None:
+        """Keep the first error of an outage. A refusal replaces it, since waiting will not help."""
+        if error.is_refused:
+            self.connection_error = (
+                f"input and output are refused, so this only waits for the job to finish: {error}"
+            )
+        elif not self.connection_error:
+            self.connection_error = f"input and output are delayed: {error}"
 
     def _forward(self) -> None:
         def wait_for_output() -> None:

@@ -31,4 +31,6 @@ def test_output_that_the_agent_refuses_is_reported(monkeypatch: pytest.MonkeyPat
         await server.stop()
         return streams.connection_error
 
-    assert "it belongs to bob" in asyncio.run(main())
+    message = asyncio.run(main())
+    assert "it belongs to bob" in message
+    assert "refused" in message
