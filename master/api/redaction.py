@@ -62,7 +62,9 @@ def redact_job(registry: RegistryState, job: JobRecord, row: JobRow) -> JobRow:
     """Hide how a service or a cron job fails. Why a job is held or cancelled stays visible."""
     if not row.reason or may_read_output(job.owner):
         return row
-    reason = describe_state(registry, job, row.mixed_inputs, with_messages=False)
+    reason = describe_state(
+        registry, job, row.mixed_inputs, row.done_on_full_disk, with_messages=False
+    )
     return structs.replace(row, reason=reason)
 
 

@@ -249,6 +249,7 @@ def _with_progress(
     idle = job.unstarted + jobs.number_idle(info.name) - outgoing
     waiting = 0 if job.cancelled else idle
     mixed_inputs = find_mixed_inputs(registry, job)
+    done_on_full_disk = jobs.count_done_on_full_disk(job)
     return replace(
         row,
         state=jobs.state_of(job).value,
@@ -258,7 +259,7 @@ def _with_progress(
         done=job.done,
         failed=job.number_failed,
         cancelled=idle - waiting + job.withdrawn.bit_count(),
-        reason=describe_state(registry, job, mixed_inputs, with_messages=True),
+        reason=describe_state(registry, job, mixed_inputs, done_on_full_disk, with_messages=True),
         ended_at_ms=job.ended_at_ms,
         is_service=info.policy.is_service,
         outdated=_number_outdated(registry, job) if job.is_updating else 0,
@@ -268,7 +269,7 @@ def _with_progress(
         calls=count_calls(state, job),
         lost_results=registry.jobs.count_lost(info.name),
         mixed_inputs=mixed_inputs,
-        done_on_full_disk=jobs.count_done_on_full_disk(job),
+        done_on_full_disk=done_on_full_disk,
     )
 
 
@@ -276,6 +277,7 @@ def describe_state(
     registry: RegistryState,
     job: JobRecord,
     mixed_inputs: tuple[JobName, ...],
+    done_on_full_disk: int,
     *,
     with_messages: bool,
 ) -> str:
@@ -290,8 +292,8 @@ def describe_state(
     if mixed_inputs:
         is_service = job.info.policy.is_service
         reasons.append(describe_mixed_inputs(job.info.name, mixed_inputs, is_service=is_service))
-    if count := registry.jobs.count_done_on_full_disk(job):
-        reasons.append(describe_full_disk(job.info.name, count))
+    if done_on_full_disk:
+        reasons.append(describe_full_disk(job.info.name, done_on_full_disk))
     return "; ".join(filter(None, reasons))
 
 
