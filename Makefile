@@ -206,7 +206,7 @@ test-unprivileged: setup bytecode
 	$(BIN)/python -m tests.unprivileged -q $(CI_TIERS)
 
 long-tools: setup .venv/pymesos/ready test-tools $(CLIENTS) .venv/helm .venv/pixi .venv/traefik .venv/monitoring/ready .venv/moto/ready .venv/stores/ready .venv/lock-tools/ready
-	@$(call install_tools,ip prometheus-alertmanager vmagent ssh,iproute2 prometheus-alertmanager victoria-metrics openssh-client)
+	@$(call install_tools,ip prometheus-alertmanager vmagent ssh openssl,iproute2 prometheus-alertmanager victoria-metrics openssh-client openssl)
 	@$(call install_tools,munged slurmctld slurmd sbatch,munge slurmctld slurmd slurm-client)
 	@$(call install_tools,fusermount3,fuse3)
 	@$(call install,-e '.[engines$(comma)mpi]')
