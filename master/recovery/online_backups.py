@@ -27,11 +27,12 @@ from trimast.master.recovery.backup_stores import (
 )
 from trimast.master.recovery.registry_counts import count
 from trimast.master.registry.backups import RecordBackup, RecordBackupFailure
-from trimast.master.registry.command import Command
+from trimast.master.registry.command import Command, Entry
 from trimast.master.registry.snapshot import RegistrySnapshot, capture
 from trimast.master.registry.state import RegistryState
 from trimast.master.server.leadership import Leadership
 from trimast.master.server.streamed_replies import ReplyStream, StreamedReplies, write
+from trimast.model.access import AuthorityRecord
 from trimast.model.ids import MasterId
 from trimast.model.status import is_only_on_master
 from trimast.model.strings import printable
@@ -195,10 +196,11 @@ class BackupScheduler:
         self._disk = FairThreads("backup")
         self._not_before_ms = 0
         self._tried_recipient = ""
-        self._authorities = source.registry.access.authorities
-        self._outdated_at_ms: int | None = None
-        """The time of the last scheduled backup before the authorities changed."""
+        self._tried_authorities: tuple[AuthorityRecord, ...] = ()
+        self._saved_authorities = source.registry.access.authorities
+        """The authorities in the last scheduled backup."""
         self._is_stopped = False
+        source.leadership.registry_log.observers.append(self._on_applied)
 
     async def run(self) -> None:
         """Take backups until cancelled."""
@@ -216,14 +218,20 @@ class BackupScheduler:
         interval_ms = self._config.backup_interval_ms
         backups = registry.backups
         own_id = MasterId(self._config.id)
-        self._notice_rotation()
+        authorities = registry.access.authorities
+        # The first authority that a new master learns is not the result of a rotation.
+        self._saved_authorities = self._saved_authorities or authorities
         is_recent = self._has_recent_backup(clock_ms)
-        is_early = now_ms < self._not_before_ms and backups.recipient == self._tried_recipient
+        has_same_keys = (
+            backups.recipient == self._tried_recipient and authorities == self._tried_authorities
+        )
+        is_early = now_ms < self._not_before_ms and has_same_keys
         is_founding = bool(self._source.seal_key()) and not registry.access.has_authority
         if self._source.leadership.leader is None or is_recent or is_early or is_founding:
             return
         self._not_before_ms = now_ms + min(interval_ms, RETRY_MS)
         self._tried_recipient = backups.recipient
+        self._tried_authorities = authorities
         began_ms = monotonic_ms()
         try:
             header, _, writer = await self._source.begin()
@@ -242,23 +250,27 @@ class BackupScheduler:
         log.info("backup_written", path=location, index=header.index)
         self._source.record(RecordBackup(own_id, writer.recipient, location))
 
-    def _notice_rotation(self) -> None:
-        """Make a backup due, because soon nobody will trust the authority in the last one.
+    def _on_applied(self, entry: Entry) -> None:
+        """Note the authorities of a scheduled backup.
 
-        Followers do this too, in case the leader fails before it has written that backup.
+        Followers do this too, in case the leader fails between a rotation and its backup. Only the
+        order of the log tells which came first, since a restarted master applies both at once.
         """
-        registry = self._source.registry
-        if self._authorities and self._authorities != registry.access.authorities:
-            self._outdated_at_ms = registry.backups.scheduled_at_ms
-            self._not_before_ms = 0
-        self._authorities = registry.access.authorities
+        command = entry.command
+        if not isinstance(command, RecordBackup) or not command.path:
+            return
+        if command.master_id == self._config.id and self._tried_authorities:
+            # A rotation may have committed while this master was writing.
+            self._saved_authorities = self._tried_authorities
+        else:
+            self._saved_authorities = self._source.registry.access.authorities
 
     def _has_recent_backup(self, clock_ms: int) -> bool:
         backups = self._source.registry.backups
         if backups.error:
             return False  # The failed attempt may have had a shorter interval.
-        if backups.scheduled_at_ms == self._outdated_at_ms:
-            return False
+        if self._saved_authorities != self._source.registry.access.authorities:
+            return False  # Soon nobody will trust the authority in that backup.
         members = self._source.position().configuration.members
         if is_only_on_master(backups.path) and backups.made_by not in members:
             return False  # That backup is probably lost with the disk of its master.

@@ -38,7 +38,8 @@ from trimast.master.recovery.online_backups import (
 from trimast.master.registry.auth import RotateAuthority
 from trimast.master.registry.backups import RecordBackup, RecordBackupFailure, SetRecoveryKey
 from trimast.master.registry.clock import ClockReading
-from trimast.master.registry.command import Commit
+from trimast.master.registry.command import Commit, Entry
+from trimast.master.registry.outcome import Refused
 from trimast.master.registry.state import RegistryState
 from trimast.master.server import streamed_replies
 from trimast.master.server.registry_log import RegistryLog
@@ -60,10 +61,14 @@ class FakeLeadership:
     def __init__(self, registry: RegistryState) -> None:
         self.leader: object | None = object()
         self.at_ms = NOW_MS
+        self.registry_log = RegistryLog()
         self._registry = registry
 
     def submit(self, event: CommandRequested) -> None:
-        event.command.apply(self._registry, Commit(1, self.at_ms, ""))
+        outcome = event.command.apply(self._registry, Commit(1, self.at_ms, ""))
+        if not isinstance(outcome, Refused):
+            for observe in self.registry_log.observers:
+                observe(Entry(1, self.at_ms, event.command))
 
 
 def a_source(registry: RegistryState, data_dir: Path = Path("/none")) -> BackupSource:
@@ -72,6 +77,13 @@ def a_source(registry: RegistryState, data_dir: Path = Path("/none")) -> BackupS
     return BackupSource(
         config, registry, lambda: LogPosition(9, 2, THREE), bytes, leadership, lambda: None
     )
+
+
+def a_source_with_an_authority() -> BackupSource:
+    source = dataclasses.replace(a_source(RegistryState()), seal_key=lambda: bytes(32))
+    source.registry.access.authorities = (AuthorityRecord(b"old", b"sealed"),)
+    source.record(SetRecoveryKey(new_recovery_key().recipient))
+    return source
 
 
 def a_service(registry: RegistryLog) -> BackupSender:
@@ -357,9 +369,7 @@ def test_a_network_file_system_counts_as_a_store(
 
 @pytest.mark.parametrize("has_failed_over", [False, True])
 def test_a_rotation_makes_one_backup_due(tmp_path: Path, has_failed_over: bool) -> None:
-    source = dataclasses.replace(a_source(RegistryState()), seal_key=lambda: bytes(32))
-    source.registry.access.authorities = (AuthorityRecord(b"old", b"sealed"),)
-    source.record(SetRecoveryKey(new_recovery_key().recipient))
+    source = a_source_with_an_authority()
     leader = BackupScheduler(source, tmp_path)
     follower = BackupScheduler(source, tmp_path)
     tick(leader, source, 0)
@@ -369,6 +379,28 @@ def test_a_rotation_makes_one_backup_due(tmp_path: Path, has_failed_over: bool) 
     for after_ms in (1_000, 2 * backups.RETRY_MS):
         tick(leader, source, after_ms)
         assert source.registry.backups.made_at_ms == NOW_MS + 1_000
+
+
+def test_a_master_that_replays_a_rotation_and_its_backup_takes_no_other(tmp_path: Path) -> None:
+    source = a_source_with_an_authority()
+    restarted = BackupScheduler(source, tmp_path)
+    source.record(RotateAuthority(AuthorityRecord(b"new", b"sealed")))
+    tick(BackupScheduler(source, tmp_path), source, 0)
+    tick(restarted, source, 1_000)
+    assert source.registry.backups.made_at_ms == NOW_MS
+
+
+def test_a_rotation_during_a_backup_makes_another_one_due(tmp_path: Path) -> None:
+    source = a_source_with_an_authority()
+    scheduler = BackupScheduler(source, tmp_path)
+    proposals: list[CommandRequested] = []
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(source.leadership, "submit", proposals.append)
+        tick(scheduler, source, 0)
+    source.record(RotateAuthority(AuthorityRecord(b"new", b"sealed")))
+    source.leadership.submit(*proposals)
+    tick(scheduler, source, 1_000)
+    assert source.registry.backups.made_at_ms == NOW_MS + 1_000
 
 
 def test_a_cluster_deletes_only_the_backups_of_its_own_masters(tmp_path: Path) -> None:
