@@ -35,11 +35,16 @@ from trimast.net.enrollment import join as enroll
 
 
 def report_replaced_login(cluster: str, replaced: Path | None) -> None:
-    """Tell the user where `set_login_aside` has moved an earlier login."""
+    """Tell the user where `set_login_aside` has moved an earlier login.
+
+    A client cannot tell a namesake from its own cluster after a lockout, where the old login would
+    trust the thief.
+    """
     if replaced is not None:
         click.echo(
-            f"trimast: you were logged in to another cluster named {cluster}; to use that one, "
-            f"export {IDENTITY_VARIABLE}={replaced}",
+            f"trimast: your earlier login for {cluster} trusts another certificate authority, and "
+            "was set aside. After a lockout, never use it again. If it is for another cluster of "
+            f"that name, use it with: export {IDENTITY_VARIABLE}={replaced}",
             err=True,
         )
 
