@@ -39,13 +39,13 @@ from trimast.master.registry.auth import RotateAuthority
 from trimast.master.registry.backups import RecordBackup, RecordBackupFailure, SetRecoveryKey
 from trimast.master.registry.clock import ClockReading
 from trimast.master.registry.command import Commit, Entry
-from trimast.master.registry.outcome import Refused
 from trimast.master.registry.state import RegistryState
 from trimast.master.server import streamed_replies
 from trimast.master.server.registry_log import RegistryLog
 from trimast.master.server.streamed_replies import ReplyAborted
 from trimast.model.access import AuthorityRecord
 from trimast.model.ids import AgentId, MasterId
+from trimast.model.refusal import Refused
 from trimast.process.mounts import Mount
 from trimast.protos.trimast.v1 import cluster_pb2
 from trimast.replication.recovery.backup_file import BackupFile
