@@ -1,4 +1,4 @@
-"""What `trimast login` tells its user."""
+"""The messages of `trimast login`."""
 
 from pathlib import Path
 
