@@ -1,13 +1,19 @@
 """Cgroup v2: each task has one directory, and an eBPF filter restricts its devices."""
 
 import contextlib
-import ctypes
 import os
 import struct
-import sys
 from collections.abc import Iterable
 from typing import Final
 
+from trimast.agent.launcher.bpf import (
+    AND,
+    LOAD_WORD,
+    SKIP_IF_NOT,
+    assemble,
+    assemble_return,
+    load_program,
+)
 from trimast.agent.launcher.cgroups.files import (
     directories_below,
     directories_in,
@@ -285,7 +291,6 @@ def _or_max(bound: int | None) -> bytes:
 # Source: Documentation/admin-guide/cgroup-v2.rst of Linux, "Device controller", and bpf(2).
 
 # From linux/bpf.h.
-_PROG_LOAD: Final = 5
 _PROG_ATTACH: Final = 8
 _PROG_TYPE_CGROUP_DEVICE: Final = 15
 _CGROUP_DEVICE: Final = 6
@@ -293,24 +298,13 @@ _ALLOW_MULTI: Final = 2
 """The programs of parent and child cgroups also run, and each of them can deny access."""
 _DEV_CHAR: Final = 2
 
-# Operations: RFC 9669, "BPF Instruction Set Architecture".
-_LOAD_WORD: Final = 0x61
-_AND: Final = 0x57
-_SKIP_IF_NOT: Final = 0x55
-_SET: Final = 0xB7
-_EXIT: Final = 0x95
-
 # Registers.
-_RESULT, _REQUEST, _KIND, _MAJOR, _MINOR = range(5)
+_REQUEST, _KIND, _MAJOR, _MINOR = range(1, 5)
 
 
 def close_devices(cgroup: int, devices: Iterable[Device]) -> None:
     """Deny access to devices, given the open directory of a cgroup. Raises OSError."""
-    code = _program(devices)
-    instructions = ctypes.create_string_buffer(b"".join(code))
-    licence = ctypes.c_char()
-    addresses = map(ctypes.addressof, (instructions, licence))
-    program = bpf(_PROG_LOAD, struct.pack("=IIQQ", _PROG_TYPE_CGROUP_DEVICE, len(code), *addresses))
+    program = load_program(_PROG_TYPE_CGROUP_DEVICE, _program(devices))
     try:
         bpf(_PROG_ATTACH, struct.pack("=IIII", cgroup, program, _CGROUP_DEVICE, _ALLOW_MULTI))
     finally:
@@ -320,30 +314,16 @@ def close_devices(cgroup: int, devices: Iterable[Device]) -> None:
 def _program(devices: Iterable[Device]) -> list[bytes]:
     """Return a program that takes a `struct bpf_cgroup_dev_ctx` and returns 0 to deny access."""
     code = [
-        _instruction(_LOAD_WORD, _KIND, source=_REQUEST, offset=0),
-        _instruction(_AND, _KIND, value=0xFFFF),  # The upper half says how it is opened.
-        _instruction(_LOAD_WORD, _MAJOR, source=_REQUEST, offset=4),
-        _instruction(_LOAD_WORD, _MINOR, source=_REQUEST, offset=8),
+        assemble(LOAD_WORD, _KIND, source=_REQUEST, offset=0),
+        assemble(AND, _KIND, value=0xFFFF),  # The upper half says how it is opened.
+        assemble(LOAD_WORD, _MAJOR, source=_REQUEST, offset=4),
+        assemble(LOAD_WORD, _MINOR, source=_REQUEST, offset=8),
     ]
     for major, minor in devices:
         code += [
-            _instruction(_SKIP_IF_NOT, _KIND, value=_DEV_CHAR, offset=4),
-            _instruction(_SKIP_IF_NOT, _MAJOR, value=major, offset=3),
-            _instruction(_SKIP_IF_NOT, _MINOR, value=minor, offset=2),
-            *_return(0),
+            assemble(SKIP_IF_NOT, _KIND, value=_DEV_CHAR, offset=4),
+            assemble(SKIP_IF_NOT, _MAJOR, value=major, offset=3),
+            assemble(SKIP_IF_NOT, _MINOR, value=minor, offset=2),
+            *assemble_return(0),
         ]
-    return [*code, *_return(1)]
-
-
-def _return(value: int) -> tuple[bytes, bytes]:
-    return _instruction(_SET, _RESULT, value=value), _instruction(_EXIT, 0)
-
-
-def _instruction(
-    operation: int, target: int, *, source: int = 0, offset: int = 0, value: int = 0
-) -> bytes:
-    if sys.byteorder == "little":
-        registers = source << 4 | target
-    else:
-        registers = target << 4 | source
-    return struct.pack("=BBhi", operation, registers, offset, value)
+    return [*code, *assemble_return(1)]
