@@ -9,6 +9,7 @@ import resource
 import signal
 import sys
 
+from trimast.agent.launcher.block_counters import ReadTotals, read_zeros
 from trimast.agent.launcher.cgroups.detection import find_groups
 from trimast.agent.launcher.fork import UMASK
 from trimast.agent.launcher.journal import Journal
@@ -23,6 +24,18 @@ _IGNORED_BY_PYTHON = {signal.SIGPIPE, signal.SIGXFSZ}
 
 
 def main(directory: str, idle_s: str, root: str = "") -> int:
+    """Run a launcher without a keeper."""
+    close_inherited_files()
+    return run_launcher(directory, idle_s, root, read_zeros)
+
+
+def close_inherited_files() -> None:
+    """Close the agent's open files, which tasks must not inherit."""
+    os.closerange(3, resource.getrlimit(resource.RLIMIT_NOFILE)[1])
+
+
+def run_launcher(directory: str, idle_s: str, root: str, read_totals: ReadTotals) -> int:
+    """Serve agents, and return the exit code."""
     # A shell ignores signals for background jobs, and children inherit that. Tasks must not.
     for number in signal.valid_signals():
         if signal.getsignal(number) is signal.SIG_IGN and number not in _IGNORED_BY_PYTHON:
@@ -30,8 +43,7 @@ def main(directory: str, idle_s: str, root: str = "") -> int:
     # Signals meant for the agent or its terminal must not terminate the launcher.
     for number in (signal.SIGHUP, signal.SIGINT):
         signal.signal(number, signal.SIG_IGN)
-    # Tasks must not inherit the agent's open files, nor its umask.
-    os.closerange(3, resource.getrlimit(resource.RLIMIT_NOFILE)[1])
+    # Tasks must not inherit the agent's umask.
     os.umask(UMASK)
     try:
         lock_directory(directory)
@@ -49,7 +61,7 @@ def main(directory: str, idle_s: str, root: str = "") -> int:
         for damage in journal.damage:
             log("record_damaged", where=damage)
         _report_ready()
-        Launcher(listener, journal, TaskCgroups(groups), idle_s=float(idle_s)).serve()
+        Launcher(listener, journal, TaskCgroups(groups), read_totals, idle_s=float(idle_s)).serve()
     except AnotherLauncher:
         return ALREADY_RUNNING
     except (OSError, JournalVersionError) as error:

@@ -8,6 +8,7 @@ import os
 import time
 from collections.abc import Callable
 
+from trimast.agent.launcher.block_counters import ReadTotals, read_zeros
 from trimast.agent.launcher.disk_sampler import DiskSampler, Floors
 from trimast.agent.launcher.journal import Journal, records_of
 from trimast.agent.launcher.launch import Launch
@@ -19,10 +20,15 @@ from trimast.agent.launcher.shortage_file import ShortageFile, adds_to
 class DiskMonitor:
     """The owner of `Launch.shortage`. It watches the disk of the journal."""
 
-    def __init__(self, journal: Journal, send: Callable[[ShortageReport], None]) -> None:
+    def __init__(
+        self,
+        journal: Journal,
+        send: Callable[[ShortageReport], None],
+        read_totals: ReadTotals = read_zeros,
+    ) -> None:
         self._journal = journal
         self._send = send
-        self._sampler = DiskSampler()
+        self._sampler = DiskSampler(read_totals)
         self._quotas = QuotaMonitor(map(_find_owner, self._list_running()))
         self._file = ShortageFile(journal.directory)
         self._floors = self._file.read_floors()

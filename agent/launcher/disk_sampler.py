@@ -5,6 +5,7 @@ import sys
 import time
 from typing import Final, NamedTuple
 
+from trimast.agent.launcher.block_counters import BlockTotals, ReadTotals
 from trimast.agent.launcher.messages import Shortage
 
 BYTES_PER_S_MAX: Final = 4 * 1024**3
@@ -55,20 +56,38 @@ class FreeSpace:
         interval_s = INTERVAL_MAX_S
         if not is_exhausted:
             # Even the fastest writer takes only half of what is left until the next reading.
-            # `fallocate` is faster still, since it writes nothing.
+            # `fallocate` is faster still, since it writes nothing; see `Reading`.
             interval_s = min(interval_s, amount / max(rate, self._rate_max) / 2)
         self.due_s = now_s + max(interval_s, INTERVAL_MIN_S)
         return is_exhausted or has_rebounded
 
 
+class Reading(NamedTuple):
+    """The free blocks of a disk, between two readings of its totals."""
+
+    before: BlockTotals
+    free: int
+    after: BlockTotals
+
+    def has_dipped(self, previous: "Reading", floor: float) -> bool:
+        """Return whether a reservation may have left less than `floor` blocks since `previous`."""
+        # The intervals overlap, so that nothing falls between two of them.
+        allocated, freed = self.after.since(previous.before)
+        # Buffered writes take room before they get blocks, but at most half; see `FreeSpace`.
+        could_fill = allocated > previous.free / 2
+        return could_fill and self.free - freed < floor
+
+
 class DiskSampler:
     """The readings that one process takes of the bytes and inodes of a disk."""
 
-    def __init__(self) -> None:
+    def __init__(self, read_totals: ReadTotals) -> None:
+        self._read_totals = read_totals
         self._bytes = FreeSpace(BYTES_PER_S_MAX)
         self._inodes = FreeSpace(INODES_PER_S_MAX)
         self._had_room_s = 0.0
         """A time of the wall clock, which stamps files."""
+        self._previous: Reading | None = None
 
     @property
     def due_s(self) -> float:
@@ -80,11 +99,16 @@ class DiskSampler:
         self._bytes.floor = floors.bytes
         self._inodes.floor = floors.inodes
         wall_s = time.time()
+        totals = self._read_totals()
         disk = os.fstatvfs(file)
+        reading = Reading(totals, disk.f_bavail, self._read_totals())
         now_s = time.monotonic()
         # A file system without a fixed number of inodes reports a total of 0.
         free_inodes = disk.f_favail if disk.f_files else sys.maxsize
         lacks_bytes = self._bytes.update(disk.f_bavail * disk.f_frsize, now_s)
+        if self._previous is not None:
+            lacks_bytes |= reading.has_dipped(self._previous, floors.bytes / disk.f_frsize)
+        self._previous = reading
         lacks_inodes = self._inodes.update(free_inodes, now_s)
         if lacks_bytes or lacks_inodes:
             return Shortage(self._had_room_s, lacks_inodes)
@@ -94,3 +118,4 @@ class DiskSampler:
     def forget_trend(self) -> None:
         self._bytes.forget_trend()
         self._inodes.forget_trend()
+        self._previous = None

@@ -17,12 +17,14 @@ import os
 import signal
 import sys
 import time
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from typing import Any, Final
 
-from trimast.agent.launcher.__main__ import main as launch
+from trimast.agent.launcher.__main__ import close_inherited_files, run_launcher
+from trimast.agent.launcher.block_counters import ReadTotals, open_counters, read_zeros
 from trimast.agent.launcher.cgroups.detection import leave_agent_unit
 from trimast.agent.launcher.json_codec import encode
+from trimast.agent.launcher.log import log
 from trimast.agent.launcher.orphans import CHILDREN, DRAFT_SUFFIX, ORPHANS, Orphan, OrphanExit
 from trimast.agent.launcher.proc_stat import (
     FLAGS,
@@ -57,6 +59,8 @@ def main(directory: str, idle_s: str, cgroup_root: str = "") -> None:
     if cgroup_root:
         with suppress(OSError):  # Staying costs only a message of systemd.
             leave_agent_unit()
+    close_inherited_files()
+    read_totals = _count_blocks(directory)
     # Otherwise the first garbage collection of the launcher would copy all memory that both share.
     gc.freeze()
     launcher = os.fork()
@@ -64,13 +68,27 @@ def main(directory: str, idle_s: str, cgroup_root: str = "") -> None:
         os.setsid()
         with open("/proc/self/comm", "w", encoding="ascii") as name:
             name.write(LAUNCHER_NAME)
-        sys.exit(launch(directory, idle_s, cgroup_root))
+        sys.exit(run_launcher(directory, idle_s, cgroup_root, read_totals))
     # The agent reads from this pipe until the launcher is ready or has exited.
     devnull = os.open(os.devnull, os.O_WRONLY)
     os.dup2(devnull, 1)
     os.close(devnull)
-    _thread.start_new_thread(watch_disk, (directory,))
+    _thread.start_new_thread(watch_disk, (directory, read_totals))
     keep(launcher, directory)
+
+
+def _count_blocks(directory: str) -> ReadTotals:
+    """Open counters that last until both the keeper and its launcher have exited.
+
+    They are shared because the last process to close them waits for the kernel. That would delay
+    the recovery from a crash of the launcher.
+    """
+    try:
+        return open_counters(directory, ExitStack())
+    except OSError as error:
+        remedy = "if users share this agent, give it CAP_SYS_ADMIN, or a work directory on XFS"
+        log("block_counters_unavailable", reason=str(error), remedy=remedy)
+        return read_zeros
 
 
 def keep(launcher: int, directory: str) -> None:

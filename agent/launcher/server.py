@@ -12,6 +12,7 @@ from itertools import takewhile
 from typing import Final, assert_never
 
 from trimast.agent.launcher import messages as msg
+from trimast.agent.launcher.block_counters import ReadTotals
 from trimast.agent.launcher.disk_monitor import DiskMonitor
 from trimast.agent.launcher.exec import ExecProcess, ExecProcesses
 from trimast.agent.launcher.fork import BATCH_MAX
@@ -40,7 +41,13 @@ class Launcher:
     """
 
     def __init__(
-        self, listener: socket.socket, journal: Journal, cgroups: TaskCgroups, *, idle_s: float
+        self,
+        listener: socket.socket,
+        journal: Journal,
+        cgroups: TaskCgroups,
+        read_totals: ReadTotals,
+        *,
+        idle_s: float,
     ) -> None:
         self._listener = listener
         self._journal = journal
@@ -52,7 +59,7 @@ class Launcher:
         self._selector = selectors.DefaultSelector()
         self._supervisor = Supervisor(journal, cgroups, self._selector, self._send)
         self._execs = ExecProcesses(cgroups.enter, self._selector, self._send)
-        self._disk = DiskMonitor(journal, self._send)
+        self._disk = DiskMonitor(journal, self._send, read_totals)
         self._agent: AgentConnection | None = None
         self._to_start: list[msg.StartTask] = []
         self._prefetched = PrefetchQueues()

@@ -11,6 +11,7 @@ import time
 from contextlib import suppress
 from typing import Final, NoReturn
 
+from trimast.agent.launcher.block_counters import ReadTotals, read_zeros
 from trimast.agent.launcher.disk_sampler import INTERVAL_MAX_S, DiskSampler, Floors
 from trimast.agent.launcher.messages import Shortage
 
@@ -73,10 +74,10 @@ def adds_to(shortage: Shortage, known: Shortage | None) -> bool:
     return shortage.lacks_inodes and not known.lacks_inodes
 
 
-def watch_disk(directory: str) -> NoReturn:
+def watch_disk(directory: str, read_totals: ReadTotals = read_zeros) -> NoReturn:
     """Record the shortages of a launcher's disk. This runs in a thread of the keeper."""
     file = ShortageFile(directory)
-    sampler = DiskSampler()
+    sampler = DiskSampler(read_totals)
     unwritten: Shortage | None = None
     while True:
         floors = file.read_floors()

@@ -24,7 +24,13 @@ import pytest
 
 from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster, response_to
 from tests.harness.conditions import eventually
-from tests.harness.faults.small_disks import needs_small_disks, small_disk
+from tests.harness.faults.small_disks import (
+    block_disk,
+    needs_block_disk,
+    needs_small_disks,
+    reserve_all,
+    small_disk,
+)
 from trimast.agent.launcher.keeper import LAUNCHER_NAME
 from trimast.model.units import MIB
 
@@ -33,6 +39,7 @@ pytestmark = needs_small_disks
 GREEDY: Final = "mal"
 MODEST: Final = "bob"
 DISK_MIB: Final = 128
+BLOCK_DISK_MIB: Final = 1024
 DISK_INODES: Final = 16_000
 STEPS: Final = 32
 """A job fills the disk in this many steps."""
@@ -231,14 +238,20 @@ WAYS: Final[dict[str, Callable[[Scene, Random], str]]] = {
 
 
 @pytest.fixture
-def scene() -> Iterator[Scene]:
+def scene(request: pytest.FixtureRequest) -> Iterator[Scene]:
+    """A cluster whose agent has a tmpfs, or the file system that the parameter names."""
     # Tasks share /tmp with the machine if the work directory is below it.
     with tempfile.TemporaryDirectory(prefix="trimast-test-", dir="/var/lib") as path:
         directory = Path(path)
         directory.chmod(0o755)
         (directory / "archives").mkdir()
+        work_dir = directory / "machine-2/agent/data"
+        if hasattr(request, "param"):
+            disk = block_disk(work_dir, BLOCK_DISK_MIB, request.param)
+        else:
+            disk = small_disk(work_dir, DISK_MIB, inodes=DISK_INODES)
         with (
-            small_disk(directory / "machine-2/agent/data", DISK_MIB, inodes=DISK_INODES),
+            disk,
             closing(JoinedCluster(directory, separates_users=True, in_process=True)) as cluster,
         ):
             cluster.agent_settings |= {
@@ -288,13 +301,16 @@ def test_a_sample_of_greedy_jobs_costs_another_user_nothing(scene: Scene) -> Non
 
 
 @contextmanager
-def pause_agent(scene: Scene) -> Iterator[None]:
-    agent = scene.cluster.pid(scene.cluster.machines[1], "agent")
-    os.kill(agent, signal.SIGSTOP)
+def pause_process(pid: int) -> Iterator[None]:
+    os.kill(pid, signal.SIGSTOP)
     try:
         yield
     finally:
-        os.kill(agent, signal.SIGCONT)
+        os.kill(pid, signal.SIGCONT)
+
+
+def pause_agent(scene: Scene) -> AbstractContextManager[None]:
+    return pause_process(scene.cluster.pid(scene.cluster.machines[1], "agent"))
 
 
 @contextmanager
@@ -316,13 +332,15 @@ def find_launcher(scene: Scene) -> psutil.Process:
 
 @contextmanager
 def pause_agent_and_launcher(scene: Scene) -> Iterator[None]:
-    launcher = find_launcher(scene)
-    with pause_agent(scene):
-        launcher.suspend()
-        try:
-            yield
-        finally:
-            launcher.resume()
+    with pause_agent(scene), pause_process(find_launcher(scene).pid):
+        yield
+
+
+@contextmanager
+def restart_agent_and_launcher(scene: Scene) -> Iterator[None]:
+    with restart_agent(scene):
+        find_launcher(scene).kill()
+        yield
 
 
 @contextmanager
@@ -396,12 +414,35 @@ def test_a_burst_is_noticed_after_agent_and_launcher_have_crashed(scene: Scene) 
     write = f"echo whole; rm {markers}/ready; {wait_for_marker(markers / 'free')}"
     name = scene.submit(MODEST, f"{wait}; {write}")
     assert eventually((markers / "ready").exists)
-    with restart_agent(scene):
-        find_launcher(scene).kill()
-        with fill_disk(scene):
-            assert eventually(lambda: not (markers / "ready").exists())
+    with restart_agent_and_launcher(scene), fill_disk(scene):
+        assert eventually(lambda: not (markers / "ready").exists())
     scene.wait(MODEST, name)
     assert scene.cluster.run("logs", name, user=MODEST).strip() == "whole"
+
+
+@needs_block_disk("ext4")
+@pytest.mark.parametrize("scene", ["ext4"], indirect=True)
+@pytest.mark.parametrize("absence", [pause_agent_and_launcher, restart_agent_and_launcher])
+def test_a_reservation_between_two_readings_gives_no_short_result(
+    scene: Scene, absence: Callable[[Scene], AbstractContextManager[None]]
+) -> None:
+    markers = scene.markers
+    wait = f"echo first; touch {markers}/ready; {wait_for_marker(markers / 'full')}"
+    write = f"seq 5000; rm {markers}/ready; {wait_for_marker(markers / 'free')}"
+    name = scene.submit(MODEST, f"sleep 0.5; {wait}; {write}")
+    assert eventually((markers / "ready").exists)
+    keeper = find_launcher(scene).ppid()
+    filler = scene.directory / "machine-2/agent/data/foreign"
+
+    with absence(scene), pause_process(keeper):
+        reserve_all(filler)
+        (markers / "full").touch()
+        assert eventually(lambda: not (markers / "ready").exists())
+        filler.unlink()
+        (markers / "free").touch()
+
+    scene.wait(MODEST, name)
+    assert len(scene.cluster.run("logs", name, user=MODEST).split()) == 5001
 
 
 @pytest.mark.parametrize("close", ["true", "exec 3>&-"], ids=["open", "closed"])

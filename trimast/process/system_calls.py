@@ -18,6 +18,9 @@ from functools import cache
 from typing import Final
 
 _PIDFD_SEND_SIGNAL: Final = 424
+_FSOPEN: Final = 430
+_FSCONFIG: Final = 431
+_FSMOUNT: Final = 432
 _QUOTACTL_FD: Final = 443
 _PIDFD_OPEN: Final = 434
 """The same numbers on all architectures for which there are wheels of gRPC."""
@@ -26,6 +29,10 @@ _WAITID: Final = {"x86_64": 247, "aarch64": 95, "riscv64": 95, "ppc64le": 272, "
     os.uname().machine
 )
 _SETGROUPS: Final = {"x86_64": 116, "aarch64": 159, "riscv64": 159, "ppc64le": 81, "s390x": 206}
+_PERF_EVENT_OPEN: Final = {"x86_64": 298, "aarch64": 241}
+_PERF_FLAG_FD_CLOEXEC: Final = 8
+_FS_CLOEXEC: Final = 1
+_FSCONFIG_CMD_CREATE: Final = 6
 _MS_REC_BIND: Final = 16384 | 4096
 _MS_REC_PRIVATE: Final = 16384 | (1 << 18)
 _MNT_DETACH: Final = 2
@@ -146,6 +153,17 @@ def detach_mount(target: str) -> None:
     _check(_LIBC.umount2(os.fsencode(target), _MNT_DETACH))
 
 
+def mount_detached(file_system: str) -> int:
+    """Return the root of a new mount that has no path, and ends when closed. Raises OSError."""
+    name = ctypes.create_string_buffer(file_system.encode())
+    context = _syscall(_FSOPEN, ctypes.addressof(name), _FS_CLOEXEC)
+    try:
+        _syscall(_FSCONFIG, context, _FSCONFIG_CMD_CREATE, 0, 0, 0)
+        return _syscall(_FSMOUNT, context, _FS_CLOEXEC, 0)
+    finally:
+        os.close(context)
+
+
 def share_one_heap() -> None:
     """Let all later threads allocate from the same heap; see mallopt(3).
 
@@ -173,6 +191,19 @@ def bpf(command: int, attributes: bytes) -> int:
         raise OSError(errno.ENOSYS, "the number of bpf(2) is unknown for this processor")
     kept = ctypes.create_string_buffer(attributes)
     return _syscall(number, command, ctypes.addressof(kept), len(attributes))
+
+
+def perf_event_open(attributes: bytes) -> int:
+    """Return the descriptor of an event that follows this thread on all CPUs. Raises OSError.
+
+    Args:
+        attributes: A `struct perf_event_attr`; see perf_event_open(2).
+    """
+    number = _PERF_EVENT_OPEN.get(os.uname().machine)
+    if number is None or ctypes.sizeof(ctypes.c_long) != 8:
+        raise OSError(errno.ENOSYS, "perf_event_open(2) is not supported for this processor")
+    kept = ctypes.create_string_buffer(attributes)
+    return _syscall(number, ctypes.addressof(kept), 0, -1, -1, _PERF_FLAG_FD_CLOEXEC)
 
 
 def spawn_session(
