@@ -45,7 +45,10 @@ class MixedInputs(UserWarning):
 
 
 class DiskWasFull(UserWarning):
-    """A disk was full while successful instances ran, which may have ignored a failed write."""
+    """A disk was full while results were computed, so a failed write may have been ignored.
+
+    A map also warns with this category if it cannot tell whether the disk was full.
+    """
 
 
 class JobDiffers(UserWarning):

@@ -198,6 +198,8 @@ def _call_all(
             bar.add(len(outcomes))
             left -= len(outcomes)
             with_output += sum(1 for _, _, _, _, has_output in outcomes if has_output)
+            if not left:  # The caller may never resume the iterator after the last result.
+                receiver.warn_about_outcomes(stacklevel=3)
             for outcome in outcomes:
                 index = outcome[0]
                 call = f"item {index} of {name}"
@@ -207,6 +209,10 @@ def _call_all(
                     if not return_exceptions:
                         reason = f"item {index} has failed"  # Other users can read this.
                 yield index, _unpack(outcome, call, name, return_exceptions)
+    except GeneratorExit:
+        if left:
+            receiver.warn_about_outcomes(stacklevel=4)  # `closing` adds a frame.
+        raise
     finally:
         if left:
             with suppress(ClusterError):
@@ -358,6 +364,7 @@ def results(
     waves = _count_waves(shown["labels"])
     receiver = Receiver(cluster, job, row["calls"]["count"], row["count"], waves)
     outcomes = [outcome for batch in receiver.batches() for outcome in batch]
+    receiver.warn_about_outcomes(stacklevel=2)
     found: list[Any] = [None] * len(outcomes)
     # Cancelled calls come last, so that the failure for which `map` cancelled them is raised.
     outcomes.sort(key=lambda outcome: (outcome[0] in receiver.cancelled, outcome[0]))

@@ -2,20 +2,24 @@
 
 import logging
 import time
+import warnings
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import Final
 
 from trimast.jobs.api import JobApi, has_finished
 from trimast.jobs.calls.payload import unpack_outcomes
 from trimast.jobs.calls.worker import CRASHED, RESULTS, Outcome, has_outcomes, indexes_of
 from trimast.jobs.environments.build_log import read_build_log
-from trimast.jobs.errors import warn_about_caveats
+from trimast.jobs.errors import DiskWasFull, warn_about_caveats
 from trimast.jobs.failure_causes import FailureCause, classify_row
 from trimast.jobs.job import Job
-from trimast.jobs.locations import Gaps, JobLocations, Location, locate
+from trimast.jobs.locations import Gaps, JobLocations, Location, format_instances, locate
 from trimast.jobs.outputs import collect, read_files
 from trimast.model.jobs.patterns import escape_pattern
+from trimast.net.api_client import ELECTION_MAX_S
 from trimast.net.errors import ClusterError, NoLeader, OutcomeUnknown
+from trimast.net.responses import AttemptRow, JobRow
 from trimast.output.protocol import Entry
 
 POLL_FIRST_S: Final = 0.05
@@ -26,6 +30,8 @@ UNREACHABLE_TIMEOUT_S: Final = 600.0
 """How long the masters may be unreachable."""
 AGENT_TIMEOUT_S: Final = 45.0
 """How long an agent with results may not respond. The masters usually give up on it earlier."""
+CONFIRM_TIMEOUT_S: Final = 10.0
+"""How long attempts may take to finish after the last outcome. Exit handlers get 5 s of it."""
 _log: Final = logging.getLogger("trimast")
 STDERR_CHARS: Final = 2_000
 
@@ -44,6 +50,10 @@ class Receiver:
         self._missing = {n: set(indexes_of(total, count, n, waves)) for n in range(count)}
         self._read: dict[int, set[Entry]] = {}
         self._agents = 0
+        self._row: JobRow | None = None
+        # The instance and attempt numbers of delivered outcomes that an agent may yet reject.
+        self._unconfirmed: set[tuple[int, int | None]] = set()
+        self._rejected: set[int] = set()
         self.cancelled: set[int] = set()
         self.build_error = ""
 
@@ -73,8 +83,7 @@ class Receiver:
                 outcomes, problems = self._read_new(found)
                 unfinished, gaps = self._close_finished(found.only(self._missing), problems)
                 reached_s = time.monotonic()
-                if not self._missing:
-                    warn_about_caveats(found.job)
+                self._confirm_done(found)
                 yield sorted(outcomes + unfinished)
                 if not gaps:
                     complete_s = time.monotonic()
@@ -83,6 +92,64 @@ class Receiver:
             if self._missing:
                 time.sleep(max(poll_s, POLL_PER_AGENT_S * self._agents))
                 poll_s = min(POLL_MAX_S, poll_s * 1.1)
+
+    def warn_about_outcomes(self, stacklevel: int) -> None:
+        """Warn with each reason to doubt the outcomes that `batches` has yielded.
+
+        An agent reports a full disk only when an attempt finishes. So if all outcomes are known,
+        this waits up to CONFIRM_TIMEOUT_S for the attempts that have supplied them.
+
+        Args:
+            stacklevel: Counts from the calling function.
+        """
+        name = self._job.name
+        timeout_s = 0.0 if self._missing else CONFIRM_TIMEOUT_S
+        with suppress(ClusterError):  # The attempts stay unconfirmed.
+            self._confirm_attempts(time.monotonic() + timeout_s)
+        if self._row is not None:
+            warn_about_caveats(self._row, stacklevel + 1)
+        notes: list[str] = []
+        if self._rejected:
+            instances = format_instances(self._rejected)
+            notes.append(f"results of {instances} come from attempts that lacked disk space")
+        if self._unconfirmed and not self._missing:
+            instances = format_instances(number for number, _ in self._unconfirmed)
+            notes.append(f"cannot tell whether the disk was full while {instances} ran")
+        for note in notes:
+            message = (
+                f"{name}: {note}, so check the results if the function ignores failed writes;"
+                f" see: trimast job attempts {name}"
+            )
+            warnings.warn(message, DiskWasFull, stacklevel=stacklevel + 1)
+
+    def _confirm_attempts(self, deadline_s: float) -> None:
+        """Wait until no unconfirmed attempt runs, and find those that their agents rejected."""
+        name = self._job.name
+        cluster = self._cluster
+        while self._unconfirmed:
+            left_s = max(0.0, deadline_s - time.monotonic())
+            cluster = JobApi(self._cluster.api.limited_to(left_s + ELECTION_MAX_S))
+            cluster.states([name], wait_s=min(left_s, POLL_MAX_S))  # Returns once the job finishes.
+            found = locate(cluster, name, start=min(self._unconfirmed)[0])
+            self._job.check_row(found.job)
+            self._confirm_done(found)
+            if not left_s or self._unconfirmed.isdisjoint(_attempts_in(found, "running")):
+                break
+        if self._unconfirmed:
+            for row in cluster.attempts(name):
+                attempt = (row["number"], row["attempt"])
+                if attempt in self._unconfirmed and _has_lacked_disk_space(row):
+                    self._rejected.add(row["number"])
+                self._unconfirmed.discard(attempt)
+        if self._row is not None and not has_finished(self._row):
+            # An attempt may have succeeded with a warning since the row was read.
+            cluster = JobApi(cluster.api.limited_to(ELECTION_MAX_S))
+            [self._row] = cluster.states([name])
+
+    def _confirm_done(self, found: JobLocations) -> None:
+        """Confirm the successful attempts, whose warnings the row of the job counts."""
+        self._row = found.job
+        self._unconfirmed -= _attempts_in(found, "done")
 
     def _read_new(self, found: JobLocations) -> tuple[list[Outcome], Gaps]:
         """Return the outcomes in files that are new, and the instances that cannot be read."""
@@ -118,6 +185,8 @@ class Receiver:
             new = [outcome for outcome in unpack_outcomes(data) if outcome[0] in missing]
             missing.difference_update(outcome[0] for outcome in new)
             outcomes += new
+            if new:
+                self._unconfirmed.add((file.number, file.attempt))
         self._missing = {number: left for number, left in self._missing.items() if left}
         return outcomes, problems
 
@@ -155,3 +224,17 @@ class Receiver:
         written = collect(found.only({number}), "stderr")[0].get(number, b"")
         end = written.decode(errors="replace")[-STDERR_CHARS:]
         return f"{summary}\n{end}".strip()
+
+
+def _attempts_in(found: JobLocations, state: str) -> set[tuple[int, int | None]]:
+    locations = found.in_states(state).locations
+    return {(number, location.attempt) for location in locations for number in location.numbers}
+
+
+def _has_lacked_disk_space(row: AttemptRow) -> bool:
+    """Return whether an agent has rejected an attempt for a full disk or for its disk limit."""
+    if row["reason"] != "lost":
+        return row["reason"] == "out_of_disk"
+    # An agent that has seen a process exit withholds the status only because of a full disk; see
+    # `on_process_exited`. The attempts of a lost agent have no measurements.
+    return row["cpu_ms"] is not None and row["exit_code"] is None and row["signal"] is None

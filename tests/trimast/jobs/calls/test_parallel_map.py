@@ -1,34 +1,21 @@
 """Outcomes of calls are read from the attempts that the masters name."""
 
-import pickle
 from typing import Any
 
 import pytest
 from msgspec.structs import replace
 
+from tests.harness.clients.call_results import files
 from tests.harness.clients.served_cluster import ServedCluster
 from trimast import jobs
 from trimast.jobs.calls.parallel_map import ONE_WAVE, RETURNS_EXCEPTIONS
 from trimast.jobs.calls.receiver import Receiver
-from trimast.jobs.calls.worker import INSIDE_CALL, RAISED, RETURNED
+from trimast.jobs.calls.worker import INSIDE_CALL
 from trimast.model.ids import TaskId
 from trimast.model.jobs.choices import BUILD_FAILED, BUILD_LOG
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
 from trimast.net.errors import NoLeader
-
-
-def files(*batches: dict[int, Any]) -> dict[str, Any]:
-    """Return a result file, as text, for each mapping of indexes to results or exceptions."""
-
-    def outcome(index: int, value: Any) -> Any:
-        kind = RAISED if isinstance(value, Exception) else RETURNED
-        return index, kind, pickle.dumps(value, 0), repr(value), False
-
-    return {
-        f"results.{at}": pickle.dumps([outcome(*each) for each in batch.items()], 0).decode()
-        for at, batch in enumerate(batches)
-    }
 
 
 def test_a_failover_costs_nothing(served: ServedCluster, monkeypatch: pytest.MonkeyPatch) -> None:
