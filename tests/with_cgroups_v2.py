@@ -34,6 +34,7 @@ MODULES: Final = (
     "crc32c_generic",
     "ext4",
     "quota_v2",
+    "xfs",
 )
 QEMU: Final = "qemu-system-x86_64"
 _RESULT: Final = "exit code of the tests:"
