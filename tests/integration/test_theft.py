@@ -292,6 +292,36 @@ def test_a_thief_keeps_nothing_and_tasks_keep_running(
             assert_grpc_and_raft_refuse(identity, host, read_authorities(m2 / "master/identity"))
 
 
+def test_an_old_login_is_told_to_log_in_again_while_the_stolen_master_runs(
+    cluster: JoinedCluster,
+) -> None:
+    for_masters, _ = TOKEN.findall(cluster.set_up("init", "--cluster", "prod"))
+    cluster.set_up("join", for_masters)
+    cluster.set_up("join", for_masters)
+    cluster.log_in("vera", "viewer")
+    cluster.run("lockout", "m1", "--since", "1h", "--yes", "--keep", "m2", "--keep", "m3")
+    remedy = "log in again with a new token: trimast login"
+
+    with cluster.begin("status", "--timeout", "60", user="vera") as status:
+        printed, _ = status.communicate()
+    assert "recover" not in printed
+    assert "is down" not in printed
+    assert "lost" not in printed
+    assert remedy in printed
+    assert status.returncode == 3
+    error = cluster.run("jobs", user="vera", code=3)
+    assert remedy in error
+    assert "SSL" not in error
+    # The exit code depends on whether the stolen master has learned of its removal.
+    with cluster.begin("masters", "--timeout", "60", user="vera") as masters:
+        printed, error = masters.communicate()
+    assert printed.count("does not trust") == 2
+    assert remedy in error
+
+    cluster.log_in("vera", "viewer")
+    cluster.run("jobs", user="vera")
+
+
 @pytest.mark.long
 def test_a_cluster_can_be_restored_after_lockouts_by_a_user_and_a_master(
     cluster: JoinedCluster,

@@ -364,6 +364,11 @@ class ApiClient:
             deadline_s = time.monotonic() + timeout_s
             return self._locator.poll(deadline_s, is_patient=is_patient)
 
+    @property
+    def untrusted_masters(self) -> frozenset[str]:
+        """The HTTP addresses of the masters that last responded with an untrusted certificate."""
+        return self._locator.untrusted
+
     def _read(
         self, method: str, path: str, query: Mapping[str, Any], body: Document = None
     ) -> HttpResponse:

@@ -18,6 +18,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from trimast.auth.authority import KEY_BYTES, key_to_pem, new_key
+from trimast.auth.certificate_errors import X509_EXPIRED, is_untrusted_certificate
 from trimast.auth.certificates import key_digest
 from trimast.auth.client_context import context_trusting
 from trimast.auth.cluster_names import resolve_addresses
@@ -41,9 +42,6 @@ RETRY_S: Final = 0.25
 UNREADY_DELAY_S: Final = 1.0
 """The head start of masters that are in service. Another master may have missed a rotation."""
 ELECTION_RETRIES: Final = 12
-_X509_EXPIRED: Final = 10
-_X509_DATE_ERRORS: Final = frozenset({9, _X509_EXPIRED})
-"""OpenSSL's codes for a certificate that is not valid yet, or has expired."""
 
 
 class CannotEnroll(Exception):
@@ -485,7 +483,7 @@ def _is_unreachable(error: Exception) -> bool:
 def _describe(error: Exception) -> str:
     """Describe a failure. The text of aiohttp's errors would show the TLS context."""
     if isinstance(error, aiohttp.ClientConnectorCertificateError):
-        if getattr(error.certificate_error, "verify_code", 0) == _X509_EXPIRED:
+        if getattr(error.certificate_error, "verify_code", 0) == X509_EXPIRED:
             return f"its certificate or its authority has expired; {EXPIRED_AUTHORITY_REMEDY}"
         return str(error.certificate_error)
     if isinstance(error, aiohttp.ClientConnectorError):
@@ -501,7 +499,7 @@ def _describe(error: Exception) -> str:
 
 
 def _is_untrusted(error: Exception) -> bool:
-    """Return whether a server's certificate was refused for another reason than its dates."""
+    """Return whether a request has failed because the server's certificate is not trusted."""
     if not isinstance(error, aiohttp.ClientConnectorCertificateError):
         return isinstance(error, UnknownAuthority)
-    return getattr(error.certificate_error, "verify_code", 0) not in _X509_DATE_ERRORS
+    return is_untrusted_certificate(error.certificate_error)

@@ -17,6 +17,7 @@ from queue import Empty, SimpleQueue
 from threading import Thread
 from typing import Any, Final
 
+from trimast.auth.certificate_errors import UNTRUSTED, UNTRUSTED_REMEDY, is_untrusted_certificate
 from trimast.auth.cluster_names import look_up_masters
 from trimast.auth.identity_directory import (
     AUTHORITIES_HEADER,
@@ -106,6 +107,7 @@ class MasterLocator:
         self._outcomes: dict[str, str] = {}
         # These ports have accepted a connection, but have not responded in HTTP.
         self._rejecting: set[str] = set()
+        self._untrusted: set[str] = set()
         self._check_at_s = 0.0
         self._look_up_at_s = 0.0
         self._headers = {AUTHORITIES_HEADER: "", MASTERS_HEADER: ""}
@@ -114,6 +116,11 @@ class MasterLocator:
     def addresses(self) -> list[str]:
         """All known addresses, the most promising one first."""
         return list(dict.fromkeys([*self._members, *self._seeds]))
+
+    @property
+    def untrusted(self) -> frozenset[str]:
+        """The addresses of the masters that last responded with an untrusted certificate."""
+        return frozenset(self._untrusted)
 
     def peer(
         self, address: str, kind: IdentityKind = IdentityKind.MASTER, key: str | None = None
@@ -219,10 +226,18 @@ class MasterLocator:
             self._record_failure(address, error)
             return None
         self._rejecting.discard(address)
+        self._untrusted.discard(address)
         self._outcomes[address] = _describe_response(response)
         return connection, response
 
     def _record_failure(self, address: str, error: OSError | ValueError) -> None:
+        # Any other address may be that of an agent or of another cluster.
+        if address in self._members and is_untrusted_certificate(error):
+            self._rejecting.add(address)
+            self._untrusted.add(address)
+            self._outcomes[address] = UNTRUSTED
+            return
+        self._untrusted.discard(address)
         if _is_unreachable(error):
             self._rejecting.discard(address)
             outcome = f"cannot be reached ({error})"
@@ -287,6 +302,9 @@ class MasterLocator:
             f"{address} {self._outcomes.get(address, 'does not respond')}"
             for address in self.addresses
         ]
+        if self.untrusted.intersection(self.addresses):
+            problem = "no trusted leader responds"
+            details.append(UNTRUSTED_REMEDY)
         return NoLeader(f"{problem}: {'; '.join(details)}")
 
     def poll(self, deadline_s: float, *, is_patient: bool) -> dict[str, MasterStatus]:

@@ -5,6 +5,7 @@ from typing import Final
 
 import structlog
 
+from trimast.auth.certificate_errors import LOGIN_REMEDY
 from trimast.auth.charter import REFOUNDED_ADVICE
 from trimast.auth.cluster_names import look_up_masters
 from trimast.auth.identity_directory import balancer_in, cluster_names_in, write_identity
@@ -49,7 +50,7 @@ async def renew_rejected(credentials: OwnIdentity) -> None:
     state = "is refused" if credentials.is_valid() else "has expired"
     remedy = "run `trimast join` with a new token"
     if credentials.identity.kind is IdentityKind.USER:
-        remedy = "log in again with a new token: trimast login"
+        remedy = LOGIN_REMEDY
     try:
         await renew_certificate(credentials)
     except (KeyRefused, UnknownAuthority) as error:

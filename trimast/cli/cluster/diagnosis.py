@@ -1,10 +1,11 @@
 """Combines the reports of all masters into a verdict, with a remedy for each problem."""
 
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sized
+from collections.abc import Collection, Iterator, Mapping, Sized
 from dataclasses import dataclass
 from typing import Final
 
+from trimast.auth.certificate_errors import UNTRUSTED, UNTRUSTED_REMEDY
 from trimast.auth.expiry import EXPIRED_AUTHORITY_REMEDY, EXPIRING
 from trimast.model.autopilot import AutopilotStatus, WaitReason
 from trimast.model.disk_use import DISK_USE_REMEDY, format_disk_use
@@ -72,6 +73,7 @@ class MasterRow:
         version: None if it is unreachable.
         error: Why it is not healthy, or "".
         impairment: The kind of that error if the master runs, such as `disk_stalled`; or None.
+        untrusted: Whether it is unreachable because this login does not trust its certificate.
     """
 
     id: str
@@ -81,6 +83,7 @@ class MasterRow:
     http: str
     error: str
     impairment: str | None
+    untrusted: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,6 +101,7 @@ class Diagnosis:
         healthy: Whether there are no problems.
         quorum: Whether a master leads, which requires a majority.
         can_commit: Whether that majority can also write.
+        quorum_unknown: Whether untrusted masters could make up the quorum that seems lost.
         failure_tolerance: How many more masters may fail without losing quorum.
         masters, spares: The voters, and the running masters without a vote.
         versions: The number of reachable masters and connected agents with each version.
@@ -111,6 +115,7 @@ class Diagnosis:
     healthy: bool
     quorum: bool
     can_commit: bool
+    quorum_unknown: bool
     failure_tolerance: int
     leader: str | None
     masters: list[MasterRow]
@@ -141,6 +146,7 @@ def diagnose(
     now_ms: int,
     *,
     is_local: bool = False,
+    untrusted: Collection[str] = (),
 ) -> Diagnosis:
     """Judge a cluster.
 
@@ -148,10 +154,11 @@ def diagnose(
         reports: The reports of all masters that responded, by id; at least one.
         now_ms: The wall clock time of this machine when they responded.
         is_local: Whether `trimast up` has started the cluster, which changes the remedies.
+        untrusted: The HTTP addresses of the masters whose certificates this login does not trust.
     """
     best = best_informed(reports)
-    masters = judge_masters(reports)
-    spares = [_judge_master(spare, reports.get(spare.id)) for spare in best.spares]
+    masters = judge_masters(reports, untrusted)
+    spares = [_judge_master(spare, reports.get(spare.id), untrusted) for spare in best.spares]
     voter_reports = {master.id: reports[master.id] for master in masters if master.id in reports}
     spare_reports = {spare.id: reports[spare.id] for spare in spares if spare.id in reports}
     reports = voter_reports | spare_reports
@@ -161,8 +168,9 @@ def diagnose(
     expiries = _find_expiries(reports)
     certificates = [expiries[kind] for kind in ("authority", "own") if kind in expiries]
     certificate = min(certificates, key=lambda expiry: expiry.expires_at_ms, default=None)
+    quorum_unknown = best.leader is None and _can_untrusted_complete_quorum(masters, voter_reports)
     problems = [
-        *_quorum_problems(best, voter_reports, is_local=is_local),
+        *_quorum_problems(best, voter_reports, is_local=is_local, is_unknown=quorum_unknown),
         *_master_problems(masters, reports, has_leader=best.leader is not None, is_local=is_local),
         *_spare_problems(spares),
         *_clock_problems(reports, now_ms),
@@ -189,6 +197,7 @@ def diagnose(
         healthy=not problems,
         quorum=best.leader is not None,
         can_commit=best.leader is not None and best.can_commit,
+        quorum_unknown=quorum_unknown,
         failure_tolerance=tolerance,
         leader=best.leader,
         masters=masters,
@@ -201,18 +210,25 @@ def diagnose(
     )
 
 
-def judge_masters(reports: Mapping[str, MasterStatus]) -> list[MasterRow]:
+def judge_masters(
+    reports: Mapping[str, MasterStatus], untrusted: Collection[str]
+) -> list[MasterRow]:
     """Return the health of each member, given the reports of at least one master by id."""
     members = best_informed(reports).members
-    return [_judge_master(member, reports.get(member.id)) for member in members]
+    return [_judge_master(member, reports.get(member.id), untrusted) for member in members]
 
 
-def _judge_master(member: MemberHealth, report: MasterStatus | None) -> MasterRow:
+def _judge_master(
+    member: MemberHealth, report: MasterStatus | None, untrusted: Collection[str]
+) -> MasterRow:
     """Combine the leader's view of a master with that master's own report, if it has sent one."""
     error = member.error
     impairment = member.impairment
+    is_untrusted = report is None and member.http in untrusted
     if report is None:
-        if error is None:
+        if error is None and is_untrusted:
+            error = f"it {UNTRUSTED}"
+        elif error is None:
             error = "it does not respond"
     elif report.impairment is not None:
         error = report.error
@@ -232,6 +248,7 @@ def _judge_master(member: MemberHealth, report: MasterStatus | None) -> MasterRo
         http=member.http,
         error=error or "",
         impairment=impairment,
+        untrusted=is_untrusted,
     )
 
 
@@ -245,12 +262,24 @@ def _state_of(report: MasterStatus | None) -> str:
     return "no leader"
 
 
+def _can_untrusted_complete_quorum(
+    masters: list[MasterRow], reports: Mapping[str, MasterStatus]
+) -> bool:
+    voters = sum(1 for report in reports.values() if report.is_voter)
+    untrusted = sum(1 for master in masters if master.untrusted)
+    return voters < majority_of(len(masters)) <= voters + untrusted
+
+
 def _quorum_problems(
-    best: MasterStatus, reports: Mapping[str, MasterStatus], *, is_local: bool
+    best: MasterStatus, reports: Mapping[str, MasterStatus], *, is_local: bool, is_unknown: bool
 ) -> Iterator[Problem]:
     if best.leader is not None:
         if not best.can_commit:
             yield Problem(CANNOT_COMMIT, "repair the masters below; running tasks continue")
+        return
+    if is_unknown:
+        # After a lockout, an old login trusts only the stolen masters, which must not be recovered.
+        yield Problem("no trusted master leads, but the others may have a leader", UNTRUSTED_REMEDY)
         return
     needed = majority_of(len(best.members))
     voters = sorted(name for name, report in reports.items() if report.is_voter)
@@ -296,6 +325,11 @@ def _master_problems(
         name = f"master {master.id} ({master.http})"
         if remedy := _IMPAIRMENT_REMEDIES.get(master.impairment or ""):
             yield Problem(f"{name} is impaired: {error}", remedy)
+        elif master.untrusted:
+            remedy = UNTRUSTED_REMEDY
+            if error and has_leader:  # The master may have missed a rotation.
+                remedy += "; otherwise, on its machine, with a new token: trimast join"
+            yield Problem(f"{name} {UNTRUSTED}", remedy)
         elif report is None and not error:
             yield Problem(
                 f"{name} works, but this machine cannot reach it",

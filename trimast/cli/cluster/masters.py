@@ -6,9 +6,10 @@ from typing import Any
 import click
 import msgspec
 
+from trimast.auth.certificate_errors import UNTRUSTED_REMEDY
 from trimast.auth.identity_directory import masters_in
 from trimast.cli.cluster.diagnosis import judge_masters
-from trimast.cli.cluster.reports import collect_reports
+from trimast.cli.cluster.reports import MasterReports, collect_reports
 from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
 from trimast.cli.errors import LeaderMissing, cli_errors
 from trimast.cli.output import Row, json_option, print_rows
@@ -48,15 +49,22 @@ def masters(target: Target, as_json: bool) -> None:
     """
     chosen = resolve_masters(target)
     with cli_errors():
-        rows = master_rows(chosen)
+        collected = collect_reports(chosen)
+        rows = _build_rows(chosen, collected)
     print_rows(rows, COLUMNS, as_json=as_json, empty_message="no masters")
+    if collected.untrusted and not any(row["leading"] for row in rows):
+        click.echo(f"trimast: {UNTRUSTED_REMEDY}", err=True)
     if all(row["state"] == "unreachable" for row in rows):
         raise LeaderMissing(f"no master is reachable at {', '.join(chosen.addresses)}")
 
 
 def master_rows(masters: Masters) -> list[Row]:
     """Return rows sorted by id, unreachable masters last. An unknown id shows as the address."""
-    reports = collect_reports(masters).statuses
+    return _build_rows(masters, collect_reports(masters))
+
+
+def _build_rows(masters: Masters, collected: MasterReports) -> list[Row]:
+    reports = collected.statuses
     members: Mapping[str, MemberHealth | dict[str, str]]
     if reports:
         newest = max(
@@ -77,7 +85,8 @@ def master_rows(masters: Masters) -> list[Row]:
         members = {**reporter, **members}
     rows = {name: _row(name, member, reports.get(name)) for name, member in members.items()}
     if reports:
-        for verdict in judge_masters(msgspec.convert(reports, dict[str, MasterStatus])):
+        statuses = msgspec.convert(reports, dict[str, MasterStatus])
+        for verdict in judge_masters(statuses, collected.untrusted):
             row = rows[verdict.id]
             disk = _DISK_STATES.get(verdict.impairment, row["disk"])
             rows[verdict.id] = {**row, "disk": disk, "problem": verdict.error or None}

@@ -24,15 +24,18 @@ class MasterReports:
     Attributes:
         statuses: The status of each master, by its id.
         addresses: The HTTP address through which each master was reached, by its id.
+        untrusted: The HTTP addresses of the masters whose certificates this login does not trust.
     """
 
     statuses: Mapping[str, MasterStatus]
     addresses: Mapping[str, str]
+    untrusted: frozenset[str]
 
 
 def collect_reports(masters: Masters) -> MasterReports:
     """Ask all masters for their status. Raises ClusterError if they refuse this user."""
-    polled = masters.api().poll_masters(is_patient=masters.is_patient)
+    api = masters.api()
+    polled = api.poll_masters(is_patient=masters.is_patient)
     statuses = {status["id"]: status for status in polled.values()}
     addresses = {status["id"]: address for address, status in polled.items()}
     unasked = {
@@ -51,7 +54,7 @@ def collect_reports(masters: Masters) -> MasterReports:
             if response is not None:
                 statuses[response["id"]] = response
                 addresses[response["id"]] = address
-    return MasterReports(statuses, addresses)
+    return MasterReports(statuses, addresses, api.untrusted_masters)
 
 
 def find_required_balancer(masters: Masters) -> str | None:

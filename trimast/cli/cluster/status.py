@@ -84,7 +84,8 @@ def examine(masters: Masters, *, with_messages: bool = True) -> Diagnosis:
     if summary is not None and not with_messages:
         failing = [job.without_message() for job in summary.jobs.failing]
         summary = replace(summary, jobs=replace(summary.jobs, failing=failing))
-    return diagnose(reports, summary, now_ms, is_local=masters.directory is not None)
+    is_local = masters.directory is not None
+    return diagnose(reports, summary, now_ms, is_local=is_local, untrusted=collected.untrusted)
 
 
 def diagnosis_to_json(diagnosis: Diagnosis) -> dict[str, Any]:
@@ -119,6 +120,8 @@ def _facts(diagnosis: Diagnosis, now_ms: int) -> Iterator[tuple[str, str]]:
         yield "Quorum", f"{healthy}, {tolerance}, leader {diagnosis.leader}"
     elif diagnosis.quorum:
         yield "Quorum", f"{healthy}, no write can commit, leader {diagnosis.leader}"
+    elif diagnosis.quorum_unknown:
+        yield "Quorum", "unknown: this login does not trust enough masters"
     else:
         yield "Quorum", "lost: no leader. Running tasks continue, but nothing starts"
     id_width = max(len(master.id) for master in masters)

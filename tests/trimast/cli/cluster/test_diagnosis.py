@@ -132,6 +132,27 @@ def test_without_a_leader_agents_and_jobs_are_marked_as_outdated() -> None:
     assert "Agents        when a master last led: 3 active" in format_diagnosis(diagnosis, 0)
 
 
+@pytest.mark.parametrize(("count", "is_unknown"), [(1, False), (2, True), (4, True)])
+def test_recovery_is_not_advised_if_untrusted_masters_could_complete_the_quorum(
+    count: int, is_unknown: bool
+) -> None:
+    untrusted = [f"{name}:5050" for name in IDS[-count:]]
+    diagnosis = diagnose(reports(IDS[:1], leader=None), None, 0, untrusted=untrusted)
+    assert ("trimast login" in diagnosis.problems[0].remedy) == is_unknown
+    assert ("recover plan" in diagnosis.problems[0].remedy) != is_unknown
+    document = diagnosis_to_json(diagnosis)
+    assert (document["quorum"], document["quorum_unknown"]) == (False, is_unknown)
+    last = document["masters"][-1]
+    assert (last["state"], last["untrusted"]) == ("unreachable", True)
+
+
+def test_an_untrusted_master_that_the_leader_misses_may_have_to_join_again() -> None:
+    found = reports(IDS[:4], m5="it is not connected to the leader")
+    [problem] = diagnose(found, SUMMARY, 0, untrusted=["m5:5050"]).problems
+    assert "does not trust" in problem.problem
+    assert problem.remedy.endswith("trimast join")
+
+
 def test_each_lost_master_lowers_the_failure_tolerance() -> None:
     down = "it is not connected to the leader"
     diagnosis = diagnose(reports(IDS[:3], m4=down, m5=down), SUMMARY, 0)
