@@ -34,8 +34,8 @@ UNEXPLAINED_ATTEMPTS_MAX: Final = 2
 for free, since it may have done so itself."""
 _REMEMBERED_ATTEMPTS_MAX: Final = 10_000
 _WARNING: Final = (
-    "the agent's disk was full for a while; no failed write was found, but check the results if"
-    " the program ignores errors"
+    "the agent's disk may have been full for a while; no failed write was found, but check the"
+    " results if the program ignores errors"
 )
 
 
@@ -92,7 +92,7 @@ class FailedWrites:
             exposure.since_s = since_s
 
     def add_cleared(self, launch: LaunchId) -> None:
-        """Record a shortage for which an earlier search has found no write."""
+        """Record a shortage that leads only to a warning; see `Shortage.is_cleared`."""
         exposure = self._exposures.setdefault(launch, _Exposure())
         exposure.report_count = max(exposure.report_count, 1)
 

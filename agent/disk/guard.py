@@ -19,6 +19,7 @@ from trimast.agent.disk.ballast import PIECES, Ballast
 from trimast.agent.disk.failed_writes import FailedWrites, find_finished_launch
 from trimast.agent.disk.kernel_quotas import can_limit_growth
 from trimast.agent.disk.shares import BYTES, FILES, NOBODY, Account, SharePolicy, Stage
+from trimast.agent.launcher.block_counters import find_in_sysfs
 from trimast.agent.launcher.messages import Shortage, ShortageReport
 from trimast.agent.runtime.launcher_link import LauncherLink
 from trimast.agent.sandbox.collector.collector import read_disk
@@ -27,6 +28,7 @@ from trimast.agent.sandbox.disk_usage import DiskLimits
 from trimast.agent.sandbox.fetcher.settings import Unavailable
 from trimast.model.disk_use import DiskUse, UserDiskUse, summarize_disk_use
 from trimast.model.ids import JOBS, LaunchId
+from trimast.model.units import MIB
 
 log = structlog.get_logger()
 
@@ -39,6 +41,8 @@ OVERFLOW_S: Final = 2.0
 """How long the disk is assumed to have been full when input reports that it has run out of room."""
 FLOORS_PER_RESERVE: Final = 64
 """Writes are assumed to fail once less than this part of the reserve is left."""
+XFS_UNUSABLE: Final = Size(4 * MIB, 0)
+"""XFS reserves this much at a time for a large write, and refuses that write if less is left."""
 CLEANUP_FILE_BYTES_MAX: Final = 64 * 1024
 """The file size limit for tasks of a user who exceeds their share. It permits some output."""
 _WRITING_PHASES: Final = (Phase.STARTING, Phase.RECOVERING, Phase.RUNNING)
@@ -115,6 +119,8 @@ class DiskGuard:
         """Learn when the disk is full. Unlike shares, that also works without certificates."""
         self._launcher = launcher
         self._floor = Size(*(amount // FLOORS_PER_RESERVE for amount in reserve))
+        if reserve.bytes and find_in_sysfs(str(self._work_dir), "xfs"):
+            self._floor = self._floor.plus(XFS_UNUSABLE)
         launcher.watch_disk(self._floor, self._on_shortage)
 
     def report(self) -> DiskUse:

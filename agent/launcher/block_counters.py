@@ -1,7 +1,7 @@
-"""Counts the blocks that a file system allocates and frees.
+"""Counts the blocks that a file system allocates, and the reservations that exhaust it.
 
 On ext4 and XFS, `fallocate` can take the whole disk and return it between two readings of the free
-space. The totals show that afterwards. XFS publishes them, and ext4 has tracepoints for them.
+space. The totals show that afterwards. XFS publishes its allocations, and ext4 has tracepoints.
 
 Source: fs/xfs/xfs_stats.c and include/trace/events/ext4.h of Linux, and perf_event_open(2).
 """
@@ -19,9 +19,9 @@ from typing import Final, NamedTuple
 
 from trimast.agent.launcher.bpf import (
     ATOMIC_ADD,
-    LOAD_DOUBLE_WORD,
     LOAD_WORD,
-    SKIP_IF_NOT,
+    SET,
+    SKIP_IF_WORD_IS_NOT,
     assemble,
     assemble_address,
     assemble_return,
@@ -34,16 +34,20 @@ _TEXT_BYTES_MAX: Final = 4096
 
 
 class BlockTotals(NamedTuple):
-    """The numbers of blocks since an arbitrary moment."""
+    """The totals of a disk since an arbitrary moment.
+
+    Attributes:
+        allocated: The number of blocks.
+        exhaustions: The number of reservations that took all that was left, and then failed.
+    """
 
     allocated: int
-    freed: int
+    exhaustions: int
 
     def since(self, earlier: "BlockTotals") -> "BlockTotals":
-        """Return the difference, also if a total has wrapped around."""
+        """Return the difference, also if the number of blocks has wrapped around."""
         allocated = (self.allocated - earlier.allocated) % _XFS_MODULUS
-        freed = (self.freed - earlier.freed) % _XFS_MODULUS
-        return BlockTotals(allocated, freed)
+        return BlockTotals(allocated, self.exhaustions - earlier.exhaustions)
 
 
 ReadTotals = Callable[[], BlockTotals]
@@ -63,24 +67,31 @@ def open_counters(directory: str, stack: ExitStack) -> ReadTotals:
     Raises:
         OSError: The kernel refuses to count, as for a process without CAP_SYS_ADMIN on ext4.
     """
-    device = os.stat(directory).st_dev
-    link = f"/sys/dev/block/{os.major(device)}:{os.minor(device)}"
-    name = os.path.basename(os.path.realpath(link))
-    if os.path.isdir(f"/sys/fs/xfs/{name}"):
-        stats = os.open(f"/sys/fs/xfs/{name}/stats/stats", os.O_RDONLY)
+    if xfs := find_in_sysfs(directory, "xfs"):
+        stats = os.open(f"{xfs}/stats/stats", os.O_RDONLY)
         stack.callback(os.close, stats)
         return partial(_read_xfs_totals, stats)
-    if os.path.isdir(f"/sys/fs/ext4/{name}"):
-        allocated = _sum_ext4_field("ext4_allocate_blocks", "len", device, stack)
-        freed = _sum_ext4_field("ext4_free_blocks", "count", device, stack)
-        return lambda: BlockTotals(*_SUM.unpack(allocated), *_SUM.unpack(freed))
+    if find_in_sysfs(directory, "ext4"):
+        device = os.stat(directory).st_dev
+        on_disk = {"dev": os.major(device) << _MINOR_BITS | os.minor(device)}
+        out_of_space = on_disk | {"ret": -errno.ENOSPC}
+        allocated = _sum_events("ext4_allocate_blocks", on_disk, "len", stack)
+        exhaustions = _sum_events("ext4_fallocate_exit", out_of_space, None, stack)
+        return lambda: BlockTotals(*_SUM.unpack(allocated), *_SUM.unpack(exhaustions))
     return read_zeros
 
 
+def find_in_sysfs(directory: str, file_system: str) -> str | None:
+    """Return the path that describes the disk of a directory, if that has this file system."""
+    device = os.stat(directory).st_dev
+    link = f"/sys/dev/block/{os.major(device)}:{os.minor(device)}"
+    path = f"/sys/fs/{file_system}/{os.path.basename(os.path.realpath(link))}"
+    return path if os.path.isdir(path) else None
+
+
 def _read_xfs_totals(stats: int) -> BlockTotals:
-    line, _, _ = os.pread(stats, _TEXT_BYTES_MAX, 0).partition(b"\n")
-    _title, _allocations, allocated, _frees, freed = line.split()
-    return BlockTotals(int(allocated), int(freed))
+    _title, _extents, blocks, _rest = os.pread(stats, _TEXT_BYTES_MAX, 0).split(maxsplit=3)
+    return BlockTotals(int(blocks), exhaustions=0)  # XFS refuses a piece that does not fit.
 
 
 # For ext4, the kernel runs a program at each tracepoint, which adds to a number in shared memory.
@@ -102,14 +113,21 @@ _MINOR_BITS: Final = 20
 _EVENT, _FIELD, _ADDRESS = range(1, 4)
 
 
-def _sum_ext4_field(tracepoint: str, field: str, device: int, stack: ExitStack) -> mmap.mmap:
-    """Return memory that holds the sum of a field over all later events of one device."""
+def _sum_events(
+    tracepoint: str, conditions: dict[str, int], field: str | None, stack: ExitStack
+) -> mmap.mmap:
+    """Return memory that holds a sum over the later events of a tracepoint of ext4.
+
+    Args:
+        conditions: The values that the fields of an event must have.
+        field: The field to add, or None to count the events.
+    """
     layout = _read_tracefs(f"events/ext4/{tracepoint}/format")
     tracepoint_id = int(_read_tracefs(f"events/ext4/{tracepoint}/id"))
     shape = struct.pack("=5I", _MAP_TYPE_ARRAY, _MAP_KEY_BYTES, _SUM.size, 1, _MAP_MMAPABLE)
     array = bpf(_MAP_CREATE, shape)
     stack.callback(os.close, array)
-    program = load_program(_PROG_TYPE_TRACEPOINT, _assemble_sum(layout, field, device, array))
+    program = load_program(_PROG_TYPE_TRACEPOINT, _assemble_sum(layout, conditions, field, array))
     stack.callback(os.close, program)
     # The program runs for the events of all processes, whichever one the perf event follows.
     size = _EVENT_ATTRIBUTES.size
@@ -119,28 +137,26 @@ def _sum_ext4_field(tracepoint: str, field: str, device: int, stack: ExitStack) 
     return stack.enter_context(mmap.mmap(array, _SUM.size, prot=mmap.PROT_READ))
 
 
-def _assemble_sum(layout: str, field: str, device: int, array: int) -> list[bytes]:
-    kernel_device = os.major(device) << _MINOR_BITS | os.minor(device)
-    addition = [
-        _assemble_load(layout, field),
+def _assemble_sum(
+    layout: str, conditions: dict[str, int], field: str | None, array: int
+) -> list[bytes]:
+    code = [
+        assemble(SET, _FIELD, value=1) if field is None else _assemble_load(layout, field),
         *assemble_address(_ADDRESS, array),
         assemble(ATOMIC_ADD, _ADDRESS, source=_FIELD),
     ]
-    return [
-        _assemble_load(layout, "dev"),
-        assemble(SKIP_IF_NOT, _FIELD, value=kernel_device, offset=len(addition)),
-        *addition,
-        *assemble_return(1),  # A result of 0 would hide the event from other tracers.
-    ]
+    for name, value in conditions.items():
+        skip = assemble(SKIP_IF_WORD_IS_NOT, _FIELD, value=value, offset=len(code))
+        code = [_assemble_load(layout, name), skip, *code]
+    return [*code, *assemble_return(1)]  # A result of 0 would hide the event from other tracers.
 
 
 def _assemble_load(layout: str, field: str) -> bytes:
     """Return the instruction that loads a field, whose place differs between kernels."""
-    place = re.search(rf" {field};\toffset:(\d+);\tsize:([48]);", layout)
+    place = re.search(rf" {field};\toffset:(\d+);\tsize:4;", layout)
     if place is None:
         raise OSError(errno.ENOTSUP, f"a tracepoint of ext4 lacks the field {field!r}")
-    operation = LOAD_WORD if place[2] == "4" else LOAD_DOUBLE_WORD
-    return assemble(operation, _FIELD, source=_EVENT, offset=int(place[1]))
+    return assemble(LOAD_WORD, _FIELD, source=_EVENT, offset=int(place[1]))
 
 
 def _read_tracefs(path: str) -> str:

@@ -11,12 +11,12 @@ from typing import Final
 from trimast.process.system_calls import bpf
 
 LOAD_WORD: Final = 0x61
-LOAD_DOUBLE_WORD: Final = 0x79
+SET: Final = 0xB7
 AND: Final = 0x57
 SKIP_IF_NOT: Final = 0x55
+SKIP_IF_WORD_IS_NOT: Final = 0x56
 ATOMIC_ADD: Final = 0xDB
 _LOAD_IMMEDIATE: Final = 0x18
-_SET: Final = 0xB7
 _EXIT: Final = 0x95
 
 _RESULT_REGISTER: Final = 0
@@ -44,7 +44,7 @@ def assemble(
 
 
 def assemble_return(value: int) -> tuple[bytes, bytes]:
-    return assemble(_SET, _RESULT_REGISTER, value=value), assemble(_EXIT, 0)
+    return assemble(SET, _RESULT_REGISTER, value=value), assemble(_EXIT, 0)
 
 
 def assemble_address(target: int, array: int) -> tuple[bytes, bytes]:

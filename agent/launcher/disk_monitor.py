@@ -93,18 +93,22 @@ class DiskMonitor:
 
     def _check_disk(self) -> None:
         previous = self._current
-        self._current = self._sampler.sample(self._journal.fileno(), self._floors)
-        if self._current is not None:
-            self._file.add_shortage(self._current)
-        shortage = self._file.read_shortage() or self._current or previous
-        if shortage is None:
+        sampled = self._sampler.sample(self._journal.fileno(), self._floors)
+        self._current = None if sampled is None or sampled.is_cleared else sampled
+        if sampled is not None:
+            self._file.add_shortage(sampled)
+        shortages = list(filter(None, (self._file.read_shortage(), sampled, previous)))
+        if not shortages:
             return
         for launch in self._list_running():
-            self._mark(launch, shortage)
-        if self._current is None:
-            self._record_marks()
-            self._file.remove_shortage()
-            self._file.write_floors(self._floors)  # There may have been no room for the file.
+            for shortage in shortages:
+                self._mark(launch, shortage)
+        if self._current is not None:
+            return
+        self._record_marks()
+        self._file.remove_shortage()
+        self._file.write_floors(self._floors)  # There may have been no room for the file.
+        if not all(shortage.is_cleared for shortage in shortages):
             self._recovered_s = time.time()
 
     def _check_quotas(self) -> None:

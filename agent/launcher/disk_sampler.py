@@ -56,26 +56,15 @@ class FreeSpace:
         interval_s = INTERVAL_MAX_S
         if not is_exhausted:
             # Even the fastest writer takes only half of what is left until the next reading.
-            # `fallocate` is faster still, since it writes nothing; see `Reading`.
+            # `fallocate` is faster still, since it writes nothing; see `DiskSampler.sample`.
             interval_s = min(interval_s, amount / max(rate, self._rate_max) / 2)
         self.due_s = now_s + max(interval_s, INTERVAL_MIN_S)
         return is_exhausted or has_rebounded
 
 
-class Reading(NamedTuple):
-    """The free blocks of a disk, between two readings of its totals."""
-
-    before: BlockTotals
-    free: int
-    after: BlockTotals
-
-    def has_dipped(self, previous: "Reading", floor: float) -> bool:
-        """Return whether a reservation may have left less than `floor` blocks since `previous`."""
-        # The intervals overlap, so that nothing falls between two of them.
-        allocated, freed = self.after.since(previous.before)
-        # Buffered writes take room before they get blocks, but at most half; see `FreeSpace`.
-        could_fill = allocated > previous.free / 2
-        return could_fill and self.free - freed < floor
+class _Reading(NamedTuple):
+    totals: BlockTotals
+    free_blocks: int
 
 
 class DiskSampler:
@@ -87,7 +76,7 @@ class DiskSampler:
         self._inodes = FreeSpace(INODES_PER_S_MAX)
         self._had_room_s = 0.0
         """A time of the wall clock, which stamps files."""
-        self._previous: Reading | None = None
+        self._previous: _Reading | None = None
 
     @property
     def due_s(self) -> float:
@@ -95,24 +84,31 @@ class DiskSampler:
         return min(self._bytes.due_s, self._inodes.due_s)
 
     def sample(self, file: int, floors: Floors) -> Shortage | None:
-        """Return the shortage if the disk of an open file has been full since the last reading."""
+        """Return the shortage if the disk of an open file has been full since the last reading.
+
+        If that is merely possible, the shortage is already cleared, and leads only to warnings.
+        """
         self._bytes.floor = floors.bytes
         self._inodes.floor = floors.inodes
         wall_s = time.time()
         totals = self._read_totals()
         disk = os.fstatvfs(file)
-        reading = Reading(totals, disk.f_bavail, self._read_totals())
+        reading = _Reading(totals, disk.f_bavail)
+        previous = self._previous or reading
+        self._previous = reading
+        # The totals are read on both sides, so that nothing falls between two intervals.
+        growth = self._read_totals().since(previous.totals)
         now_s = time.monotonic()
         # A file system without a fixed number of inodes reports a total of 0.
         free_inodes = disk.f_favail if disk.f_files else sys.maxsize
         lacks_bytes = self._bytes.update(disk.f_bavail * disk.f_frsize, now_s)
-        if self._previous is not None:
-            lacks_bytes |= reading.has_dipped(self._previous, floors.bytes / disk.f_frsize)
-        self._previous = reading
         lacks_inodes = self._inodes.update(free_inodes, now_s)
-        if lacks_bytes or lacks_inodes:
+        if lacks_bytes or lacks_inodes or growth.exhaustions:
             return Shortage(self._had_room_s, lacks_inodes)
         self._had_room_s = wall_s
+        # Buffered writes, which have no blocks yet, may have taken the other half.
+        if growth.allocated > previous.free_blocks / 2:
+            return Shortage(wall_s, lacks_inodes=False, is_cleared=True)
         return None
 
     def forget_trend(self) -> None:

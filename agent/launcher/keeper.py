@@ -37,7 +37,7 @@ from trimast.agent.launcher.proc_stat import (
     mark_of,
     stat_of,
 )
-from trimast.agent.launcher.shortage_file import watch_disk
+from trimast.agent.launcher.shortage_file import ShortageRecorder
 from trimast.process.durable_files import replace_file
 
 LAUNCHER_NAME: Final = "launcher"
@@ -73,8 +73,9 @@ def main(directory: str, idle_s: str, cgroup_root: str = "") -> None:
     devnull = os.open(os.devnull, os.O_WRONLY)
     os.dup2(devnull, 1)
     os.close(devnull)
-    _thread.start_new_thread(watch_disk, (directory, read_totals))
-    keep(launcher, directory)
+    shortages = ShortageRecorder(directory, read_totals)
+    _thread.start_new_thread(shortages.keep_watching, ())
+    keep(launcher, directory, shortages)
 
 
 def _count_blocks(directory: str) -> ReadTotals:
@@ -91,7 +92,7 @@ def _count_blocks(directory: str) -> ReadTotals:
         return read_zeros
 
 
-def keep(launcher: int, directory: str) -> None:
+def keep(launcher: int, directory: str, shortages: ShortageRecorder) -> None:
     """Reap all children, until there are none or the launcher has exited cleanly."""
     is_dead = False
     shutdown_until_s = -math.inf
@@ -119,6 +120,8 @@ def keep(launcher: int, directory: str) -> None:
             is_dead = True
             _write(directory, f"{CHILDREN}-{mark_of(launcher)}", _children_except(launcher))
         if is_dead and end.si_pid != launcher:
+            with suppress(OSError):  # The other tasks need their parent even if the disk fails.
+                shortages.check()  # The thread's next reading would be too late for this task.
             _record_exit(directory, end, is_at_shutdown=time.monotonic() < shutdown_until_s)
         # Otherwise it is the launcher, or a daemon that a task has left.
         os.waitpid(end.si_pid, 0)

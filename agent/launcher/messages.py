@@ -104,7 +104,8 @@ class Shortage(Value):
 
     Attributes:
         since_s: The Unix time at which the disk last had room before, or 0 if that is unknown.
-        is_cleared: Whether the agent has found no write of the task in that time.
+        is_cleared: Whether it leads only to a warning. Either the agent has found no write of the
+            task in that time, or it is uncertain that the disk was full.
     """
 
     since_s: float

@@ -5,11 +5,14 @@ longest for its syncs just when a task fills the disk. The file is overwritten i
 needs no free space. It is not synced, since a power failure ends all attempts.
 """
 
+import _thread
 import os
 import struct
 import time
 from contextlib import suppress
 from typing import Final, NoReturn
+
+from msgspec.structs import astuple
 
 from trimast.agent.launcher.block_counters import ReadTotals, read_zeros
 from trimast.agent.launcher.disk_sampler import INTERVAL_MAX_S, DiskSampler, Floors
@@ -17,7 +20,7 @@ from trimast.agent.launcher.messages import Shortage
 
 NAME: Final = "shortage"
 _FLOORS: Final = struct.Struct("=QQ")
-_SHORTAGE: Final = struct.Struct("=d??")
+_SHORTAGE: Final = struct.Struct("=d???")
 """The fields of a `Shortage`, and whether there is one. They follow the floors."""
 
 
@@ -41,12 +44,12 @@ class ShortageFile:
         self._write(0, _FLOORS.pack(*floors))
 
     def read_shortage(self) -> Shortage | None:
-        since_s, lacks_inodes, is_set = _SHORTAGE.unpack(self._read(_FLOORS.size, _SHORTAGE.size))
-        return Shortage(since_s, lacks_inodes) if is_set else None
+        *fields, is_set = _SHORTAGE.unpack(self._read(_FLOORS.size, _SHORTAGE.size))
+        return Shortage(*fields) if is_set else None
 
     def add_shortage(self, shortage: Shortage) -> None:
         if adds_to(shortage, self.read_shortage()):
-            self._write(_FLOORS.size, _SHORTAGE.pack(shortage.since_s, shortage.lacks_inodes, True))
+            self._write(_FLOORS.size, _SHORTAGE.pack(*astuple(shortage), True))
 
     def remove_shortage(self) -> None:
         self._write(_FLOORS.size, bytes(_SHORTAGE.size))
@@ -69,27 +72,41 @@ class ShortageFile:
 
 def adds_to(shortage: Shortage, known: Shortage | None) -> bool:
     """Return whether a shortage puts more writes in doubt than an earlier one."""
-    if known is None or known.is_cleared:
+    if known is None:
         return True
+    if known.is_cleared:
+        return not shortage.is_cleared
     return shortage.lacks_inodes and not known.lacks_inodes
 
 
-def watch_disk(directory: str, read_totals: ReadTotals = read_zeros) -> NoReturn:
-    """Record the shortages of a launcher's disk. This runs in a thread of the keeper."""
-    file = ShortageFile(directory)
-    sampler = DiskSampler(read_totals)
-    unwritten: Shortage | None = None
-    while True:
-        floors = file.read_floors()
-        if not floors.bytes:
-            # Both would be out of date when the readings resume.
-            sampler.forget_trend()
-            unwritten = None
-            time.sleep(INTERVAL_MAX_S)
-            continue
-        shortage = sampler.sample(file.fileno(), floors) or unwritten
-        if shortage is not None:
-            file.add_shortage(shortage)
-            # A file system that copies on write needs room even for this.
-            unwritten = None if file.read_shortage() else shortage
-        time.sleep(max(0.0, sampler.due_s - time.monotonic()))
+class ShortageRecorder:
+    """The keeper's readings of a launcher's disk. Both of its threads take them."""
+
+    def __init__(self, directory: str, read_totals: ReadTotals = read_zeros) -> None:
+        self._file = ShortageFile(directory)
+        self._sampler = DiskSampler(read_totals)
+        self._unwritten: Shortage | None = None
+        self._lock = _thread.allocate_lock()
+
+    def keep_watching(self) -> NoReturn:
+        while True:
+            time.sleep(self.check())
+
+    def check(self) -> float:
+        """Record a shortage if there was one, and return the seconds until the next reading."""
+        with self._lock:
+            floors = self._file.read_floors()
+            if not floors.bytes:
+                # Both would be out of date when the readings resume.
+                self._sampler.forget_trend()
+                self._unwritten = None
+                return INTERVAL_MAX_S
+            shortage = self._sampler.sample(self._file.fileno(), floors)
+            if shortage is not None and adds_to(shortage, self._unwritten):
+                self._unwritten = shortage
+            if self._unwritten is not None:
+                self._file.add_shortage(self._unwritten)
+                # A file system that copies on write needs room even for this.
+                if self._file.read_shortage() is not None:
+                    self._unwritten = None
+            return max(0.0, self._sampler.due_s - time.monotonic())

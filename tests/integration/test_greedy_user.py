@@ -400,7 +400,7 @@ def test_tasks_whose_writes_fail_during_a_burst_run_again(
         assert ("writes may have failed" in attempts) == (kind != "computes")
         if kind == "computes":
             assert "no failed write was found" in attempts
-            assert "the disk was full" in scene.cluster.run("job", "show", name, user=MODEST)
+            assert "may have been full" in scene.cluster.run("job", "show", name, user=MODEST)
         else:
             assert scene.cluster.run("logs", name, user=MODEST).strip() == "whole"
     if not is_deleted:
@@ -443,6 +443,40 @@ def test_a_reservation_between_two_readings_gives_no_short_result(
 
     scene.wait(MODEST, name)
     assert len(scene.cluster.run("logs", name, user=MODEST).split()) == 5001
+
+
+@needs_block_disk("xfs")
+@pytest.mark.parametrize("scene", ["xfs"], indirect=True)
+def test_a_write_that_xfs_refuses_despite_free_space_is_not_done(scene: Scene) -> None:
+    reserve = f"fallocate -l $(($(df --output=avail -B1 . | tail -1) - {3 * MIB})) data"
+    markers = scene.markers
+    wait = f"touch {markers}/ready; {wait_for_marker(markers / 'go')}"
+    write = f"dd if=/dev/zero of=result bs=16M count=1; sleep 0.3; rm data {markers}/ready"
+    name = scene.submit(GREEDY, f"{wait}; {reserve}; {write}")
+    assert eventually((markers / "ready").exists)
+    with pause_agent(scene):  # Otherwise it would stop the task for its share.
+        (markers / "go").touch()
+        assert eventually(lambda: not (markers / "ready").exists())
+    scene.wait(GREEDY, name)
+    assert "writes may have failed" in scene.cluster.run(
+        "job", "attempts", name, "--json", user=GREEDY
+    )
+
+
+@needs_block_disk("ext4")
+@pytest.mark.parametrize("scene", ["ext4"], indirect=True)
+def test_reservations_that_fit_cost_no_attempt_but_give_a_warning(scene: Scene) -> None:
+    markers = scene.markers
+    wait = f"touch {markers}/ready; {wait_for_marker(markers / 'go')}"
+    churn = repeat("fallocate -l 64M data; rm data")
+    name = scene.submit(MODEST, f"{wait}; {churn}; rm {markers}/ready")
+    assert eventually((markers / "ready").exists)
+    with pause_agent_and_launcher(scene):
+        (markers / "go").touch()
+        assert eventually(lambda: not (markers / "ready").exists())
+    scene.wait(MODEST, name)
+    assert len(json.loads(scene.cluster.run("job", "attempts", name, "--json", user=MODEST))) == 1
+    assert scene.show(MODEST, name)["job"]["done_on_full_disk"] == 1
 
 
 @pytest.mark.parametrize("close", ["true", "exec 3>&-"], ids=["open", "closed"])

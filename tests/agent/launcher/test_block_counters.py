@@ -1,4 +1,4 @@
-"""A disk that was full between two readings is noticed, and one that had room is not."""
+"""A disk that was full between two readings is noticed, and one that had room fails no task."""
 
 import os
 import shutil
@@ -13,11 +13,12 @@ from tests.harness.conditions import eventually
 from tests.harness.faults.small_disks import block_disk, needs_block_disk, reserve_all
 from trimast.agent.launcher.block_counters import BlockTotals, open_counters
 from trimast.agent.launcher.disk_sampler import DiskSampler, Floors
+from trimast.agent.launcher.messages import Shortage
 from trimast.model.units import MIB
 
 DISK_MIB = 512
 FLOORS = Floors(MIB, 0)
-WasFull = Callable[[], bool]
+Sample = Callable[[], Shortage | None]
 
 
 @pytest.fixture(
@@ -29,12 +30,12 @@ def disk(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Path]:
 
 
 @pytest.fixture
-def was_full(disk: Path) -> Iterator[WasFull]:
-    """Takes a reading, and returns whether the disk has been full since the last one."""
+def sample(disk: Path) -> Iterator[Sample]:
+    """Takes a reading, and returns the shortage since the last one."""
     with ExitStack() as stack, (disk / "journal").open("wb") as file:
         sampler = DiskSampler(open_counters(str(disk), stack))
         assert sampler.sample(file.fileno(), FLOORS) is None
-        yield lambda: sampler.sample(file.fileno(), FLOORS) is not None
+        yield lambda: sampler.sample(file.fileno(), FLOORS)
 
 
 def reserve(path: Path, size_bytes: int, piece_count: int = 1) -> None:
@@ -44,37 +45,43 @@ def reserve(path: Path, size_bytes: int, piece_count: int = 1) -> None:
             os.posix_fallocate(file.fileno(), piece * piece_bytes, piece_bytes)
 
 
-def test_only_generated_reservations_that_fill_the_disk_are_noticed(
-    disk: Path, was_full: WasFull
-) -> None:
+def test_no_generated_burst_goes_unnoticed(disk: Path, sample: Sample) -> None:
     random = Random(0)
     room = shutil.disk_usage(disk).free
     for _ in range(20):
-        reserve(disk / "part", int(room * random.uniform(0.1, 0.9)), random.choice([1, 7, 500]))
-        fills = random.choice([True, False])
-        if fills:
-            reserve_all(disk / "rest")
-            os.truncate(disk / "rest", 0)
+        (disk / "buffered").write_bytes(bytes(random.choice([0, 4 * MIB, 30 * MIB])))
+        gap_bytes = random.choice([MIB // 2, 3 * MIB, 20 * MIB])
+        reserve(disk / "part", shutil.disk_usage(disk).free - gap_bytes, random.choice([1, 7, 500]))
+        (disk / "buffered").unlink()
         (disk / "part").unlink()
         assert eventually(lambda: shutil.disk_usage(disk).free > room - MIB)
-        assert was_full() == fills
+        assert sample() is not None
 
 
-def test_a_reservation_that_stays_or_is_repeated_is_harmless(disk: Path, was_full: WasFull) -> None:
-    size_bytes = shutil.disk_usage(disk).free * 4 // 10
+def test_reservations_that_fit_give_at_most_a_warning(disk: Path, sample: Sample) -> None:
+    size_bytes = shutil.disk_usage(disk).free // 3
     for _ in range(5):
-        reserve(disk / "kept", size_bytes)
-    reserve(disk / "other", size_bytes)
-    assert not was_full()
+        reserve(disk / "file", size_bytes)
+        os.truncate(disk / "file", 0)
+    shortage = sample()
+    assert shortage is not None
+    assert shortage.is_cleared
+
+
+def test_a_reservation_of_the_same_blocks_counts_once(disk: Path, sample: Sample) -> None:
+    size_bytes = shutil.disk_usage(disk).free // 3
+    for _ in range(5):
+        reserve(disk / "file", size_bytes)
+    assert sample() is None
 
 
 @needs_block_disk("ext4")
-def test_another_disk_does_not_count(was_full: WasFull, tmp_path: Path) -> None:
+def test_another_disk_does_not_count(sample: Sample, tmp_path: Path) -> None:
     other = tmp_path / "other"
     with block_disk(other, 2 * DISK_MIB, "ext4"):
         reserve_all(other / "file")
         (other / "file").unlink()
-    assert not was_full()
+    assert sample() is None
 
 
 def test_totals_may_wrap_around() -> None:

@@ -17,7 +17,7 @@ from trimast.agent.launcher.disk_sampler import BYTES_PER_S_MAX, Floors, FreeSpa
 from trimast.agent.launcher.journal import Journal
 from trimast.agent.launcher.launch import Launch
 from trimast.agent.launcher.messages import ClearShortage, Hello, Shortage, ShortageReport
-from trimast.agent.launcher.shortage_file import ShortageFile, watch_disk
+from trimast.agent.launcher.shortage_file import ShortageFile, ShortageRecorder
 from trimast.model.ids import JOBS, LaunchId, TaskId, TaskKey
 from trimast.model.units import MIB
 
@@ -198,5 +198,5 @@ def test_the_keeper_extends_no_trend_across_an_unwatched_period(
     with small_disk(tmp_path, 8), open(file.fileno(), "rb"):
         file.write_floors(Floors(1, 0))
         with pytest.raises(StopIteration):
-            watch_disk(str(tmp_path))
+            ShortageRecorder(str(tmp_path)).keep_watching()
         assert file.read_shortage() is None

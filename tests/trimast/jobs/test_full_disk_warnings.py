@@ -27,7 +27,7 @@ from trimast.model.ids import AgentId, TaskId
 from trimast.model.status_update import RunSummary, Upload
 from trimast.model.task_lifecycle import TaskState
 
-NOTE = "the disk was full while 1 successful instance ran"
+NOTE = "the disk may have been full while 1 successful instance ran"
 
 
 def succeed(cluster: JobCluster, task_id: str, summary: RunSummary) -> None:

@@ -112,8 +112,8 @@ def describe_mixed_inputs(name: str, inputs: Sequence[str], *, is_service: bool)
 def describe_full_disk(name: str, count: int) -> str:
     """Return the note, with its remedy, for a job with successes during which a disk was full."""
     return (
-        f"the disk was full while {pluralize(count, 'successful instance')} ran, so check the"
-        f" results if the program ignores failed writes; see: trimast job attempts {name}"
+        f"the disk may have been full while {pluralize(count, 'successful instance')} ran, so check"
+        f" the results if the program ignores failed writes; see: trimast job attempts {name}"
     )
 
 
