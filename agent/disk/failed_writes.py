@@ -91,8 +91,8 @@ class FailedWrites:
         if exposure.since_s is None or since_s < exposure.since_s:
             exposure.since_s = since_s
 
-    def add_cleared(self, launch: LaunchId) -> None:
-        """Record a shortage that leads only to a warning; see `Shortage.is_cleared`."""
+    def add_warning(self, launch: LaunchId) -> None:
+        """Record a shortage that leads only to a warning; see `Shortage.is_warning`."""
         exposure = self._exposures.setdefault(launch, _Exposure())
         exposure.report_count = max(exposure.report_count, 1)
 

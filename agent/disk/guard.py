@@ -329,8 +329,8 @@ class DiskGuard:
         # A cleanup starts on a full disk, and must be able to succeed there.
         if task is None or task.fence != launch.fence or launch in self._cleanup_reasons:
             return
-        if report.shortage.is_cleared:
-            self._failed_writes.add_cleared(launch)
+        if report.shortage.is_warning:
+            self._failed_writes.add_warning(launch)
             return
         # A file that could not be created leaves no trace, and volumes are not searched.
         is_traceable = not (report.shortage.lacks_inodes or task.metadata.volume_ids)

@@ -8,7 +8,7 @@ import os
 import time
 from collections.abc import Callable
 
-from trimast.agent.launcher.block_counters import ReadTotals, read_zeros
+from trimast.agent.launcher.block_counters import ReadTotals
 from trimast.agent.launcher.disk_sampler import DiskSampler, Floors
 from trimast.agent.launcher.journal import Journal, records_of
 from trimast.agent.launcher.launch import Launch
@@ -24,7 +24,7 @@ class DiskMonitor:
         self,
         journal: Journal,
         send: Callable[[ShortageReport], None],
-        read_totals: ReadTotals = read_zeros,
+        read_totals: ReadTotals,
     ) -> None:
         self._journal = journal
         self._send = send
@@ -78,7 +78,7 @@ class DiskMonitor:
             self._send(ShortageReport(launch.name, launch.shortage))
             return
         # The mark stays, so that an agent which restarts before the exit still gives its warning.
-        launch.shortage = Shortage(launch.shortage.since_s, lacks_inodes=False, is_cleared=True)
+        launch.shortage = Shortage(launch.shortage.since_s, lacks_inodes=False, is_warning=True)
         self._journal.append(records_of(launch))
 
     def repeat_marks(self, ended: list[Launch]) -> None:
@@ -94,7 +94,7 @@ class DiskMonitor:
     def _check_disk(self) -> None:
         previous = self._current
         sampled = self._sampler.sample(self._journal.fileno(), self._floors)
-        self._current = None if sampled is None or sampled.is_cleared else sampled
+        self._current = None if sampled is None or sampled.is_warning else sampled
         if sampled is not None:
             self._file.add_shortage(sampled)
         shortages = list(filter(None, (self._file.read_shortage(), sampled, previous)))
@@ -108,7 +108,7 @@ class DiskMonitor:
         self._record_marks()
         self._file.remove_shortage()
         self._file.write_floors(self._floors)  # There may have been no room for the file.
-        if not all(shortage.is_cleared for shortage in shortages):
+        if not all(shortage.is_warning for shortage in shortages):
             self._recovered_s = time.time()
 
     def _check_quotas(self) -> None:

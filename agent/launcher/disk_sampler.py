@@ -86,7 +86,7 @@ class DiskSampler:
     def sample(self, file: int, floors: Floors) -> Shortage | None:
         """Return the shortage if the disk of an open file has been full since the last reading.
 
-        If that is merely possible, the shortage is already cleared, and leads only to warnings.
+        If that is merely possible, the shortage is only a warning.
         """
         self._bytes.floor = floors.bytes
         self._inodes.floor = floors.inodes
@@ -108,7 +108,7 @@ class DiskSampler:
         self._had_room_s = wall_s
         # Buffered writes, which have no blocks yet, may have taken the other half.
         if growth.allocated > previous.free_blocks / 2:
-            return Shortage(wall_s, lacks_inodes=False, is_cleared=True)
+            return Shortage(wall_s, lacks_inodes=False, is_warning=True)
         return None
 
     def forget_trend(self) -> None:

@@ -104,13 +104,13 @@ class Shortage(Value):
 
     Attributes:
         since_s: The Unix time at which the disk last had room before, or 0 if that is unknown.
-        is_cleared: Whether it leads only to a warning. Either the agent has found no write of the
+        is_warning: Whether it leads only to a warning. Either the agent has found no write of the
             task in that time, or it is uncertain that the disk was full.
     """
 
     since_s: float
     lacks_inodes: bool
-    is_cleared: bool = False
+    is_warning: bool = False
 
 
 # Orders, from the agent.
@@ -334,7 +334,7 @@ class Greeting(Value, tag=True):
         isolation_reason: Why cgroups are unavailable, if `isolation` is PROCESS.
         can_close_devices: True if the launcher can deny tasks access to devices.
         can_mount: True if the launcher obeys `StartTask.read_only`.
-        shortages: Those that are not cleared, or None if the launcher is older than 1.2.
+        shortages: The marks of all launches, or None if the launcher is older than 1.2.
     """
 
     version: int

@@ -14,7 +14,7 @@ from typing import Final, NoReturn
 
 from msgspec.structs import astuple
 
-from trimast.agent.launcher.block_counters import ReadTotals, read_zeros
+from trimast.agent.launcher.block_counters import ReadTotals
 from trimast.agent.launcher.disk_sampler import INTERVAL_MAX_S, DiskSampler, Floors
 from trimast.agent.launcher.messages import Shortage
 
@@ -74,15 +74,15 @@ def adds_to(shortage: Shortage, known: Shortage | None) -> bool:
     """Return whether a shortage puts more writes in doubt than an earlier one."""
     if known is None:
         return True
-    if known.is_cleared:
-        return not shortage.is_cleared
+    if known.is_warning:
+        return not shortage.is_warning
     return shortage.lacks_inodes and not known.lacks_inodes
 
 
 class ShortageRecorder:
     """The keeper's readings of a launcher's disk. Both of its threads take them."""
 
-    def __init__(self, directory: str, read_totals: ReadTotals = read_zeros) -> None:
+    def __init__(self, directory: str, read_totals: ReadTotals) -> None:
         self._file = ShortageFile(directory)
         self._sampler = DiskSampler(read_totals)
         self._unwritten: Shortage | None = None

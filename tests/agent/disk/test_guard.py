@@ -262,7 +262,7 @@ def test_a_success_without_a_trace_of_writes_gets_a_warning(tmp_path: Path) -> N
 
 def test_a_restarted_agent_warns_about_a_shortage_that_it_had_cleared(rig: Rig) -> None:
     (rig.sandbox / "later").touch()
-    shortage = Shortage(0, lacks_inodes=False, is_cleared=True)
+    shortage = Shortage(0, lacks_inodes=False, is_warning=True)
     rig.guard._on_shortage(ShortageReport(LAUNCH, shortage))
     event = succeed(rig.guard._failed_writes, LAUNCH)
     assert not event.may_have_partial_files

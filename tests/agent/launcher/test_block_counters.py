@@ -65,7 +65,7 @@ def test_reservations_that_fit_give_at_most_a_warning(disk: Path, sample: Sample
         os.truncate(disk / "file", 0)
     shortage = sample()
     assert shortage is not None
-    assert shortage.is_cleared
+    assert shortage.is_warning
 
 
 def test_a_reservation_of_the_same_blocks_counts_once(disk: Path, sample: Sample) -> None:

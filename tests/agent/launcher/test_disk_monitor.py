@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 
 from tests.harness.faults.small_disks import needs_small_disks, small_disk
 from trimast.agent.launcher import disk_sampler, shortage_file
+from trimast.agent.launcher.block_counters import read_zeros
 from trimast.agent.launcher.disk_monitor import DiskMonitor
 from trimast.agent.launcher.disk_sampler import BYTES_PER_S_MAX, Floors, FreeSpace
 from trimast.agent.launcher.journal import Journal
@@ -67,7 +68,9 @@ OpenMonitor = Callable[[Journal, Callable[[ShortageReport], None]], DiskMonitor]
 @pytest.fixture
 def open_monitor() -> Iterator[OpenMonitor]:
     with ExitStack() as stack:
-        yield lambda journal, send: stack.enter_context(closing(DiskMonitor(journal, send)))
+        yield lambda journal, send: stack.enter_context(
+            closing(DiskMonitor(journal, send, read_zeros))
+        )
 
 
 @pytest.fixture
@@ -91,7 +94,7 @@ def test_only_a_search_after_the_shortage_clears_it_for_later_launchers(
     assert bool(reports) == stays
     with closing(Journal(journal.directory)) as reopened:
         [mark] = open_monitor(reopened, reports.append).subscribe(ROOMY)
-    assert mark.shortage.is_cleared != stays
+    assert mark.shortage.is_warning != stays
     assert reports == [mark] * stays
 
 
@@ -99,11 +102,11 @@ def test_a_later_shortage_replaces_a_cleared_one(
     journal: Journal, open_monitor: OpenMonitor
 ) -> None:
     reports: list[ShortageReport] = []
-    journal.launches[LAUNCH].shortage = Shortage(1.0, lacks_inodes=False, is_cleared=True)
+    journal.launches[LAUNCH].shortage = Shortage(1.0, lacks_inodes=False, is_warning=True)
     monitor = open_monitor(journal, reports.append)
     monitor.subscribe(FULL)
     monitor.check()
-    assert [report.shortage.is_cleared for report in reports] == [False]
+    assert [report.shortage.is_warning for report in reports] == [False]
 
 
 def test_an_agent_of_an_earlier_release_gets_no_report(
@@ -165,7 +168,7 @@ def test_an_agent_without_a_reserve_can_clear_a_mark(
     monitor.subscribe(Hello())
     monitor.clear(ClearShortage(LAUNCH, math.inf))
     [mark] = monitor.subscribe(Hello())
-    assert mark.shortage.is_cleared
+    assert mark.shortage.is_warning
 
 
 @needs_small_disks
@@ -198,5 +201,5 @@ def test_the_keeper_extends_no_trend_across_an_unwatched_period(
     with small_disk(tmp_path, 8), open(file.fileno(), "rb"):
         file.write_floors(Floors(1, 0))
         with pytest.raises(StopIteration):
-            ShortageRecorder(str(tmp_path)).keep_watching()
+            ShortageRecorder(str(tmp_path), read_zeros).keep_watching()
         assert file.read_shortage() is None
