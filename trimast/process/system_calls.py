@@ -132,9 +132,7 @@ def file_access_as(uid: int, gid: int, groups: Sequence[int]) -> Iterator[None]:
 
 def _set_thread_groups(groups: Sequence[int]) -> None:
     """Set the groups of this thread. The C library would set those of all threads."""
-    number = _SETGROUPS.get(os.uname().machine)
-    if number is None:
-        raise OSError(errno.ENOSYS, "the number of setgroups(2) is unknown for this processor")
+    number = _find_number("setgroups", _SETGROUPS)
     array = (ctypes.c_uint32 * len(groups))(*groups)
     _syscall(number, len(groups), ctypes.addressof(array))
 
@@ -186,9 +184,7 @@ def bpf(command: int, attributes: bytes) -> int:
     Args:
         attributes: The beginning of a `union bpf_attr`; the kernel takes the rest for zero.
     """
-    number = _BPF.get(os.uname().machine)
-    if number is None or ctypes.sizeof(ctypes.c_long) != 8:
-        raise OSError(errno.ENOSYS, "the number of bpf(2) is unknown for this processor")
+    number = _find_number("bpf", _BPF)
     kept = ctypes.create_string_buffer(attributes)
     return _syscall(number, command, ctypes.addressof(kept), len(attributes))
 
@@ -199,9 +195,7 @@ def perf_event_open(attributes: bytes) -> int:
     Args:
         attributes: A `struct perf_event_attr`; see perf_event_open(2).
     """
-    number = _PERF_EVENT_OPEN.get(os.uname().machine)
-    if number is None or ctypes.sizeof(ctypes.c_long) != 8:
-        raise OSError(errno.ENOSYS, "perf_event_open(2) is not supported for this processor")
+    number = _find_number("perf_event_open", _PERF_EVENT_OPEN)
     kept = ctypes.create_string_buffer(attributes)
     return _syscall(number, ctypes.addressof(kept), 0, -1, -1, _PERF_FLAG_FD_CLOEXEC)
 
@@ -257,6 +251,14 @@ def _attributes(default_signals: tuple[int, ...]) -> ctypes.Array[ctypes.c_uint6
     _LIBC.posix_spawnattr_setflags(attributes, ctypes.c_short(_SPAWN_SETSID | _SPAWN_SETSIGDEF))
     _LIBC.posix_spawnattr_setsigdefault(attributes, signals)
     return attributes
+
+
+def _find_number(name: str, numbers: Mapping[str, int]) -> int:
+    """Return the number of a system call, given those on 64-bit processors. Raises OSError."""
+    number = numbers.get(os.uname().machine)
+    if number is None or ctypes.sizeof(ctypes.c_long) != 8:
+        raise OSError(errno.ENOSYS, f"the number of {name}(2) is unknown for this processor")
+    return number
 
 
 def _syscall(number: int, *arguments: int) -> int:
