@@ -1,15 +1,15 @@
 """A launcher on ext4 with user quotas. Some kernels lack them, so `with_cgroups_v2` runs this."""
 
 import os
-import subprocess
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
-from tempfile import NamedTemporaryFile, TemporaryDirectory
+from tempfile import TemporaryDirectory
 from typing import Final
 
 import pytest
 
+from tests.harness.faults.loop_disk import loop_disk
 from tests.harness.launcher.rig import Rig, await_that
 from trimast.agent.disk.kernel_quotas import can_limit_growth, limit_growth
 from trimast.agent.sandbox.contents import Size
@@ -22,12 +22,11 @@ FILL: Final = "head -c 8M /dev/zero > data"
 
 @pytest.fixture
 def disk() -> Iterator[Path]:
-    with NamedTemporaryFile() as image, TemporaryDirectory(dir="/var/lib") as directory:
-        image.truncate(64 * MIB)
-        subprocess.run(["mkfs.ext4", "-q", "-O", "quota", image.name], check=True)
-        subprocess.run(["mount", "-o", "loop,usrquota", image.name, directory], check=True)
-        yield Path(directory)
-        subprocess.run(["umount", "--lazy", directory], check=True)
+    with (
+        TemporaryDirectory(dir="/var/lib") as directory,
+        loop_disk(Path(directory), 64, "ext4-with-quotas") as mounted,
+    ):
+        yield mounted.path
 
 
 @pytest.fixture

@@ -24,13 +24,8 @@ import pytest
 
 from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster, response_to
 from tests.harness.conditions import eventually
-from tests.harness.faults.small_disks import (
-    block_disk,
-    needs_block_disk,
-    needs_small_disks,
-    reserve_all,
-    small_disk,
-)
+from tests.harness.faults.loop_disk import loop_disk, needs_file_system
+from tests.harness.faults.small_disks import needs_small_disks, reserve_all, small_disk
 from trimast.agent.launcher.keeper import LAUNCHER_NAME
 from trimast.model.units import MIB
 
@@ -246,8 +241,9 @@ def scene(request: pytest.FixtureRequest) -> Iterator[Scene]:
         directory.chmod(0o755)
         (directory / "archives").mkdir()
         work_dir = directory / "machine-2/agent/data"
+        disk: AbstractContextManager[object]
         if hasattr(request, "param"):
-            disk = block_disk(work_dir, BLOCK_DISK_MIB, request.param)
+            disk = loop_disk(work_dir, BLOCK_DISK_MIB, request.param)
         else:
             disk = small_disk(work_dir, DISK_MIB, inodes=DISK_INODES)
         with (
@@ -420,7 +416,7 @@ def test_a_burst_is_noticed_after_agent_and_launcher_have_crashed(scene: Scene) 
     assert scene.cluster.run("logs", name, user=MODEST).strip() == "whole"
 
 
-@needs_block_disk("ext4")
+@needs_file_system("ext4")
 @pytest.mark.parametrize("scene", ["ext4"], indirect=True)
 @pytest.mark.parametrize("absence", [pause_agent_and_launcher, restart_agent_and_launcher])
 def test_a_reservation_between_two_readings_gives_no_short_result(
@@ -445,7 +441,7 @@ def test_a_reservation_between_two_readings_gives_no_short_result(
     assert len(scene.cluster.run("logs", name, user=MODEST).split()) == 5001
 
 
-@needs_block_disk("xfs")
+@needs_file_system("xfs")
 @pytest.mark.parametrize("scene", ["xfs"], indirect=True)
 def test_a_write_that_xfs_refuses_despite_free_space_is_not_done(scene: Scene) -> None:
     reserve = f"fallocate -l $(($(df --output=avail -B1 . | tail -1) - {3 * MIB})) data"
@@ -463,7 +459,7 @@ def test_a_write_that_xfs_refuses_despite_free_space_is_not_done(scene: Scene) -
     )
 
 
-@needs_block_disk("ext4")
+@needs_file_system("ext4")
 @pytest.mark.parametrize("scene", ["ext4"], indirect=True)
 def test_reservations_that_fit_cost_no_attempt_but_give_a_warning(scene: Scene) -> None:
     markers = scene.markers

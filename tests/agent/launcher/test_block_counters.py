@@ -10,7 +10,8 @@ from random import Random
 import pytest
 
 from tests.harness.conditions import eventually
-from tests.harness.faults.small_disks import block_disk, needs_block_disk, reserve_all
+from tests.harness.faults.loop_disk import loop_disk, needs_file_system
+from tests.harness.faults.small_disks import reserve_all
 from trimast.agent.launcher.block_counters import BlockTotals, open_counters
 from trimast.agent.launcher.disk_sampler import DiskSampler, Floors
 from trimast.agent.launcher.messages import Shortage
@@ -22,10 +23,10 @@ Sample = Callable[[], Shortage | None]
 
 
 @pytest.fixture(
-    params=[pytest.param(kind, marks=needs_block_disk(kind)) for kind in ("ext4", "xfs")]
+    params=[pytest.param(kind, marks=needs_file_system(kind)) for kind in ("ext4", "xfs")]
 )
 def disk(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Path]:
-    with block_disk(tmp_path / "disk", DISK_MIB, request.param):
+    with loop_disk(tmp_path / "disk", DISK_MIB, request.param):
         yield tmp_path / "disk"
 
 
@@ -75,10 +76,10 @@ def test_a_reservation_of_the_same_blocks_counts_once(disk: Path, sample: Sample
     assert sample() is None
 
 
-@needs_block_disk("ext4")
+@needs_file_system("ext4")
 def test_another_disk_does_not_count(sample: Sample, tmp_path: Path) -> None:
     other = tmp_path / "other"
-    with block_disk(other, 2 * DISK_MIB, "ext4"):
+    with loop_disk(other, 2 * DISK_MIB, "ext4"):
         reserve_all(other / "file")
         (other / "file").unlink()
     assert sample() is None

@@ -1,4 +1,4 @@
-"""An ext4 file system on a loop device, which a test can freeze or switch off. Needs root.
+"""A file system on a loop device, which a test can freeze or switch off. Needs root.
 
 Every write to a frozen file system blocks, as on a failing network disk or during the snapshot of a
 virtual machine. Reads continue. The tmpfs of `small_disks.py` cannot be frozen.
@@ -6,6 +6,7 @@ virtual machine. Reads continue. The tmpfs of `small_disks.py` cannot be frozen.
 
 import fcntl
 import os
+import shutil
 import struct
 import subprocess
 import tempfile
@@ -20,6 +21,19 @@ needs_loop_disks = pytest.mark.skipif(os.geteuid() != 0, reason="only root can m
 _FS_IOC_SHUTDOWN: Final = 0x8004587D
 _NO_LOG_FLUSH: Final = struct.pack("I", 2)
 _LOOP_MAJOR: Final = 7
+_KINDS: Final = {
+    "ext4": ("mkfs.ext4 -E lazy_journal_init", "noinit_itable"),
+    "ext4-with-quotas": ("mkfs.ext4 -O quota", "usrquota"),
+    "xfs": ("mkfs.xfs", "defaults"),
+}
+"""The command that creates each kind of file system, and its mount options."""
+
+
+def needs_file_system(name: str) -> pytest.MarkDecorator:
+    """Skip a test on a machine that cannot provide a `loop_disk` with this file system."""
+    is_supported = name in Path("/proc/filesystems").read_text().split()
+    has_tools = shutil.which(f"mkfs.{name}") and os.access("/dev/loop-control", os.W_OK)
+    return pytest.mark.skipif(not (is_supported and has_tools), reason=f"cannot mount {name}")
 
 
 def drop_unsynced_data(mount_point: Path) -> None:
@@ -36,12 +50,13 @@ def drop_unsynced_data(mount_point: Path) -> None:
 class LoopDisk:
     """A file system that `loop_disk` has mounted at `path`."""
 
-    def __init__(self, path: Path, image: str) -> None:
+    def __init__(self, path: Path, image: str, options: str) -> None:
         self.path = path
+        self._options = options
         self._mount(image)
 
     def _mount(self, image: str) -> None:
-        subprocess.run(["mount", "-o", "loop,noinit_itable", image, self.path], check=True)
+        subprocess.run(["mount", "-o", f"loop,{self._options}", image, self.path], check=True)
         self._image = os.open(image, os.O_RDONLY)
 
     def unmount(self) -> None:
@@ -52,7 +67,7 @@ class LoopDisk:
         """Discard all data that is not synced, and mount what remains."""
         drop_unsynced_data(self.path)
         # Other mount namespaces may keep the old file system alive, so the new one needs a copy.
-        with tempfile.NamedTemporaryFile(dir=self.path.parent, suffix=".ext4") as copy:
+        with tempfile.NamedTemporaryFile(dir=self.path.parent, suffix=".img") as copy:
             image = f"/proc/{os.getpid()}/fd/{self._image}"
             subprocess.run(["cp", "--sparse=always", image, copy.name], check=True)
             self.unmount()
@@ -75,19 +90,21 @@ class LoopDisk:
 
 
 @contextmanager
-def loop_disk(path: Path, size_mib: int = 4096) -> Iterator[LoopDisk]:
+def loop_disk(path: Path, size_mib: int = 4096, kind: str = "ext4") -> Iterator[LoopDisk]:
     """Mount an empty file system at `path`, which is created if it does not exist.
 
     The image is a sparse file without a name. The kernel releases the image and the loop device
     when the last process has left the unmounted file system.
     """
+    command, options = _KINDS[kind]
     path.mkdir(parents=True, exist_ok=True)
-    with tempfile.NamedTemporaryFile(dir=path.parent, suffix=".ext4") as image:
+    with tempfile.NamedTemporaryFile(dir=path.parent, suffix=".img") as image:
         image.truncate(size_mib << 20)
-        subprocess.run(["mkfs.ext4", "-q", "-E", "lazy_journal_init", image.name], check=True)
-        disk = LoopDisk(path, image.name)
+        subprocess.run([*command.split(), "-q", image.name], check=True)
+        disk = LoopDisk(path, image.name, options)
     try:
-        (path / "lost+found").rmdir()
+        for directory in path.glob("lost+found"):
+            directory.rmdir()
         yield disk
     finally:
         disk.unmount()

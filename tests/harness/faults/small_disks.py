@@ -6,7 +6,6 @@ import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from tempfile import NamedTemporaryFile
 
 import pytest
 
@@ -27,27 +26,6 @@ def small_disk(path: Path, size_mib: int, *, inodes: int | None = None) -> Itera
     if inodes is not None:
         options += f",nr_inodes={inodes}"
     subprocess.run(["mount", "-t", "tmpfs", "-o", options, "x", path], check=True)
-    try:
-        yield
-    finally:
-        subprocess.run(["umount", "--lazy", path], check=True)
-
-
-def needs_block_disk(kind: str) -> pytest.MarkDecorator:
-    """Skip a test on a machine that cannot provide a `block_disk` with this file system."""
-    is_supported = kind in Path("/proc/filesystems").read_text().split()
-    has_tools = shutil.which(f"mkfs.{kind}") and os.access("/dev/loop-control", os.W_OK)
-    return pytest.mark.skipif(not (is_supported and has_tools), reason=f"cannot mount {kind}")
-
-
-@contextmanager
-def block_disk(path: Path, size_mib: int, kind: str) -> Iterator[None]:
-    """Like `small_disk`, with a file system such as ext4 in a sparse file."""
-    path.mkdir(parents=True, exist_ok=True)
-    with NamedTemporaryFile() as image:
-        image.truncate(size_mib * 1024**2)
-        subprocess.run([f"mkfs.{kind}", "-q", image.name], check=True)
-        subprocess.run(["mount", "-o", "loop", image.name, path], check=True)
     try:
         yield
     finally:
