@@ -45,32 +45,20 @@ def start(rig: Rig, name: str, uid: int, script: str) -> None:
     rig.start(name, script, directory=str(sandbox), user=(uid, uid, ()))
 
 
-def list_marked(rig: Rig, last: str) -> set[str]:
-    """Return the tasks for which a shortage is reported until one of them exits."""
-    marked = set()
-    while True:
-        report = rig.next()
-        if report["type"] == "ShortageReport":
-            marked.add(report["launch"])
-        elif report["launch"] == last and report["phase"] != "running":
-            assert report["exit_code"] == 0, report
-            return marked
-
-
 @pytest.mark.parametrize("fill", [FILL, "fallocate -l 1G data", "seq 30 | xargs touch"])
 def test_a_refused_write_marks_only_the_tasks_of_its_user(rig: Rig, fill: str) -> None:
     start(rig, "job-other", MODEST, "exec sleep 600")
     start(rig, "job-fills", GREEDY, f"{fill}; rm *")
-    assert list_marked(rig, "job-fills") == {"job-fills"}
+    assert rig.list_marked(until="job-fills") == {"job-fills"}
     rig.watch("job-other")
     start(rig, "job-later", GREEDY, "echo whole > result")
-    assert list_marked(rig, "job-later") == set()
+    assert rig.list_marked(until="job-later") == set()
 
 
 def test_a_task_that_starts_at_the_quota_is_marked(rig: Rig) -> None:
     for name in ("job-first", "job-second"):
         start(rig, name, GREEDY, f"{FILL}; true")
-        assert list_marked(rig, name) == {name}
+        assert rig.list_marked(until=name) == {name}
 
 
 def test_a_new_launcher_finds_who_has_reached_their_quota(rig: Rig) -> None:

@@ -426,4 +426,7 @@ class DiskGuard:
         ]
         report = summarize_disk_use(users, self._accounts.list_volumes())
         is_shared = len(accounts.keys() - {NOBODY}) > 1
-        return replace(report, needs_quotas=is_shared and self._lacks_quotas)
+        if not is_shared:
+            return report
+        misses_bursts = self._launcher is not None and not self._launcher.sees_bursts
+        return replace(report, needs_quotas=self._lacks_quotas, misses_bursts=misses_bursts)

@@ -26,7 +26,7 @@ _IGNORED_BY_PYTHON = {signal.SIGPIPE, signal.SIGXFSZ}
 def main(directory: str, idle_s: str, root: str = "") -> int:
     """Run a launcher without a keeper."""
     close_inherited_files()
-    return run_launcher(directory, idle_s, root, read_zeros)
+    return run_launcher(directory, idle_s, root, read_zeros, sees_bursts=False)
 
 
 def close_inherited_files() -> None:
@@ -34,7 +34,9 @@ def close_inherited_files() -> None:
     os.closerange(3, resource.getrlimit(resource.RLIMIT_NOFILE)[1])
 
 
-def run_launcher(directory: str, idle_s: str, root: str, read_totals: ReadTotals) -> int:
+def run_launcher(
+    directory: str, idle_s: str, root: str, read_totals: ReadTotals, *, sees_bursts: bool
+) -> int:
     """Serve agents, and return the exit code."""
     # A shell ignores signals for background jobs, and children inherit that. Tasks must not.
     for number in signal.valid_signals():
@@ -61,7 +63,11 @@ def run_launcher(directory: str, idle_s: str, root: str, read_totals: ReadTotals
         for damage in journal.damage:
             log("record_damaged", where=damage)
         _report_ready()
-        Launcher(listener, journal, TaskCgroups(groups), read_totals, idle_s=float(idle_s)).serve()
+        cgroups = TaskCgroups(groups)
+        launcher = Launcher(
+            listener, journal, cgroups, read_totals, sees_bursts=sees_bursts, idle_s=float(idle_s)
+        )
+        launcher.serve()
     except AnotherLauncher:
         return ALREADY_RUNNING
     except (OSError, JournalVersionError) as error:

@@ -59,13 +59,13 @@ def read_zeros() -> BlockTotals:
 
 
 def open_counters(directory: str, stack: ExitStack) -> ReadTotals:
-    """Return a reader for the disk of a directory. It is `read_zeros` on other file systems.
+    """Return a reader for the disk of a directory.
 
     Args:
         stack: Ends the counting when it is closed.
 
     Raises:
-        OSError: The kernel refuses to count, as for a process without CAP_SYS_ADMIN on ext4.
+        OSError: The file system has no counters, or needs CAP_SYS_ADMIN for them, like ext4.
     """
     if xfs := find_in_sysfs(directory, "xfs"):
         stats = os.open(f"{xfs}/stats/stats", os.O_RDONLY)
@@ -78,7 +78,7 @@ def open_counters(directory: str, stack: ExitStack) -> ReadTotals:
         allocated = _sum_events("ext4_allocate_blocks", on_disk, "len", stack)
         exhaustions = _sum_events("ext4_fallocate_exit", out_of_space, None, stack)
         return lambda: BlockTotals(*_SUM.unpack(allocated), *_SUM.unpack(exhaustions))
-    return read_zeros
+    raise OSError(errno.ENOTSUP, "the file system is neither ext4 nor XFS")
 
 
 def find_in_sysfs(directory: str, file_system: str) -> str | None:

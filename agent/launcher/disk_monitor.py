@@ -13,6 +13,7 @@ from trimast.agent.launcher.disk_sampler import DiskSampler, Floors
 from trimast.agent.launcher.journal import Journal, records_of
 from trimast.agent.launcher.launch import Launch
 from trimast.agent.launcher.messages import ClearShortage, Hello, Shortage, ShortageReport
+from trimast.agent.launcher.proc_stat import read_clock_ticks
 from trimast.agent.launcher.quota_monitor import QuotaMonitor
 from trimast.agent.launcher.shortage_file import ShortageFile, adds_to
 
@@ -38,6 +39,8 @@ class DiskMonitor:
         """When the last shortage ended, on the wall clock."""
         self._at_quota_s: dict[int, float] = {}
         """The same for the quota of each uid."""
+        self._expired_risk_ticks = 0
+        """The end of a risk for which all affected launches are marked."""
 
     @property
     def due_s(self) -> float | None:
@@ -62,6 +65,7 @@ class DiskMonitor:
             return
         self._check_disk()
         self._check_quotas()
+        self._check_risk()
 
     def pause(self) -> None:
         """Note that no task runs. No reading follows, and the last writer's rate is over."""
@@ -118,11 +122,20 @@ class DiskMonitor:
         self._at_quota_s |= dict.fromkeys(shortages, time.time())
         for launch in self._list_running():
             shortage = shortages.get(_find_owner(launch))
-            if shortage is None:
-                continue
-            is_new = self._mark(launch, shortage)
-            if is_new and self._current is None:
-                self._journal.append(records_of(launch))
+            if shortage is not None:
+                self._mark_and_record(launch, shortage)
+
+    def _check_risk(self) -> None:
+        """Warn the launches that ran during a large reservation; see `fallocate_monitor.py`."""
+        until_ticks = self._file.read_risk()
+        if until_ticks == self._expired_risk_ticks:
+            return
+        warning = Shortage(time.time(), lacks_inodes=False, is_warning=True)
+        for launch in self._list_running():
+            if launch.start_ticks <= until_ticks:
+                self._mark_and_record(launch, warning)
+        if read_clock_ticks() > until_ticks:
+            self._expired_risk_ticks = until_ticks
 
     def _forget_readings(self) -> None:
         """Keep a shortage or a trend from lasting for as long as the disk is not watched."""
@@ -141,6 +154,11 @@ class DiskMonitor:
         launch.shortage = shortage
         self._send(ShortageReport(launch.name, shortage))
         return True
+
+    def _mark_and_record(self, launch: Launch, shortage: Shortage) -> None:
+        is_new = self._mark(launch, shortage)
+        if is_new and self._current is None:
+            self._journal.append(records_of(launch))
 
     def _record_marks(self) -> None:
         """Record the marks once there is room. The journal's reserved space is for exits."""

@@ -23,6 +23,7 @@ from typing import Any, Final
 from trimast.agent.launcher.__main__ import close_inherited_files, run_launcher
 from trimast.agent.launcher.block_counters import ReadTotals, open_counters, read_zeros
 from trimast.agent.launcher.cgroups.detection import leave_agent_unit
+from trimast.agent.launcher.fallocate_monitor import FallocateMonitor
 from trimast.agent.launcher.json_codec import encode
 from trimast.agent.launcher.log import log
 from trimast.agent.launcher.orphans import CHILDREN, DRAFT_SUFFIX, ORPHANS, Orphan, OrphanExit
@@ -37,6 +38,7 @@ from trimast.agent.launcher.proc_stat import (
     mark_of,
     stat_of,
 )
+from trimast.agent.launcher.restrictions import has_no_new_privs
 from trimast.agent.launcher.shortage_file import ShortageRecorder
 from trimast.process.durable_files import replace_file
 
@@ -60,15 +62,21 @@ def main(directory: str, idle_s: str, cgroup_root: str = "") -> None:
         with suppress(OSError):  # Staying costs only a message of systemd.
             leave_agent_unit()
     close_inherited_files()
-    read_totals = _count_blocks(directory)
+    # An agent can turn on the watching of the disk later, so these do not depend on its settings.
+    counters = _count_blocks(directory)
+    monitor = _monitor_fallocate(directory) if counters is None else None
+    sees_bursts = counters is not None or monitor is not None
+    read_totals = counters or read_zeros
     # Otherwise the first garbage collection of the launcher would copy all memory that both share.
     gc.freeze()
     launcher = os.fork()
+    if monitor is not None:
+        monitor.start()
     if launcher == 0:
         os.setsid()
         with open("/proc/self/comm", "w", encoding="ascii") as name:
             name.write(LAUNCHER_NAME)
-        sys.exit(run_launcher(directory, idle_s, cgroup_root, read_totals))
+        sys.exit(run_launcher(directory, idle_s, cgroup_root, read_totals, sees_bursts=sees_bursts))
     # The agent reads from this pipe until the launcher is ready or has exited.
     devnull = os.open(os.devnull, os.O_WRONLY)
     os.dup2(devnull, 1)
@@ -78,7 +86,7 @@ def main(directory: str, idle_s: str, cgroup_root: str = "") -> None:
     keep(launcher, directory, shortages)
 
 
-def _count_blocks(directory: str) -> ReadTotals:
+def _count_blocks(directory: str) -> ReadTotals | None:
     """Open counters that last until both the keeper and its launcher have exited.
 
     They are shared because the last process to close them waits for the kernel. That would delay
@@ -87,9 +95,22 @@ def _count_blocks(directory: str) -> ReadTotals:
     try:
         return open_counters(directory, ExitStack())
     except OSError as error:
-        remedy = "if users share this agent, give it CAP_SYS_ADMIN, or a work directory on XFS"
-        log("block_counters_unavailable", reason=str(error), remedy=remedy)
-        return read_zeros
+        log("block_counters_unavailable", reason=str(error))
+        return None
+
+
+def _monitor_fallocate(directory: str) -> FallocateMonitor | None:
+    """Return a monitor if the agent has no_new_privs, as in a container.
+
+    Setting that here would break sudo and rootless podman.
+    """
+    if not has_no_new_privs():
+        return None
+    try:
+        return FallocateMonitor(directory)
+    except OSError as error:
+        log("fallocate_monitor_unavailable", reason=str(error))
+        return None
 
 
 def keep(launcher: int, directory: str, shortages: ShortageRecorder) -> None:

@@ -13,10 +13,11 @@ from typing import Final
 from trimast.agent.launcher.cgroups.interface import Groups
 from trimast.agent.launcher.launch import Launch
 from trimast.agent.launcher.messages import Totals
+from trimast.agent.launcher.proc_stat import TICKS_PER_S
 from trimast.agent.launcher.processes import cpu_ticks
 from trimast.process.system_calls import read_child_usage
 
-_TICK_MS: Final = 1000 // os.sysconf("SC_CLK_TCK")
+_TICK_MS: Final = 1000 // TICKS_PER_S
 _RSS_ERROR_BYTES: Final = 2 * 1024 * 1024
 """The kernel counts the memory of a process only approximately."""
 

@@ -37,6 +37,7 @@ class Launcher:
 
     Args:
         listener: The socket for agents. Only the most recent connection is served.
+        sees_bursts: See `Greeting`.
         idle_s: The launcher exits after this long without an agent or a running task.
     """
 
@@ -47,6 +48,7 @@ class Launcher:
         cgroups: TaskCgroups,
         read_totals: ReadTotals,
         *,
+        sees_bursts: bool,
         idle_s: float,
     ) -> None:
         self._listener = listener
@@ -55,6 +57,7 @@ class Launcher:
         if reason := cgroups.probe_device_filter():
             log("devices_stay_open", reason=reason)
         self._can_close_devices = not reason
+        self._sees_bursts = sees_bursts
         self._idle_s = idle_s
         self._selector = selectors.DefaultSelector()
         self._supervisor = Supervisor(journal, cgroups, self._selector, self._send)
@@ -261,6 +264,7 @@ class Launcher:
                 can_close_devices=self._can_close_devices,
                 can_mount=self._supervisor.can_mount,
                 shortages=self._disk.subscribe(hello),
+                sees_bursts=self._sees_bursts,
             )
         )
 

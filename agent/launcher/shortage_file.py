@@ -17,11 +17,15 @@ from msgspec.structs import astuple
 from trimast.agent.launcher.block_counters import ReadTotals
 from trimast.agent.launcher.disk_sampler import INTERVAL_MAX_S, DiskSampler, Floors
 from trimast.agent.launcher.messages import Shortage
+from trimast.agent.launcher.proc_stat import boot_id
 
 NAME: Final = "shortage"
 _FLOORS: Final = struct.Struct("=QQ")
 _SHORTAGE: Final = struct.Struct("=d???")
 """The fields of a `Shortage`, and whether there is one. They follow the floors."""
+_RISK: Final = struct.Struct("=Q36s")
+"""A time in clock ticks, and the boot id of that clock."""
+_RISK_OFFSET: Final = 32
 
 
 class ShortageFile:
@@ -29,6 +33,7 @@ class ShortageFile:
 
     def __init__(self, directory: str) -> None:
         self._path = os.path.join(directory, NAME)
+        self._boot_id = boot_id().encode()
         self._file: int | None = None
 
     def fileno(self) -> int:
@@ -53,6 +58,14 @@ class ShortageFile:
 
     def remove_shortage(self) -> None:
         self._write(_FLOORS.size, bytes(_SHORTAGE.size))
+
+    def read_risk(self) -> int:
+        """Return the clock tick until which a reservation may fill the disk, or 0 if none has."""
+        until_ticks, written_boot_id = _RISK.unpack(self._read(_RISK_OFFSET, _RISK.size))
+        return int(until_ticks) if written_boot_id == self._boot_id else 0
+
+    def write_risk(self, until_ticks: int) -> None:
+        self._write(_RISK_OFFSET, _RISK.pack(until_ticks, self._boot_id))
 
     def close(self) -> None:
         if self._file is not None:

@@ -67,6 +67,7 @@ class LauncherLink:
         can_close_devices: Whether the launcher can deny tasks access to devices.
         can_mount: Whether the launcher can make directories read-only for a task.
         watches_disk: Whether the launcher reports shortages. One from before 1.2 does not.
+        sees_bursts: Whether it also notices a disk that was full only between two readings.
     """
 
     def __init__(
@@ -85,6 +86,7 @@ class LauncherLink:
         self._hello = msg.Hello()
         self._on_shortage: Callable[[msg.ShortageReport], None] = lambda _report: None
         self.watches_disk = False
+        self.sees_bursts = False
         self._cgroups_root = cgroups_root
         self.pid = 0
         self.starts = 0
@@ -256,6 +258,7 @@ class LauncherLink:
         self.can_close_devices = greeting.can_close_devices
         self.can_mount = greeting.can_mount
         self.watches_disk = greeting.shortages is not None
+        self.sees_bursts = greeting.sees_bursts
         for damage in greeting.damage:
             log.error("launcher_record_damaged", kept=damage)
 

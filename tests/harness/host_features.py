@@ -21,3 +21,10 @@ needs_user_namespaces = pytest.mark.skipif(
     or subprocess.getstatusoutput("setpriv --reuid=65534 unshare -Urm true")[0] != 0,
     reason="needs root, and user namespaces for other users",
 )
+
+AS_IN_A_CONTAINER = (
+    "setpriv",
+    "--no-new-privs",
+    "--bounding-set=-all,+chown,+dac_override,+fowner,+kill,+setgid,+setpcap,+setuid",
+)
+"""Runs a command with the privileges that the Helm chart and Compose give to agents."""

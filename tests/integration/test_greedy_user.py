@@ -26,6 +26,7 @@ from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster, response_
 from tests.harness.conditions import eventually
 from tests.harness.faults.loop_disk import loop_disk, needs_file_system
 from tests.harness.faults.small_disks import needs_small_disks, reserve_all, small_disk
+from tests.harness.host_features import AS_IN_A_CONTAINER
 from trimast.agent.launcher.keeper import LAUNCHER_NAME
 from trimast.model.units import MIB
 
@@ -233,7 +234,13 @@ WAYS: Final[dict[str, Callable[[Scene, Random], str]]] = {
 
 
 @pytest.fixture
-def scene(request: pytest.FixtureRequest) -> Iterator[Scene]:
+def privileges() -> tuple[str, ...]:
+    """The command that limits the agent. A test can override this with a parameter."""
+    return ()
+
+
+@pytest.fixture
+def scene(request: pytest.FixtureRequest, privileges: tuple[str, ...]) -> Iterator[Scene]:
     """A cluster whose agent has a tmpfs, or the file system that the parameter names."""
     # Tasks share /tmp with the machine if the work directory is below it.
     with tempfile.TemporaryDirectory(prefix="trimast-test-", dir="/var/lib") as path:
@@ -250,6 +257,7 @@ def scene(request: pytest.FixtureRequest) -> Iterator[Scene]:
             disk,
             closing(JoinedCluster(directory, separates_users=True, in_process=True)) as cluster,
         ):
+            cluster.through = privileges
             cluster.agent_settings |= {
                 "resources": "cpus:8;mem:4096;disk:1000",
                 "disk_reserve_bytes": 4 * MIB,
@@ -380,6 +388,7 @@ def test_tasks_whose_writes_fail_during_a_burst_run_again(
     greedy = scene.submit(GREEDY, f"sleep 0.5; {wait}; {fill}; {delete}")
     assert eventually((markers / "ready").exists)
     assert eventually(lambda: "none on 1 shared agent" in scene.cluster.run("status", user=MODEST))
+    assert "1 shared agent can miss" in scene.cluster.run("status", user=MODEST)
 
     # Without the agent, the writer is faster than every measurement.
     with absence(scene):
@@ -425,7 +434,7 @@ def test_a_reservation_between_two_readings_gives_no_short_result(
     markers = scene.markers
     wait = f"echo first; touch {markers}/ready; {wait_for_marker(markers / 'full')}"
     write = f"seq 5000; rm {markers}/ready; {wait_for_marker(markers / 'free')}"
-    name = scene.submit(MODEST, f"sleep 0.5; {wait}; {write}")
+    name = scene.submit(MODEST, f"{wait}; {write}")
     assert eventually((markers / "ready").exists)
     keeper = find_launcher(scene).ppid()
     filler = scene.directory / "machine-2/agent/data/foreign"
@@ -441,13 +450,43 @@ def test_a_reservation_between_two_readings_gives_no_short_result(
     assert len(scene.cluster.run("logs", name, user=MODEST).split()) == 5001
 
 
+@needs_file_system("ext4")
+@pytest.mark.parametrize("scene", ["ext4"], indirect=True)
+@pytest.mark.parametrize("privileges", [AS_IN_A_CONTAINER], ids=["container"])
+@pytest.mark.parametrize("absence", [pause_agent_and_launcher, restart_agent_and_launcher])
+def test_an_unprivileged_agent_gives_no_short_result_without_a_warning(
+    scene: Scene, absence: Callable[[Scene], AbstractContextManager[None]]
+) -> None:
+    markers = scene.markers
+    # Pipes keep the burst far shorter than the time between two readings.
+    for pipe in ("full", "written"):
+        os.mkfifo(markers / pipe)
+        (markers / pipe).chmod(0o666)
+    pipes = f"exec 3<> {markers}/full 4<> {markers}/written"
+    wait = f"[ -e {markers}/go ] || {{ touch {markers}/waits; read _ <&3; }}"
+    name = scene.submit(MODEST, f"{pipes}; {wait}; echo whole; echo >&4")
+    burst = "fallocate -l 1T data; echo >&3; read _ <&4; : > data"
+    wait = f"touch {markers}/ready; {wait_for_marker(markers / 'go')}"
+    scene.submit(GREEDY, f"{pipes}; {wait}; {burst}; rm {markers}/ready; exec sleep 600")
+    assert eventually(lambda: (markers / "waits").exists() and (markers / "ready").exists())
+
+    with absence(scene):
+        (markers / "go").touch()
+        assert eventually(lambda: not (markers / "ready").exists())
+
+    scene.wait(MODEST, name)
+    is_whole = scene.cluster.run("logs", name, user=MODEST).strip() == "whole"
+    assert is_whole or scene.show(MODEST, name)["job"]["done_on_full_disk"] == 1
+    assert "can miss" not in scene.cluster.run("status", user=MODEST)
+
+
 @needs_file_system("xfs")
 @pytest.mark.parametrize("scene", ["xfs"], indirect=True)
 def test_a_write_that_xfs_refuses_despite_free_space_is_not_done(scene: Scene) -> None:
     reserve = f"fallocate -l $(($(df --output=avail -B1 . | tail -1) - {3 * MIB})) data"
     markers = scene.markers
     wait = f"touch {markers}/ready; {wait_for_marker(markers / 'go')}"
-    write = f"dd if=/dev/zero of=result bs=16M count=1; sleep 0.3; rm data {markers}/ready"
+    write = f"dd if=/dev/zero of=result bs=16M count=1; rm {markers}/ready"
     name = scene.submit(GREEDY, f"{wait}; {reserve}; {write}")
     assert eventually((markers / "ready").exists)
     with pause_agent(scene):  # Otherwise it would stop the task for its share.

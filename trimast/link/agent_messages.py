@@ -87,7 +87,7 @@ def _read_disk_use(message: pb.DiskUse) -> DiskUse:
     del message.volumes[REPORTED_VOLUMES_MAX:]
     reported = _DISK_USE.read(message)
     bounded = summarize_disk_use(reported.users, reported.volumes)
-    return DiskUse(bounded.users, bounded.volumes, reported.needs_quotas)
+    return DiskUse(bounded.users, bounded.volumes, reported.needs_quotas, reported.misses_bursts)
 
 
 _CHECKED: Final[Converters] = {

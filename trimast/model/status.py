@@ -231,6 +231,7 @@ class AgentSummary:
         over_disk_share: The users who exceed their share of the disk, by agent id, for up to 20
             agents that are not `short_of_space`.
         without_disk_quotas: The number of agents whose disk users share without kernel quotas.
+        without_burst_detection: The number of shared agents that can miss a briefly full disk.
         omitted: The number of entries that each shortened attribute lacks, by its name.
     """
 
@@ -247,6 +248,7 @@ class AgentSummary:
     foreign: list[str] = field(default_factory=list)
     over_disk_share: dict[str, list[UserDiskUse]] = field(default_factory=dict)
     without_disk_quotas: int = 0
+    without_burst_detection: int = 0
     omitted: dict[str, int] = field(default_factory=dict)
 
 

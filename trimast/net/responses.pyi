@@ -81,6 +81,7 @@ class AgentSummary(TypedDict):
     foreign: NotRequired[list[str]]
     over_disk_share: NotRequired[dict[str, list[UserDiskUse]]]
     without_disk_quotas: NotRequired[int]
+    without_burst_detection: NotRequired[int]
     omitted: NotRequired[dict[str, int]]
 
 # trimast.master.api.sandbox_routes.AttemptFilePart

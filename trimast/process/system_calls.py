@@ -31,6 +31,11 @@ _WAITID: Final = {"x86_64": 247, "aarch64": 95, "riscv64": 95, "ppc64le": 272, "
 _SETGROUPS: Final = {"x86_64": 116, "aarch64": 159, "riscv64": 159, "ppc64le": 81, "s390x": 206}
 _PERF_EVENT_OPEN: Final = {"x86_64": 298, "aarch64": 241}
 _PERF_FLAG_FD_CLOEXEC: Final = 8
+_SECCOMP: Final = {"x86_64": 317, "aarch64": 277}
+_SECCOMP_SET_MODE_FILTER: Final = 1
+_SECCOMP_NEW_LISTENER: Final = 8
+_SECCOMP_SPEC_ALLOW: Final = 4
+"""Without this flag, a filter turns on slow defenses against Spectre before Linux 5.16."""
 _FS_CLOEXEC: Final = 1
 _FSCONFIG_CMD_CREATE: Final = 6
 _MS_REC_BIND: Final = 16384 | 4096
@@ -198,6 +203,20 @@ def perf_event_open(attributes: bytes) -> int:
     number = _find_number("perf_event_open", _PERF_EVENT_OPEN)
     kept = ctypes.create_string_buffer(attributes)
     return _syscall(number, ctypes.addressof(kept), 0, -1, -1, _PERF_FLAG_FD_CLOEXEC)
+
+
+def listen_with_seccomp(instructions: Sequence[bytes]) -> int:
+    """Give this thread a filter, and return the descriptor of its notifications. Raises OSError.
+
+    Args:
+        instructions: Each is a `struct sock_filter`; see seccomp(2).
+    """
+    number = _find_number("seccomp", _SECCOMP)
+    code = ctypes.create_string_buffer(b"".join(instructions))
+    header = struct.pack("HP", len(instructions), ctypes.addressof(code))
+    program = ctypes.create_string_buffer(header)
+    flags = _SECCOMP_NEW_LISTENER | _SECCOMP_SPEC_ALLOW
+    return _syscall(number, _SECCOMP_SET_MODE_FILTER, flags, ctypes.addressof(program))
 
 
 def spawn_session(

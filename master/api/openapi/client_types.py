@@ -38,6 +38,7 @@ ADDED_KEYS: Final[Mapping[str, set[str]]] = {
         "omitted",
         "over_disk_share",
         "successors",
+        "without_burst_detection",
         "without_disk_quotas",
         "without_limits",
     },

@@ -1975,7 +1975,9 @@ class DiskUse(_message.Message):
     USERS_FIELD_NUMBER: _builtins.int
     VOLUMES_FIELD_NUMBER: _builtins.int
     NEEDS_QUOTAS_FIELD_NUMBER: _builtins.int
+    MISSES_BURSTS_FIELD_NUMBER: _builtins.int
     needs_quotas: _builtins.bool
+    misses_bursts: _builtins.bool
     @_builtins.property
     def users(self) -> _containers.RepeatedCompositeFieldContainer[Global___DiskUse.User]: ...
     @_builtins.property
@@ -1986,10 +1988,11 @@ class DiskUse(_message.Message):
         users: _abc.Iterable[Global___DiskUse.User] | None = ...,
         volumes: _abc.Iterable[Global___DiskUse.Volume] | None = ...,
         needs_quotas: _builtins.bool = ...,
+        misses_bursts: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["needs_quotas", b"needs_quotas", "users", b"users", "volumes", b"volumes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["misses_bursts", b"misses_bursts", "needs_quotas", b"needs_quotas", "users", b"users", "volumes", b"volumes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -65,6 +65,7 @@ class JoinedCluster:
         variables: Additions to the environment of all commands.
         agent_settings: The settings with which further agents join.
         master_settings: The settings with which further masters start.
+        through: The command that runs `join` and `start`, such as one that drops privileges.
     """
 
     def __init__(
@@ -74,6 +75,7 @@ class JoinedCluster:
         self.variables: dict[str, str] = {}
         self.agent_settings: dict[str, str | int | list[str]] = {}
         self.master_settings: dict[str, str | int | list[str]] = {}
+        self.through: tuple[str, ...] = ()
         if not separates_users:
             self.agent_settings["task_users"] = ["*"]
         self.directory = directory
@@ -114,14 +116,15 @@ class JoinedCluster:
         shown = [STANDARD_INPUT if TOKEN.match(each) else str(each) for each in arguments]
         stdin = "\n".join(filter(TOKEN.match, arguments))
         environment = self._environment(user) | chosen
-        if self.in_process and arguments[0] in IN_PROCESS_COMMANDS:
+        through = self.through if arguments[0] in ("join", "start") else ()
+        if self.in_process and arguments[0] in IN_PROCESS_COMMANDS and not through:
             # Like a new process, each command must read its certificates from disk.
             load_identity.cache_clear()
             _context_of.cache_clear()
             result = call_main(shown, environment, stdin)
         else:
             process = subprocess.run(
-                [sys.executable, "-P", "-m", "trimast.cli", *shown],
+                [*through, sys.executable, "-P", "-m", "trimast.cli", *shown],
                 input=stdin,
                 env=environment,
                 capture_output=True,

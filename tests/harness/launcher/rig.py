@@ -7,7 +7,7 @@ import signal
 import socket
 import subprocess
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import asdict
 from glob import glob
 from pathlib import Path
@@ -81,9 +81,10 @@ class Rig:
         idle_s: float = 60,
         root: str = "",
         module: str = "trimast.agent.launcher",
+        through: Sequence[str] = (),
     ) -> None:
         self.module = module
-        self.through: list[str] = []
+        self.through = list(through)
         self.directory = tmp_path / ("long" * 40) / "launcher"
         self.directory.parent.mkdir(exist_ok=True)
         self.boxes = tmp_path
@@ -157,6 +158,17 @@ class Rig:
             assert data, "the launcher has hung up"
             self.told += map(report_fields, self.reader.feed(data))
         return self.told.pop(0)
+
+    def list_marked(self, *, until: str) -> set[str]:
+        """Return the tasks for which a shortage is reported until one task has succeeded."""
+        marked = set()
+        while True:
+            report = self.next()
+            if report["type"] == "ShortageReport":
+                marked.add(report["launch"])
+            elif report["launch"] == until and report["phase"] != "running":
+                assert report["exit_code"] == 0, report
+                return marked
 
     def order(self, name: str, line: str, **more: Any) -> Plain:
         for stream in ("stdout", "stderr"):

@@ -142,6 +142,12 @@ def _facts(diagnosis: Diagnosis, now_ms: int) -> Iterator[tuple[str, str]]:
         if unprotected := summary.agents.without_disk_quotas:
             agents = pluralize(unprotected, "shared agent")
             yield "Disk quotas", f"none on {agents}; mount the work directory with usrquota"
+        if unwatched := summary.agents.without_burst_detection:
+            agents = pluralize(unwatched, "shared agent")
+            yield (
+                "Failed writes",
+                f"{agents} can miss a briefly full disk; use XFS for that disk",
+            )
         yield "Jobs", outdated + _format_jobs(summary.jobs)
         yield "Last backup", _format_backup(summary.backup, now_ms)
         if is_only_on_master(summary.backup.path):

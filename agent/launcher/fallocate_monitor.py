@@ -1,0 +1,111 @@
+"""Notices that a task is about to reserve most of a disk that has no `block_counters`.
+
+It sees the length of each reservation, but neither its file nor its result. It can therefore only
+give a warning. See docs/decisions/0144-who-pays-for-a-full-disk.md.
+"""
+
+import _thread
+import os
+import sys
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Final, NamedTuple
+
+from trimast.agent.launcher.proc_stat import TICKS_PER_S, read_clock_ticks
+from trimast.agent.launcher.seccomp import (
+    ARCHITECTURE,
+    NUMBER,
+    SECOND_ARGUMENT,
+    Call,
+    CallListener,
+    Condition,
+)
+from trimast.agent.launcher.shortage_file import ShortageFile
+
+RESERVATION_TICKS: Final = TICKS_PER_S // 2
+"""How long a reservation may take to appear in the readings of the free space."""
+_RELEASING_MODES: Final = 0x02 | 0x08
+"""FALLOC_FL_PUNCH_HOLE and FALLOC_FL_COLLAPSE_RANGE."""
+_RESERVING_IOCTLS: Final = (0x5828, 0x582A, 0x5839)
+"""The type and number of FS_IOC_RESVSP, FS_IOC_RESVSP64 and FS_IOC_ZERO_RANGE."""
+
+
+class _Abi(NamedTuple):
+    """The numbers of two system calls, and the size of an argument."""
+
+    fallocate: int
+    ioctl: int
+    bits: int
+
+
+_ABIS: Final = {
+    0xC000003E: _Abi(fallocate=285, ioctl=16, bits=64),  # AUDIT_ARCH_X86_64
+    0x40000003: _Abi(fallocate=324, ioctl=54, bits=32),  # AUDIT_ARCH_I386
+    0xC00000B7: _Abi(fallocate=47, ioctl=29, bits=64),  # AUDIT_ARCH_AARCH64
+    0x40000028: _Abi(fallocate=352, ioctl=54, bits=32),  # AUDIT_ARCH_ARM
+}
+
+
+class RecentSum:
+    """The sum of the amounts in the current and the previous period of `RESERVATION_TICKS`."""
+
+    def __init__(self) -> None:
+        self._by_period: dict[int, int] = {}
+
+    def add(self, amount: int, now_ticks: int) -> int:
+        """Add an amount, and return the sum."""
+        period = now_ticks // RESERVATION_TICKS
+        previous = self._by_period.get(period - 1, 0)
+        current = self._by_period.get(period, 0) + amount
+        self._by_period = {period - 1: previous, period: current}
+        return previous + current
+
+
+class FallocateMonitor:
+    """Watches the later descendants of this process, which wait for it in each reservation.
+
+    Args:
+        directory: That of the launcher.
+
+    Raises:
+        OSError: The kernel refuses that.
+    """
+
+    def __init__(self, directory: str) -> None:
+        self._file = ShortageFile(os.path.abspath(directory))
+        self._requested = RecentSum()
+        self._listener = CallListener(_list_rules())
+
+    def start(self) -> None:
+        """Start a thread. In a fork, it is idle for as long as the original process lives."""
+        _thread.start_new_thread(self._listener.serve, (self._observe,))
+
+    def _observe(self, call: Call) -> None:
+        now_ticks = read_clock_ticks()
+        requested_bytes = self._requested.add(_find_length(call), now_ticks)
+        with suppress(OSError):  # The task must continue even if this disk has failed.
+            disk = os.fstatvfs(self._file.fileno())
+            # Ordinary writes can take the other half before the next reading.
+            if requested_bytes > disk.f_bavail * disk.f_frsize / 2:
+                self._file.write_risk(now_ticks + RESERVATION_TICKS)
+
+
+def _list_rules() -> Iterator[list[Condition]]:
+    for architecture, abi in _ABIS.items():
+        has_abi = Condition(ARCHITECTURE, architecture)
+        allocates = Condition(SECOND_ARGUMENT, 0, mask=_RELEASING_MODES)
+        yield [has_abi, Condition(NUMBER, abi.fallocate), allocates]
+        for request in _RESERVING_IOCTLS:
+            is_request = Condition(SECOND_ARGUMENT, request, mask=0xFFFF)
+            yield [has_abi, Condition(NUMBER, abi.ioctl), is_request]
+
+
+def _find_length(call: Call) -> int:
+    """Return the most bytes that a call can reserve."""
+    abi = _ABIS[call.architecture]
+    if call.number == abi.ioctl:
+        return sys.maxsize  # The length is in the memory of the task, which we may not read.
+    if abi.bits == 32:
+        low, high = call.arguments[4:]
+        return high << 32 | low
+    return call.arguments[3]

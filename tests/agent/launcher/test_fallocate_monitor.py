@@ -1,0 +1,93 @@
+"""A launcher in a container warns about every burst, and the reservations of tasks still work."""
+
+import shutil
+import sys
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+from random import Random
+
+import pytest
+
+from tests.harness.faults.loop_disk import loop_disk, needs_file_system
+from tests.harness.host_features import AS_IN_A_CONTAINER
+from tests.harness.launcher.rig import Rig, await_that
+from trimast.agent.launcher import shortage_file
+from trimast.agent.launcher.fallocate_monitor import RESERVATION_TICKS
+from trimast.agent.launcher.proc_stat import read_clock_ticks
+from trimast.agent.launcher.shortage_file import ShortageFile
+from trimast.model.units import MIB
+
+pytestmark = needs_file_system("ext4")
+
+RESERVE_UNTIL_STOPPED = """
+import os
+file = os.open("data", os.O_WRONLY | os.O_CREAT)
+while not os.path.exists("stop"):
+    os.posix_fallocate(file, 0, 1)
+os.posix_fallocate(file, 0, 2)
+"""
+
+
+@pytest.fixture
+def rig(tmp_path: Path) -> Iterator[Rig]:
+    module = "trimast.agent.launcher.keeper"
+    with (
+        loop_disk(tmp_path / "disk", 16_384) as disk,
+        closing(Rig(disk.path, idle_s=1, module=module, through=AS_IN_A_CONTAINER)) as running,
+    ):
+        assert running.connect(free_bytes_min=MIB)["sees_bursts"]
+        yield running
+
+
+def is_marked(rig: Rig, name: str, script: str) -> bool:
+    rig.start(name, script)
+    return name in rig.list_marked(until=name)
+
+
+def wait_until_forgotten() -> None:
+    forgotten_ticks = read_clock_ticks() + 2 * RESERVATION_TICKS
+    await_that(lambda: read_clock_ticks() > forgotten_ticks)
+
+
+def test_no_generated_burst_goes_unnoticed(rig: Rig) -> None:
+    random = Random(0)
+    for number, count in enumerate([1, 3, 20]):
+        # So much stays free that no reading can take the disk for full.
+        piece_bytes = int(shutil.disk_usage(rig.boxes).free * random.uniform(0.6, 0.8) / count)
+        mode = random.choice(["", "--keep-size", "--zero-range", "--posix"])
+        reserve = f"touch part$n; fallocate {mode} -l {piece_bytes} part$n"
+        script = f"for n in $(seq {count}); do {reserve} & done; wait; rm part*"
+        assert is_marked(rig, f"job-{number}", script)
+        wait_until_forgotten()
+        assert not is_marked(rig, f"job-after-{number}", "true")
+
+
+def test_small_reservations_and_holes_give_no_warning(rig: Rig) -> None:
+    assert not is_marked(rig, "job", "fallocate -l 100M data && fallocate --punch-hole -l 1T data")
+    assert (rig.boxes / "data").stat().st_size == 100 * MIB
+
+
+@pytest.mark.parametrize("victim", ["keeper", "launcher"])
+def test_reservations_continue_after_a_crash(rig: Rig, victim: str) -> None:
+    data = rig.boxes / "data"
+    rig.start("job", f"exec {sys.executable} -c '{RESERVE_UNTIL_STOPPED}'")
+    await_that(lambda: data.exists() and data.stat().st_size == 1)
+    if victim == "keeper":
+        rig.kill()
+    else:
+        rig.kill_launcher()
+        rig.run()
+        rig.connect(free_bytes_min=MIB)
+    (rig.boxes / "stop").touch()
+    await_that(lambda: data.stat().st_size == 2)
+    assert is_marked(rig, "job-later", "fallocate -l 10G large")
+
+
+def test_a_risk_ends_with_a_reboot(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    with closing(ShortageFile(str(tmp_path))) as file:
+        file.write_risk(7)
+        assert file.read_risk() == 7
+    monkeypatch.setattr(shortage_file, "boot_id", lambda: "another")
+    with closing(ShortageFile(str(tmp_path))) as file:
+        assert file.read_risk() == 0
