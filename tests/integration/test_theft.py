@@ -307,6 +307,7 @@ def test_an_old_login_is_told_to_log_in_again_while_the_stolen_master_runs(
     assert "recover" not in printed
     assert "is down" not in printed
     assert "lost" not in printed
+    assert "Certificates  none" not in printed
     assert remedy in printed
     assert status.returncode == 3
     error = cluster.run("jobs", user="vera", code=3)
@@ -317,6 +318,13 @@ def test_an_old_login_is_told_to_log_in_again_while_the_stolen_master_runs(
         printed, error = masters.communicate()
     assert printed.count("does not trust") == 2
     assert remedy in error
+    assert "no master is reachable" not in error
+
+    cluster.kill(cluster.machines[0])
+    with cluster.begin("status", "--json", "--timeout", "60", user="vera") as status:
+        document = json.loads(status.communicate()[0])
+    assert document["quorum_unknown"], document
+    assert remedy in document["problems"][0]["remedy"]
 
     cluster.log_in("vera", "viewer")
     cluster.run("jobs", user="vera")

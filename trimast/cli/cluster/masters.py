@@ -55,7 +55,8 @@ def masters(target: Target, as_json: bool) -> None:
     if collected.untrusted and not any(row["leading"] for row in rows):
         click.echo(f"trimast: {UNTRUSTED_REMEDY}", err=True)
     if all(row["state"] == "unreachable" for row in rows):
-        raise LeaderMissing(f"no master is reachable at {', '.join(chosen.addresses)}")
+        subject = "no trusted master" if collected.untrusted else "no master"
+        raise LeaderMissing(f"{subject} is reachable at {', '.join(chosen.addresses)}")
 
 
 def master_rows(masters: Masters) -> list[Row]:

@@ -8,6 +8,7 @@ from typing import Any
 import click
 import msgspec
 
+from trimast.auth.certificate_errors import LOGIN_REMEDY
 from trimast.auth.expiry import EXPIRING
 from trimast.cli.cluster.diagnosis import Diagnosis, best_informed, describe_expiry, diagnose
 from trimast.cli.cluster.reports import collect_reports, fetch
@@ -45,9 +46,7 @@ def status(job: str | None, target: Target, as_json: bool) -> int:
         diagnosis = examine(masters)
     except Failed as error:
         if as_json:  # Scripts get a document in any case.
-            problem = {"problem": error.message, "remedy": "start the masters: trimast start"}
-            unknown = {"healthy": False, "quorum": False, "failure_tolerance": 0, "leader": None}
-            print(json.dumps({**unknown, "can_commit": False, "problems": [problem]}, indent=2))
+            print(json.dumps(_failure_to_json(error), indent=2))
         raise
     if as_json:
         print(json.dumps(diagnosis_to_json(diagnosis), indent=2))
@@ -95,6 +94,21 @@ def diagnosis_to_json(diagnosis: Diagnosis) -> dict[str, Any]:
     return document | summary
 
 
+def _failure_to_json(error: Failed) -> dict[str, Any]:
+    """Return the document of `--json` for masters that are all down, or that refuse this login."""
+    is_refused = not isinstance(error, LeaderMissing)
+    remedy = LOGIN_REMEDY if is_refused else "start the masters: trimast start"
+    return {
+        "healthy": False,
+        "quorum": False,
+        "quorum_unknown": is_refused,
+        "failure_tolerance": 0,
+        "leader": None,
+        "can_commit": False,
+        "problems": [{"problem": error.message, "remedy": remedy}],
+    }
+
+
 def format_diagnosis(diagnosis: Diagnosis, now_ms: int) -> Iterator[str]:
     """Yield the lines of the output for people."""
     if diagnosis.healthy:
@@ -129,6 +143,8 @@ def _facts(diagnosis: Diagnosis, now_ms: int) -> Iterator[tuple[str, str]]:
     for master in masters:
         line = f"{master.id:<{id_width}}  {master.http:<{http_width}}  {master.state:<11}"
         yield "", f"{line}  {master.version or ''}".rstrip()
+    if not diagnosis.versions:
+        return  # Only a removed master has responded, and its facts are not those of the cluster.
     if summary is not None:
         yield from _autopilot_facts(summary, now_ms)
     yield "Versions", ", ".join(f"{name} ({n})" for name, n in sorted(diagnosis.versions.items()))
