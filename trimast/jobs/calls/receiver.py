@@ -31,7 +31,10 @@ UNREACHABLE_TIMEOUT_S: Final = 600.0
 AGENT_TIMEOUT_S: Final = 45.0
 """How long an agent with results may not respond. The masters usually give up on it earlier."""
 CONFIRM_TIMEOUT_S: Final = 10.0
-"""How long attempts may take to finish after the last outcome. Exit handlers get 5 s of it."""
+"""How long to wait, after the last outcome, for the agents to report whether their disks were full.
+
+They report that when a worker exits, which the function's exit handlers can delay by up to 5 s.
+"""
 _log: Final = logging.getLogger("trimast")
 STDERR_CHARS: Final = 2_000
 
