@@ -181,6 +181,7 @@ class ProcessExited(Value):
         last_output_line: The last line of stdout, if a job's task has failed with an empty stderr.
         is_excused: True if it is not to be charged, because the disk was full while it ran.
         may_have_partial_files: True if it may have written while the disk was full.
+        disk_warning: Why to doubt its results or its checkpoint although they are kept, or "".
     """
 
     key: TaskKey
@@ -192,6 +193,7 @@ class ProcessExited(Value):
     last_output_line: str = ""
     is_excused: bool = False
     may_have_partial_files: bool = False
+    disk_warning: str = ""
 
 
 class UploadDelayed(Value):

@@ -139,14 +139,14 @@ class FailedWrites:
         has_written = exposure.has_written
         if isinstance(event, ev.StartFailed) and self._excuse(launch, exposure):
             return replace(event, is_declined=True)
+        if isinstance(event, ev.ProcessExited) and exposure.report_count and not has_written:
+            # Some failures leave no trace, such as that of `mkdir`. To repeat every such attempt
+            # would let one user destroy the work of all others, so its owner decides.
+            event = replace(event, disk_warning=_WARNING)
         # Many programs ignore a failed write, above all to stdout, and exit with 0.
         if isinstance(event, ev.ProcessExited) and (has_written or event.exit_code != 0):
             is_excused = self._excuse(launch, exposure)
             return replace(event, is_excused=is_excused, may_have_partial_files=has_written)
-        if isinstance(event, ev.ProcessExited) and exposure.report_count:
-            # Some failures leave no trace, such as that of `mkdir`. To repeat every such attempt
-            # would let one user destroy the work of all others, so its owner decides.
-            return replace(event, summary=replace(event.summary, last_error_line=_WARNING))
         if isinstance(event, ev.ProcessVanished):
             return replace(event, may_have_partial_files=has_written)
         return event

@@ -43,7 +43,7 @@ class AttemptRow:
         peak_memory_bytes: The most memory that its processes used, or null if it is not known.
         cpu_ms: The CPU time of its processes, or null if it is not known.
         message: A description of its end. It may be "" in a job with 1,000 different ones.
-        last_error_line: The last line of its stderr, or a warning of its agent after a success.
+        last_error_line: The last line of its stderr, or a warning of its agent about a full disk.
             It is "" for users who may not read the job's output.
         is_stored: Whether its results are in the job's result store.
         hostname: The address of its agent, or "" if that was removed.

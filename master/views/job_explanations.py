@@ -45,6 +45,7 @@ from trimast.master.views.resource_holders import holder_of
 from trimast.master.views.volumes import explain_volumes
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import JOBS, JobInfo
+from trimast.model.jobs.results import describe_full_disk
 from trimast.model.resources import milli_text
 from trimast.model.status import FailureKind
 
@@ -161,6 +162,8 @@ def explanation(
         if not with_messages:
             failure = failure.without_message()
         lines.insert(1, f"  {failure.reason}")
+    if warned := jobs.count_done_on_full_disk(job):
+        lines.append(f"  {describe_full_disk(name, warned)}")
     return lines + explain_set_aside(state.failures, job)
 
 

@@ -514,6 +514,15 @@ def test_reservations_that_fit_cost_no_attempt_but_give_a_warning(scene: Scene) 
     assert scene.show(MODEST, name)["job"]["done_on_full_disk"] == 1
 
 
+@needs_file_system("ext4")
+@pytest.mark.parametrize("scene", ["ext4"], indirect=True)
+@pytest.mark.parametrize("privileges", [AS_IN_A_CONTAINER], ids=["container"])
+def test_a_stopped_attempt_has_the_warning(scene: Scene) -> None:
+    name = scene.consume(repeat("fallocate -l 200M data"))
+    scene.stop_consuming(name)
+    assert "may have been full" in scene.cluster.run("job", "attempts", name, user=GREEDY)
+
+
 @pytest.mark.parametrize("close", ["true", "exec 3>&-"], ids=["open", "closed"])
 def test_a_failed_write_to_a_deleted_file_gives_no_short_result(scene: Scene, close: str) -> None:
     markers = scene.markers

@@ -72,6 +72,9 @@ def on_process_exited(state: AgentState, event: ProcessExited, stamps: Stamps) -
     summary = event.summary
     if task.metadata.merges_stderr and event.last_output_line:
         summary = replace(summary, last_error_line=event.last_output_line)
+    # After a failure, the task's own last line says more.
+    if event.disk_warning and task_state is not TaskState.FAILED:
+        summary = replace(summary, last_error_line=event.disk_warning)
     end = Exit(
         state=task_state,
         reason=reason,

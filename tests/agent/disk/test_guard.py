@@ -257,7 +257,7 @@ def test_a_success_without_a_trace_of_writes_gets_a_warning(tmp_path: Path) -> N
     asyncio.run(writes.find_unharmed())
     event = succeed(writes, LAUNCH)
     assert not event.may_have_partial_files
-    assert "may have been full" in event.summary.last_error_line
+    assert "may have been full" in event.disk_warning
 
 
 def test_a_restarted_agent_warns_about_a_shortage_that_it_had_cleared(rig: Rig) -> None:
@@ -266,7 +266,7 @@ def test_a_restarted_agent_warns_about_a_shortage_that_it_had_cleared(rig: Rig) 
     rig.guard._on_shortage(ShortageReport(LAUNCH, shortage))
     event = succeed(rig.guard._failed_writes, LAUNCH)
     assert not event.may_have_partial_files
-    assert "may have been full" in event.summary.last_error_line
+    assert "may have been full" in event.disk_warning
 
 
 def test_a_restarted_agent_does_not_take_its_own_use_of_a_cache_for_a_write(

@@ -47,6 +47,7 @@ def test_all_views_of_a_job_have_the_warning(
     succeed(served.core, "job.1.0", RunSummary(last_error_line="a warning"))
     assert NOTE in run("show", "job").stdout
     assert json.loads(run("show", "job", "--json").stdout)["job"]["done_on_full_disk"] == 1
+    assert NOTE in "".join(served.client.explain("job"))
     assert NOTE in run("logs", "job").stderr
     assert NOTE in run("fetch", "job", tmp_path / "to").stderr
     with pytest.warns(DiskWasFull, match=NOTE):
