@@ -19,7 +19,7 @@ from trimast.agent.disk.ballast import PIECES, Ballast
 from trimast.agent.disk.failed_writes import FailedWrites, find_finished_launch
 from trimast.agent.disk.kernel_quotas import can_limit_growth
 from trimast.agent.disk.shares import BYTES, FILES, NOBODY, Account, SharePolicy, Stage
-from trimast.agent.launcher.block_counters import find_in_sysfs
+from trimast.agent.launcher.disk.block_counters import find_in_sysfs
 from trimast.agent.launcher.messages import Shortage, ShortageReport
 from trimast.agent.runtime.launcher_link import LauncherLink
 from trimast.agent.sandbox.collector.collector import read_disk

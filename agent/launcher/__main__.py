@@ -9,8 +9,8 @@ import resource
 import signal
 import sys
 
-from trimast.agent.launcher.block_counters import ReadTotals, read_zeros
 from trimast.agent.launcher.cgroups.detection import find_groups
+from trimast.agent.launcher.disk.block_counters import ReadTotals, read_zeros
 from trimast.agent.launcher.fork import UMASK
 from trimast.agent.launcher.journal import Journal
 from trimast.agent.launcher.journal_format import JournalVersionError

@@ -4,7 +4,7 @@ if it is killed.
 Only the parent of a process learns its exit status. When a launcher dies, the kernel reparents its
 tasks to the nearest ancestor that is a subreaper, which is this process. The keeper records each
 task's exit status for the next launcher, and exits after the last task. It also records when the
-disk is full; see `shortage_file.py`.
+disk is full; see `disk/shortage_file.py`.
 
 There is one keeper per launcher, and the two share most of their memory.
 """
@@ -21,9 +21,10 @@ from contextlib import ExitStack, suppress
 from typing import Any, Final
 
 from trimast.agent.launcher.__main__ import close_inherited_files, run_launcher
-from trimast.agent.launcher.block_counters import ReadTotals, open_counters, read_zeros
 from trimast.agent.launcher.cgroups.detection import leave_agent_unit
-from trimast.agent.launcher.fallocate_monitor import FallocateMonitor
+from trimast.agent.launcher.disk.block_counters import ReadTotals, open_counters, read_zeros
+from trimast.agent.launcher.disk.fallocate_monitor import FallocateMonitor
+from trimast.agent.launcher.disk.shortage_file import ShortageRecorder
 from trimast.agent.launcher.json_codec import encode
 from trimast.agent.launcher.log import log
 from trimast.agent.launcher.orphans import CHILDREN, DRAFT_SUFFIX, ORPHANS, Orphan, OrphanExit
@@ -39,7 +40,6 @@ from trimast.agent.launcher.proc_stat import (
     stat_of,
 )
 from trimast.agent.launcher.restrictions import has_no_new_privs
-from trimast.agent.launcher.shortage_file import ShortageRecorder
 from trimast.process.durable_files import replace_file
 
 LAUNCHER_NAME: Final = "launcher"

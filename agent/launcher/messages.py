@@ -100,7 +100,7 @@ NO_TOTALS: Final = Totals()
 
 
 class Shortage(Value):
-    """A time in which the disk was full; see `disk_monitor.py`.
+    """A time in which the disk was full; see `disk/monitor.py`.
 
     Attributes:
         since_s: The Unix time at which the disk last had room before, or 0 if that is unknown.

@@ -12,8 +12,8 @@ from itertools import takewhile
 from typing import Final, assert_never
 
 from trimast.agent.launcher import messages as msg
-from trimast.agent.launcher.block_counters import ReadTotals
-from trimast.agent.launcher.disk_monitor import DiskMonitor
+from trimast.agent.launcher.disk.block_counters import ReadTotals
+from trimast.agent.launcher.disk.monitor import DiskMonitor
 from trimast.agent.launcher.exec import ExecProcess, ExecProcesses
 from trimast.agent.launcher.fork import BATCH_MAX
 from trimast.agent.launcher.journal import Journal

@@ -18,14 +18,14 @@ _FUNCTIONS: Final = {
 REVIEWED: Final = {
     "It uses only /proc, /sys, /dev and the agent's own files.": """
         auth/guard auth/join checkpoints/segments checkpoints/storage
-        disk/ballast disk/deleted_files launcher/block_counters
+        disk/ballast disk/deleted_files launcher/disk/block_counters
         launcher/bridge launcher/cgroups/detection launcher/cgroups/files
         launcher/cgroups/v1 launcher/cgroups/v2 launcher/exec launcher/journal launcher/keeper
         launcher/fork:reset_oom_score launcher/fork:is_protected_from_oom launcher/log
         launcher/meter launcher/namespaces:__init__ launcher/oom_kills launcher/orphans
         launcher/proc_stat launcher/processes launcher/restrictions launcher/server
         launcher/shared_memory launcher/task_cgroups launcher/terminal launcher/vfork:__init__
-        launcher/shortage_file results/syncfs runtime/task_ports
+        launcher/disk/shortage_file results/syncfs runtime/task_ports
         runtime/bridge runtime/gpu_monitor runtime/isolation runtime/launcher_link
         runtime/podman/containers:_read_text runtime/podman/containers:_has_argument
         runtime/podman/images runtime/podman/mounts runtime/podman/records runtime/secrets

@@ -8,14 +8,14 @@ import os
 import time
 from collections.abc import Callable
 
-from trimast.agent.launcher.block_counters import ReadTotals
-from trimast.agent.launcher.disk_sampler import DiskSampler, Floors
+from trimast.agent.launcher.disk.block_counters import ReadTotals
+from trimast.agent.launcher.disk.quota_monitor import QuotaMonitor
+from trimast.agent.launcher.disk.sampler import DiskSampler, Floors
+from trimast.agent.launcher.disk.shortage_file import ShortageFile, adds_to
 from trimast.agent.launcher.journal import Journal, records_of
 from trimast.agent.launcher.launch import Launch
 from trimast.agent.launcher.messages import ClearShortage, Hello, Shortage, ShortageReport
 from trimast.agent.launcher.proc_stat import read_clock_ticks
-from trimast.agent.launcher.quota_monitor import QuotaMonitor
-from trimast.agent.launcher.shortage_file import ShortageFile, adds_to
 
 
 class DiskMonitor:

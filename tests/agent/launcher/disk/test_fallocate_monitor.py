@@ -12,10 +12,10 @@ import pytest
 from tests.harness.faults.loop_disk import loop_disk, needs_file_system
 from tests.harness.host_features import AS_IN_A_CONTAINER
 from tests.harness.launcher.rig import Rig, await_that
-from trimast.agent.launcher import shortage_file
-from trimast.agent.launcher.fallocate_monitor import RESERVATION_TICKS
+from trimast.agent.launcher.disk import shortage_file
+from trimast.agent.launcher.disk.fallocate_monitor import RESERVATION_TICKS
+from trimast.agent.launcher.disk.shortage_file import ShortageFile
 from trimast.agent.launcher.proc_stat import read_clock_ticks
-from trimast.agent.launcher.shortage_file import ShortageFile
 from trimast.model.units import MIB
 
 pytestmark = needs_file_system("ext4")

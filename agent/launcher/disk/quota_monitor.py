@@ -13,7 +13,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from typing import Final
 
-from trimast.agent.launcher.disk_sampler import Floors
+from trimast.agent.launcher.disk.sampler import Floors
 from trimast.agent.launcher.messages import Shortage
 from trimast.process.disk_quotas import read_quota
 

@@ -11,14 +11,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.harness.faults.small_disks import needs_small_disks, small_disk
-from trimast.agent.launcher import disk_sampler, shortage_file
-from trimast.agent.launcher.block_counters import read_zeros
-from trimast.agent.launcher.disk_monitor import DiskMonitor
-from trimast.agent.launcher.disk_sampler import BYTES_PER_S_MAX, Floors, FreeSpace
+from trimast.agent.launcher.disk import sampler, shortage_file
+from trimast.agent.launcher.disk.block_counters import read_zeros
+from trimast.agent.launcher.disk.monitor import DiskMonitor
+from trimast.agent.launcher.disk.sampler import BYTES_PER_S_MAX, Floors, FreeSpace
+from trimast.agent.launcher.disk.shortage_file import ShortageFile, ShortageRecorder
 from trimast.agent.launcher.journal import Journal
 from trimast.agent.launcher.launch import Launch
 from trimast.agent.launcher.messages import ClearShortage, Hello, Shortage, ShortageReport
-from trimast.agent.launcher.shortage_file import ShortageFile, ShortageRecorder
 from trimast.model.ids import JOBS, LaunchId, TaskId, TaskKey
 from trimast.model.units import MIB
 
@@ -195,7 +195,7 @@ def test_the_keeper_extends_no_trend_across_an_unwatched_period(
         now_s = next(times_s)
 
     clock = SimpleNamespace(sleep=sleep, monotonic=lambda: now_s, time=lambda: now_s)
-    monkeypatch.setattr(disk_sampler, "time", clock)
+    monkeypatch.setattr(sampler, "time", clock)
     monkeypatch.setattr(shortage_file, "time", clock)
     monkeypatch.setattr(shortage_file, "ShortageFile", lambda _directory: file)
     with small_disk(tmp_path, 8), open(file.fileno(), "rb"):

@@ -14,8 +14,8 @@ from typing import Final, NoReturn
 
 from msgspec.structs import astuple
 
-from trimast.agent.launcher.block_counters import ReadTotals
-from trimast.agent.launcher.disk_sampler import INTERVAL_MAX_S, DiskSampler, Floors
+from trimast.agent.launcher.disk.block_counters import ReadTotals
+from trimast.agent.launcher.disk.sampler import INTERVAL_MAX_S, DiskSampler, Floors
 from trimast.agent.launcher.messages import Shortage
 from trimast.agent.launcher.proc_stat import boot_id
 

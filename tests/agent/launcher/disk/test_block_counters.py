@@ -12,8 +12,8 @@ import pytest
 from tests.harness.conditions import eventually
 from tests.harness.faults.loop_disk import loop_disk, needs_file_system
 from tests.harness.faults.small_disks import reserve_all
-from trimast.agent.launcher.block_counters import BlockTotals, open_counters
-from trimast.agent.launcher.disk_sampler import DiskSampler, Floors
+from trimast.agent.launcher.disk.block_counters import BlockTotals, open_counters
+from trimast.agent.launcher.disk.sampler import DiskSampler, Floors
 from trimast.agent.launcher.messages import Shortage
 from trimast.model.units import MIB
 

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final, NamedTuple
 
+from trimast.agent.launcher.disk.shortage_file import ShortageFile
 from trimast.agent.launcher.proc_stat import TICKS_PER_S, read_clock_ticks
 from trimast.agent.launcher.seccomp import (
     ARCHITECTURE,
@@ -20,7 +21,6 @@ from trimast.agent.launcher.seccomp import (
     CallListener,
     Condition,
 )
-from trimast.agent.launcher.shortage_file import ShortageFile
 
 RESERVATION_TICKS: Final = TICKS_PER_S // 2
 """How long a reservation may take to appear in the readings of the free space."""

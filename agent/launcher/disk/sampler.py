@@ -5,7 +5,7 @@ import sys
 import time
 from typing import Final, NamedTuple
 
-from trimast.agent.launcher.block_counters import BlockTotals, ReadTotals
+from trimast.agent.launcher.disk.block_counters import BlockTotals, ReadTotals
 from trimast.agent.launcher.messages import Shortage
 
 BYTES_PER_S_MAX: Final = 4 * 1024**3

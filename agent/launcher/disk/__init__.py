@@ -1,0 +1,1 @@
+"""Notices when the disk or a quota was full while tasks ran. `monitor.py` is the entry point."""
