@@ -13,7 +13,7 @@ from tests.harness.faults.loop_disk import loop_disk, needs_file_system
 from tests.harness.host_features import AS_IN_A_CONTAINER
 from tests.harness.launcher.rig import Rig, await_that
 from trimast.agent.launcher.disk import shortage_file
-from trimast.agent.launcher.disk.fallocate_monitor import RESERVATION_TICKS
+from trimast.agent.launcher.disk.fallocate_monitor import RESERVATION_TICKS, RecentSum
 from trimast.agent.launcher.disk.shortage_file import ShortageFile
 from trimast.agent.launcher.proc_stat import read_clock_ticks
 from trimast.model.units import MIB
@@ -53,14 +53,22 @@ def wait_until_forgotten() -> None:
 def test_no_generated_burst_goes_unnoticed(rig: Rig) -> None:
     random = Random(0)
     for number, count in enumerate([1, 3, 20]):
-        # So much stays free that no reading can take the disk for full.
-        piece_bytes = int(shutil.disk_usage(rig.boxes).free * random.uniform(0.6, 0.8) / count)
+        # Less than a piece stays free, which is too much for any reading to find the disk full.
+        piece_bytes = int(shutil.disk_usage(rig.boxes).free / (count + random.uniform(0.3, 0.8)))
         mode = random.choice(["", "--keep-size", "--zero-range", "--posix"])
         reserve = f"touch part$n; fallocate {mode} -l {piece_bytes} part$n"
-        script = f"for n in $(seq {count}); do {reserve} & done; wait; rm part*"
+        script = f"for n in $(seq {count}); do {reserve}; done; rm part*"
         assert is_marked(rig, f"job-{number}", script)
         wait_until_forgotten()
         assert not is_marked(rig, f"job-after-{number}", "true")
+
+
+def test_concurrent_requests_add_up_whenever_they_begin() -> None:
+    for start_ticks in range(2 * RESERVATION_TICKS):
+        requested = RecentSum()
+        requested.add(1, start_ticks)
+        assert requested.add(10, start_ticks + RESERVATION_TICKS) == 11
+        assert requested.add(0, start_ticks + 2 * RESERVATION_TICKS) == 10
 
 
 def test_small_reservations_and_holes_give_no_warning(rig: Rig) -> None:
