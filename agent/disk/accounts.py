@@ -243,6 +243,8 @@ class DiskAccounts:
             # Somebody may have written this since they were measured, or where no walk finds it.
             # Without an account for it, the largest of the other users would pay.
             accounts[NOBODY].pinned = accounts[NOBODY].pinned.plus(growth)
+        else:
+            accounts[NOBODY].deferred = growth
 
     def _find_usual_remainder(self, remainder: Size) -> Size:
         """Record the use outside all accounts, and return its minimum over `UNEXPLAINED_MS`."""

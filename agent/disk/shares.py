@@ -58,6 +58,7 @@ class Account:
         cached: What the agent can delete without a loss.
         finished: The sandboxes of terminated tasks.
         is_measured: False if a part is unknown. `pinned` then includes the most that it can be.
+        deferred: What is not charged to `NOBODY` now, but may be later, as for a second user.
     """
 
     pinned: Size = field(default_factory=Size)
@@ -65,6 +66,7 @@ class Account:
     finished: Size = field(default_factory=Size)
     tasks: dict[LaunchId, TaskUse] = field(default_factory=dict)
     is_measured: bool = True
+    deferred: Size = field(default_factory=Size)
 
     @property
     def total(self) -> Size:
@@ -163,7 +165,10 @@ class SharePolicy:
         self._margin = Size(*margins)
         self.restrictions = restrictions
         if not self.is_tight(free):
-            self._totals_with_room = {user: account.total for user, account in accounts.items()}
+            # Otherwise a deferred amount would look like growth once it is charged.
+            self._totals_with_room = {
+                user: account.total.plus(account.deferred) for user, account in accounts.items()
+            }
 
     def find_victims(
         self, accounts: Mapping[str, Account], unit: int, outdated: Collection[str]

@@ -15,9 +15,11 @@ from prometheus_client import CollectorRegistry
 
 from tests.harness.agent.one_agent import AGENT, KEY, OTHER, agent_with_running_task
 from tests.harness.agent.sandbox_files import make_deep
+from tests.harness.faults.small_disks import fill_up, needs_small_disks, small_disk
 from trimast.agent.core.events import AgentEvent, ContainerExited, DiskExceeded, ProcessExited
 from trimast.agent.disk import accounts, failed_writes, guard, kernel_quotas
 from trimast.agent.disk.failed_writes import FailedWrites
+from trimast.agent.disk.shares import BYTES
 from trimast.agent.environments.caches import UserCaches
 from trimast.agent.launcher.messages import Shortage, ShortageReport
 from trimast.agent.sandbox.contents import Size
@@ -125,6 +127,24 @@ def test_a_huge_sandbox_delays_no_other_user(rig: Rig, monkeypatch: pytest.Monke
 
     monkeypatch.setattr(accounts, "measure_tree", measure)
     assert [stop.key for stop in rig.review()] == [OTHER, KEY]
+
+
+@needs_small_disks
+def test_earlier_data_of_another_program_does_not_excuse_a_new_user(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(accounts, "LOAD_MAX", 0)
+    monkeypatch.setattr(guard, "MEASURE_WAIT_S", 3_600)
+    with small_disk(tmp_path, 64):
+        rig = Rig(tmp_path, reserve_bytes=MIB)
+        rig.review()
+        (tmp_path / "foreign").write_bytes(bytes(50 * MIB))
+        rig.review()
+        rig.state.tasks[OTHER] = dataclasses.replace(rig.state.tasks[KEY], key=OTHER)
+        fill_up(rig.boxes.create(AGENT, OTHER, 7))
+        rig.review()
+        totals, _free = rig.guard._summarize()
+        assert "bob" in rig.guard._policy.find_victims(totals, BYTES, outdated=())
 
 
 def test_a_quota_is_the_present_use_plus_the_room(
