@@ -27,6 +27,7 @@ from trimast.agent.launcher.bpf import (
     assemble_return,
     load_program,
 )
+from trimast.model.units import STAT_BLOCK_BYTES
 from trimast.process.system_calls import bpf, mount_detached, perf_event_open
 
 _XFS_MODULUS: Final = 2**32
@@ -72,12 +73,7 @@ def open_counters(directory: str, stack: ExitStack) -> ReadTotals:
         stack.callback(os.close, stats)
         return partial(_read_xfs_totals, stats)
     if find_in_sysfs(directory, "ext4"):
-        device = os.stat(directory).st_dev
-        on_disk = {"dev": os.major(device) << _MINOR_BITS | os.minor(device)}
-        out_of_space = on_disk | {"ret": -errno.ENOSPC}
-        allocated = _sum_events("ext4_allocate_blocks", on_disk, "len", stack)
-        exhaustions = _sum_events("ext4_fallocate_exit", out_of_space, None, stack)
-        return lambda: BlockTotals(*_SUM.unpack(allocated), *_SUM.unpack(exhaustions))
+        return _open_ext4_counters(directory, stack)
     raise OSError(errno.ENOTSUP, "the file system is neither ext4 nor XFS")
 
 
@@ -111,6 +107,23 @@ _MINOR_BITS: Final = 20
 
 # Registers.
 _EVENT, _FIELD, _ADDRESS = range(1, 4)
+
+
+def _open_ext4_counters(directory: str, stack: ExitStack) -> ReadTotals:
+    info = os.stat(directory)
+    # With `bigalloc`, ext4 allocates clusters of several blocks. A small directory occupies one.
+    blocks_per_cluster = max(1, info.st_blocks * STAT_BLOCK_BYTES // info.st_size)
+    on_disk = {"dev": os.major(info.st_dev) << _MINOR_BITS | os.minor(info.st_dev)}
+    out_of_space = on_disk | {"ret": -errno.ENOSPC}
+    allocations = _sum_events("ext4_allocate_blocks", on_disk, "len", stack)
+    failures = _sum_events("ext4_fallocate_exit", out_of_space, None, stack)
+
+    def read_totals() -> BlockTotals:
+        [clusters] = _SUM.unpack(allocations)
+        [exhaustions] = _SUM.unpack(failures)
+        return BlockTotals(clusters * blocks_per_cluster, exhaustions)
+
+    return read_totals
 
 
 def _sum_events(

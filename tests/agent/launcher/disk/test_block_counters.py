@@ -23,7 +23,10 @@ Sample = Callable[[], Shortage | None]
 
 
 @pytest.fixture(
-    params=[pytest.param(kind, marks=needs_file_system(kind)) for kind in ("ext4", "xfs")]
+    params=[
+        pytest.param(kind, marks=needs_file_system(kind.partition("-")[0]))
+        for kind in ("ext4", "ext4-bigalloc", "xfs")
+    ]
 )
 def disk(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Path]:
     with loop_disk(tmp_path / "disk", DISK_MIB, request.param):
