@@ -428,5 +428,6 @@ class DiskGuard:
         is_shared = len(accounts.keys() - {NOBODY}) > 1
         if not is_shared:
             return report
-        misses_bursts = self._launcher is not None and not self._launcher.sees_bursts
+        sees_bursts = self._launcher is not None and self._launcher.sees_bursts
+        misses_bursts = self._floor.bytes > 0 and not sees_bursts
         return replace(report, needs_quotas=self._lacks_quotas, misses_bursts=misses_bursts)

@@ -40,6 +40,7 @@ from trimast.agent.launcher.proc_stat import (
     stat_of,
 )
 from trimast.agent.launcher.restrictions import has_no_new_privs
+from trimast.agent.launcher.wire import IGNORE_DISK
 from trimast.process.durable_files import replace_file
 
 LAUNCHER_NAME: Final = "launcher"
@@ -54,7 +55,8 @@ _CLEAN_EXITS: Final = (0, 75)
 """The exit codes of a launcher that left no tasks behind; see `__main__.py`."""
 
 
-def main(directory: str, idle_s: str, cgroup_root: str = "") -> None:
+def main(directory: str, idle_s: str, cgroup_root: str = "", *options: str) -> None:
+    """Run until the last task has exited. See `__main__.py` for the arguments."""
     for number in _IGNORED:
         signal.signal(number, signal.SIG_IGN)
     ctypes.CDLL(None).prctl(_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
@@ -62,9 +64,11 @@ def main(directory: str, idle_s: str, cgroup_root: str = "") -> None:
         with suppress(OSError):  # Staying costs only a message of systemd.
             leave_agent_unit()
     close_inherited_files()
-    # An agent can turn on the watching of the disk later, so these do not depend on its settings.
-    counters = _count_blocks(directory)
-    monitor = _monitor_fallocate(directory) if counters is None else None
+    counters = None
+    monitor = None
+    if IGNORE_DISK not in options:
+        counters = _count_blocks(directory)
+        monitor = _monitor_fallocate(directory) if counters is None else None
     sees_bursts = counters is not None or monitor is not None
     read_totals = counters or read_zeros
     # Otherwise the first garbage collection of the launcher would copy all memory that both share.

@@ -12,7 +12,7 @@ import struct
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final, NamedTuple, NoReturn
 
-from trimast.process.system_calls import listen_with_seccomp, memfd_create
+from trimast.process.system_calls import add_seccomp_filter, memfd_create
 
 # The offsets in a `struct seccomp_data`, on a little-endian processor.
 NUMBER: Final = 0
@@ -27,7 +27,14 @@ _RETURN: Final = 0x06
 _NOTIFY: Final = 0x7FC00000
 _ALLOW: Final = 0x7FFF0000
 
-_NOTIFICATION: Final = struct.Struct("=Q8xII8x6Q")
+_NEW_LISTENER: Final = 8
+_SPEC_ALLOW: Final = 4
+"""Without this flag, a filter turns on slow defenses against Spectre before Linux 5.16."""
+_WAIT_KILLABLE_RECV: Final = 32
+"""With this flag, a signal interrupts a call only until the listener has received it."""
+_LINUX_WITH_KILLABLE_WAIT: Final = (5, 19)
+
+_NOTIFICATION: Final = struct.Struct("=QI4xII8x6Q")
 _RESPONSE: Final = struct.Struct("=Q12xI")
 _IOCTL_RECEIVE: Final = 0xC0502100
 _IOCTL_SEND: Final = 0xC0182101
@@ -46,6 +53,7 @@ class Condition(NamedTuple):
 
 
 class Call(NamedTuple):
+    thread_id: int
     number: int
     architecture: int
     arguments: Sequence[int]
@@ -65,7 +73,8 @@ class CallListener:
     """
 
     def __init__(self, rules: Iterable[Sequence[Condition]]) -> None:
-        if _read_linux_version() < _LINUX_MIN:
+        version = _read_linux_version()
+        if version < _LINUX_MIN:
             raise OSError(errno.ENOSYS, "observing system calls needs Linux 5.5")
         self._shared_file = memfd_create("seccomp")
         os.ftruncate(self._shared_file, _NOTIFICATION.size)
@@ -73,16 +82,21 @@ class CallListener:
         self._notification = mmap.mmap(self._shared_file, _NOTIFICATION.size)
         fcntl.lockf(self._shared_file, fcntl.LOCK_EX)
         program = [instruction for rule in rules for instruction in _assemble_rule(rule)]
-        self._listener = listen_with_seccomp([*program, _assemble(_RETURN, _ALLOW)])
+        program.append(_assemble(_RETURN, _ALLOW))
+        flags = _NEW_LISTENER | _SPEC_ALLOW
+        if version >= _LINUX_WITH_KILLABLE_WAIT:
+            flags |= _WAIT_KILLABLE_RECV
+        self._listener = add_seccomp_filter(program, flags)
 
     def serve(self, observe: Callable[[Call], None]) -> NoReturn:
         """Wait until no other process serves, and then pass each call to a function."""
         fcntl.lockf(self._shared_file, fcntl.LOCK_EX)
         buffer = (ctypes.c_char * _NOTIFICATION.size).from_buffer(self._notification)
         while True:
-            call_id, number, architecture, *arguments = _NOTIFICATION.unpack(self._notification)
+            fields = _NOTIFICATION.unpack(self._notification)
+            call_id, thread_id, number, architecture, *arguments = fields
             if number and architecture:
-                observe(Call(number, architecture, arguments))
+                observe(Call(thread_id, number, architecture, arguments))
                 self._resume(call_id)
             self._notification[:] = bytes(_NOTIFICATION.size)
             # `fcntl.ioctl` would receive into a private copy. A signal leaves the buffer empty.

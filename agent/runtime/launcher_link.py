@@ -12,7 +12,7 @@ import structlog
 from trimast.agent.launcher import messages as msg
 from trimast.agent.launcher.cgroups.interface import PROCESS
 from trimast.agent.launcher.server import peer_pid
-from trimast.agent.launcher.wire import REPORTS, SOCKET_NAME, FrameReader, to_frame
+from trimast.agent.launcher.wire import IGNORE_DISK, REPORTS, SOCKET_NAME, FrameReader, to_frame
 from trimast.model.ids import FrameworkId, LaunchId, TaskId, TaskKey
 from trimast.process.fatal import start_critical_task
 from trimast.process.modules import isolated_module_command
@@ -275,6 +275,8 @@ class LauncherLink:
         try:
             command = isolated_module_command("trimast.agent.launcher.keeper")
             command += [str(self._directory), str(self._idle_s), self._cgroups_root]
+            if not self._hello.free_bytes_min:
+                command.append(IGNORE_DISK)
             keeper = spawn_session(command[0], command, {}, files=(devnull, ready_out, log_file))
         finally:
             for file in (log_file, devnull, ready_out):

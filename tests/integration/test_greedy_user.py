@@ -518,7 +518,7 @@ def test_reservations_that_fit_cost_no_attempt_but_give_a_warning(scene: Scene) 
 @pytest.mark.parametrize("scene", ["ext4"], indirect=True)
 @pytest.mark.parametrize("privileges", [AS_IN_A_CONTAINER], ids=["container"])
 def test_a_stopped_attempt_has_the_warning(scene: Scene) -> None:
-    name = scene.consume(repeat("fallocate -l 200M data"))
+    name = scene.consume("fallocate -l 500M data")
     scene.stop_consuming(name)
     assert "may have been full" in scene.cluster.run("job", "attempts", name, user=GREEDY)
 

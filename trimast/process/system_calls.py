@@ -33,9 +33,6 @@ _PERF_EVENT_OPEN: Final = {"x86_64": 298, "aarch64": 241}
 _PERF_FLAG_FD_CLOEXEC: Final = 8
 _SECCOMP: Final = {"x86_64": 317, "aarch64": 277}
 _SECCOMP_SET_MODE_FILTER: Final = 1
-_SECCOMP_NEW_LISTENER: Final = 8
-_SECCOMP_SPEC_ALLOW: Final = 4
-"""Without this flag, a filter turns on slow defenses against Spectre before Linux 5.16."""
 _FS_CLOEXEC: Final = 1
 _FSCONFIG_CMD_CREATE: Final = 6
 _MS_REC_BIND: Final = 16384 | 4096
@@ -205,8 +202,8 @@ def perf_event_open(attributes: bytes) -> int:
     return _syscall(number, ctypes.addressof(kept), 0, -1, -1, _PERF_FLAG_FD_CLOEXEC)
 
 
-def listen_with_seccomp(instructions: Sequence[bytes]) -> int:
-    """Give this thread a filter, and return the descriptor of its notifications. Raises OSError.
+def add_seccomp_filter(instructions: Sequence[bytes], flags: int) -> int:
+    """Filter this thread's calls. Return a listener if the flags ask for one. Raises OSError.
 
     Args:
         instructions: Each is a `struct sock_filter`; see seccomp(2).
@@ -215,7 +212,6 @@ def listen_with_seccomp(instructions: Sequence[bytes]) -> int:
     code = ctypes.create_string_buffer(b"".join(instructions))
     header = struct.pack("HP", len(instructions), ctypes.addressof(code))
     program = ctypes.create_string_buffer(header)
-    flags = _SECCOMP_NEW_LISTENER | _SECCOMP_SPEC_ALLOW
     return _syscall(number, _SECCOMP_SET_MODE_FILTER, flags, ctypes.addressof(program))
 
 

@@ -87,7 +87,7 @@ def on_process_exited(state: AgentState, event: ProcessExited, stamps: Stamps) -
     )
     has_exited_by_itself = task.kill is None and task.over_disk is None and event.memory is None
     if event.is_excused and has_exited_by_itself:
-        message += _DISK_WAS_FULL
+        message += _DISK_MAY_HAVE_BEEN_FULL if event.disk_warning else _DISK_WAS_FULL
         end = replace(
             end,
             state=TaskState.LOST,
@@ -170,6 +170,9 @@ def on_process_missing(
 
 
 _DISK_WAS_FULL: Final = ", but the agent's disk was full, so its writes may have failed"
+_DISK_MAY_HAVE_BEEN_FULL: Final = (
+    ", but the agent's disk may have been full, so its writes may have failed"
+)
 _VANISH_MESSAGES: Final = {
     VanishReason.LAUNCHER_DIED: (
         "The task has exited, but its exit status is unknown because its launcher crashed"

@@ -27,10 +27,10 @@ from trimast.agent.launcher.bpf import (
     assemble_return,
     load_program,
 )
-from trimast.model.units import STAT_BLOCK_BYTES
 from trimast.process.system_calls import bpf, mount_detached, perf_event_open
 
 _XFS_MODULUS: Final = 2**32
+_STAT_BLOCK_BYTES: Final = 512
 _TEXT_BYTES_MAX: Final = 4096
 
 
@@ -112,7 +112,7 @@ _EVENT, _FIELD, _ADDRESS = range(1, 4)
 def _open_ext4_counters(directory: str, stack: ExitStack) -> ReadTotals:
     info = os.stat(directory)
     # With `bigalloc`, ext4 allocates clusters of several blocks. A small directory occupies one.
-    blocks_per_cluster = max(1, info.st_blocks * STAT_BLOCK_BYTES // info.st_size)
+    blocks_per_cluster = max(1, info.st_blocks * _STAT_BLOCK_BYTES // info.st_size)
     on_disk = {"dev": os.major(info.st_dev) << _MINOR_BITS | os.minor(info.st_dev)}
     out_of_space = on_disk | {"ret": -errno.ENOSPC}
     allocations = _sum_events("ext4_allocate_blocks", on_disk, "len", stack)

@@ -7,11 +7,14 @@ give a warning. See docs/decisions/0144-who-pays-for-a-full-disk.md.
 import _thread
 import os
 import sys
+from collections import OrderedDict
 from collections.abc import Iterator
 from contextlib import suppress
+from itertools import takewhile
 from typing import Final, NamedTuple
 
 from trimast.agent.launcher.disk.shortage_file import ShortageFile
+from trimast.agent.launcher.log import log
 from trimast.agent.launcher.proc_stat import TICKS_PER_S, read_clock_ticks
 from trimast.agent.launcher.seccomp import (
     ARCHITECTURE,
@@ -24,6 +27,7 @@ from trimast.agent.launcher.seccomp import (
 
 RESERVATION_TICKS: Final = TICKS_PER_S // 2
 """How long a reservation may take to appear in the readings of the free space."""
+_LOG_INTERVAL_TICKS: Final = 10 * TICKS_PER_S
 _RELEASING_MODES: Final = 0x02 | 0x08
 """FALLOC_FL_PUNCH_HOLE and FALLOC_FL_COLLAPSE_RANGE."""
 _RESERVING_IOCTLS: Final = (0x5828, 0x582A, 0x5839)
@@ -46,19 +50,45 @@ _ABIS: Final = {
 }
 
 
-class RecentSum:
-    """The sum of the amounts in the current and the previous period of `RESERVATION_TICKS`."""
+class _Request(NamedTuple):
+    ticks: int
+    length: int
+
+
+class RecentRequests:
+    """The reservations that the readings of the free space may not show yet."""
 
     def __init__(self) -> None:
-        self._by_period: dict[int, int] = {}
+        self._by_thread = OrderedDict[int, _Request]()
+        """The latest request of each thread, oldest first. Its earlier ones have completed."""
+        self._pending_bytes = 0
+        self._peaks: dict[int, int] = {}
+        """The most free bytes in the current and the previous period of `RESERVATION_TICKS`."""
 
-    def add(self, amount: int, now_ticks: int) -> int:
-        """Add an amount, and return the sum."""
-        period = now_ticks // RESERVATION_TICKS
-        previous = self._by_period.get(period - 1, 0)
-        current = self._by_period.get(period, 0) + amount
-        self._by_period = {period - 1: previous, period: current}
-        return previous + current
+    def add(self, thread_id: int, length: int, free_bytes: int, now_ticks: int) -> bool:
+        """Record a request for `length` bytes, and return whether the disk may fill unnoticed."""
+        self._forget(thread_id)
+        self._by_thread[thread_id] = _Request(now_ticks, length)
+        self._pending_bytes += length
+        self._forget_before(now_ticks - RESERVATION_TICKS)
+        peak_bytes = self._update_peak(free_bytes, now_ticks // RESERVATION_TICKS)
+        # Ordinary writes can take the other half before the next reading.
+        return free_bytes - self._pending_bytes < peak_bytes / 2
+
+    def _forget(self, thread_id: int) -> None:
+        if request := self._by_thread.pop(thread_id, None):
+            self._pending_bytes -= request.length
+
+    def _forget_before(self, ticks: int) -> None:
+        expired = takewhile(lambda thread: self._by_thread[thread].ticks < ticks, self._by_thread)
+        for thread_id in list(expired):
+            self._forget(thread_id)
+
+    def _update_peak(self, free_bytes: int, period: int) -> int:
+        previous = self._peaks.get(period - 1, 0)
+        current = max(self._peaks.get(period, 0), free_bytes)
+        self._peaks = {period - 1: previous, period: current}
+        return max(previous, current)
 
 
 class FallocateMonitor:
@@ -73,7 +103,8 @@ class FallocateMonitor:
 
     def __init__(self, directory: str) -> None:
         self._file = ShortageFile(os.path.abspath(directory))
-        self._requested = RecentSum()
+        self._requests = RecentRequests()
+        self._next_log_ticks = 0
         self._listener = CallListener(_list_rules())
 
     def start(self) -> None:
@@ -82,12 +113,17 @@ class FallocateMonitor:
 
     def _observe(self, call: Call) -> None:
         now_ticks = read_clock_ticks()
-        requested_bytes = self._requested.add(_find_length(call), now_ticks)
+        length = _find_length(call)
         with suppress(OSError):  # The task must continue even if this disk has failed.
             disk = os.fstatvfs(self._file.fileno())
-            # Ordinary writes can take the other half before the next reading.
-            if requested_bytes > disk.f_bavail * disk.f_frsize / 2:
-                self._file.write_risk(now_ticks + RESERVATION_TICKS)
+            free_bytes = disk.f_bavail * disk.f_frsize
+            if not self._requests.add(call.thread_id, length, free_bytes, now_ticks):
+                return
+            self._file.write_risk(now_ticks + RESERVATION_TICKS)
+            if now_ticks >= self._next_log_ticks:
+                self._next_log_ticks = now_ticks + _LOG_INTERVAL_TICKS
+                uid = os.stat(f"/proc/{call.thread_id}").st_uid
+                log("large_reservation", pid=call.thread_id, uid=uid, bytes=length)
 
 
 def _list_rules() -> Iterator[list[Condition]]:

@@ -13,7 +13,7 @@ from tests.harness.faults.loop_disk import loop_disk, needs_file_system
 from tests.harness.host_features import AS_IN_A_CONTAINER
 from tests.harness.launcher.rig import Rig, await_that
 from trimast.agent.launcher.disk import shortage_file
-from trimast.agent.launcher.disk.fallocate_monitor import RESERVATION_TICKS, RecentSum
+from trimast.agent.launcher.disk.fallocate_monitor import RESERVATION_TICKS, RecentRequests
 from trimast.agent.launcher.disk.shortage_file import ShortageFile
 from trimast.agent.launcher.proc_stat import read_clock_ticks
 from trimast.model.units import MIB
@@ -63,12 +63,22 @@ def test_no_generated_burst_goes_unnoticed(rig: Rig) -> None:
         assert not is_marked(rig, f"job-after-{number}", "true")
 
 
-def test_concurrent_requests_add_up_whenever_they_begin() -> None:
-    for start_ticks in range(2 * RESERVATION_TICKS):
-        requested = RecentSum()
-        requested.add(1, start_ticks)
-        assert requested.add(10, start_ticks + RESERVATION_TICKS) == 11
-        assert requested.add(0, start_ticks + 2 * RESERVATION_TICKS) == 10
+@pytest.mark.parametrize(
+    ("thread_id", "free_bytes", "delay_ticks", "is_risky"),
+    [
+        pytest.param(2, 100, RESERVATION_TICKS, True, id="concurrent"),
+        pytest.param(1, 70, RESERVATION_TICKS, True, id="in-pieces"),
+        pytest.param(1, 100, 0, False, id="same-blocks"),
+        pytest.param(2, 70, 2 * RESERVATION_TICKS, False, id="gradual"),
+    ],
+)
+def test_two_requests_add_up_only_if_both_can_be_unnoticed(
+    thread_id: int, free_bytes: int, delay_ticks: int, is_risky: bool
+) -> None:
+    for start_ticks in range(RESERVATION_TICKS):
+        requests = RecentRequests()
+        assert not requests.add(1, 30, 100, start_ticks)
+        assert requests.add(thread_id, 30, free_bytes, start_ticks + delay_ticks) == is_risky
 
 
 def test_small_reservations_and_holes_give_no_warning(rig: Rig) -> None:
