@@ -68,6 +68,7 @@ def check_reports(cluster: JoinedCluster, *, spare: Path) -> None:
     assert f"{cluster.address(spare)}:5050" in targets
 
 
+@pytest.mark.timeout(300)  # It starts six masters, each in up to 20 s on a busy machine.
 def test_a_replacement_votes_so_that_a_second_death_is_survived(tmp_path: Path) -> None:
     with closing(JoinedCluster(tmp_path, in_process=True)) as cluster:
         cluster.master_settings["zone"] = "a"
