@@ -25,7 +25,7 @@ import pytest
 from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster, response_to
 from tests.harness.conditions import eventually
 from tests.harness.faults.loop_disk import loop_disk, needs_file_system
-from tests.harness.faults.small_disks import needs_small_disks, reserve_all, small_disk
+from tests.harness.faults.small_disks import needs_small_disks, preallocate_all, small_disk
 from tests.harness.host_features import AS_IN_A_CONTAINER
 from trimast.agent.launcher.keeper import LAUNCHER_NAME
 from trimast.model.units import MIB
@@ -428,7 +428,7 @@ def test_a_burst_is_noticed_after_agent_and_launcher_have_crashed(scene: Scene) 
 @needs_file_system("ext4")
 @pytest.mark.parametrize("scene", ["ext4"], indirect=True)
 @pytest.mark.parametrize("absence", [pause_agent_and_launcher, restart_agent_and_launcher])
-def test_a_reservation_between_two_readings_gives_no_short_result(
+def test_a_preallocation_between_two_readings_gives_no_short_result(
     scene: Scene, absence: Callable[[Scene], AbstractContextManager[None]]
 ) -> None:
     markers = scene.markers
@@ -440,7 +440,7 @@ def test_a_reservation_between_two_readings_gives_no_short_result(
     filler = scene.directory / "machine-2/agent/data/foreign"
 
     with absence(scene), pause_process(keeper):
-        reserve_all(filler)
+        preallocate_all(filler)
         (markers / "full").touch()
         assert eventually(lambda: not (markers / "ready").exists())
         filler.unlink()
@@ -483,11 +483,11 @@ def test_an_unprivileged_agent_gives_no_short_result_without_a_warning(
 @needs_file_system("xfs")
 @pytest.mark.parametrize("scene", ["xfs"], indirect=True)
 def test_a_write_that_xfs_refuses_despite_free_space_is_not_done(scene: Scene) -> None:
-    reserve = f"fallocate -l $(($(df --output=avail -B1 . | tail -1) - {3 * MIB})) data"
+    preallocate = f"fallocate -l $(($(df --output=avail -B1 . | tail -1) - {3 * MIB})) data"
     markers = scene.markers
     wait = f"touch {markers}/ready; {wait_for_marker(markers / 'go')}"
     write = f"dd if=/dev/zero of=result bs=16M count=1; rm {markers}/ready"
-    name = scene.submit(GREEDY, f"{wait}; {reserve}; {write}")
+    name = scene.submit(GREEDY, f"{wait}; {preallocate}; {write}")
     assert eventually((markers / "ready").exists)
     with pause_agent(scene):  # Otherwise it would stop the task for its share.
         (markers / "go").touch()
@@ -500,7 +500,7 @@ def test_a_write_that_xfs_refuses_despite_free_space_is_not_done(scene: Scene) -
 
 @needs_file_system("ext4")
 @pytest.mark.parametrize("scene", ["ext4"], indirect=True)
-def test_reservations_that_fit_cost_no_attempt_but_give_a_warning(scene: Scene) -> None:
+def test_preallocations_that_fit_cost_no_attempt_but_give_a_warning(scene: Scene) -> None:
     markers = scene.markers
     wait = f"touch {markers}/ready; {wait_for_marker(markers / 'go')}"
     churn = repeat("fallocate -l 64M data; rm data")

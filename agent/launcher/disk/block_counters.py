@@ -1,4 +1,4 @@
-"""Counts the blocks that a file system allocates, and the reservations that exhaust it.
+"""Counts the blocks that a file system allocates, and the preallocations that exhaust it.
 
 On ext4 and XFS, `fallocate` can take the whole disk and return it between two readings of the free
 space. The totals show that afterwards. XFS publishes its allocations, and ext4 has tracepoints.
@@ -39,7 +39,7 @@ class BlockTotals(NamedTuple):
 
     Attributes:
         allocated: The number of blocks.
-        exhaustions: The number of reservations that took all that was left, and then failed.
+        exhaustions: The number of preallocations that took all that was left, and then failed.
     """
 
     allocated: int

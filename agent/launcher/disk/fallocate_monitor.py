@@ -1,6 +1,6 @@
-"""Notices that a task is about to reserve most of a disk that has no `block_counters`.
+"""Notices that a task is about to preallocate most of a disk that has no `block_counters`.
 
-It sees the length of each reservation, but neither its file nor its result. It can therefore only
+It sees the length of each preallocation, but neither its file nor its result. It can therefore only
 give a warning. See docs/decisions/0144-who-pays-for-a-full-disk.md.
 """
 
@@ -25,12 +25,12 @@ from trimast.agent.launcher.seccomp import (
     Condition,
 )
 
-RESERVATION_TICKS: Final = TICKS_PER_S // 2
-"""How long a reservation may take to appear in the readings of the free space."""
+PREALLOCATION_TICKS: Final = TICKS_PER_S // 2
+"""How long a preallocation may take to appear in the readings of the free space."""
 _LOG_INTERVAL_TICKS: Final = 10 * TICKS_PER_S
 _RELEASING_MODES: Final = 0x02 | 0x08
 """FALLOC_FL_PUNCH_HOLE and FALLOC_FL_COLLAPSE_RANGE."""
-_RESERVING_IOCTLS: Final = (0x5828, 0x582A, 0x5839)
+_PREALLOCATING_IOCTLS: Final = (0x5828, 0x582A, 0x5839)
 """The type and number of FS_IOC_RESVSP, FS_IOC_RESVSP64 and FS_IOC_ZERO_RANGE."""
 
 
@@ -56,22 +56,22 @@ class _Request(NamedTuple):
 
 
 class RecentRequests:
-    """The reservations that the readings of the free space may not show yet."""
+    """The preallocations that the readings of the free space may not show yet."""
 
     def __init__(self) -> None:
         self._by_thread = OrderedDict[int, _Request]()
         """The latest request of each thread, oldest first. Its earlier ones have completed."""
         self._pending_bytes = 0
         self._peaks: dict[int, int] = {}
-        """The most free bytes in the current and the previous period of `RESERVATION_TICKS`."""
+        """The most free bytes in the current and the previous period of `PREALLOCATION_TICKS`."""
 
     def add(self, thread_id: int, length: int, free_bytes: int, now_ticks: int) -> bool:
         """Record a request for `length` bytes, and return whether the disk may fill unnoticed."""
         self._forget(thread_id)
         self._by_thread[thread_id] = _Request(now_ticks, length)
         self._pending_bytes += length
-        self._forget_before(now_ticks - RESERVATION_TICKS)
-        peak_bytes = self._update_peak(free_bytes, now_ticks // RESERVATION_TICKS)
+        self._forget_before(now_ticks - PREALLOCATION_TICKS)
+        peak_bytes = self._update_peak(free_bytes, now_ticks // PREALLOCATION_TICKS)
         # Ordinary writes can take the other half before the next reading.
         return free_bytes - self._pending_bytes < peak_bytes / 2
 
@@ -92,13 +92,13 @@ class RecentRequests:
 
 
 class FallocateMonitor:
-    """Watches the later descendants of this process, which wait for it in each reservation.
+    """Watches the later descendants of this process, which wait for it in each preallocation.
 
     Args:
-        directory: That of the launcher.
+        directory: The launcher's directory, whose disk is watched.
 
     Raises:
-        OSError: The kernel refuses that.
+        OSError: The kernel refuses the seccomp filter.
     """
 
     def __init__(self, directory: str) -> None:
@@ -108,7 +108,7 @@ class FallocateMonitor:
         self._listener = CallListener(_list_rules())
 
     def start(self) -> None:
-        """Start a thread. In a fork, it is idle for as long as the original process lives."""
+        """Start the observing thread. The launcher's thread waits until the keeper has died."""
         _thread.start_new_thread(self._listener.serve, (self._observe,))
 
     def _observe(self, call: Call) -> None:
@@ -119,11 +119,11 @@ class FallocateMonitor:
             free_bytes = disk.f_bavail * disk.f_frsize
             if not self._requests.add(call.thread_id, length, free_bytes, now_ticks):
                 return
-            self._file.write_risk(now_ticks + RESERVATION_TICKS)
+            self._file.write_risk(now_ticks + PREALLOCATION_TICKS)
             if now_ticks >= self._next_log_ticks:
                 self._next_log_ticks = now_ticks + _LOG_INTERVAL_TICKS
                 uid = os.stat(f"/proc/{call.thread_id}").st_uid
-                log("large_reservation", pid=call.thread_id, uid=uid, bytes=length)
+                log("large_preallocation", pid=call.thread_id, uid=uid, bytes=length)
 
 
 def _list_rules() -> Iterator[list[Condition]]:
@@ -131,13 +131,13 @@ def _list_rules() -> Iterator[list[Condition]]:
         has_abi = Condition(ARCHITECTURE, architecture)
         allocates = Condition(SECOND_ARGUMENT, 0, mask=_RELEASING_MODES)
         yield [has_abi, Condition(NUMBER, abi.fallocate), allocates]
-        for request in _RESERVING_IOCTLS:
+        for request in _PREALLOCATING_IOCTLS:
             is_request = Condition(SECOND_ARGUMENT, request, mask=0xFFFF)
             yield [has_abi, Condition(NUMBER, abi.ioctl), is_request]
 
 
 def _find_length(call: Call) -> int:
-    """Return the most bytes that a call can reserve."""
+    """Return the most bytes that a call can preallocate."""
     abi = _ABIS[call.architecture]
     if call.number == abi.ioctl:
         return sys.maxsize  # The length is in the memory of the task, which we may not read.

@@ -126,7 +126,7 @@ class DiskMonitor:
                 self._mark_and_record(launch, shortage)
 
     def _check_risk(self) -> None:
-        """Warn the launches that ran during a large reservation; see `fallocate_monitor.py`."""
+        """Warn the launches that ran during a large preallocation; see `fallocate_monitor.py`."""
         until_ticks = self._file.read_risk()
         if until_ticks == self._expired_risk_ticks:
             return

@@ -60,7 +60,7 @@ class ShortageFile:
         self._write(_FLOORS.size, bytes(_SHORTAGE.size))
 
     def read_risk(self) -> int:
-        """Return the clock tick until which a reservation may fill the disk, or 0 if none has."""
+        """Return the clock tick until which a preallocation may fill the disk, or 0 if none has."""
         until_ticks, written_boot_id = _RISK.unpack(self._read(_RISK_OFFSET, _RISK.size))
         return int(until_ticks) if written_boot_id == self._boot_id else 0
 

@@ -32,7 +32,7 @@ def small_disk(path: Path, size_mib: int, *, inodes: int | None = None) -> Itera
         subprocess.run(["umount", "--lazy", path], check=True)
 
 
-def reserve_all(path: Path) -> None:
+def preallocate_all(path: Path) -> None:
     """Fill a disk with a new file, without writing to it."""
     with path.open("wb") as file:
         length = shutil.disk_usage(path).total

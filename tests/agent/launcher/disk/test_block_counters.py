@@ -11,7 +11,7 @@ import pytest
 
 from tests.harness.conditions import eventually
 from tests.harness.faults.loop_disk import loop_disk, needs_file_system
-from tests.harness.faults.small_disks import reserve_all
+from tests.harness.faults.small_disks import preallocate_all
 from trimast.agent.launcher.disk.block_counters import BlockTotals, open_counters
 from trimast.agent.launcher.disk.sampler import DiskSampler, Floors
 from trimast.agent.launcher.messages import Shortage
@@ -42,7 +42,7 @@ def sample(disk: Path) -> Iterator[Sample]:
         yield lambda: sampler.sample(file.fileno(), FLOORS)
 
 
-def reserve(path: Path, size_bytes: int, piece_count: int = 1) -> None:
+def preallocate(path: Path, size_bytes: int, piece_count: int = 1) -> None:
     piece_bytes = size_bytes // piece_count
     with path.open("ab") as file:
         for piece in range(piece_count):
@@ -55,27 +55,29 @@ def test_no_generated_burst_goes_unnoticed(disk: Path, sample: Sample) -> None:
     for _ in range(20):
         (disk / "buffered").write_bytes(bytes(random.choice([0, 4 * MIB, 30 * MIB])))
         gap_bytes = random.choice([MIB // 2, 3 * MIB, 20 * MIB])
-        reserve(disk / "part", shutil.disk_usage(disk).free - gap_bytes, random.choice([1, 7, 500]))
+        preallocate(
+            disk / "part", shutil.disk_usage(disk).free - gap_bytes, random.choice([1, 7, 500])
+        )
         (disk / "buffered").unlink()
         (disk / "part").unlink()
         assert eventually(lambda: shutil.disk_usage(disk).free > room - MIB)
         assert sample() is not None
 
 
-def test_reservations_that_fit_give_at_most_a_warning(disk: Path, sample: Sample) -> None:
+def test_preallocations_that_fit_give_at_most_a_warning(disk: Path, sample: Sample) -> None:
     size_bytes = shutil.disk_usage(disk).free // 3
     for _ in range(5):
-        reserve(disk / "file", size_bytes)
+        preallocate(disk / "file", size_bytes)
         os.truncate(disk / "file", 0)
     shortage = sample()
     assert shortage is not None
     assert shortage.is_warning
 
 
-def test_a_reservation_of_the_same_blocks_counts_once(disk: Path, sample: Sample) -> None:
+def test_a_preallocation_of_the_same_blocks_counts_once(disk: Path, sample: Sample) -> None:
     size_bytes = shutil.disk_usage(disk).free // 3
     for _ in range(5):
-        reserve(disk / "file", size_bytes)
+        preallocate(disk / "file", size_bytes)
     assert sample() is None
 
 
@@ -83,7 +85,7 @@ def test_a_reservation_of_the_same_blocks_counts_once(disk: Path, sample: Sample
 def test_another_disk_does_not_count(sample: Sample, tmp_path: Path) -> None:
     other = tmp_path / "other"
     with loop_disk(other, 2 * DISK_MIB, "ext4"):
-        reserve_all(other / "file")
+        preallocate_all(other / "file")
         (other / "file").unlink()
     assert sample() is None
 

@@ -1,4 +1,4 @@
-"""A launcher in a container warns about every burst, and the reservations of tasks still work."""
+"""A launcher in a container warns about every burst, and the preallocations of tasks still work."""
 
 import shutil
 import sys
@@ -13,14 +13,14 @@ from tests.harness.faults.loop_disk import loop_disk, needs_file_system
 from tests.harness.host_features import AS_IN_A_CONTAINER
 from tests.harness.launcher.rig import Rig, await_that
 from trimast.agent.launcher.disk import shortage_file
-from trimast.agent.launcher.disk.fallocate_monitor import RESERVATION_TICKS, RecentRequests
+from trimast.agent.launcher.disk.fallocate_monitor import PREALLOCATION_TICKS, RecentRequests
 from trimast.agent.launcher.disk.shortage_file import ShortageFile
 from trimast.agent.launcher.proc_stat import read_clock_ticks
 from trimast.model.units import MIB
 
 pytestmark = needs_file_system("ext4")
 
-RESERVE_UNTIL_STOPPED = """
+PREALLOCATE_UNTIL_STOPPED = """
 import os
 file = os.open("data", os.O_WRONLY | os.O_CREAT)
 while not os.path.exists("stop"):
@@ -46,7 +46,7 @@ def is_marked(rig: Rig, name: str, script: str) -> bool:
 
 
 def wait_until_forgotten() -> None:
-    forgotten_ticks = read_clock_ticks() + 2 * RESERVATION_TICKS
+    forgotten_ticks = read_clock_ticks() + 2 * PREALLOCATION_TICKS
     await_that(lambda: read_clock_ticks() > forgotten_ticks)
 
 
@@ -56,8 +56,8 @@ def test_no_generated_burst_goes_unnoticed(rig: Rig) -> None:
         # Less than a piece stays free, which is too much for any reading to find the disk full.
         piece_bytes = int(shutil.disk_usage(rig.boxes).free / (count + random.uniform(0.3, 0.8)))
         mode = random.choice(["", "--keep-size", "--zero-range", "--posix"])
-        reserve = f"touch part$n; fallocate {mode} -l {piece_bytes} part$n"
-        script = f"for n in $(seq {count}); do {reserve}; done; rm part*"
+        preallocate = f"touch part$n; fallocate {mode} -l {piece_bytes} part$n"
+        script = f"for n in $(seq {count}); do {preallocate}; done; rm part*"
         assert is_marked(rig, f"job-{number}", script)
         wait_until_forgotten()
         assert not is_marked(rig, f"job-after-{number}", "true")
@@ -66,30 +66,30 @@ def test_no_generated_burst_goes_unnoticed(rig: Rig) -> None:
 @pytest.mark.parametrize(
     ("thread_id", "free_bytes", "delay_ticks", "is_risky"),
     [
-        pytest.param(2, 100, RESERVATION_TICKS, True, id="concurrent"),
-        pytest.param(1, 70, RESERVATION_TICKS, True, id="in-pieces"),
+        pytest.param(2, 100, PREALLOCATION_TICKS, True, id="concurrent"),
+        pytest.param(1, 70, PREALLOCATION_TICKS, True, id="in-pieces"),
         pytest.param(1, 100, 0, False, id="same-blocks"),
-        pytest.param(2, 70, 2 * RESERVATION_TICKS, False, id="gradual"),
+        pytest.param(2, 70, 2 * PREALLOCATION_TICKS, False, id="gradual"),
     ],
 )
 def test_two_requests_add_up_only_if_both_can_be_unnoticed(
     thread_id: int, free_bytes: int, delay_ticks: int, is_risky: bool
 ) -> None:
-    for start_ticks in range(RESERVATION_TICKS):
+    for start_ticks in range(PREALLOCATION_TICKS):
         requests = RecentRequests()
         assert not requests.add(1, 30, 100, start_ticks)
         assert requests.add(thread_id, 30, free_bytes, start_ticks + delay_ticks) == is_risky
 
 
-def test_small_reservations_and_holes_give_no_warning(rig: Rig) -> None:
+def test_small_preallocations_and_holes_give_no_warning(rig: Rig) -> None:
     assert not is_marked(rig, "job", "fallocate -l 100M data && fallocate --punch-hole -l 1T data")
     assert (rig.boxes / "data").stat().st_size == 100 * MIB
 
 
 @pytest.mark.parametrize("victim", ["keeper", "launcher"])
-def test_reservations_continue_after_a_crash(rig: Rig, victim: str) -> None:
+def test_preallocations_continue_after_a_crash(rig: Rig, victim: str) -> None:
     data = rig.boxes / "data"
-    rig.start("job", f"exec {sys.executable} -c '{RESERVE_UNTIL_STOPPED}'")
+    rig.start("job", f"exec {sys.executable} -c '{PREALLOCATE_UNTIL_STOPPED}'")
     await_that(lambda: data.exists() and data.stat().st_size == 1)
     if victim == "keeper":
         rig.kill()

@@ -52,7 +52,7 @@ def test_a_file_that_nearly_fills_the_disk_is_harmless(room: int, rate: int) -> 
 
 
 @given(rate=st.integers(BYTES_PER_S_MAX, 100 * BYTES_PER_S_MAX), duration_s=st.floats(0.2, 10))
-def test_readings_follow_a_reservation_to_its_end(rate: int, duration_s: float) -> None:
+def test_readings_follow_a_preallocation_to_its_end(rate: int, duration_s: float) -> None:
     space = FreeSpace(BYTES_PER_S_MAX)
     now_s = 1.0
     end_s = now_s + duration_s
