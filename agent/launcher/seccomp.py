@@ -12,7 +12,7 @@ import struct
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final, NamedTuple, NoReturn
 
-from trimast.process.system_calls import add_seccomp_filter, memfd_create
+from trimast.process.system_calls import add_seccomp_filter, memfd_create, read_linux_version
 
 # The offsets in a `struct seccomp_data`, on a little-endian processor.
 NUMBER: Final = 0
@@ -73,7 +73,7 @@ class CallListener:
     """
 
     def __init__(self, rules: Iterable[Sequence[Condition]]) -> None:
-        version = _read_linux_version()
+        version = read_linux_version()
         if version < _LINUX_MIN:
             raise OSError(errno.ENOSYS, "observing system calls needs Linux 5.5")
         self._shared_file = memfd_create("seccomp")
@@ -120,8 +120,3 @@ def _assemble_rule(conditions: Sequence[Condition]) -> list[bytes]:
 
 def _assemble(operation: int, operand: int, skipped: int = 0) -> bytes:
     return _INSTRUCTION.pack(operation, 0, skipped, operand)
-
-
-def _read_linux_version() -> tuple[int, ...]:
-    numbers = os.uname().release.replace("-", ".").split(".")[:2]
-    return tuple(int(number) for number in numbers if number.isdigit())

@@ -4,7 +4,6 @@ That holds only while little else waits to be written. On NFS and FUSE, syncfs(2
 for fsync(2), and before Linux 5.8 it does not report errors.
 """
 
-import os
 import re
 import time
 from functools import lru_cache
@@ -12,6 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from trimast.process.mounts import read_mounts
+from trimast.process.system_calls import read_linux_version
 
 _DIRTY_KIB_MAX: Final = 64 * 1024
 _LOCAL: Final = ("ext4", "xfs", "tmpfs")
@@ -24,7 +24,7 @@ def can_sync_whole(device: int) -> bool:
 
 @lru_cache(1)
 def _find_devices(_second: int) -> frozenset[int]:
-    if tuple(map(int, re.findall(r"\d+", os.uname().release)[:2])) < (5, 8):
+    if read_linux_version() < (5, 8):
         return frozenset()
     try:
         memory = Path("/proc/meminfo").read_text()

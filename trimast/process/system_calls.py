@@ -52,6 +52,12 @@ _Opaque = ctypes.c_uint64 * 64
 """Space for a structure of the C library; the largest has 336 bytes."""
 
 
+def read_linux_version() -> tuple[int, ...]:
+    """Return the major and minor version of the running kernel, such as (6, 1)."""
+    numbers = os.uname().release.replace("-", ".").split(".")[:2]
+    return tuple(int(number) for number in numbers if number.isdigit())
+
+
 def pidfd_open(pid: int) -> int:
     """Return a descriptor that refers to the process even if its pid is reused. Raises OSError."""
     return _syscall(_PIDFD_OPEN, pid, 0)

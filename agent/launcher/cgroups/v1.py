@@ -34,6 +34,7 @@ from trimast.agent.launcher.cgroups.interface import (
     Memory,
     Usage,
 )
+from trimast.agent.launcher.proc_stat import TICKS_PER_S
 from trimast.agent.launcher.processes import cpu_ticks
 
 NEEDED: Final = ("memory", "cpu", "pids")
@@ -295,13 +296,12 @@ class V1Groups:
 
     def usage(self, name: str) -> Usage:
         memory = self.memory(name)
-        ticks = os.sysconf("SC_CLK_TCK")
         user_ticks, system_ticks = self._cpu_times(name)
         waited = read_counters(self._directories["cpu"], f"{name}/cpu.stat")
         held = read_counters(self._directories["memory"], f"{name}/memory.stat")
         return Usage(
-            cpu_user_s=user_ticks / ticks,
-            cpu_system_s=system_ticks / ticks,
+            cpu_user_s=user_ticks / TICKS_PER_S,
+            cpu_system_s=system_ticks / TICKS_PER_S,
             throttled_s=waited.get("throttled_time", 0) / 1e9,
             rss_bytes=held.get("rss", 0),
             mem_limit_bytes=memory.limit,
