@@ -63,9 +63,13 @@ class DiskMonitor:
         """Read the free space. Call this when it is due, and before starts and exits."""
         if not self._floors.bytes:
             return
-        self._check_disk()
+        sampled = self._sampler.sample(self._journal.fileno(), self._floors)
+        if sampled is not None:
+            self._file.add_shortage(sampled)
+        recorded = self._file.read_observations()
+        self._check_disk(sampled, recorded.shortage)
         self._check_quotas()
-        self._check_risk()
+        self._check_risk(recorded.risk_until_ticks)
 
     def pause(self) -> None:
         """Note that no task runs. No reading follows, and the last writer's rate is over."""
@@ -95,13 +99,10 @@ class DiskMonitor:
         self._quotas.close()
         self._file.close()
 
-    def _check_disk(self) -> None:
+    def _check_disk(self, sampled: Shortage | None, recorded: Shortage | None) -> None:
         previous = self._current
-        sampled = self._sampler.sample(self._journal.fileno(), self._floors)
         self._current = None if sampled is None or sampled.is_warning else sampled
-        if sampled is not None:
-            self._file.add_shortage(sampled)
-        shortages = list(filter(None, (self._file.read_shortage(), sampled, previous)))
+        shortages = list(filter(None, (recorded, sampled, previous)))
         if not shortages:
             return
         for launch in self._list_running():
@@ -125,9 +126,8 @@ class DiskMonitor:
             if shortage is not None:
                 self._mark_and_record(launch, shortage)
 
-    def _check_risk(self) -> None:
+    def _check_risk(self, until_ticks: int) -> None:
         """Warn the launches that ran during a large preallocation; see `fallocate_monitor.py`."""
-        until_ticks = self._file.read_risk()
         if until_ticks == self._expired_risk_ticks:
             return
         warning = Shortage(time.time(), lacks_inodes=False, is_warning=True)

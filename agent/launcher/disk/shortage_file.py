@@ -10,7 +10,7 @@ import os
 import struct
 import time
 from contextlib import suppress
-from typing import Final, NoReturn
+from typing import Final, NamedTuple, NoReturn
 
 from msgspec.structs import astuple
 
@@ -28,6 +28,17 @@ _RISK: Final = struct.Struct("=Q36s")
 _RISK_OFFSET: Final = 32
 
 
+class Observations(NamedTuple):
+    """What the keeper and the launcher have recorded.
+
+    Attributes:
+        risk_until_ticks: The clock tick until which a preallocation may fill the disk, or 0.
+    """
+
+    shortage: Shortage | None
+    risk_until_ticks: int
+
+
 class ShortageFile:
     """The shared file. It reads as zeros until it exists, so a launcher starts on a full disk."""
 
@@ -43,26 +54,26 @@ class ShortageFile:
         return self._file
 
     def read_floors(self) -> Floors:
-        return Floors(*_FLOORS.unpack(self._read(0, _FLOORS.size)))
+        return Floors(*_FLOORS.unpack(self._read(_FLOORS.size)))
 
     def write_floors(self, floors: Floors) -> None:
         self._write(0, _FLOORS.pack(*floors))
 
-    def read_shortage(self) -> Shortage | None:
-        *fields, is_set = _SHORTAGE.unpack(self._read(_FLOORS.size, _SHORTAGE.size))
-        return Shortage(*fields) if is_set else None
+    def read_observations(self) -> Observations:
+        data = self._read(_RISK_OFFSET + _RISK.size)
+        *fields, is_set = _SHORTAGE.unpack_from(data, _FLOORS.size)
+        until_ticks, written_boot_id = _RISK.unpack_from(data, _RISK_OFFSET)
+        return Observations(
+            shortage=Shortage(*fields) if is_set else None,
+            risk_until_ticks=until_ticks if written_boot_id == self._boot_id else 0,
+        )
 
     def add_shortage(self, shortage: Shortage) -> None:
-        if adds_to(shortage, self.read_shortage()):
+        if adds_to(shortage, self.read_observations().shortage):
             self._write(_FLOORS.size, _SHORTAGE.pack(*astuple(shortage), True))
 
     def remove_shortage(self) -> None:
         self._write(_FLOORS.size, bytes(_SHORTAGE.size))
-
-    def read_risk(self) -> int:
-        """Return the clock tick until which a preallocation may fill the disk, or 0 if none has."""
-        until_ticks, written_boot_id = _RISK.unpack(self._read(_RISK_OFFSET, _RISK.size))
-        return int(until_ticks) if written_boot_id == self._boot_id else 0
 
     def write_risk(self, until_ticks: int) -> None:
         self._write(_RISK_OFFSET, _RISK.pack(until_ticks, self._boot_id))
@@ -72,9 +83,9 @@ class ShortageFile:
             os.close(self._file)
             self._file = None
 
-    def _read(self, offset: int, size: int) -> bytes:
+    def _read(self, size: int) -> bytes:
         try:
-            return os.pread(self.fileno(), size, offset).ljust(size, b"\0")
+            return os.pread(self.fileno(), size, 0).ljust(size, b"\0")
         except OSError:
             return bytes(size)
 
@@ -120,6 +131,6 @@ class ShortageRecorder:
             if self._unwritten is not None:
                 self._file.add_shortage(self._unwritten)
                 # A file system that copies on write needs room even for this.
-                if self._file.read_shortage() is not None:
+                if self._file.read_observations().shortage is not None:
                     self._unwritten = None
             return max(0.0, self._sampler.due_s - time.monotonic())

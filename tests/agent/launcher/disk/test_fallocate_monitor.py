@@ -105,7 +105,7 @@ def test_preallocations_continue_after_a_crash(rig: Rig, victim: str) -> None:
 def test_a_risk_ends_with_a_reboot(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with closing(ShortageFile(str(tmp_path))) as file:
         file.write_risk(7)
-        assert file.read_risk() == 7
+        assert file.read_observations().risk_until_ticks == 7
     monkeypatch.setattr(shortage_file, "boot_id", lambda: "another")
     with closing(ShortageFile(str(tmp_path))) as file:
-        assert file.read_risk() == 0
+        assert file.read_observations().risk_until_ticks == 0

@@ -202,4 +202,4 @@ def test_the_keeper_extends_no_trend_across_an_unwatched_period(
         file.write_floors(Floors(1, 0))
         with pytest.raises(StopIteration):
             ShortageRecorder(str(tmp_path), read_zeros).keep_watching()
-        assert file.read_shortage() is None
+        assert file.read_observations().shortage is None
