@@ -7,12 +7,12 @@ import pytest
 
 from tests.harness.cluster.joined_cluster import JoinedCluster
 from tests.harness.conditions import eventually
-from tests.harness.faults.loop_disk import LoopDisk, loop_disk, needs_loop_disks
+from tests.harness.faults.loop_disk import LoopDisk, loop_disk, needs_file_system
 from trimast.auth.client_context import ClientCertificate
 from trimast.model.identity import IdentityKind
 from trimast.net.http_peer import HttpPeer
 
-pytestmark = [needs_loop_disks, pytest.mark.long]
+pytestmark = [needs_file_system("ext4"), pytest.mark.long]
 
 SUBMIT_WITH_FILES = """
 from pathlib import Path

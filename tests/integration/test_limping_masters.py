@@ -17,12 +17,12 @@ from tests.bench.limping.quorums import Masters, Member
 from tests.bench.replication import processes
 from tests.harness.cluster.joined_cluster import JoinedCluster
 from tests.harness.conditions import eventually
-from tests.harness.faults.loop_disk import LoopDisk, loop_disk, needs_loop_disks
+from tests.harness.faults.loop_disk import LoopDisk, loop_disk, needs_file_system
 from trimast import jobs
 from trimast.model.status import CANNOT_COMMIT
 from trimast.process.modules import IMPORT_ROOT, module_command
 
-pytestmark = [needs_loop_disks, pytest.mark.long]
+pytestmark = [needs_file_system("ext4"), pytest.mark.long]
 
 INSTANCES = 24
 

@@ -19,11 +19,11 @@ from tests.harness.cluster.remote_cluster import (
     start_remote_cluster,
 )
 from tests.harness.conditions import eventually
-from tests.harness.faults.loop_disk import needs_loop_disks
+from tests.harness.faults.loop_disk import needs_file_system
 from tests.harness.wheel import build_wheel
 from trimast.jobs.environments.inputs import OWN_PYTHON
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(1200), needs_loop_disks]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(1200), needs_file_system("ext4")]
 
 TEXTS = 3_000
 RUN_SWEEP = "python sweep.py --multirun hydra/launcher=trimast +x=1"

@@ -22,10 +22,10 @@ from tests.harness.clients.command import trimast
 from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster
 from tests.harness.cluster.local_cluster import StartCluster
 from tests.harness.conditions import eventually
-from tests.harness.faults.loop_disk import LoopDisk, loop_disk, needs_loop_disks
+from tests.harness.faults.loop_disk import LoopDisk, loop_disk, needs_file_system
 from trimast.local.processes import launchers_under
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(240), needs_loop_disks]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(240), needs_file_system("ext4")]
 needs_strace = pytest.mark.skipif(shutil.which("strace") is None, reason="strace is not installed")
 
 VICTIM = "victim"

@@ -8,7 +8,7 @@ from functools import partial
 from itertools import cycle
 from pathlib import Path
 
-from tests.harness.faults.loop_disk import loop_disk, needs_loop_disks
+from tests.harness.faults.loop_disk import loop_disk, needs_file_system
 from tests.harness.faults.small_disks import fill_up, needs_small_disks, small_disk
 from tests.harness.virtual_time_loop import VirtualTimeLoop, run_in_virtual_time
 from trimast.agent.core.events import StallChanged
@@ -85,7 +85,7 @@ def test_a_task_that_fills_the_disk_fails_no_self_test(tmp_path: Path) -> None:
         write_test_file(tmp_path, sync=True)
 
 
-@needs_loop_disks
+@needs_file_system("ext4")
 def test_a_disk_that_a_task_writes_to_is_busy_and_a_frozen_one_is_not(tmp_path: Path) -> None:
     with loop_disk(tmp_path / "disk", size_mib=64) as disk:
         is_busy = watch_disk(disk.path)

@@ -17,7 +17,6 @@ from typing import Final
 
 import pytest
 
-needs_loop_disks = pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount a loop device")
 _FS_IOC_SHUTDOWN: Final = 0x8004587D
 _NO_LOG_FLUSH: Final = struct.pack("I", 2)
 _LOOP_MAJOR: Final = 7

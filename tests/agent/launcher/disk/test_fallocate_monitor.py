@@ -18,8 +18,6 @@ from trimast.agent.launcher.disk.shortage_file import ShortageFile
 from trimast.agent.launcher.proc_stat import read_clock_ticks
 from trimast.model.units import MIB
 
-pytestmark = needs_file_system("ext4")
-
 PREALLOCATE_UNTIL_STOPPED = """
 import os
 file = os.open("data", os.O_WRONLY | os.O_CREAT)
@@ -50,6 +48,7 @@ def wait_until_forgotten() -> None:
     await_that(lambda: read_clock_ticks() > forgotten_ticks)
 
 
+@needs_file_system("ext4")
 def test_no_generated_burst_goes_unnoticed(rig: Rig) -> None:
     random = Random(0)
     for number, count in enumerate([1, 3, 20]):
@@ -81,12 +80,14 @@ def test_two_requests_add_up_only_if_both_can_be_unnoticed(
         assert requests.add(thread_id, 30, free_bytes, start_ticks + delay_ticks) == is_risky
 
 
+@needs_file_system("ext4")
 def test_small_preallocations_and_holes_give_no_warning(rig: Rig) -> None:
     assert not is_marked(rig, "job", "fallocate -l 100M data && fallocate --punch-hole -l 1T data")
     assert (rig.boxes / "data").stat().st_size == 100 * MIB
 
 
 @pytest.mark.parametrize("victim", ["keeper", "launcher"])
+@needs_file_system("ext4")
 def test_preallocations_continue_after_a_crash(rig: Rig, victim: str) -> None:
     data = rig.boxes / "data"
     rig.start("job", f"exec {sys.executable} -c '{PREALLOCATE_UNTIL_STOPPED}'")
