@@ -426,8 +426,7 @@ class DiskGuard:
         ]
         report = summarize_disk_use(users, self._accounts.list_volumes())
         is_shared = len(accounts.keys() - {NOBODY}) > 1
-        if not is_shared:
-            return report
+        needs_quotas = is_shared and self._lacks_quotas
         sees_bursts = self._launcher is not None and self._launcher.sees_bursts
         misses_bursts = self._floor.bytes > 0 and not sees_bursts
-        return replace(report, needs_quotas=self._lacks_quotas, misses_bursts=misses_bursts)
+        return replace(report, needs_quotas=needs_quotas, misses_bursts=misses_bursts)

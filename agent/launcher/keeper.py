@@ -22,7 +22,7 @@ from typing import Any, Final
 
 from trimast.agent.launcher.__main__ import close_inherited_files, run_launcher
 from trimast.agent.launcher.cgroups.detection import leave_agent_unit
-from trimast.agent.launcher.disk.block_counters import ReadTotals, open_counters, read_zeros
+from trimast.agent.launcher.disk.block_counters import ReadTotals, open_counters
 from trimast.agent.launcher.disk.fallocate_monitor import FallocateMonitor
 from trimast.agent.launcher.disk.shortage_file import ShortageRecorder
 from trimast.agent.launcher.json_codec import encode
@@ -69,8 +69,6 @@ def main(directory: str, idle_s: str, cgroup_root: str = "", *options: str) -> N
     if IGNORE_DISK not in options:
         counters = _count_blocks(directory)
         monitor = _monitor_fallocate(directory) if counters is None else None
-    sees_bursts = counters is not None or monitor is not None
-    read_totals = counters or read_zeros
     # Otherwise the first garbage collection of the launcher would copy all memory that both share.
     gc.freeze()
     launcher = os.fork()
@@ -80,12 +78,12 @@ def main(directory: str, idle_s: str, cgroup_root: str = "", *options: str) -> N
         os.setsid()
         with open("/proc/self/comm", "w", encoding="ascii") as name:
             name.write(LAUNCHER_NAME)
-        sys.exit(run_launcher(directory, idle_s, cgroup_root, read_totals, sees_bursts=sees_bursts))
+        sys.exit(run_launcher(directory, idle_s, cgroup_root, counters))
     # The agent reads from this pipe until the launcher is ready or has exited.
     devnull = os.open(os.devnull, os.O_WRONLY)
     os.dup2(devnull, 1)
     os.close(devnull)
-    shortages = ShortageRecorder(directory, read_totals)
+    shortages = ShortageRecorder(directory, counters)
     _thread.start_new_thread(shortages.keep_watching, ())
     keep(launcher, directory, shortages)
 

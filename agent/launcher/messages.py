@@ -335,7 +335,7 @@ class Greeting(Value, tag=True):
         can_close_devices: True if the launcher can deny tasks access to devices.
         can_mount: True if the launcher obeys `StartTask.read_only`.
         shortages: The marks of all launches, or None if the launcher is older than 1.2.
-        sees_bursts: True if it notices a disk that `fallocate` fills between two readings.
+        sees_bursts: True if it notices a disk that any program fills between two readings.
     """
 
     version: int

@@ -37,7 +37,7 @@ class Launcher:
 
     Args:
         listener: The socket for agents. Only the most recent connection is served.
-        sees_bursts: See `Greeting`.
+        read_totals: The reader of the disk's block counters, or None if it has none.
         idle_s: The launcher exits after this long without an agent or a running task.
     """
 
@@ -46,9 +46,8 @@ class Launcher:
         listener: socket.socket,
         journal: Journal,
         cgroups: TaskCgroups,
-        read_totals: ReadTotals,
+        read_totals: ReadTotals | None,
         *,
-        sees_bursts: bool,
         idle_s: float,
     ) -> None:
         self._listener = listener
@@ -57,7 +56,8 @@ class Launcher:
         if reason := cgroups.probe_device_filter():
             log("devices_stay_open", reason=reason)
         self._can_close_devices = not reason
-        self._sees_bursts = sees_bursts
+        # The monitor of `fallocate` does not count, since it cannot see other containers.
+        self._sees_bursts = read_totals is not None
         self._idle_s = idle_s
         self._selector = selectors.DefaultSelector()
         self._supervisor = Supervisor(journal, cgroups, self._selector, self._send)

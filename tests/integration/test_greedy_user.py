@@ -388,7 +388,7 @@ def test_tasks_whose_writes_fail_during_a_burst_run_again(
     greedy = scene.submit(GREEDY, f"sleep 0.5; {wait}; {fill}; {delete}")
     assert eventually((markers / "ready").exists)
     assert eventually(lambda: "none on 1 shared agent" in scene.cluster.run("status", user=MODEST))
-    assert "1 shared agent can miss" in scene.cluster.run("status", user=MODEST)
+    assert "1 agent can miss" in scene.cluster.run("status", user=MODEST)
 
     # Without the agent, the writer is faster than every measurement.
     with absence(scene):
@@ -477,7 +477,6 @@ def test_an_unprivileged_agent_gives_no_short_result_without_a_warning(
     scene.wait(MODEST, name)
     is_whole = scene.cluster.run("logs", name, user=MODEST).strip() == "whole"
     assert is_whole or scene.show(MODEST, name)["job"]["done_on_full_disk"] == 1
-    assert "can miss" not in scene.cluster.run("status", user=MODEST)
 
 
 @needs_file_system("xfs")

@@ -55,7 +55,7 @@ class DiskUse(Value):
         users: Those over their share come first, and then those who use the most.
         volumes: They are sorted by id. A volume whose size is unknown is absent.
         needs_quotas: Whether several users share the disk, and the kernel does not limit them.
-        misses_bursts: Whether they share it, and one could fill it briefly without being noticed.
+        misses_bursts: Whether a program could fill the disk briefly without being noticed.
     """
 
     users: tuple[UserDiskUse, ...] = ()

@@ -231,7 +231,8 @@ class AgentSummary:
         over_disk_share: The users who exceed their share of the disk, by agent id, for up to 20
             agents that are not `short_of_space`.
         without_disk_quotas: The number of agents whose disk users share without kernel quotas.
-        without_burst_detection: The number of shared agents that can miss a briefly full disk.
+        without_burst_detection: The number of agents that can miss a briefly full disk, or 0
+            unless several users have data in the cluster.
         omitted: The number of entries that each shortened attribute lacks, by its name.
     """
 

@@ -25,7 +25,7 @@ class DiskMonitor:
         self,
         journal: Journal,
         send: Callable[[ShortageReport], None],
-        read_totals: ReadTotals,
+        read_totals: ReadTotals | None,
     ) -> None:
         self._journal = journal
         self._send = send

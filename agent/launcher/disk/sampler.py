@@ -5,7 +5,7 @@ import sys
 import time
 from typing import Final, NamedTuple
 
-from trimast.agent.launcher.disk.block_counters import BlockTotals, ReadTotals
+from trimast.agent.launcher.disk.block_counters import BlockTotals, ReadTotals, read_zeros
 from trimast.agent.launcher.messages import Shortage
 
 BYTES_PER_S_MAX: Final = 4 * 1024**3
@@ -70,8 +70,8 @@ class _Reading(NamedTuple):
 class DiskSampler:
     """The readings that one process takes of the bytes and inodes of a disk."""
 
-    def __init__(self, read_totals: ReadTotals) -> None:
-        self._read_totals = read_totals
+    def __init__(self, read_totals: ReadTotals | None) -> None:
+        self._read_totals = read_totals or read_zeros
         self._bytes = FreeSpace(BYTES_PER_S_MAX)
         self._inodes = FreeSpace(INODES_PER_S_MAX)
         self._had_room_s = 0.0

@@ -106,7 +106,7 @@ def adds_to(shortage: Shortage, known: Shortage | None) -> bool:
 class ShortageRecorder:
     """The keeper's readings of a launcher's disk. Both of its threads take them."""
 
-    def __init__(self, directory: str, read_totals: ReadTotals) -> None:
+    def __init__(self, directory: str, read_totals: ReadTotals | None) -> None:
         self._file = ShortageFile(directory)
         self._sampler = DiskSampler(read_totals)
         self._unwritten: Shortage | None = None

@@ -159,10 +159,10 @@ def _facts(diagnosis: Diagnosis, now_ms: int) -> Iterator[tuple[str, str]]:
             agents = pluralize(unprotected, "shared agent")
             yield "Disk quotas", f"none on {agents}; mount the work directory with usrquota"
         if unwatched := summary.agents.without_burst_detection:
-            agents = pluralize(unwatched, "shared agent")
+            agents = pluralize(unwatched, "agent")
             yield (
                 "Failed writes",
-                f"{agents} can miss a briefly full disk; use XFS for that disk",
+                f"{agents} can miss a briefly full disk; use XFS for the work directory",
             )
         yield "Jobs", outdated + _format_jobs(summary.jobs)
         yield "Last backup", _format_backup(summary.backup, now_ms)

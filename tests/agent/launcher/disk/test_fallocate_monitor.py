@@ -34,7 +34,7 @@ def rig(tmp_path: Path) -> Iterator[Rig]:
         loop_disk(tmp_path / "disk", 16_384) as disk,
         closing(Rig(disk.path, idle_s=1, module=module, through=AS_IN_A_CONTAINER)) as running,
     ):
-        assert running.connect(free_bytes_min=MIB)["sees_bursts"]
+        running.connect(free_bytes_min=MIB)
         yield running
 
 

@@ -12,7 +12,6 @@ from hypothesis import strategies as st
 
 from tests.harness.faults.small_disks import needs_small_disks, small_disk
 from trimast.agent.launcher.disk import sampler, shortage_file
-from trimast.agent.launcher.disk.block_counters import read_zeros
 from trimast.agent.launcher.disk.monitor import DiskMonitor
 from trimast.agent.launcher.disk.sampler import BYTES_PER_S_MAX, Floors, FreeSpace
 from trimast.agent.launcher.disk.shortage_file import ShortageFile, ShortageRecorder
@@ -69,7 +68,7 @@ OpenMonitor = Callable[[Journal, Callable[[ShortageReport], None]], DiskMonitor]
 def open_monitor() -> Iterator[OpenMonitor]:
     with ExitStack() as stack:
         yield lambda journal, send: stack.enter_context(
-            closing(DiskMonitor(journal, send, read_zeros))
+            closing(DiskMonitor(journal, send, read_totals=None))
         )
 
 
@@ -201,5 +200,5 @@ def test_the_keeper_extends_no_trend_across_an_unwatched_period(
     with small_disk(tmp_path, 8), open(file.fileno(), "rb"):
         file.write_floors(Floors(1, 0))
         with pytest.raises(StopIteration):
-            ShortageRecorder(str(tmp_path), read_zeros).keep_watching()
+            ShortageRecorder(str(tmp_path), read_totals=None).keep_watching()
         assert file.read_observations().shortage is None
