@@ -65,7 +65,8 @@ def main(arguments: Sequence[str]) -> int:
         return 0
     if not KERNEL.exists():
         _download_kernel()
-    pytest = shlex.join([sys.executable, "-m", "pytest", "-q", "--color=no", *(arguments or TESTS)])
+    options = ["-q", "--color=no", "--timeout=600"]  # The usual limit assumes a real processor.
+    pytest = shlex.join([sys.executable, "-m", "pytest", *options, *(arguments or TESTS)])
     # With a shell in between, the first process reaps orphans.
     script = (
         f"export PATH={shlex.quote(os.environ['PATH'])}; cd {shlex.quote(str(ROOT))}; "
