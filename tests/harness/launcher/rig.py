@@ -101,14 +101,14 @@ class Rig:
     def process(self) -> "subprocess.Popen[bytes]":
         return self.processes[-1]
 
-    def run(self) -> int:
+    def run(self, *options: str) -> int:
         """Start a launcher. Return the number of bytes that it wrote, or 0 if it has exited."""
         with (self.directory.parent / "log").open("ab") as log:
             process = subprocess.Popen(
                 [
                     *self.through,
                     *isolated_module_command(self.module),
-                    *(str(self.directory), str(self.idle_s), self.root),
+                    *(str(self.directory), str(self.idle_s), self.root, *options),
                 ],
                 env={},
                 stdin=subprocess.DEVNULL,

@@ -16,6 +16,7 @@ from trimast.agent.launcher.disk import shortage_file
 from trimast.agent.launcher.disk.fallocate_monitor import PREALLOCATION_TICKS, RecentRequests
 from trimast.agent.launcher.disk.shortage_file import ShortageFile
 from trimast.agent.launcher.proc_stat import read_clock_ticks
+from trimast.agent.launcher.wire import IGNORE_DISK
 from trimast.model.units import MIB
 
 PREALLOCATE_UNTIL_STOPPED = """
@@ -101,6 +102,23 @@ def test_preallocations_continue_after_a_crash(rig: Rig, victim: str) -> None:
     (rig.boxes / "stop").touch()
     await_that(lambda: data.stat().st_size == 2)
     assert is_marked(rig, "job-later", "fallocate -l 10G large")
+
+
+@needs_file_system("ext4")
+def test_the_log_names_the_source_of_a_warning(rig: Rig) -> None:
+    assert is_marked(rig, "job", "echo $$ > pid; exec fallocate -l 10G data")
+    lines = (rig.directory.parent / "log").read_text().splitlines()
+    [line] = [line for line in lines if "large_preallocation" in line]
+    assert (rig.boxes / "pid").read_text().strip() in line
+
+
+@needs_file_system("ext4")
+def test_no_call_is_observed_if_the_agent_ignores_its_disk(rig: Rig) -> None:
+    rig.kill_launcher()
+    rig.run(IGNORE_DISK)
+    rig.connect()
+    assert not is_marked(rig, "job", "fallocate -l 10G data")
+    assert "large_preallocation" not in (rig.directory.parent / "log").read_text()
 
 
 def test_a_risk_ends_with_a_reboot(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
