@@ -1,7 +1,7 @@
 """Builds an environment with uv, as the Unix user of a task and within limits.
 
-Installing a package runs its code, so a build has no right that the task lacks. It runs none of our
-Python, since users may be unable to read the agent's installation.
+Installing a package runs its code, so a build has no right that the task lacks. It imports none of
+our modules, since users may be unable to read the agent's installation.
 """
 
 import asyncio
@@ -24,6 +24,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from trimast.agent.config import AgentConfig
+from trimast.agent.environments import output_hook
 from trimast.agent.environments.caches import (
     CACHE_VARIABLE,
     UserCache,
@@ -164,6 +165,8 @@ class Builder:
         self._fetcher = fetcher
         self._uv_lock = threading.Lock()
         self._has_copied_uv = False
+        # It is read now, since an upgrade can replace the files of a running agent.
+        self._output_hook = Path(output_hook.__file__).read_bytes()
 
     async def has_shared_python(self, request: BuildRequest) -> bool:
         """Return whether the task can use the submitter's interpreter, and so needs no build.
@@ -230,6 +233,8 @@ class Builder:
             )
             raise BuildFailed(reason, output)
 
+        await self._install_output_hook(workspace, venv, variables)
+
         install = (uv, "pip", "install", f"--python={venv}", "--no-deps", *wheels)
         await self._install_packages(workspace, install, variables)
 
@@ -237,6 +242,16 @@ class Builder:
         # files with syntax errors, which many packages have as templates or test data.
         compile_rest = (f"{venv}/bin/python", "-IS", "-m", "compileall", "-qq", str(directory))
         await self._run_step(workspace, compile_rest, variables)
+
+    async def _install_output_hook(
+        self, workspace: _Workspace, venv: str, variables: dict[str, str]
+    ) -> None:
+        script = workspace.path / "output_hook.py"
+        await asyncio.to_thread(workspace.write, script, self._output_hook)
+        command = (f"{venv}/bin/python", "-I", str(script))
+        output = await self._run_step(workspace, command, variables)
+        if output is not None:
+            raise BuildFailed(f"its Python cannot be prepared ({summarize(output)})", output)
 
     async def _install_packages(
         self, workspace: _Workspace, install: Sequence[str], variables: dict[str, str]

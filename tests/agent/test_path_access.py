@@ -25,7 +25,7 @@ REVIEWED: Final = {
         launcher/meter launcher/namespaces:__init__ launcher/oom_kills launcher/orphans
         launcher/proc_stat launcher/processes launcher/restrictions launcher/server
         launcher/shared_memory launcher/task_cgroups launcher/terminal launcher/vfork:__init__
-        launcher/disk/shortage_file results/syncfs runtime/task_ports
+        launcher/disk/shortage_file results/syncfs runtime/task_ports environments/builds:__init__
         runtime/bridge runtime/gpu_monitor runtime/isolation runtime/launcher_link
         runtime/podman/containers:_read_text runtime/podman/containers:_has_argument
         runtime/podman/images runtime/podman/mounts runtime/podman/records runtime/secrets
@@ -58,7 +58,7 @@ REVIEWED: Final = {
     "It works relative to a descriptor, and follows no link.": """
         sandbox/fetcher/sandbox_tree:file sandbox/fetcher/sandbox_tree:symlink
     """,
-    "It runs as the user of the task.": "launcher/relay",
+    "It runs as the user of the task.": "launcher/relay environments/output_hook",
     "It opens a stream, not a path.": """
         mesos/executor_api:_stream results/inputs:open server/effects:perform
         checkpoints/downloads:_read_holder

@@ -359,6 +359,16 @@ def fill_disk(scene: Scene) -> Iterator[None]:
     (scene.markers / "free").touch()
 
 
+def join_agent_on_same_disk(scene: Scene) -> None:
+    work_dir = scene.directory / "machine-2/agent/data/neighbor"
+    work_dir.mkdir()
+    link = scene.directory / "machine-3/agent/data"
+    link.parent.mkdir(parents=True)
+    link.symlink_to(work_dir)
+    scene.cluster.agent_settings["attributes"] = "kind:neighbor"
+    scene.cluster.set_up("join", scene.cluster.token("agent"))
+
+
 def wait_for_marker(path: Path) -> str:
     return f"until [ -e {path} ]; do sleep 0.02; done"
 
@@ -477,6 +487,35 @@ def test_an_unprivileged_agent_gives_no_short_result_without_a_warning(
     scene.wait(MODEST, name)
     is_whole = scene.cluster.run("logs", name, user=MODEST).strip() == "whole"
     assert is_whole or scene.show(MODEST, name)["job"]["done_on_full_disk"] == 1
+
+
+@needs_file_system("ext4")
+@pytest.mark.parametrize("scene", ["ext4"], indirect=True)
+@pytest.mark.parametrize("privileges", [AS_IN_A_CONTAINER], ids=["container"])
+def test_a_burst_on_another_agent_of_the_same_disk_gives_no_short_result(scene: Scene) -> None:
+    cluster = scene.cluster
+    markers = scene.markers
+    project = cluster.make_project_directory()
+    (project / "pyproject.toml").write_text('[project]\nname = "report"\nversion = "1"\n')
+    wait = f"echo first; touch {markers}/waits; {wait_for_marker(markers / 'full')}"
+    write = """python -c 'print("line " * 5000, end="")'; code=$?"""
+    finish = f"touch {markers}/written; {wait_for_marker(markers / 'free')}; exit $code"
+    options = ("--project", str(project), "--retries", "1")
+    name = scene.submit(MODEST, f"{wait}; {write}; {finish}", *options)
+    assert eventually((markers / "waits").exists)
+    keeper = find_launcher(scene).ppid()
+    join_agent_on_same_disk(scene)
+
+    with pause_agent_and_launcher(scene), pause_process(keeper):
+        fill = f"fallocate -l 1T data; touch {markers}/full"
+        release = f"trap 'rm data; touch {markers}/free' EXIT; trap '' TERM"
+        burst = f"{release}; {fill}; {wait_for_marker(markers / 'written')}"
+        scene.submit(GREEDY, burst, "--constraint", "kind=neighbor")
+        assert eventually((markers / "free").exists)
+
+    scene.wait(MODEST, name)
+    assert len(cluster.run("logs", name, user=MODEST).split()) == 5001
+    assert eventually(lambda: "2 agents can miss" in cluster.run("status", user=MODEST))
 
 
 @needs_file_system("xfs")

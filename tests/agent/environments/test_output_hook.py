@@ -1,0 +1,65 @@
+"""With the hook, an unbuffered Python succeeds only if its output is complete."""
+
+import os
+import subprocess
+import venv
+from pathlib import Path
+from random import Random
+
+import pytest
+
+from trimast.agent.environments import output_hook
+
+PIPE_OVERFLOW_BYTES = 4_000_000
+WRITES = [
+    "sys.stdout.write('x' * size)",
+    "print('x' * size, end='')",
+    "sys.stdout.buffer.write(array.array('H', b'x' * size))",
+    "sys.stdout.buffer.writelines([b'', b'x' * size])",
+    "os.dup2(1, 2); sys.stderr.write('x' * size)",
+]
+
+
+@pytest.fixture(scope="module")
+def python(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    directory = tmp_path_factory.mktemp("venv")
+    venv.create(directory, symlinks=True)
+    subprocess.run([directory / "bin/python", "-I", output_hook.__file__], check=True)
+    return directory / "bin/python"
+
+
+def make_command(python: Path, size: int, *statements: str) -> list[str]:
+    imports = "import array, os, resource, signal, sys"
+    return [str(python), "-u", "-c", "; ".join([imports, f"size = {size}", *statements])]
+
+
+@pytest.mark.parametrize("write", WRITES)
+def test_output_that_does_not_fit_is_an_error(python: Path, write: str, tmp_path: Path) -> None:
+    size = 2 * Random(write).randrange(1, 50_000)
+    for room in (1, size - 1, size):
+        limit = f"resource.setrlimit(resource.RLIMIT_FSIZE, ({room}, {room}))"
+        with (tmp_path / "stdout").open("wb") as file:
+            code = subprocess.call(make_command(python, size, limit, write), stdout=file)
+        assert (code == 0) == (room == size)
+        assert (tmp_path / "stdout").read_bytes() == b"x" * room
+
+
+@pytest.mark.parametrize("write", WRITES)
+def test_signals_do_not_shorten_the_output(python: Path, write: str) -> None:
+    handle = "signal.signal(signal.SIGALRM, lambda *_: None)"
+    start = "signal.setitimer(signal.ITIMER_REAL, 0.0005, 0.0005)"
+    command = make_command(python, PIPE_OVERFLOW_BYTES, handle, start, write, "os._exit(0)")
+    assert subprocess.check_output(command).count(b"x") == PIPE_OVERFLOW_BYTES
+
+
+def test_a_full_nonblocking_pipe_is_an_error(python: Path) -> None:
+    reader, writer = os.pipe2(os.O_NONBLOCK)
+    command = make_command(python, PIPE_OVERFLOW_BYTES, WRITES[0])
+    with open(reader, "rb"), open(writer, "wb") as pipe:
+        result = subprocess.run(command, stdout=pipe, stderr=subprocess.PIPE, check=False)
+    assert b"BlockingIOError" in result.stderr
+
+
+def test_a_destructor_can_print_while_python_exits(python: Path) -> None:
+    keep = "os.kept = type('Kept', (), {'__del__': lambda _, out=sys.stdout: out.write('end')})()"
+    assert subprocess.check_output(make_command(python, 0, keep)) == b"end"
