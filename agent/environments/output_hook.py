@@ -1,4 +1,4 @@
-"""Makes an unbuffered Python write all of its output, or raise an error, as a buffered one does.
+"""Makes an unbuffered Python write all of its output, or raise an error.
 
 Jobs get PYTHONUNBUFFERED. Python then writes each string with one system call, and silently drops
 the rest if a full disk or a signal ends that call early.
@@ -11,8 +11,12 @@ import errno
 import io
 import os
 import sys
+import time
 
 MODULE_NAME = "_trimast_output_hook"
+RETRY_S = 0.005
+RETRIES_MAX = 200
+"""A write outlasts a shortage that is too brief for the agent to see. `logging` ignores errors."""
 
 
 def install() -> None:
@@ -33,25 +37,40 @@ def activate() -> None:
     for stream in (sys.stdout, sys.stderr):
         file = getattr(stream, "buffer", None)
         if isinstance(file, io.FileIO):
-            _complete_writes(file)
+            # The stream keeps its identity and its type, on which libraries rely.
+            vars(file)["write"] = _Writer(file).write
 
 
-def _complete_writes(file: io.FileIO) -> None:
-    write_once = io.FileIO.write
+class _Writer:
+    def __init__(self, file: io.FileIO) -> None:
+        self._write_once = io.FileIO.write.__get__(file)
+        self._failure_count = 0
+        """The failures since the last success, so that a lasting shortage delays only one write."""
 
-    def write(data: bytes) -> int:
+    def write(self, data: bytes) -> int:
         size = memoryview(data).nbytes
-        total = 0
-        written: int | None = write_once(file, data)
-        while written is not None:
-            total += written
-            if total == size:
-                return size
-            written = write_once(file, memoryview(bytes(data))[total:])
-        raise BlockingIOError(errno.EAGAIN, "write could not complete without blocking", total)
+        total = self._write_part(data)
+        if total < size:
+            view = memoryview(bytes(data))
+            while total < size:
+                total += self._write_part(view[total:])
+        return size
 
-    # The stream keeps its identity and its type, on which libraries rely.
-    vars(file)["write"] = write
+    def _write_part(self, data: "bytes | memoryview") -> int:
+        """Return the number of bytes written, or 0 after a pause if there is no room yet."""
+        written: int | None = None
+        try:
+            written = self._write_once(data)
+        except OSError as error:
+            self._failure_count += 1
+            if error.errno != errno.ENOSPC or self._failure_count > RETRIES_MAX:
+                raise
+        if written is None:  # A full nonblocking pipe also has this result.
+            time.sleep(RETRY_S)
+            return 0
+        if written:
+            self._failure_count = 0
+        return written
 
 
 if __name__ == "__main__":

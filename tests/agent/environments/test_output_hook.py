@@ -1,6 +1,5 @@
 """With the hook, an unbuffered Python succeeds only if its output is complete."""
 
-import os
 import subprocess
 import venv
 from pathlib import Path
@@ -29,8 +28,14 @@ def python(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 def make_command(python: Path, size: int, *statements: str) -> list[str]:
-    imports = "import array, os, resource, signal, sys"
+    imports = "import array, logging, os, resource, signal, sys, time"
     return [str(python), "-u", "-c", "; ".join([imports, f"size = {size}", *statements])]
+
+
+def run_on_full_device(command: list[str]) -> bytes:
+    """Return the stderr of a command whose stdout has no room."""
+    with open("/dev/full", "wb") as device:
+        return subprocess.run(command, stdout=device, stderr=subprocess.PIPE, check=True).stderr
 
 
 @pytest.mark.parametrize("write", WRITES)
@@ -52,12 +57,28 @@ def test_signals_do_not_shorten_the_output(python: Path, write: str) -> None:
     assert subprocess.check_output(command).count(b"x") == PIPE_OVERFLOW_BYTES
 
 
-def test_a_full_nonblocking_pipe_is_an_error(python: Path) -> None:
-    reader, writer = os.pipe2(os.O_NONBLOCK)
-    command = make_command(python, PIPE_OVERFLOW_BYTES, WRITES[0])
-    with open(reader, "rb"), open(writer, "wb") as pipe:
-        result = subprocess.run(command, stdout=pipe, stderr=subprocess.PIPE, check=False)
-    assert b"BlockingIOError" in result.stderr
+def test_a_nonblocking_pipe_gets_all_output(python: Path) -> None:
+    command = make_command(python, PIPE_OVERFLOW_BYTES, "os.set_blocking(1, False)", WRITES[0])
+    assert len(subprocess.check_output(command)) == PIPE_OVERFLOW_BYTES
+
+
+def test_logging_outlasts_a_brief_shortage(python: Path) -> None:
+    recover = "time.sleep = lambda _seconds: os.dup2(2, 1)"
+    log = "logging.basicConfig(stream=sys.stdout, format='%(message)s'); logging.error('whole')"
+    assert run_on_full_device(make_command(python, 0, recover, log)) == b"whole\n"
+
+
+def test_a_lasting_shortage_is_an_error_and_delays_only_one_write(python: Path) -> None:
+    count = "time.sleep = lambda _seconds: os.write(2, b'\\0')"
+    log = "logging.basicConfig(stream=sys.stdout); logging.error('one'); logging.error('two')"
+    errors = run_on_full_device(make_command(python, 0, count, log))
+    assert errors.count(b"No space left") == 2
+    assert errors.count(b"\0") == output_hook.RETRIES_MAX
+
+
+def test_a_class_can_adopt_the_method(python: Path) -> None:
+    adopt = "type('Proxy', (), {'write': sys.stdout.buffer.write})().write(b'x')"
+    assert subprocess.check_output(make_command(python, 0, adopt)) == b"x"
 
 
 def test_a_destructor_can_print_while_python_exits(python: Path) -> None:
