@@ -273,7 +273,7 @@ class RunningAgent:
             shrink_cache=self._fetcher.shrink_cache,
             reclaim_user_caches=self._cache_collector.reclaim,
             review_shares=lambda: self._disk.review_if_changed(),
-            list_unfinished=lambda: self._disk.list_unfinished(),
+            list_unfinished=lambda used: self._disk.list_unfinished(used),
             disk=lambda path: self._disk.read_disk(path),
         )
         self._checksums: Checksums = Checksums(

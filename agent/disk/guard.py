@@ -246,10 +246,19 @@ class DiskGuard:
             await self.review()
         return self._accounts.is_complete
 
-    def list_unfinished(self) -> dict[str, Size]:
-        """Return all that each user holds besides the sandboxes of terminated tasks."""
-        accounts, _free = self._summarize()
-        return {user: account.pinned.plus(account.cached) for user, account in accounts.items()}
+    def list_unfinished(self, disk_used: Size) -> dict[str, Size]:
+        """Return all that each user holds besides the sandboxes of terminated tasks.
+
+        Unexplained growth counts even beside a lone user, since it may be from a user of another
+        agent on the same disk.
+
+        Args:
+            disk_used: The caller's reading. A new one could miss a burst that the caller has seen.
+        """
+        return {
+            user: account.pinned.plus(account.cached).plus(account.deferred)
+            for user, account in self._accounts.summarize(disk_used).items()
+        }
 
     async def review(self) -> None:
         """Measure the accounts, and act on them."""

@@ -505,17 +505,33 @@ def test_a_burst_on_another_agent_of_the_same_disk_gives_no_short_result(scene: 
     assert eventually((markers / "waits").exists)
     keeper = find_launcher(scene).ppid()
     join_agent_on_same_disk(scene)
+    wait = f"touch {markers}/ready; {wait_for_marker(markers / 'go')}"
+    fill = f"fallocate -l 1T data; touch {markers}/full; {wait_for_marker(markers / 'written')}"
+    burst = f"{wait}; {fill}; rm data; touch {markers}/free"
+    scene.submit(GREEDY, burst, "--constraint", "kind=neighbor")
+    assert eventually((markers / "ready").exists)
+    neighbor = cluster.pid(cluster.machines[2], "agent")
 
-    with pause_agent_and_launcher(scene), pause_process(keeper):
-        fill = f"fallocate -l 1T data; touch {markers}/full"
-        release = f"trap 'rm data; touch {markers}/free' EXIT; trap '' TERM"
-        burst = f"{release}; {fill}; {wait_for_marker(markers / 'written')}"
-        scene.submit(GREEDY, burst, "--constraint", "kind=neighbor")
+    # The pauses put the whole burst between two readings.
+    with pause_agent_and_launcher(scene), pause_process(keeper), pause_process(neighbor):
+        (markers / "go").touch()
         assert eventually((markers / "free").exists)
 
     scene.wait(MODEST, name)
     assert len(cluster.run("logs", name, user=MODEST).split()) == 5001
     assert eventually(lambda: "2 agents can miss" in cluster.run("status", user=MODEST))
+
+
+def test_the_only_user_keeps_results_while_a_neighbor_fills_the_disk(scene: Scene) -> None:
+    def is_full_with_all_results() -> bool:
+        scene.check_results()
+        return "short_of_space" in scene.cluster.run("agents", "--json")
+
+    scene.add_result(16 * MIB)
+    with fill_disk(scene):
+        assert eventually(is_full_with_all_results)
+    scene.add_result(1)
+    scene.check_results()
 
 
 @needs_file_system("xfs")

@@ -93,7 +93,7 @@ class Collector:
         shrink_cache: Callable[[int], bool] = lambda _bytes: False,
         reclaim_user_caches: Reclaim | None = None,
         review_shares: Callable[[], Awaitable[bool]] | None = None,
-        list_unfinished: Callable[[], Mapping[str, Size]] = dict,
+        list_unfinished: Callable[[Size], Mapping[str, Size]] = lambda _used: {},
         disk: Callable[[Path], tuple[Size, Size]] = read_disk,
         now_ms: Callable[[], int] = monotonic_ms,
     ) -> None:
@@ -286,10 +286,9 @@ class Collector:
     def _choose_for_disk(self) -> Victims:
         if self._unmeasurable:  # They count as over any limit, and their results cannot be listed.
             return dict.fromkeys(islice(self._unmeasurable, BATCH_MAX), Reason.DISK)
-        free, _ = self._disk()
-        return self._finished.choose_for_disk(
-            free, self._list_unfinished(), is_full=self._is_full()
-        )
+        free, total = self._disk()
+        unfinished = self._list_unfinished(total.plus(free, -1))
+        return self._finished.choose_for_disk(free, unfinished, is_full=self._is_full())
 
     async def _is_short_of_space(self) -> bool:
         """Compare the free space with the limits. If it may be low, measure all sandboxes."""
