@@ -24,7 +24,6 @@ from typing import Final
 from msgspec.structs import replace
 
 from trimast.agent.config import AgentConfig
-from trimast.agent.environments import output_hook
 from trimast.agent.environments.caches import (
     CACHE_VARIABLE,
     UserCache,
@@ -33,6 +32,7 @@ from trimast.agent.environments.caches import (
     name_environment,
 )
 from trimast.agent.environments.failures import BuildFailed, check_index, check_space, summarize
+from trimast.agent.environments.hook_directory import HOOK_SOURCE
 from trimast.agent.environments.index_settings import select_index_settings
 from trimast.agent.environments.steps import INTERRUPTED, StepRunner, new_step_id, plan_step_bounds
 from trimast.agent.launcher.messages import LaunchPhase, StartTask, TaskReport
@@ -165,8 +165,6 @@ class Builder:
         self._fetcher = fetcher
         self._uv_lock = threading.Lock()
         self._has_copied_uv = False
-        # It is read now, since an upgrade can replace the files of a running agent.
-        self._output_hook = Path(output_hook.__file__).read_bytes()
 
     async def has_shared_python(self, request: BuildRequest) -> bool:
         """Return whether the task can use the submitter's interpreter, and so needs no build.
@@ -247,7 +245,7 @@ class Builder:
         self, workspace: _Workspace, venv: str, variables: dict[str, str]
     ) -> None:
         script = workspace.path / "output_hook.py"
-        await asyncio.to_thread(workspace.write, script, self._output_hook)
+        await asyncio.to_thread(workspace.write, script, HOOK_SOURCE)
         command = (f"{venv}/bin/python", "-I", str(script))
         output = await self._run_step(workspace, command, variables)
         if output is not None:

@@ -3,8 +3,9 @@
 Jobs get PYTHONUNBUFFERED. Python then writes each string with one system call, and silently drops
 the rest if a full disk or a signal ends that call early.
 
-Run as a script, this module installs itself in that interpreter or virtual environment. It is then
-imported at each start of a user's Python, so it must be quick, and work with old versions.
+Run as a script, this module installs itself in that interpreter or virtual environment. A copy also
+works as a `sitecustomize` on PYTHONPATH. It is imported at each start of a user's Python, so it
+must be quick, and work with old versions.
 """
 
 import errno
@@ -34,7 +35,7 @@ def install() -> None:
 
 def activate() -> None:
     """Complete the short writes of stdout and stderr, if they have no buffer that does it."""
-    for stream in (sys.stdout, sys.stderr):
+    for stream in (sys.__stdout__, sys.__stderr__):
         file = getattr(stream, "buffer", None)
         if isinstance(file, io.FileIO):
             # The stream keeps its identity and its type, on which libraries rely.
@@ -73,5 +74,15 @@ class _Writer:
         return written
 
 
+def _import_hidden_sitecustomize() -> None:
+    """Run the module of the user or the distribution that this copy has hidden, if there is one."""
+    sys.path.remove(os.path.dirname(__file__))
+    sys.modules.setdefault(MODULE_NAME, sys.modules.pop(__name__))
+    __import__(__name__)  # `site` ignores the ImportError for this name.
+
+
 if __name__ == "__main__":
     install()
+elif __name__ == "sitecustomize":
+    activate()
+    _import_hidden_sitecustomize()

@@ -148,6 +148,7 @@ class LauncherContainerizer:
             volumes=volumes,
             can_close_devices=lambda: self.link.can_close_devices,
             can_mount=lambda: self.link.can_mount,
+            sees_bursts=lambda: self.link.sees_bursts,
             admit=admit,
             caches=None if environments is None else environments.caches,
         )

@@ -16,6 +16,7 @@ from trimast.agent.core.effects import StartProcess
 from trimast.agent.core.limits import bounds_of
 from trimast.agent.core.users import CLIENT
 from trimast.agent.environments.caches import CACHE_VARIABLE, UserCaches
+from trimast.agent.environments.hook_directory import HookDirectory
 from trimast.agent.launcher.bridge import Bridge
 from trimast.agent.launcher.cgroups.interface import Bounds
 from trimast.agent.launcher.messages import Restrictions, StartTask, Streams, WatchTask
@@ -98,6 +99,7 @@ class LaunchPreparer:
         terminals: Provides the socket paths of the tasks' terminals.
         can_close_devices: Returns whether the launcher can deny a task access to devices.
         can_mount: Returns whether the launcher can give a task a private /dev/shm.
+        sees_bursts: Returns whether the launcher notices every briefly full disk.
         caches: If None, tasks get no cache, and those with an environment fail.
     """
 
@@ -115,7 +117,10 @@ class LaunchPreparer:
         caches: UserCaches | None = None,
         admit: Admit = lambda _order: None,
         can_mount: Callable[[], bool] = lambda: False,
+        sees_bursts: Callable[[], bool] = lambda: True,
     ) -> None:
+        self._sees_bursts = sees_bursts
+        self._hook_directory = HookDirectory(sandboxes.root.with_name("python"))
         self._can_mount = can_mount
         self._admit = admit
         self._caches = caches
@@ -204,6 +209,9 @@ class LaunchPreparer:
             cwd = dict(order.task.command.environment).get(CWD_VARIABLE, "")
             record_outputs(sandbox, order.results.outputs, cwd)
         variables = environment(order, sandbox, user)
+        if self._needs_output_hook(order, user):
+            python_path = variables.get("PYTHONPATH", "")
+            variables["PYTHONPATH"] = self._hook_directory.prepend_to(python_path)
         cache = self._acquire_cache(order, sandbox, user)
         if cache is not None and has_image(order.task):
             podman_options = [*podman_options, mount_option(str(cache), USER_CACHE)]
@@ -260,6 +268,11 @@ class LaunchPreparer:
                 start = replace(start, bridge=self._for_bridge(launch, container.port_mappings))
             return self._with_gpus(order, start), None
         return self._for_container(order, start, shared, bounds, podman_options)
+
+    def _needs_output_hook(self, order: StartProcess, user: User | None) -> bool:
+        """Return whether another user could cut the output of the machine's Python unnoticed."""
+        is_isolated_job = order.key.framework_id == JOBS and user is not None
+        return is_isolated_job and not has_image(order.task) and not self._sees_bursts()
 
     def _check_sandbox_visible(self, start: StartTask) -> None:
         """Raise CannotStart if the task's private /dev/shm would hide its sandbox."""

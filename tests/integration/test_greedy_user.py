@@ -492,13 +492,16 @@ def test_an_unprivileged_agent_gives_no_short_result_without_a_warning(
 @needs_file_system("ext4")
 @pytest.mark.parametrize("scene", ["ext4"], indirect=True)
 @pytest.mark.parametrize("privileges", [AS_IN_A_CONTAINER], ids=["container"])
-def test_a_burst_on_another_agent_of_the_same_disk_gives_no_short_result(scene: Scene) -> None:
+@pytest.mark.parametrize("python", ["python", "/usr/bin/python3"], ids=["built", "system"])
+def test_a_burst_on_another_agent_of_the_same_disk_gives_no_short_result(
+    scene: Scene, python: str
+) -> None:
     cluster = scene.cluster
     markers = scene.markers
     project = cluster.make_project_directory()
     (project / "pyproject.toml").write_text('[project]\nname = "report"\nversion = "1"\n')
     wait = f"echo first; touch {markers}/waits; {wait_for_marker(markers / 'full')}"
-    write = """python -c 'print("line " * 5000, end="")'; code=$?"""
+    write = f"""{python} -c 'print("line " * 5000, end="")'; code=$?"""
     finish = f"touch {markers}/written; {wait_for_marker(markers / 'free')}; exit $code"
     options = ("--project", str(project), "--retries", "1")
     name = scene.submit(MODEST, f"{wait}; {write}; {finish}", *options)

@@ -1,6 +1,7 @@
 """With the hook, an unbuffered Python succeeds only if its output is complete."""
 
 import subprocess
+import sys
 import venv
 from pathlib import Path
 from random import Random
@@ -8,6 +9,7 @@ from random import Random
 import pytest
 
 from trimast.agent.environments import output_hook
+from trimast.agent.environments.hook_directory import HookDirectory
 
 PIPE_OVERFLOW_BYTES = 4_000_000
 WRITES = [
@@ -74,6 +76,23 @@ def test_a_lasting_shortage_is_an_error_and_delays_only_one_write(python: Path) 
     errors = run_on_full_device(make_command(python, 0, count, log))
     assert errors.count(b"No space left") == 2
     assert errors.count(b"\0") == output_hook.RETRIES_MAX
+
+
+@pytest.mark.parametrize("customization", ["", "print('customized')"])
+def test_the_directory_adds_only_the_hook(tmp_path: Path, customization: str) -> None:
+    if customization:
+        (tmp_path / "sitecustomize.py").write_text(customization)
+    script = """import sys
+print(sys.path, sys.modules.get("sitecustomize"))
+print("write" in vars(sys.stdout.buffer))"""
+    extended = HookDirectory(tmp_path / "hook").prepend_to(str(tmp_path))
+    plain, hooked = (
+        subprocess.check_output(
+            [sys.executable, "-uc", script], env={"PYTHONPATH": path}, stderr=subprocess.STDOUT
+        ).splitlines()
+        for path in (str(tmp_path), extended)
+    )
+    assert hooked == [*plain[:-1], b"True"]
 
 
 def test_a_class_can_adopt_the_method(python: Path) -> None:
