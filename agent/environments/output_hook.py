@@ -77,7 +77,7 @@ class _Writer:
 def _import_hidden_sitecustomize() -> None:
     """Run the module of the user or the distribution that this copy has hidden, if there is one."""
     sys.path.remove(os.path.dirname(__file__))
-    sys.modules.setdefault(MODULE_NAME, sys.modules.pop(__name__))
+    del sys.modules[__name__]
     __import__(__name__)  # `site` ignores the ImportError for this name.
 
 
