@@ -20,9 +20,9 @@ from typing import Final
 
 from trimast.agent.launcher.launch import ExplainedError
 from trimast.agent.launcher.messages import Streams
+from trimast.agent.launcher.output_file import OutputFile, check_outputs
 from trimast.agent.launcher.terminal import exit_like, wait_for_exit
 from trimast.model.jobs.start_error import StartError
-from trimast.process.durable_files import write_all
 from trimast.process.system_calls import pidfd_open
 
 INPUT_HEADER: Final = struct.Struct("!QI?")
@@ -63,10 +63,8 @@ def run_behind_relay(streams: Streams, listener: socket.socket | None, errors: i
     for file in {errors, *ends.values()}:
         os.close(file)
     _serve(pidfd_open(task), feed, copies)
-    code = wait_for_exit(task)
-    if code == 0 and any(copy.has_failed for copy in copies):
-        code = 1  # A task whose output file is incomplete has not succeeded.
-    exit_like(code)
+    outputs = [output for copy in copies for output in copy.outputs]
+    exit_like(check_outputs(wait_for_exit(task), outputs))
 
 
 def _serve(task: int, feed: "InputFeed | None", copies: "list[OutputCopy]") -> None:
@@ -97,18 +95,17 @@ class OutputCopy:
     def __init__(self, source: int, stream: int, path: str) -> None:
         self.source = source
         self.is_open = True
-        self.has_failed = False
-        self._stream = stream
-        self._path = path
+        self.outputs = [OutputFile(stream, "stdout" if stream == 1 else "stderr")]
         os.set_blocking(source, False)
         try:
             os.makedirs(os.path.dirname(path) or ".", exist_ok=True)
-            self._file = os.open(path, _OUTPUT, 0o666)
+            file = os.open(path, _OUTPUT, 0o666)
         except OSError as error:
             message = f"cannot write the output file {path}: {error.strerror}"
             raise ExplainedError(message, StartError.OUTPUT_FILE) from None
-        if any(os.path.sameopenfile(self._file, standard_stream) for standard_stream in (1, 2)):
-            self._file = os.open(os.devnull, os.O_WRONLY)  # Otherwise it would get all data twice.
+        # A stream of the sandbox would otherwise get all data twice.
+        if not any(os.path.sameopenfile(file, standard_stream) for standard_stream in (1, 2)):
+            self.outputs.append(OutputFile(file, path))
 
     def advance(self) -> None:
         """Copy all that is in the pipe now."""
@@ -117,17 +114,8 @@ class OutputCopy:
         except BlockingIOError:
             return
         self.is_open = bool(data)
-        with suppress(OSError):  # The task runs on if the disk of its sandbox is full.
-            write_all(self._stream, data)
-        if self.has_failed:
-            return
-        try:
-            write_all(self._file, data)
-        except OSError as error:
-            self.has_failed = True
-            message = f"trimast: the output file {self._path} is incomplete: {error.strerror}\n"
-            with suppress(OSError):
-                os.write(2, os.fsencode(message))
+        for output in self.outputs:
+            output.write(data)
 
 
 class InputFeed:

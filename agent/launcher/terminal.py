@@ -25,6 +25,7 @@ from trimast.agent.launcher.messages import (
     TerminalMessage,
     TerminalResize,
 )
+from trimast.agent.launcher.output_file import OutputFile, check_outputs
 from trimast.agent.launcher.wire import TERMINAL_MESSAGES, FrameReader, to_frame
 from trimast.process.system_calls import pidfd_open
 
@@ -91,8 +92,9 @@ def run_in_terminal(size: tuple[int, int], listener: socket.socket, errors: int)
         return
     os.close(errors)
     os.set_blocking(terminal, False)
-    TerminalServer(terminal, listener, pidfd_open(task)).serve()
-    exit_like(wait_for_exit(task))
+    output = OutputFile(1, "stdout")
+    TerminalServer(terminal, listener, pidfd_open(task), output).serve()
+    exit_like(check_outputs(wait_for_exit(task), [output]))
 
 
 def set_size(terminal: int, rows: int, columns: int) -> None:
@@ -117,7 +119,10 @@ class TerminalServer:
         task: A pidfd of the task.
     """
 
-    def __init__(self, terminal: int, listener: socket.socket, task: int) -> None:
+    def __init__(
+        self, terminal: int, listener: socket.socket, task: int, output: OutputFile
+    ) -> None:
+        self._output = output
         self._terminal = terminal
         self._listener = listener
         self._task = task
@@ -202,8 +207,7 @@ class TerminalServer:
             except OSError:
                 return  # There is nothing to read.
             copied += len(data)
-            with suppress(OSError):  # The task runs on if its disk is full.
-                os.write(1, data)
+            self._output.write(data)
             self._scrollback += data
             del self._scrollback[:-SCROLLBACK_BYTES_MAX]
             for attached in self._attached.values():
