@@ -10,6 +10,7 @@ import shutil
 import time
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
@@ -51,6 +52,7 @@ class FetchCache:
     _shares: dict[str, _Share] = field(default_factory=dict)
     _downloads: SharedCalls[Path] = field(default_factory=SharedCalls)
     _download_count: int = 0
+    _users_by_partial: dict[Path, str] = field(default_factory=dict)
 
     def open(self) -> None:
         """Create an empty cache directory. Raises OSError."""
@@ -71,7 +73,7 @@ class FetchCache:
             self.metrics.cache_hits.inc()
         else:
             self.metrics.cache_misses.inc()
-        download = self._downloads.start(name, lambda: self._download(name, fill))
+        download = self._downloads.start(name, lambda: self._download(user, name, fill))
         try:
             partial = await self._downloads.wait(name)
             # Only the last reader moves the file, so it still exists.
@@ -80,15 +82,18 @@ class FetchCache:
             if name not in self._downloads:
                 await self._finish(user, name, download)
 
-    async def _download(self, name: str, fill: Fill) -> Path:
+    async def _download(self, user: str, name: str, fill: Fill) -> Path:
         """Fill a temporary file, and return its path."""
         self._download_count += 1
         partial = self.directory / f"{name}.{self._download_count}"
+        self._users_by_partial[partial] = user
         try:
             await _fill(partial, fill)
         except BaseException:
             partial.unlink(missing_ok=True)
             raise
+        finally:
+            del self._users_by_partial[partial]
         return partial
 
     async def _finish(self, user: str, name: str, download: asyncio.Task[Path]) -> None:
@@ -159,8 +164,12 @@ class FetchCache:
             self.metrics.cache_bytes.set(self._total_bytes())
 
     def list_sizes(self) -> dict[str, Size]:
-        """Return the size of each user's files."""
-        return {user: Size(self._bytes_of(user), self._files_of(user)) for user in self._shares}
+        """Return the size of each user's files, including the downloads in progress."""
+        sizes = {user: Size(self._bytes_of(user), self._files_of(user)) for user in self._shares}
+        for partial, user in self._users_by_partial.items():
+            with suppress(OSError):
+                sizes[user] = sizes.get(user, Size()).plus(Size(partial.stat().st_size, 1))
+        return sizes
 
     def _files_of(self, user: str) -> int:
         return len(self._shares[user].bytes_by_name)

@@ -171,3 +171,14 @@ def test_two_years_leave_only_the_files_that_were_used_in_the_last_month(tmp_pat
     asyncio.run(run())
     assert len(downloads) == 1 + 72
     assert len(list((tmp_path / "cache").iterdir())) == 1 + 3
+
+
+def test_a_download_counts_for_its_user_before_it_is_complete(tmp_path: Path) -> None:
+    cache = Rig(tmp_path).cache
+
+    async def fill(file: int) -> None:
+        os.write(file, b"part")
+        assert cache.list_sizes() == {"ann": (4, 1)}
+
+    os.close(asyncio.run(cache.get("ann", "key", fill)))
+    assert cache.list_sizes() == {"ann": (4, 1)}
