@@ -272,8 +272,10 @@ class RunningAgent:
             is_full=self._disk_space.is_short,
             shrink_cache=self._fetcher.shrink_cache,
             reclaim_user_caches=self._cache_collector.reclaim,
-            review_shares=lambda: self._disk.review_if_changed(),
+            review_shares=lambda is_outdated: self._disk.review_if_changed(is_outdated),
             list_unfinished=lambda used: self._disk.list_unfinished(used),
+            sum_accounts=lambda: self._disk.sum_accounts(),
+            is_pulling=lambda: self._containerizer.podman.is_pulling(),
             disk=lambda path: self._disk.read_disk(path),
         )
         self._checksums: Checksums = Checksums(

@@ -20,6 +20,7 @@ from trimast.agent.disk.kernel_quotas import limit_growth
 from trimast.agent.disk.shares import NOBODY, Account, TaskUse
 from trimast.agent.environments.caches import UserCaches
 from trimast.agent.runtime.uids import has_account
+from trimast.agent.sandbox.collector.capacity import AccountSum
 from trimast.agent.sandbox.contents import Size
 from trimast.agent.sandbox.disk_usage import LOAD_MAX, find_requested_bytes, measure_tree
 from trimast.agent.sandbox.sandboxes import Sandboxes
@@ -83,7 +84,7 @@ class _Item:
 
     @property
     def growth(self) -> Size:
-        return _subtract(self.size, self.settled)
+        return self.size.minus(self.settled)
 
 
 @dataclass(slots=True)
@@ -189,22 +190,14 @@ class DiskAccounts:
 
     def summarize(self, disk_used: Size) -> dict[str, Account]:
         """Return the accounts, given how much of the whole disk is in use."""
-        accounts = defaultdict[str, Account](Account)
-        live = self._sources.sandboxes.live()
-        pids = self._list_pids()
-        for user, holdings in self._holdings.items():
-            accounts[user] = _sum_holdings(holdings, live, pids)
-        for user, size in self._sources.list_finished().items():
-            accounts[user].finished = size
-        for user, size in self._sources.list_fetched().items():
-            accounts[user].cached = accounts[user].cached.plus(size)
-        for user, size in (*self._images.items(), *self._sources.list_checkpoints().items()):
-            accounts[user].pinned = accounts[user].pinned.plus(size)
-        for user, size in self._kernel_counts.items():
-            unseen = _subtract(size, accounts[user].total)
-            accounts[user].pinned = accounts[user].pinned.plus(unseen)
+        accounts = self._list_measured()
         self._charge_remainder(accounts, disk_used)
         return dict(accounts)
+
+    def sum_measured(self) -> AccountSum:
+        """Return what all users hold, without the use that no measurement explains."""
+        total = _sum(account.total for account in self._list_measured().values())
+        return AccountSum(total, running=_sum(self.list_launches().values()))
 
     def list_launches(self) -> dict[LaunchId, Size]:
         """Return the size of the private files of each launch that has not been released."""
@@ -224,13 +217,30 @@ class DiskAccounts:
             if path.parent.name == VOLUME_ROLE and holdings.items[path].is_measured
         ]
 
+    def _list_measured(self) -> defaultdict[str, Account]:
+        accounts = defaultdict[str, Account](Account)
+        live = self._sources.sandboxes.live()
+        pids = self._list_pids()
+        for user, holdings in self._holdings.items():
+            accounts[user] = _sum_holdings(holdings, live, pids)
+        for user, size in self._sources.list_finished().items():
+            accounts[user].finished = size
+        for user, size in self._sources.list_fetched().items():
+            accounts[user].cached = accounts[user].cached.plus(size)
+        for user, size in (*self._images.items(), *self._sources.list_checkpoints().items()):
+            accounts[user].pinned = accounts[user].pinned.plus(size)
+        for user, size in self._kernel_counts.items():
+            unseen = size.minus(accounts[user].total)
+            accounts[user].pinned = accounts[user].pinned.plus(unseen)
+        return accounts
+
     def _charge_remainder(self, accounts: defaultdict[str, Account], disk_used: Size) -> None:
         """Charge the use that no measurement explains."""
         remainder = disk_used
         for account in accounts.values():
-            remainder = _subtract(remainder, account.total)
+            remainder = remainder.minus(account.total)
         usual = self._find_usual_remainder(remainder)
-        growth = _subtract(remainder, usual)
+        growth = remainder.minus(usual)
         unmeasured = [account for account in accounts.values() if not account.is_measured]
         if self._holdings and self.is_complete and not unmeasured:
             self._foreign = usual
@@ -238,7 +248,7 @@ class DiskAccounts:
         for account in unmeasured:
             # An unprivileged agent cannot read parts of ordinary containers. If their user paid
             # for the whole machine, they would be stopped instead of the one who fills the disk.
-            account.pinned = account.pinned.plus(_subtract(remainder, self._foreign))
+            account.pinned = account.pinned.plus(remainder.minus(self._foreign))
         if not unmeasured and len(accounts.keys() - {NOBODY}) > 1:
             # Somebody may have written this since they were measured, or where no walk finds it.
             # Without an account for it, the largest of the other users would pay.
@@ -379,7 +389,7 @@ def _sum_holdings(
     else:
         cached += select(*holdings.environments)
     account.pinned = _sum(item.size for item in pinned).plus(refilled)
-    account.cached = _subtract(_sum(item.size for item in cached), refilled)
+    account.cached = _sum(item.size for item in cached).minus(refilled)
     account.is_measured = all(item.is_measured for item in (*pinned, *cached))
     return account
 
@@ -419,8 +429,3 @@ def _limit_uids(work_dir: Path, owners: list[tuple[str, int]], room: Size) -> di
 
 def _sum(sizes: Iterable[Size]) -> Size:
     return reduce(Size.plus, sizes, Size())
-
-
-def _subtract(size: Size, other: Size) -> Size:
-    """Return the difference, but at least 0 in each unit."""
-    return Size(max(0, size.bytes - other.bytes), max(0, size.files - other.files))

@@ -22,6 +22,7 @@ from trimast.agent.disk.shares import BYTES, FILES, NOBODY, Account, SharePolicy
 from trimast.agent.launcher.disk.block_counters import find_in_sysfs
 from trimast.agent.launcher.messages import Shortage, ShortageReport
 from trimast.agent.runtime.launcher_link import LauncherLink
+from trimast.agent.sandbox.collector.capacity import AccountSum
 from trimast.agent.sandbox.collector.collector import read_disk
 from trimast.agent.sandbox.contents import Size
 from trimast.agent.sandbox.disk_usage import DiskLimits
@@ -238,13 +239,23 @@ class DiskGuard:
     def close(self) -> None:
         self._accounts.close()
 
-    async def review_if_changed(self) -> bool:
-        """Stop whoever exceeds their share. Return whether results may be deleted afterwards."""
+    async def review_if_changed(self, is_outdated: bool) -> bool:
+        """Stop whoever exceeds their share. Return whether results may be deleted afterwards.
+
+        Args:
+            is_outdated: Whether the caller has seen a change that the accounts do not explain.
+        """
         if not self._reserve.bytes:
             return True
-        if not self._due_s or self._has_changed():
+        if is_outdated or not self._due_s or self._has_changed():
             await self.review()
         return self._accounts.is_complete
+
+    def sum_accounts(self) -> AccountSum | None:
+        """Return what all users hold, or None if the agent cannot tell users apart."""
+        if not self._reserve.bytes:
+            return None
+        return self._accounts.sum_measured()
 
     def list_unfinished(self, disk_used: Size) -> dict[str, Size]:
         """Return all that each user holds besides the sandboxes of terminated tasks.

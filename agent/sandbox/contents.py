@@ -102,6 +102,10 @@ class Size(NamedTuple):
     def plus(self, other: "Size", factor: int = 1) -> "Size":
         return Size(self.bytes + factor * other.bytes, self.files + factor * other.files)
 
+    def minus(self, other: "Size") -> "Size":
+        """Return the difference, but at least 0 in each unit."""
+        return Size(max(0, self.bytes - other.bytes), max(0, self.files - other.files))
+
 
 @dataclass(slots=True)
 class EntryUsage:

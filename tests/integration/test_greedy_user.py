@@ -525,14 +525,22 @@ def test_a_burst_on_another_agent_of_the_same_disk_gives_no_short_result(
     assert eventually(lambda: "2 agents can miss" in cluster.run("status", user=MODEST))
 
 
-def test_the_only_user_keeps_results_while_a_neighbor_fills_the_disk(scene: Scene) -> None:
+@pytest.mark.parametrize("result_mib", [16, 80], ids=["smaller", "larger"])
+def test_results_outlast_a_neighbor_that_fills_the_disk_and_a_restart(
+    scene: Scene, result_mib: int
+) -> None:
     def is_full_with_all_results() -> bool:
         scene.check_results()
         return "short_of_space" in scene.cluster.run("agents", "--json")
 
-    scene.add_result(16 * MIB)
+    scene.add_result(result_mib * MIB)
     with fill_disk(scene):
         assert eventually(is_full_with_all_results)
+        with restart_agent(scene):
+            assert eventually(lambda: "short_of_space" not in scene.cluster.run("agents", "--json"))
+        assert eventually(lambda: "short_of_space" in scene.cluster.run("agents", "--json"))
+        assert eventually(lambda: f"{MODEST} " in scene.cluster.run("agents"))
+        scene.check_results()
     scene.add_result(1)
     scene.check_results()
 

@@ -136,6 +136,9 @@ class Podman:
                     "image", "exists", "localhost/trimast-ping", timeout_s=PING_TIMEOUT_S
                 )
 
+    def is_pulling(self) -> bool:
+        return self._running_commands["pull"] > 0
+
     def is_changing_storage(self) -> bool:
         """Return whether a command is running for which all others may have to wait."""
         return any(self._running_commands[name] for name in _STORAGE_COMMANDS)

@@ -7,7 +7,7 @@ from collections import Counter as Tally
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from functools import partial
+from functools import partial, reduce
 from itertools import islice
 from pathlib import Path
 from typing import Final, TypeVar
@@ -17,6 +17,7 @@ from prometheus_client import CollectorRegistry, Counter, Gauge
 
 from trimast.agent.sandbox import contents
 from trimast.agent.sandbox.collector.backlog import DeletionBacklog
+from trimast.agent.sandbox.collector.capacity import AccountSum, Reading, UsualCapacity
 from trimast.agent.sandbox.collector.deletions import DeletionRecord
 from trimast.agent.sandbox.collector.policy import (
     BATCH_MAX,
@@ -79,7 +80,9 @@ class Collector:
         is_full: Returns whether the agent has stopped accepting tasks for lack of space.
         shrink_cache: Deletes about this many bytes from the fetcher's cache; False if it is empty.
         reclaim_user_caches: Shrinks the caches of users, if the agent keeps any.
-        review_shares, list_unfinished: See `review_if_changed` and `list_unfinished` of the guard.
+        review_shares: See `DiskGuard.review_if_changed`.
+        list_unfinished, sum_accounts: See these methods of `DiskGuard`.
+        is_pulling: Returns whether the agent is pulling an image.
     """
 
     def __init__(
@@ -92,8 +95,10 @@ class Collector:
         is_full: Callable[[], bool] = lambda: False,
         shrink_cache: Callable[[int], bool] = lambda _bytes: False,
         reclaim_user_caches: Reclaim | None = None,
-        review_shares: Callable[[], Awaitable[bool]] | None = None,
+        review_shares: Callable[[bool], Awaitable[bool]] | None = None,
         list_unfinished: Callable[[Size], Mapping[str, Size]] = lambda _used: {},
+        sum_accounts: Callable[[], AccountSum | None] = lambda: None,
+        is_pulling: Callable[[], bool] = lambda: False,
         disk: Callable[[Path], tuple[Size, Size]] = read_disk,
         now_ms: Callable[[], int] = monotonic_ms,
     ) -> None:
@@ -105,7 +110,10 @@ class Collector:
         self._disk = partial(disk, sandboxes.root)
         self._review_shares = review_shares
         self._list_unfinished = list_unfinished
+        self._sum_accounts = sum_accounts
+        self._is_pulling = is_pulling
         self._now_ms = now_ms
+        self._capacity = UsualCapacity(sandboxes.root / ".capacity.json")
         self._finished = FinishedSandboxes(limits)
         self._unmeasured: dict[SandboxRecord, None] = {}
         self._unmeasurable: set[SandboxRecord] = set()
@@ -134,14 +142,19 @@ class Collector:
             registry=registry,
         ).set_function(lambda: not sandboxes.may_start.is_set())
 
-    async def keep_collecting(self, held: Collection[tuple[TaskKey, int]]) -> None:
-        """Find the sandboxes from before a restart, then collect until cancelled.
+    async def recover(self, held: Collection[tuple[TaskKey, int]]) -> None:
+        """Load the records and find the sandboxes from before a restart.
 
         Args:
             held: The tasks and executors that the agent still knows after a restart.
         """
         await self._run(self.deletions.load)
+        await self._run(self._capacity.load)
         await self._sandboxes.recover(held)
+
+    async def keep_collecting(self, held: Collection[tuple[TaskKey, int]]) -> None:
+        """Call `recover`, and then collect until cancelled."""
+        await self.recover(held)
         await self._backlog.run({"": partial(empty_trash, self._sandboxes.root)})
         loop = asyncio.get_running_loop()
         save_at_s = loop.time()
@@ -217,24 +230,34 @@ class Collector:
         is_short = await self._is_short_of_space() or self._is_full()
         if not is_short:
             finished.end_shortage()
-        elif self._review_shares is None or await self._review_shares():
+            if not self._unmeasured and await self._review_accounts():
+                self._update_capacity(*self._disk())
+        elif await self._review_accounts():
             if await self._prune():
                 return True
             victims = await self._choose(self._choose_for_disk)
             if await self._shrink_caches(spares_results=bool(victims)) and victims:
                 victims = await self._choose(self._choose_for_disk)
+            replaced = (sandbox.size for sandbox in victims if not sandbox.is_stored)
+            self._capacity.accept_loss(reduce(Size.plus, replaced, Size()))
         if not victims and finished.has_expired(self._now_ms()):
             victims = await self._choose(lambda: finished.choose_expired(self._now_ms()))
         if not victims and len(finished.group_of) > finished.limits.kept_max:
             victims = await self._choose(lambda: finished.choose_surplus(self._now_ms()))
         before = len(self._sandboxes.released)
         await self.delete(victims)
+        if is_short and victims:
+            # Another program may take this space before the next round, and that must show.
+            await self._backlog.drain()
+            self._update_capacity(*self._disk())
         has_more = len(victims) == BATCH_MAX
         if has_more:
             # A backlog that shrinks, as after a large job, is no reason to delay other work.
             added = self._sandboxes.released[before:]
             backlog_owners |= _find_backlog_owners(added, tolerated=len(victims))
         self._throttle(backlog_owners)
+        if not self._capacity.is_saved:
+            await self._run(self._capacity.save)
         return has_more
 
     async def delete(self, victims: Mapping[SandboxRecord, Reason]) -> None:
@@ -288,7 +311,28 @@ class Collector:
             return dict.fromkeys(islice(self._unmeasurable, BATCH_MAX), Reason.DISK)
         free, total = self._disk()
         unfinished = self._list_unfinished(total.plus(free, -1))
-        return self._finished.choose_for_disk(free, unfinished, is_full=self._is_full())
+        self._update_capacity(free, total)
+        foreign = self._capacity.loss
+        return self._finished.choose_for_disk(free, unfinished, foreign, is_full=self._is_full())
+
+    async def _review_accounts(self) -> bool:
+        """Bring the accounts up to date, and return whether they are complete."""
+        if self._review_shares is None:
+            return True
+        reading = self._read_capacity(*self._disk())
+        is_outdated = reading is not None and self._capacity.has_changed(reading)
+        return await self._review_shares(is_outdated)
+
+    def _update_capacity(self, free: Size, total: Size) -> None:
+        if reading := self._read_capacity(free, total):
+            self._capacity.update(reading, is_pulling=self._is_pulling())
+
+    def _read_capacity(self, free: Size, total: Size) -> Reading | None:
+        held = self._sum_accounts()
+        if held is None:
+            return None
+        capacity = Size(*map(min, total, free.plus(held.total)))
+        return Reading(capacity, free, self._finished.has_room(free, held.running))
 
     async def _is_short_of_space(self) -> bool:
         """Compare the free space with the limits. If it may be low, measure all sandboxes."""

@@ -82,6 +82,34 @@ class Group:
 Victims = dict[SandboxRecord, Reason]
 
 
+class _Need(NamedTuple):
+    """How much to delete.
+
+    Attributes:
+        unit: An index into `Size`.
+        urgent: The part of the amount for which unfinished jobs may lose results.
+    """
+
+    unit: int
+    amount: int
+    urgent: int
+
+    def measure(self, sandbox: SandboxRecord) -> int:
+        return sandbox.size[self.unit]
+
+
+class _Holdings(NamedTuple):
+    """What each user had when a shortage began.
+
+    Attributes:
+        unfinished: This may become results without counting as growth. It is empty unless other
+            programs have caused the shortage, since it could otherwise be the cause.
+    """
+
+    finished: Mapping[str, Size]
+    unfinished: Mapping[str, Size]
+
+
 class FinishedSandboxes:
     """The sandboxes of terminated tasks. No choice takes longer than the number of groups."""
 
@@ -90,7 +118,7 @@ class FinishedSandboxes:
         self.groups: Final[dict[GroupKey, Group]] = {}
         self.group_of: Final[dict[SandboxRecord, Group]] = {}
         self.size = Size()
-        self._before_shortage: dict[str, Size] | None = None
+        self._before_shortage: _Holdings | None = None
 
     def add(self, sandbox: SandboxRecord) -> None:
         is_job = sandbox.key.framework_id == JOBS
@@ -178,82 +206,107 @@ class FinishedSandboxes:
         )
         return Size(*(max(0, amount) for amount in wanted))
 
+    def has_room(self, free: Size, running: Size) -> bool:
+        """Return whether nothing is short, and the files of running tasks could stay as results."""
+        amounts = zip(free, running, self.limits.reserve, strict=True)
+        return not any(self.find_shortage(free)) and all(
+            left >= max(self.limits.headroom * (left + written), 2 * reserve)
+            for left, written, reserve in amounts
+        )
+
     def choose_for_disk(
-        self, free: Size, unfinished: Mapping[str, Size], *, is_full: bool
+        self, free: Size, unfinished: Mapping[str, Size], foreign: Size, *, is_full: bool
     ) -> Victims:
         """Return a batch of the sandboxes to delete for lack of space.
 
         Args:
             unfinished: All that each user holds besides these sandboxes.
+            foreign: What other programs have added since the disk last had room.
             is_full: Whether the agent has stopped accepting tasks.
         """
+        # The largest users give up only what would also be missing without the other programs.
+        free_alone = free.plus(foreign)
         if self._before_shortage is None:
-            self._before_shortage = self.list_sizes()
+            is_foreign = not any(self.find_shortage(free_alone))
+            self._before_shortage = _Holdings(self.list_sizes(), unfinished if is_foreign else {})
         for unit, shortage in enumerate(self.find_shortage(free)):
             if not shortage:
                 continue
-            urgent = 0
-            if is_full:
-                urgent = (
-                    _target(free[unit], self.size[unit], self.limits.reserve[unit]) - free[unit]
-                )
-            candidates = self._list_candidates(unit, free[unit], unfinished, is_urgent=urgent > 0)
-            if victims := self._take(candidates, unit, shortage, urgent):
+            need = self._find_need(unit, free, is_full=is_full)
+            own_need = self._find_need(unit, free_alone, is_full=is_full)
+            own_need = _Need(*map(min, own_need, need))  # More would not end the shortage.
+            victims: Victims = {}
+            self._take(victims, self._list_stored(need), need)
+            self._take(victims, self._list_of_largest(own_need, unfinished), own_need)
+            self._take(victims, self._list_replaced(need, free, unfinished), need)
+            if victims:
                 return victims
         return {}
 
-    def _list_candidates(
-        self, unit: int, free: int, unfinished: Mapping[str, Size], *, is_urgent: bool
-    ) -> Iterator[SandboxRecord]:
-        """Yield the sandboxes that may go, in order. A sandbox may appear twice."""
+    def _find_need(self, unit: int, free: Size, *, is_full: bool) -> _Need:
+        urgent = 0
+        if is_full:
+            urgent = _target(free[unit], self.size[unit], self.limits.reserve[unit]) - free[unit]
+        return _Need(unit, self.find_shortage(free)[unit], urgent)
 
-        def cost(sandbox: SandboxRecord) -> int:
-            return sandbox.size[unit]
-
+    def _list_stored(self, need: _Need) -> Iterator[SandboxRecord]:
         stored = [group for group in self.groups.values() if group.key.is_stored]
-        others = [group for group in self.groups.values() if not group.key.is_stored]
-        yield from _in_fair_order(stored, _sum_by_owner(stored, unit), cost)
+        return _in_fair_order(stored, _sum_by_owner(stored, need.unit), need.measure)
 
-        reserve = self.limits.reserve[unit]
-        results = _sum_by_owner(others, unit)
+    def _list_of_largest(
+        self, need: _Need, unfinished: Mapping[str, Size]
+    ) -> Iterator[SandboxRecord]:
+        results, deletable = self._find_results(need)
+        totals = results + Counter({user: size[need.unit] for user, size in unfinished.items()})
+        spared = self.limits.reserve[need.unit] // SPARED_SHARE
+        return _in_fair_order(deletable, totals, need.measure, spared)
+
+    def _list_replaced(
+        self, need: _Need, free: Size, unfinished: Mapping[str, Size]
+    ) -> Iterator[SandboxRecord]:
+        """Yield the oldest results of those who have added more during the shortage than is free.
+
+        Otherwise they would fill the disk beside a larger user or program, and it would stay full.
+        """
+        before = self._before_shortage
+        assert before is not None
+        unit = need.unit
+        results, deletable = self._find_results(need)
+        allowance = max(free[unit], self.limits.reserve[unit] // GROWTH_SHARE)
+        for user, amount in results.items():
+            released = before.unfinished.get(user, Size()).minus(unfinished.get(user, Size()))
+            growth = amount - before.finished.get(user, Size())[unit] - released[unit]
+            if growth > allowance:
+                yield from _in_fair_order(deletable, {user: growth}, need.measure, allowance)
+
+    def _find_results(self, need: _Need) -> tuple[Counter[str], list[Group]]:
+        """Return the size of each user's results that are in no store, and those that may go."""
+        groups = [group for group in self.groups.values() if not group.key.is_stored]
+        results = _sum_by_owner(groups, need.unit)
+        spared = self.limits.reserve[need.unit] // SPARED_SHARE
         deletable = [
             group
-            for group in others
-            if results[group.key.owner] > reserve // SPARED_SHARE
-            and (is_urgent or not group.is_running)
+            for group in groups
+            if results[group.key.owner] > spared and (need.urgent > 0 or not group.is_running)
         ]
-        totals = results + Counter({user: size[unit] for user, size in unfinished.items()})
-        yield from _in_fair_order(deletable, totals, cost, reserve // SPARED_SHARE)
+        return results, deletable
 
-        # The largest user has nothing to delete. The others keep what they had, but one who has
-        # since taken more than is left replaces their own results. Else the disk would stay full.
-        assert self._before_shortage is not None
-        allowance = max(free, reserve // GROWTH_SHARE)
-        for user, amount in results.items():
-            growth = amount - self._before_shortage.get(user, Size())[unit]
-            if growth > allowance:
-                yield from _in_fair_order(deletable, {user: growth}, cost, allowance)
-
-    def _take(
-        self, candidates: Iterable[SandboxRecord], unit: int, shortage: int, urgent: int
-    ) -> Victims:
-        """Take enough to end the shortage, but from running jobs only the `urgent` amount."""
-        victims: Victims = {}
-        freed = 0
+    def _take(self, victims: Victims, candidates: Iterable[SandboxRecord], need: _Need) -> None:
+        """Add candidates to the victims until these meet the need."""
+        freed = sum(map(need.measure, victims))
         for sandbox in candidates:
             is_needed = self.group_of[sandbox].is_running and not sandbox.is_stored
-            wanted = urgent if is_needed else shortage
+            wanted = need.urgent if is_needed else need.amount
             if freed >= wanted or len(victims) == BATCH_MAX:
                 break
             if sandbox not in victims:
                 victims[sandbox] = Reason.DISK_FULL if is_needed else Reason.DISK
-                freed += sandbox.size[unit]
+                freed += need.measure(sandbox)
         # The last one may be large enough to make the deletion of older, small ones pointless.
-        for sandbox in sorted(victims, key=lambda record: record.size[unit]):
-            if not sandbox.is_stored and freed - sandbox.size[unit] >= shortage:
-                freed -= sandbox.size[unit]
+        for sandbox in sorted(victims, key=need.measure):
+            if not sandbox.is_stored and freed - need.measure(sandbox) >= need.amount:
+                freed -= need.measure(sandbox)
                 del victims[sandbox]
-        return victims
 
     def _finished(self) -> list[Group]:
         return [group for group in self.groups.values() if not group.is_running]

@@ -44,7 +44,8 @@ def test_nobody_pays_for_a_larger_volume(bobs: list[int], mals: list[int], free:
     finished = FinishedSandboxes(Limits(99, 99, 0.1, RESERVE))
     add_results(finished, "bob", bobs)
     add_results(finished, "mal", mals)
-    victims = finished.choose_for_disk(Size(free), {"mal": Size(sum(bobs) + 1)}, is_full=True)
+    volumes = {"mal": Size(sum(bobs) + 1)}
+    victims = finished.choose_for_disk(Size(free), volumes, Size(), is_full=True)
     assert {sandbox.owner for sandbox in victims} <= {"mal"}
 
 
@@ -53,9 +54,9 @@ def test_beside_a_larger_volume_a_user_replaces_their_own_results() -> None:
     volumes = {"mal": Size(9_000)}
     add_results(finished, "bob", [400])
     add_results(finished, "ann", [3_000])
-    assert not finished.choose_for_disk(Size(1_200), volumes, is_full=False)
+    assert not finished.choose_for_disk(Size(1_200), volumes, Size(), is_full=False)
     add_results(finished, "bob", [700])
-    [victim] = finished.choose_for_disk(Size(500), volumes, is_full=True)
+    [victim] = finished.choose_for_disk(Size(500), volumes, Size(), is_full=True)
     assert (victim.owner, victim.size) == ("bob", Size(400))
 
 

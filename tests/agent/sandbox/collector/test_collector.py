@@ -5,6 +5,7 @@ import os
 import threading
 from collections.abc import Iterator, Sequence
 from pathlib import Path
+from random import Random
 
 import pytest
 from aiohttp import web
@@ -18,6 +19,7 @@ from tests.harness.callers import authenticate_as
 from trimast.agent.sandbox import output_routes
 from trimast.agent.sandbox.collector import backlog, policy, trash
 from trimast.agent.sandbox.collector import collector as collector_module
+from trimast.agent.sandbox.collector.capacity import READINGS_MAX, AccountSum
 from trimast.agent.sandbox.collector.collector import UNLIMITED, Collector
 from trimast.agent.sandbox.collector.deletions import DeletionRecord
 from trimast.agent.sandbox.collector.policy import READ_GRACE_MS, Limits
@@ -42,6 +44,9 @@ class Rig:
         self.running: set[str] | None = set()
         self.cached = 0
         """The part of `foreign` that is in the caches of users."""
+        self.has_accounts = False
+        self.counted_twice = 0
+        self.is_pulling = False
         self._owners: list[str] = []
         self.restart(kept_max=100)
 
@@ -55,10 +60,23 @@ class Rig:
             self.registry,
             is_full=lambda: self._disk(self.root)[0].bytes < 8 * UNIT,
             reclaim_user_caches=self._reclaim,
+            list_unfinished=self._list_unfinished,
+            sum_accounts=self._sum_accounts,
+            is_pulling=lambda: self.is_pulling,
             disk=self._disk,
             now_ms=lambda: monotonic_ms() + self.ahead_ms,
         )
-        asyncio.run(self.boxes.recover(()))
+        asyncio.run(self.collector.recover(()))
+
+    def _sum_accounts(self) -> AccountSum | None:
+        if not self.has_accounts:
+            return None
+        total = measure(self.root).plus(Size(self.counted_twice * UNIT))
+        running_bytes = sum(measure(path).bytes for path in self.boxes.live().values())
+        return AccountSum(total, Size(running_bytes))
+
+    def _list_unfinished(self, _used: Size) -> dict[str, Size]:
+        return {self.boxes.owner_at(path): measure(path) for path in self.boxes.live().values()}
 
     async def _reclaim(self, _amount_bytes: int, _is_urgent: bool) -> bool:
         freed = self.cached
@@ -98,9 +116,12 @@ class Rig:
         return None if self.running is None else [job in self.running for job, _ in launches]
 
     def _disk(self, root: Path) -> tuple[Size, Size]:
-        used = sum(path.lstat().st_size // UNIT for path in root.rglob("*"))
-        free = (100 - self.foreign - used) * UNIT
+        free = (100 - self.foreign) * UNIT - measure(root).bytes
         return Size(free, UNLIMITED), Size(100 * UNIT, 0)
+
+
+def measure(root: Path) -> Size:
+    return Size(UNIT * sum(path.lstat().st_size // UNIT for path in root.rglob("*")))
 
 
 def write(sandbox: Path, **files: int) -> None:
@@ -200,6 +221,98 @@ def test_a_disk_that_others_have_filled_keeps_its_output(rig: Rig) -> None:
     rig.foreign = 97
     rig.collect()
     assert kept(box) == "x"
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_no_growth_of_other_programs_costs_a_result(rig: Rig, seed: int) -> None:
+    random = Random(seed)
+    rig.has_accounts = True
+    rig.foreign = random.randrange(80)
+    for _ in range(10):
+        rig.collect()
+    rig.foreign = 0
+    sizes = [random.randint(1, 20) for _ in range(4)]
+    boxes = [rig.run("job", random.choice(["ann", "bob"]), size) for size in sizes]
+    rig.collect()
+    room = 100 - sum(sizes)
+    for _ in range(20):
+        rig.foreign = random.choice([room, random.randrange(room), min(room, rig.foreign + 1)])
+        rig.ahead_ms += random.choice([0, 10 * 3_600_000])
+        if random.random() < 0.3:
+            rig.restart(kept_max=100)
+        rig.collect()
+        assert kept(*boxes) == "xxxx"
+
+
+def test_a_task_keeps_what_it_wrote_before_another_program_filled_the_disk(rig: Rig) -> None:
+    rig.has_accounts = True
+    box = rig.start("job")
+    write(box, result=60)
+    rig.collect()
+    rig.foreign = 40
+    rig.collect()
+    rig.end(box)
+    rig.collect()
+    assert kept(box) == "x"
+
+
+def test_foreign_data_that_has_left_room_does_not_excuse_a_user(rig: Rig) -> None:
+    rig.has_accounts = True
+    for rig.foreign in [0] * 10 + [30] * READINGS_MAX:
+        rig.collect()
+    box = rig.run("job", units=70)
+    rig.collect()
+    assert kept(box) == "-"
+
+
+def test_files_that_were_counted_twice_do_not_excuse_a_user(rig: Rig) -> None:
+    rig.has_accounts = True
+    rig.foreign = 30
+    rig.counted_twice = 30
+    rig.collect()
+    rig.running = {"job"}
+    box = rig.run("job", units=60)
+    rig.collect()
+    rig.counted_twice = 0
+    rig.running = set()
+    rig.collect()
+    assert kept(box) == "-"
+
+
+def test_a_program_that_takes_all_freed_space_causes_no_chain_of_deletions(rig: Rig) -> None:
+    rig.has_accounts = True
+    boxes = [rig.run("job", units=4) for _ in range(21)]
+    rig.collect()
+    boxes.append(rig.run("job", units=4))
+    for _ in range(10):
+        rig.foreign = 100 - measure(rig.root).bytes // UNIT
+        rig.collect()
+    assert kept(*boxes).count("-") == 2
+
+
+def test_a_busy_agent_regains_its_headroom_on_a_disk_that_has_shrunk(rig: Rig) -> None:
+    rig.has_accounts = True
+    for number in range(60):
+        if number == 42:
+            rig.foreign = 6
+        rig.run("job", units=2)
+        rig.collect()
+        assert 76 * UNIT <= measure(rig.root).bytes <= 84 * UNIT or number < 42
+    assert measure(rig.root).bytes <= 78 * UNIT
+
+
+def test_results_make_room_for_an_image_but_not_for_earlier_foreign_data(rig: Rig) -> None:
+    rig.has_accounts = True
+    boxes = [rig.run("job", units=5) for _ in range(16)]
+    rig.collect()
+    rig.foreign = 10
+    rig.collect()
+    rig.is_pulling = True
+    rig.collect()
+    assert "-" not in kept(*boxes)
+    rig.foreign += 8
+    rig.collect()
+    assert kept(*boxes).count("-") == 1
 
 
 def test_the_headroom_is_a_fraction_of_what_sandboxes_can_use() -> None:

@@ -1,0 +1,110 @@
+"""Tells how much of a shortage other programs have caused, so that it costs no result.
+
+The capacity of a disk is what its users hold, plus what is free. Their own writes do not change
+it. Those of other programs do, including the tasks of another agent on the same disk.
+"""
+
+from collections import deque
+from contextlib import suppress
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from msgspec import DecodeError, json
+
+from trimast.agent.sandbox.contents import Size
+from trimast.process.durable_files import replace_file
+
+READINGS_MAX: Final = 3
+"""The highest of these counts, since a reading can miss a task that writes or has just exited."""
+TOLERANCE: Final = 0.001
+"""A smaller change of the capacity, as a fraction, is worth no measurement and no write."""
+
+
+class AccountSum(NamedTuple):
+    """What all users hold, and the part of it that is in the sandboxes of running tasks."""
+
+    total: Size
+    running: Size
+
+
+class Reading(NamedTuple):
+    """The state of the disk at one moment. `has_room` means that no result has to make way."""
+
+    capacity: Size
+    free: Size
+    has_room: bool
+
+
+class UsualCapacity:
+    """The capacity that the disk had when it last had room. It outlasts restarts.
+
+    Attributes:
+        loss: How much of it other programs had taken at the last reading.
+    """
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._recent = deque[Size](maxlen=READINGS_MAX)
+        self._saved = Size()
+        self._last: Reading | None = None
+        self.loss = Size()
+
+    @property
+    def is_saved(self) -> bool:
+        return _is_close(self._find_usual(), self._saved)
+
+    def has_changed(self, reading: Reading) -> bool:
+        """Return whether the capacity differs from that of the last reading."""
+        return self._last is None or not _is_close(reading.capacity, self._last.capacity)
+
+    def update(self, reading: Reading, *, is_pulling: bool) -> None:
+        """Record a reading.
+
+        Args:
+            is_pulling: Whether an image is arriving. It is in no account until it is complete, so
+                a further loss cannot be attributed to other programs.
+        """
+        if reading.has_room or not self._recent:
+            self._recent.append(reading.capacity)
+        loss = self._find_usual().minus(reading.capacity)
+        if self._last is not None:
+            # Accounts count linked and cloned files twice, so the capacity also falls when those
+            # are deleted. Other programs can only have taken space that was free.
+            taken = Size() if is_pulling else self._last.free.minus(reading.free)
+            loss = Size(*map(min, loss, self.loss.plus(taken)))
+        self._last = reading
+        self.loss = loss
+
+    def accept_loss(self, replaced: Size) -> None:
+        """Accept a part of the loss as lasting, after new data has replaced this much of the old.
+
+        A busy agent thus regains its headroom on a disk that shrinks for good. Accepting the whole
+        amount would make each deletion the reason for the next one.
+        """
+        amounts = zip(self.loss, replaced, strict=True)
+        accepted = Size(*(min(lost, amount // 2) for lost, amount in amounts))
+        lowered = (capacity.minus(accepted) for capacity in self._recent)
+        self._recent = deque(lowered, READINGS_MAX)
+        self.loss = self.loss.minus(accepted)
+
+    def load(self) -> None:
+        """Read the file, if there is a valid one. This blocks."""
+        with suppress(OSError, DecodeError):
+            self._saved = json.decode(self._path.read_bytes(), type=Size)
+            self._recent.append(self._saved)
+
+    def save(self) -> None:
+        """Write the file, if the disk permits. This blocks, and must not overlap with a change."""
+        usual = self._find_usual()
+        with suppress(OSError):
+            draft = self._path.with_suffix(".new")
+            replace_file(self._path, json.encode(usual), draft=draft, sync=True)
+            self._saved = usual
+
+    def _find_usual(self) -> Size:
+        return Size(*map(max, zip(*self._recent, strict=True)))
+
+
+def _is_close(size: Size, reference: Size) -> bool:
+    amounts = zip(size, reference, strict=True)
+    return all(abs(amount - expected) <= TOLERANCE * expected for amount, expected in amounts)
