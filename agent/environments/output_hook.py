@@ -50,23 +50,23 @@ class _Writer:
 
     def write(self, data: bytes) -> int:
         size = memoryview(data).nbytes
-        total = self._write_part(data)
+        total = self._write_part(data, 0)
         if total < size:
             view = memoryview(bytes(data))
             while total < size:
-                total += self._write_part(view[total:])
+                total += self._write_part(view[total:], total)
         return size
 
-    def _write_part(self, data: "bytes | memoryview") -> int:
-        """Return the number of bytes written, or 0 after a pause if there is no room yet."""
-        written: int | None = None
+    def _write_part(self, data: "bytes | memoryview", offset: int) -> int:
+        """Return the bytes written, or 0 after a pause for an ENOSPC or EAGAIN that may pass."""
         try:
-            written = self._write_once(data)
+            written: int | None = self._write_once(data)
+            if written is None:  # A buffered stream raises the same error.
+                raise BlockingIOError(errno.EAGAIN, os.strerror(errno.EAGAIN), offset)
         except OSError as error:
             self._failure_count += 1
-            if error.errno != errno.ENOSPC or self._failure_count > RETRIES_MAX:
+            if error.errno not in (errno.ENOSPC, errno.EAGAIN) or self._failure_count > RETRIES_MAX:
                 raise
-        if written is None:  # A full nonblocking pipe also has this result.
             time.sleep(RETRY_S)
             return 0
         if written:

@@ -60,8 +60,18 @@ def test_signals_do_not_shorten_the_output(python: Path, write: str) -> None:
 
 
 def test_a_nonblocking_pipe_gets_all_output(python: Path) -> None:
-    command = make_command(python, PIPE_OVERFLOW_BYTES, "os.set_blocking(1, False)", WRITES[0])
+    wait = "import select; time.sleep = lambda _seconds: select.select([], [1], [])"
+    nonblocking = "os.set_blocking(1, False)"
+    command = make_command(python, PIPE_OVERFLOW_BYTES, wait, nonblocking, WRITES[0])
     assert len(subprocess.check_output(command)) == PIPE_OVERFLOW_BYTES
+
+
+def test_a_nonblocking_pipe_that_nobody_reads_is_an_error(python: Path) -> None:
+    redirect = "os.dup2(os.pipe2(os.O_NONBLOCK)[1], 1)"
+    command = make_command(python, PIPE_OVERFLOW_BYTES, redirect, WRITES[0])
+    result = subprocess.run(command, capture_output=True, check=False, timeout=60)
+    assert result.returncode == 1
+    assert b"BlockingIOError" in result.stderr
 
 
 def test_logging_outlasts_a_brief_shortage(python: Path) -> None:
