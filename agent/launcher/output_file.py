@@ -10,19 +10,24 @@ from trimast.process.durable_files import write_all
 class OutputFile:
     """A file that remembers a failed write, so that the task keeps running on a full disk.
 
+    Args:
+        allows_gaps: Whether to keep writing after a failure, as a log should.
+
     Attributes:
         has_failed: Whether some output is missing from it.
     """
 
-    def __init__(self, descriptor: int, name: str) -> None:
+    def __init__(self, descriptor: int, name: str, *, allows_gaps: bool = True) -> None:
         self._descriptor = descriptor
         self._name = name
+        self._allows_gaps = allows_gaps
         self._unreported = ""
         self.has_failed = False
 
     def write(self, data: bytes) -> None:
         try:
-            write_all(self._descriptor, data)
+            if self._allows_gaps or not self.has_failed:
+                write_all(self._descriptor, data)
         except OSError as error:
             if not self.has_failed:
                 self.has_failed = True

@@ -105,7 +105,7 @@ class OutputCopy:
             raise ExplainedError(message, StartError.OUTPUT_FILE) from None
         # A stream of the sandbox would otherwise get all data twice.
         if not any(os.path.sameopenfile(file, standard_stream) for standard_stream in (1, 2)):
-            self.outputs.append(OutputFile(file, path))
+            self.outputs.append(OutputFile(file, path, allows_gaps=False))
 
     def advance(self) -> None:
         """Copy all that is in the pipe now."""

@@ -24,3 +24,19 @@ def test_lost_output_is_reported(
     assert rig.next()["phase"] == "running"
     assert rig.next()["exit_code"] == code
     assert (rig.boxes / "t.stderr").read_text().count("stdout is incomplete") == bool(excess)
+
+
+def test_an_output_file_ends_at_its_first_failed_write(rig: Rig) -> None:
+    output = rig.directory / "output"
+    limits = {"rlimits": [[resource.RLIMIT_FSIZE, ROOM_BYTES, 2 * ROOM_BYTES]]}
+    script = f"""
+        head -c {ROOM_BYTES + 1} /dev/zero
+        until grep -q '/output is incomplete' {rig.boxes}/t.stderr; do sleep 0.01; done
+        prlimit --pid $PPID --fsize={2 * ROOM_BYTES}
+        echo later
+    """
+    rig.start("t", script, restrictions=limits, streams={"output": str(output)})
+    assert rig.next()["phase"] == "running"
+    assert rig.next()["exit_code"] == 1
+    assert (rig.boxes / "t.stdout").read_text().endswith("later\n")
+    assert output.read_bytes() == bytes(ROOM_BYTES)
