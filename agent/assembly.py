@@ -31,6 +31,7 @@ from trimast.agent.disk.input_room import InputRoom
 from trimast.agent.environments.builds import build_rules
 from trimast.agent.environments.caches import UserCaches
 from trimast.agent.environments.eviction import CacheCollector
+from trimast.agent.environments.hook_directory import HookDirectory
 from trimast.agent.environments.provider import EnvironmentProvider
 from trimast.agent.environments.steps import StepRunner
 from trimast.agent.launcher.messages import Order
@@ -341,6 +342,7 @@ class RunningAgent:
             admit=self._disk.admit,
             room=InputRoom(self._disk, self._free_caches),
             checkpoints=self._checkpoints.downloader,
+            output_hook=HookDirectory(work_dir.output_hook),
         )
         self._disk.watch_launcher(self._containerizer.link, self._reserve)
         registry.register(LauncherMetrics(self._containerizer.link))

@@ -28,10 +28,11 @@ class Activation(Value):
         activated.pop("PYTHONHOME", None)
         activated["VIRTUAL_ENV"] = self.venv
         activated["TRIMAST_PYTHON"] = f"{self.venv}/bin/python"
-        activated["PATH"] = _join(f"{self.venv}/bin", variables.get("PATH", ""))
+        activated["PATH"] = join_paths(f"{self.venv}/bin", variables.get("PATH", ""))
         if self.import_paths:
             # They stand for an editable installation, which Python searches after PYTHONPATH.
-            activated["PYTHONPATH"] = _join(variables.get("PYTHONPATH", ""), *self.import_paths)
+            own_path = variables.get("PYTHONPATH", "")
+            activated["PYTHONPATH"] = join_paths(own_path, *self.import_paths)
         return activated
 
 
@@ -45,5 +46,6 @@ def read_activation(sandbox: Path) -> Activation | None:
     return read_note(sandbox, Note.ENVIRONMENT, Activation)
 
 
-def _join(*paths: str) -> str:
-    return os.pathsep.join(filter(None, paths))  # An empty entry would mean the current directory.
+def join_paths(*paths: str) -> str:
+    """Return a search path without the empty values, which would mean the current directory."""
+    return os.pathsep.join(filter(None, paths))

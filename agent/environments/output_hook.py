@@ -3,9 +3,9 @@
 Jobs get PYTHONUNBUFFERED. Python then writes each string with one system call, and silently drops
 the rest if a full disk or a signal ends that call early.
 
-Run as a script, this module installs itself in that interpreter or virtual environment. A copy also
-works as a `sitecustomize` on PYTHONPATH. It is imported at each start of a user's Python, so it
-must be quick, and work with old versions.
+Run as a script, this module installs itself in that interpreter or virtual environment. Others get
+it from `hook_loader.py`. It is imported at each start of a user's Python, so it must be quick, and
+work with Python 3.6.
 """
 
 import errno
@@ -74,15 +74,5 @@ class _Writer:
         return written
 
 
-def _import_hidden_sitecustomize() -> None:
-    """Run the module of the user or the distribution that this copy has hidden, if there is one."""
-    sys.path.remove(os.path.dirname(__file__))
-    del sys.modules[__name__]
-    __import__(__name__)  # `site` ignores the ImportError for this name.
-
-
 if __name__ == "__main__":
     install()
-elif __name__ == "sitecustomize":
-    activate()
-    _import_hidden_sitecustomize()

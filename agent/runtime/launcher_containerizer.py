@@ -17,6 +17,7 @@ from trimast.agent.core.effects import FindProcess, ResizeProcess, StartProcess
 from trimast.agent.core.events import ProcessPaused, ProcessStarted, StartFailed, StopReason
 from trimast.agent.core.limits import Isolation, bounds_of
 from trimast.agent.disk.input_room import InputRoom
+from trimast.agent.environments.hook_directory import HookDirectory
 from trimast.agent.environments.provider import EnvironmentProvider
 from trimast.agent.environments.steps import BUILDS
 from trimast.agent.launcher import messages as msg
@@ -85,6 +86,7 @@ class LauncherContainerizer:
         volumes: If None, tasks with a persistent volume fail.
         podman: By default, tasks with an image fail.
         environments: If None, tasks get no cache, and those with an environment fail.
+        output_hook: Jobs get it while the launcher can miss a briefly full disk.
 
     Attributes:
         link: The connection to the launcher.
@@ -111,6 +113,7 @@ class LauncherContainerizer:
         admit: Admit = lambda _order: None,
         room: InputRoom | None = None,
         checkpoints: CheckpointDownloader | None = None,
+        output_hook: HookDirectory | None = None,
     ) -> None:
         self._environments = environments
         self._isolation = isolation
@@ -148,7 +151,7 @@ class LauncherContainerizer:
             volumes=volumes,
             can_close_devices=lambda: self.link.can_close_devices,
             can_mount=lambda: self.link.can_mount,
-            sees_bursts=lambda: self.link.sees_bursts,
+            find_output_hook=lambda: None if self.link.sees_bursts else output_hook,
             admit=admit,
             caches=None if environments is None else environments.caches,
         )

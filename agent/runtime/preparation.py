@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from trimast.agent.core.effects import StartProcess
 from trimast.agent.core.limits import bounds_of
 from trimast.agent.core.users import CLIENT
+from trimast.agent.environments.activation import join_paths
 from trimast.agent.environments.caches import CACHE_VARIABLE, UserCaches
 from trimast.agent.environments.hook_directory import HookDirectory
 from trimast.agent.launcher.bridge import Bridge
@@ -99,7 +100,7 @@ class LaunchPreparer:
         terminals: Provides the socket paths of the tasks' terminals.
         can_close_devices: Returns whether the launcher can deny a task access to devices.
         can_mount: Returns whether the launcher can give a task a private /dev/shm.
-        sees_bursts: Returns whether the launcher notices every briefly full disk.
+        find_output_hook: Returns the hook if a short write could go unnoticed on this agent.
         caches: If None, tasks get no cache, and those with an environment fail.
     """
 
@@ -117,10 +118,9 @@ class LaunchPreparer:
         caches: UserCaches | None = None,
         admit: Admit = lambda _order: None,
         can_mount: Callable[[], bool] = lambda: False,
-        sees_bursts: Callable[[], bool] = lambda: True,
+        find_output_hook: Callable[[], HookDirectory | None] = lambda: None,
     ) -> None:
-        self._sees_bursts = sees_bursts
-        self._hook_directory = HookDirectory(sandboxes.root.with_name("python"))
+        self._find_output_hook = find_output_hook
         self._can_mount = can_mount
         self._admit = admit
         self._caches = caches
@@ -209,9 +209,9 @@ class LaunchPreparer:
             cwd = dict(order.task.command.environment).get(CWD_VARIABLE, "")
             record_outputs(sandbox, order.results.outputs, cwd)
         variables = environment(order, sandbox, user)
-        if self._needs_output_hook(order, user):
-            python_path = variables.get("PYTHONPATH", "")
-            variables["PYTHONPATH"] = self._hook_directory.prepend_to(python_path)
+        hook_path = self._provide_output_hook(order, user)
+        if hook_path:
+            variables["PYTHONPATH"] = join_paths(hook_path, variables.get("PYTHONPATH", ""))
         cache = self._acquire_cache(order, sandbox, user)
         if cache is not None and has_image(order.task):
             podman_options = [*podman_options, mount_option(str(cache), USER_CACHE)]
@@ -269,10 +269,13 @@ class LaunchPreparer:
             return self._with_gpus(order, start), None
         return self._for_container(order, start, shared, bounds, podman_options)
 
-    def _needs_output_hook(self, order: StartProcess, user: User | None) -> bool:
-        """Return whether another user could cut the output of the machine's Python unnoticed."""
+    def _provide_output_hook(self, order: StartProcess, user: User | None) -> str:
+        """Return the hook's directory if another user could cut the output unnoticed, or ""."""
+        hook = self._find_output_hook()
         is_isolated_job = order.key.framework_id == JOBS and user is not None
-        return is_isolated_job and not has_image(order.task) and not self._sees_bursts()
+        if hook is None or not is_isolated_job:
+            return ""
+        return hook.provide()
 
     def _check_sandbox_visible(self, start: StartTask) -> None:
         """Raise CannotStart if the task's private /dev/shm would hide its sandbox."""

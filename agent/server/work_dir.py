@@ -54,6 +54,10 @@ class WorkDir:
         return self.path / "checkpoints"
 
     @property
+    def output_hook(self) -> Path:
+        return self.path / "python"
+
+    @property
     def sandboxes(self) -> Path:
         return self.path / "slaves"
 

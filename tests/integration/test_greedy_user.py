@@ -492,7 +492,7 @@ def test_an_unprivileged_agent_gives_no_short_result_without_a_warning(
 @needs_file_system("ext4")
 @pytest.mark.parametrize("scene", ["ext4"], indirect=True)
 @pytest.mark.parametrize("privileges", [AS_IN_A_CONTAINER], ids=["container"])
-@pytest.mark.parametrize("python", ["python", "/usr/bin/python3"], ids=["built", "system"])
+@pytest.mark.parametrize("python", ["python -uE", "/usr/bin/python3"], ids=["built", "system"])
 def test_a_burst_on_another_agent_of_the_same_disk_gives_no_short_result(
     scene: Scene, python: str
 ) -> None:

@@ -8,7 +8,8 @@ from random import Random
 
 import pytest
 
-from trimast.agent.environments import output_hook
+from trimast.agent.environments import hook_loader, output_hook
+from trimast.agent.environments.activation import join_paths
 from trimast.agent.environments.hook_directory import HookDirectory
 
 PIPE_OVERFLOW_BYTES = 4_000_000
@@ -95,7 +96,7 @@ def test_the_directory_adds_only_the_hook(tmp_path: Path, customization: str) ->
     script = """import sys
 print(sys.path, sys.modules.get("sitecustomize"))
 print("write" in vars(sys.stdout.buffer))"""
-    extended = HookDirectory(tmp_path / "hook").prepend_to(str(tmp_path))
+    extended = join_paths(HookDirectory(tmp_path / "hook").provide(), str(tmp_path))
     plain, hooked = (
         subprocess.check_output(
             [sys.executable, "-uc", script], env={"PYTHONPATH": path}, stderr=subprocess.STDOUT
@@ -103,6 +104,14 @@ print("write" in vars(sys.stdout.buffer))"""
         for path in (str(tmp_path), extended)
     )
     assert hooked == [*plain[:-1], b"True"]
+
+
+def test_an_installed_hook_is_not_loaded_again(python: Path, tmp_path: Path) -> None:
+    variables = {"PYTHONPATH": HookDirectory(tmp_path / "hook").provide()}
+    command = make_command(python, 0, "print(*sys.modules)")
+    modules = subprocess.check_output(command, env=variables, text=True).split()
+    assert output_hook.MODULE_NAME in modules
+    assert hook_loader.COPY_NAME not in modules
 
 
 def test_a_class_can_adopt_the_method(python: Path) -> None:
