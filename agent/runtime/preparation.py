@@ -65,6 +65,7 @@ class ContainerSpec(Value):
         user: The cluster user who owns the task, or "".
         local_image_id: See `ProcessOptions`.
         waits_for_registry: Whether an unavailable registry postpones the start or fails it.
+        has_output_hook: Whether the hook is mounted, and must be added to PYTHONPATH.
     """
 
     image: str
@@ -75,10 +76,11 @@ class ContainerSpec(Value):
     user: str
     local_image_id: str
     waits_for_registry: bool
+    has_output_hook: bool = False
 
 
 Prepared = tuple[StartTask, ContainerSpec | None]
-ForContainer = Callable[[StartProcess, StartTask, Path | None, Bounds, list[str]], Prepared]
+ForContainer = Callable[[StartProcess, StartTask, Path | None, Bounds, list[str], str], Prepared]
 Admit = Callable[[StartProcess], int | None]
 """See `DiskGuard.admit`."""
 ForBridge = Callable[[LaunchId, tuple[PortMapping, ...]], Bridge]
@@ -267,7 +269,7 @@ class LaunchPreparer:
             if container is not None and container.network is Network.BRIDGE:
                 start = replace(start, bridge=self._for_bridge(launch, container.port_mappings))
             return self._with_gpus(order, start), None
-        return self._for_container(order, start, shared, bounds, podman_options)
+        return self._for_container(order, start, shared, bounds, podman_options, hook_path)
 
     def _provide_output_hook(self, order: StartProcess, user: User | None) -> str:
         """Return the hook's directory if another user could cut the output unnoticed, or ""."""

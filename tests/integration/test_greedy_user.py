@@ -22,6 +22,8 @@ from typing import Any, Final
 import psutil
 import pytest
 
+from tests.harness.agent.container_node import real_rules, why_no_real_podman
+from tests.harness.agent.python_image import build_python_image
 from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster, response_to
 from tests.harness.conditions import eventually
 from tests.harness.faults.loop_disk import loop_disk, needs_file_system
@@ -260,6 +262,7 @@ def scene(request: pytest.FixtureRequest, privileges: tuple[str, ...]) -> Iterat
             cluster.through = privileges
             cluster.agent_settings |= {
                 "resources": "cpus:8;mem:4096;disk:1000",
+                "podman_args": " ".join(real_rules().args),
                 "disk_reserve_bytes": 4 * MIB,
                 "container_disk_watch_interval_ms": 100,
                 "fetcher_file_roots": [str(directory / "archives")],
@@ -523,6 +526,19 @@ def test_a_burst_on_another_agent_of_the_same_disk_gives_no_short_result(
     scene.wait(MODEST, name)
     assert len(cluster.run("logs", name, user=MODEST).split()) == 5001
     assert eventually(lambda: "2 agents can miss" in cluster.run("status", user=MODEST))
+
+
+def test_the_python_of_an_image_keeps_its_path_and_gives_no_short_result(scene: Scene) -> None:
+    if reason := why_no_real_podman():
+        pytest.skip(reason)
+    write = """python3 -c 'print("line " * 5000, end="")' > result"""
+    script = f"python3 -c 'import sys; print(sys.path[1])'; ulimit -f 1; {write}"
+    with build_python_image("PYTHONPATH=/of-image") as image:
+        for path, options in {"/of-image": (), "/own": ("--env", "PYTHONPATH=/own")}.items():
+            name = scene.submit(MODEST, script, "--image", image, *options)
+            scene.wait(MODEST, name)
+            assert scene.cluster.run("logs", name, user=MODEST).strip() == path
+            assert "File too large" in scene.cluster.run("job", "show", name, user=MODEST)
 
 
 @pytest.mark.parametrize("result_mib", [16, 80], ids=["smaller", "larger"])

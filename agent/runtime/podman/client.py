@@ -30,6 +30,7 @@ PING_TIMEOUT_S: Final = 330.0
 OUTPUT_BYTES_MAX: Final = 32 * 1024 * 1024
 """The authors of images and registries choose much of what podman prints."""
 ERROR_BYTES_MAX: Final = 64 * 1024
+VARIABLES_CHARS_MAX: Final = 1024 * 1024
 MEMORY_MIB_MAX: Final = 2048
 _MEMORY_POLL_S: Final = 0.2
 _IMAGE_COMMANDS: Final = ("pull", "manifest", "save")
@@ -209,6 +210,13 @@ class Podman:
         """Return the digests of an image's manifests, the main one first. Raises PodmanFailed."""
         output = await self._call("image", "inspect", f"--format={_DIGESTS}", image_id)
         return list(dict.fromkeys(word.rpartition("@")[2] for word in output.split()))
+
+    async def list_variables(self, image_id: str) -> tuple[str, ...]:
+        """Return an image's environment, as `NAME=VALUE`. Raises PodmanFailed, ValueError."""
+        output = await self._call("image", "inspect", "--format={{json .Config.Env}}", image_id)
+        if len(output) > VARIABLES_CHARS_MAX:
+            raise ValueError(f"the image's variables exceed {VARIABLES_CHARS_MAX} characters")
+        return tuple(json.loads(output) or ())
 
     async def is_index(self, name: str, credentials: Path | None) -> bool:
         """Return whether a name stands for a list of architectures.

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from trimast.agent.core.effects import StartProcess
+from trimast.agent.environments.activation import join_paths
 from trimast.agent.launcher.cgroups.interface import PERIOD_US, Bounds
 from trimast.agent.launcher.json_codec import encode
 from trimast.agent.runtime.command_line import CannotStart, User, checkpoint_variables, user_of
@@ -25,6 +26,8 @@ SANDBOX: Final = "/mnt/mesos/sandbox"
 """The path of the sandbox inside a container, as in Mesos."""
 USER_CACHE: Final = "/var/cache/trimast"
 """The path of the user's cache inside a container whose XDG_CACHE_HOME names it."""
+OUTPUT_HOOK: Final = "/.trimast-python"
+"""The directory of Python's output hook inside a container that needs it."""
 IMAGE_ID: Final = "\0image"
 """Stands for the id of the image until that is pulled. No program starts with this argument."""
 LABEL_OWNER: Final = "trimast.work_dir"
@@ -334,6 +337,22 @@ def env_file_of(order: StartProcess) -> str:
     return "".join(
         f"{name}={value}\n" for name, value in _environment(order) if _fits_env_file(name, value)
     )
+
+
+def add_output_hook(env_file: str, image_variables: Iterable[str]) -> str:
+    """Return an environment file that puts the hook before the PYTHONPATH of the task or image.
+
+    Args:
+        image_variables: The image's environment, as `NAME=VALUE`.
+    """
+    python_path = OUTPUT_HOOK
+    for assignment in (*image_variables, *env_file.split("\n")):
+        name, _, value = assignment.partition("=")
+        if name == "PYTHONPATH":
+            python_path = join_paths(OUTPUT_HOOK, value)
+    if not _fits_env_file("PYTHONPATH", python_path):
+        return env_file
+    return f"{env_file}PYTHONPATH={python_path}\n"  # podman uses the last line with a name.
 
 
 def _fits_env_file(name: str, value: str) -> bool:

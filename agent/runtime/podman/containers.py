@@ -30,6 +30,7 @@ from trimast.agent.runtime.podman.client import (
     PodmanFailed,
     RegistryUnavailable,
 )
+from trimast.agent.runtime.podman.command import add_output_hook
 from trimast.agent.runtime.podman.gateways import Gateways
 from trimast.agent.runtime.podman.images import Images, ProvidedImage
 from trimast.agent.runtime.podman.mounts import pin_volumes, unpin_volumes
@@ -108,7 +109,7 @@ class Containers:
         self._end_launch = end_launch
         self._start_timeout_s = start_timeout_s
         self._containers: dict[LaunchId, _Container] = {}
-        self._pulls: dict[LaunchId, asyncio.Task[ProvidedImage]] = {}
+        self._pulls: dict[LaunchId, asyncio.Task[ContainerSpec]] = {}
         self._background_tasks: set[asyncio.Task[None]] = set()
 
     def open(self) -> None:
@@ -158,8 +159,8 @@ class Containers:
             on_failed: Called with the failure otherwise.
         """
         with working_for(wanted.user):
-            self._pulls[run] = asyncio.create_task(self._obtain_image(run, wanted))
-            self._spawn(self._finish_pull(run, wanted, on_ready, on_failed))
+            self._pulls[run] = asyncio.create_task(self._resolve(run, wanted))
+            self._spawn(self._finish_pull(run, on_ready, on_failed))
 
     def cancel(self, run: LaunchId) -> bool:
         """Stop a task that has not started yet. Return False if there is no such task."""
@@ -249,6 +250,15 @@ class Containers:
 
     # Starting.
 
+    async def _resolve(self, run: LaunchId, wanted: ContainerSpec) -> ContainerSpec:
+        """Return the spec with the id of its image, and with all that depends on the image."""
+        image = await self._obtain_image(run, wanted)
+        env_file = wanted.env_file
+        if wanted.has_output_hook:
+            env_file = add_output_hook(env_file, await self._podman.list_variables(image.image_id))
+        record = replace(wanted.record, image_digest=image.digest)
+        return replace(wanted, image=image.image_id, record=record, env_file=env_file)
+
     async def _obtain_image(self, run: LaunchId, wanted: ContainerSpec) -> ProvidedImage:
         """Pull an image. Raises Unavailable if the instance should return to the queue."""
         if not wanted.waits_for_registry:
@@ -273,7 +283,6 @@ class Containers:
     async def _finish_pull(
         self,
         run: LaunchId,
-        wanted: ContainerSpec,
         on_ready: Callable[[str], None],
         on_failed: Callable[[ev.StartFailed], None],
     ) -> None:
@@ -283,8 +292,7 @@ class Containers:
             on_failed(start_failed(run, CANCELLED))
             return
         try:
-            image = pull.result()
-            wanted = replace(wanted, record=replace(wanted.record, image_digest=image.digest))
+            wanted = pull.result()
             await self._set_up(wanted)
         except Unavailable as error:
             on_failed(requeued_event(run, error))
@@ -294,7 +302,7 @@ class Containers:
             on_failed(start_failed(run, report_internal_error(*run, error)))
         else:
             self._containers[run] = _Container(wanted.record, wanted.user, is_known=True)
-            on_ready(image.image_id)
+            on_ready(wanted.image)
 
     async def _set_up(self, wanted: ContainerSpec) -> None:
         """Record a container, and then pin its volumes, so that a restarted agent finds them."""

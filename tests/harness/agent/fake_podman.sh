@@ -144,6 +144,7 @@ case "$* " in
     "info "*GraphRoot*) echo /proc ;; # Syncing it takes no time.
     "info "*) echo "$HOME/fake" ;; # The path of the runtime.
     "image inspect "*"{{.Digest}}"*) list_digests ;;
+    "image inspect "*.Config.Env*) echo null ;;
     "image inspect "* | "image exists "*) inspect_image ;;
     "images "*) list_images ;;
     "manifest "*) inspect_manifest ;;
