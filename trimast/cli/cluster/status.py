@@ -162,7 +162,8 @@ def _facts(diagnosis: Diagnosis, now_ms: int) -> Iterator[tuple[str, str]]:
             agents = pluralize(unwatched, "agent")
             yield (
                 "Failed writes",
-                f"{agents} can miss a briefly full disk; use XFS for the work directory",
+                f"{agents} can miss a briefly full disk; drain and restart those that were upgraded"
+                " with running tasks, or else use XFS for the work directory",
             )
         yield "Jobs", outdated + _format_jobs(summary.jobs)
         yield "Last backup", _format_backup(summary.backup, now_ms)
