@@ -338,8 +338,11 @@ def measure(sandbox: Path) -> tuple[Size, Size]:
     Raises OSError, which is a `TreeTooLarge` if the user has made the sandbox unmeasurable.
     """
     contents = Contents.load(sandbox)
-    # Two parent directories, a link and a note are deleted with the sandbox.
-    total = Size(3 * os.lstat(sandbox).st_blocks * STAT_BLOCK_BYTES, 5)
+    # Two parent directories, a link and the notes are deleted with the sandbox.
+    total = Size(3 * os.lstat(sandbox).st_blocks * STAT_BLOCK_BYTES, 4)
+    for note in Note:
+        with suppress(FileNotFoundError):
+            total = total.plus(Size(os.lstat(f"{sandbox}{note}").st_blocks * STAT_BLOCK_BYTES, 1))
     other = Size()
     for _, _, path, info in walk_tree(sandbox, on_error=skip_forbidden):
         is_directory = stat.S_ISDIR(info.st_mode)

@@ -315,6 +315,14 @@ def test_results_make_room_for_an_image_but_not_for_earlier_foreign_data(rig: Ri
     assert kept(*boxes).count("-") == 1
 
 
+def test_the_size_of_a_sandbox_has_all_that_is_deleted_with_it(rig: Rig) -> None:
+    box = rig.start("job")
+    record_outputs(box, ["stdout"])
+    rig.end(box, stdout=0, is_stored=True)
+    rig.collect()
+    assert rig.collector.list_sizes()["ann"].files == len(list(box.parents[2].rglob("*")))
+
+
 def test_the_headroom_is_a_fraction_of_what_sandboxes_can_use() -> None:
     finished = policy.FinishedSandboxes(Limits(9, 9, headroom=0.1))
     finished.size = Size(100, 0)
