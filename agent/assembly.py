@@ -385,6 +385,7 @@ class RunningAgent:
             every_ms=self._config.container_disk_watch_interval_ms,
             registry=registry,
             is_full=self._disk_space.is_short,
+            find_foreign_growth=lambda: self._collector.foreign_growth,
         )
 
     def _assemble_core(self, stamps: RealStamps, disk_limits: DiskLimits) -> None:

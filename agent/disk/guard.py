@@ -60,6 +60,7 @@ class DiskGuard:
         reserve: See `SharePolicy`. It is empty in a cluster that cannot tell users apart.
         every_ms: The interval between reviews while the disk has room.
         is_full: Returns whether the agent has stopped accepting tasks for lack of space.
+        find_foreign_growth: Returns what other programs have added since the disk last had room.
 
     Attributes:
         is_reserve_open: Whether those who have filled the disk are stopped, so that the other
@@ -77,7 +78,9 @@ class DiskGuard:
         every_ms: int,
         registry: CollectorRegistry,
         is_full: Callable[[], bool] = lambda: False,
+        find_foreign_growth: Callable[[], Size] = Size,
     ) -> None:
+        self._find_foreign_growth = find_foreign_growth
         self._is_full = is_full
         self._work_dir = work_dir
         self._state = sources.state
@@ -439,10 +442,14 @@ class DiskGuard:
         return self._accounts.summarize(total.plus(free, -1)), free
 
     def _make_report(self, accounts: dict[str, Account]) -> DiskUse:
+        totals = {user: account.total for user, account in accounts.items()}
+        if self._is_full():  # Otherwise the operator would blame a user for another program.
+            unknown = totals.get(NOBODY, Size())
+            totals[NOBODY] = Size(*map(max, unknown, self._find_foreign_growth()))
         users = [
-            UserDiskUse(user, *account.total, is_over_share=user in self._policy.restrictions)
-            for user, account in accounts.items()
-            if any(account.total)
+            UserDiskUse(user, *total, is_over_share=user in self._policy.restrictions)
+            for user, total in totals.items()
+            if any(total)
         ]
         report = summarize_disk_use(users, self._accounts.list_volumes())
         is_shared = len(accounts.keys() - {NOBODY}) > 1

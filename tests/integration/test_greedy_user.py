@@ -554,8 +554,7 @@ def test_results_outlast_a_neighbor_that_fills_the_disk_and_a_restart(
         assert eventually(is_full_with_all_results)
         with restart_agent(scene):
             assert eventually(lambda: "short_of_space" not in scene.cluster.run("agents", "--json"))
-        assert eventually(lambda: "short_of_space" in scene.cluster.run("agents", "--json"))
-        assert eventually(lambda: f"{MODEST} " in scene.cluster.run("agents"))
+        assert eventually(lambda: "unknown user or program has" in scene.cluster.run("agents"))
         scene.check_results()
     scene.add_result(1)
     scene.check_results()

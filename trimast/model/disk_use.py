@@ -91,7 +91,7 @@ def summarize_disk_use(users: Iterable[UserDiskUse], volumes: Iterable[VolumeDis
 def format_disk_use(users: Sequence[UserDiskUse]) -> str:
     """Describe the first few users, such as `ann has 90.0 MiB in 3 files`."""
     return ", ".join(
-        f"{use.user or 'an unknown user'} has {format_mib(use.used_bytes)} "
+        f"{use.user or 'an unknown user or program'} has {format_mib(use.used_bytes)} "
         f"in {pluralize(use.used_inodes, 'file')}"
         for use in users[:NAMED_USERS_MAX]
     )

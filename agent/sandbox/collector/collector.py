@@ -172,6 +172,11 @@ class Collector:
                 if await self.collect():
                     self._due_s = 0.0
 
+    @property
+    def foreign_growth(self) -> Size:
+        """What other programs have added since the disk last had room."""
+        return self._capacity.loss
+
     def list_sizes(self) -> dict[str, Size]:
         """Return the size of each user's released sandboxes, as far as they were measured."""
         return self._finished.list_sizes()
