@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, 
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial, reduce
-from itertools import islice
+from itertools import chain, islice
 from pathlib import Path
 from typing import Final, TypeVar
 
@@ -317,8 +317,13 @@ class Collector:
         free, total = self._disk()
         unfinished = self._list_unfinished(total.plus(free, -1))
         self._update_capacity(free, total)
-        foreign = self._capacity.loss
-        return self._finished.choose_for_disk(free, unfinished, foreign, is_full=self._is_full())
+        return self._finished.choose_for_disk(
+            free,
+            unfinished,
+            self._capacity.loss,
+            is_full=self._is_full(),
+            unmeasured=chain(self._unmeasured, self._sandboxes.released),
+        )
 
     async def _review_accounts(self) -> bool:
         """Bring the accounts up to date, and return whether they are complete."""

@@ -102,12 +102,13 @@ class _Holdings(NamedTuple):
     """What each user had when a shortage began.
 
     Attributes:
-        unfinished: This may become results without counting as growth. It is empty unless other
-            programs have caused the shortage, since it could otherwise be the cause.
+        unfinished: This may become results without counting as growth.
+        unmeasured: These sandboxes are added to `finished` once their size is known.
     """
 
-    finished: Mapping[str, Size]
+    finished: dict[str, Size]
     unfinished: Mapping[str, Size]
+    unmeasured: set[SandboxRecord]
 
 
 class FinishedSandboxes:
@@ -140,6 +141,10 @@ class FinishedSandboxes:
         group = self.group_of[sandbox]
         group.size = group.size.plus(change)
         self.size = self.size.plus(change)
+        before = self._before_shortage
+        if before is not None and sandbox in before.unmeasured:
+            before.unmeasured.remove(sandbox)
+            before.finished[sandbox.owner] = before.finished.get(sandbox.owner, Size()).plus(change)
 
     def remove(self, sandbox: SandboxRecord) -> None:
         self.resize(sandbox, Size())
@@ -215,7 +220,13 @@ class FinishedSandboxes:
         )
 
     def choose_for_disk(
-        self, free: Size, unfinished: Mapping[str, Size], foreign: Size, *, is_full: bool
+        self,
+        free: Size,
+        unfinished: Mapping[str, Size],
+        foreign: Size,
+        *,
+        is_full: bool,
+        unmeasured: Iterable[SandboxRecord] = (),
     ) -> Victims:
         """Return a batch of the sandboxes to delete for lack of space.
 
@@ -223,12 +234,15 @@ class FinishedSandboxes:
             unfinished: All that each user holds besides these sandboxes.
             foreign: What other programs have added since the disk last had room.
             is_full: Whether the agent has stopped accepting tasks.
+            unmeasured: The sandboxes of tasks that have just terminated, which are in no account.
         """
         # The largest users give up only what would also be missing without the other programs.
         free_alone = free.plus(foreign)
         if self._before_shortage is None:
-            is_foreign = not any(self.find_shortage(free_alone))
-            self._before_shortage = _Holdings(self.list_sizes(), unfinished if is_foreign else {})
+            if any(self.find_shortage(free_alone)):  # The files of recent tasks may be the cause.
+                self._before_shortage = _Holdings(self.list_sizes(), {}, set())
+            else:
+                self._before_shortage = _Holdings(self.list_sizes(), unfinished, set(unmeasured))
         for unit, shortage in enumerate(self.find_shortage(free)):
             if not shortage:
                 continue
