@@ -1,7 +1,7 @@
 """Tells how much of a shortage other programs have caused, so that it costs no result.
 
-The capacity of a disk is what its users hold, plus what is free. Their own writes do not change
-it. Those of other programs do, including the tasks of another agent on the same disk.
+The capacity of a disk is what its users hold, plus what is free. It falls when other programs
+write, including the tasks of another agent on the same disk, but not when its own users do.
 """
 
 from collections import deque
@@ -47,6 +47,7 @@ class UsualCapacity:
         self._recent = deque[Size](maxlen=READINGS_MAX)
         self._saved = Size()
         self._last: Reading | None = None
+        self._peak_loss = Size()
         self.loss = Size()
 
     @property
@@ -70,8 +71,11 @@ class UsualCapacity:
         if self._last is not None:
             # Accounts count linked and cloned files twice, so the capacity also falls when those
             # are deleted. Other programs can only have taken space that was free.
-            taken = Size() if is_pulling else self._last.free.minus(reading.free)
-            loss = Size(*map(min, loss, self.loss.plus(taken)))
+            taken = self._last.free.minus(reading.free)
+            loss = Size(*map(min, loss, self._peak_loss.plus(taken)))
+        self._peak_loss = loss if reading.has_room else Size(*map(max, loss, self._peak_loss))
+        if is_pulling and self._last is not None:
+            loss = Size(*map(min, loss, self.loss))
         self._last = reading
         self.loss = loss
 

@@ -339,10 +339,9 @@ class Collector:
 
     def _read_capacity(self, free: Size, total: Size) -> Reading | None:
         held = self._sum_accounts()
-        if held is None:
+        if held is None or not total.bytes:
             return None
-        capacity = Size(*map(min, total, free.plus(held.total)))
-        return Reading(capacity, free, self._finished.has_room(free, held.running))
+        return Reading(free.plus(held.total), free, self._finished.has_room(free, held.running))
 
     async def _is_short_of_space(self) -> bool:
         """Compare the free space with the limits. If it may be low, measure all sandboxes."""

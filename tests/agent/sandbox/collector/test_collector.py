@@ -238,6 +238,7 @@ def test_no_growth_of_other_programs_costs_a_result(rig: Rig, seed: int) -> None
     for _ in range(10):
         rig.collect()
     rig.foreign = 0
+    rig.counted_twice = random.choice([0, 50])
     sizes = [random.randint(1, 20) for _ in range(4)]
     boxes = [rig.run("job", random.choice(["ann", "bob"]), size) for size in sizes]
     rig.collect()
@@ -296,6 +297,16 @@ def test_files_that_were_counted_twice_do_not_excuse_a_user(rig: Rig) -> None:
     rig.running = set()
     rig.collect()
     assert kept(box) == "-"
+
+
+def test_foreign_data_counts_again_after_a_pull_or_a_wrong_reading(rig: Rig) -> None:
+    rig.has_accounts = True
+    rig.run("job", units=2)
+    rig.collect()
+    rig.foreign = 98
+    for rig.is_pulling, rig.counted_twice in [(True, 0), (False, 30), (False, 0)]:
+        rig.collect()
+    assert rig.collector.foreign_growth.bytes == 98 * UNIT
 
 
 def test_a_program_that_takes_all_freed_space_causes_no_chain_of_deletions(rig: Rig) -> None:
