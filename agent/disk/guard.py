@@ -47,6 +47,7 @@ XFS_UNUSABLE: Final = Size(4 * MIB, 0)
 CLEANUP_FILE_BYTES_MAX: Final = 64 * 1024
 """The file size limit for tasks of a user who exceeds their share. It permits some output."""
 _WRITING_PHASES: Final = (Phase.STARTING, Phase.RECOVERING, Phase.RUNNING)
+_Termination = ev.ProcessExited | ev.ProcessVanished
 _UNMEASURABLE: Final = (
     "The sandbox cannot be measured, so it counts as over its disk limit; create fewer files, or"
     " nest them less deeply"
@@ -229,6 +230,8 @@ class DiskGuard:
                 # The event stays in the list meanwhile, so that no later one overtakes it.
                 event = await self._failed_writes.amend(self._held_events[0])
                 del self._held_events[0]
+                if isinstance(event, _Termination) and event.may_have_partial_files:
+                    self._sandboxes.mark_partial(event.key, event.fence)
                 self._submit(event)
             self._is_idle = not self._state.tasks
             interval_s = min(IDLE_POLL_S, self._every_s)

@@ -41,6 +41,7 @@ class SandboxRecord:
         is_stored: Whether its results are in a result store.
         is_recovered: Whether it was released before the agent started.
         size: Its size, or nothing if it has not been measured.
+        has_partial_files: Whether its attempt has written on a full disk, and so is not done.
     """
 
     key: TaskKey
@@ -51,6 +52,7 @@ class SandboxRecord:
     has_input: bool = False
     is_stored: bool = False
     is_recovered: bool = False
+    has_partial_files: bool = False
     size: Size = field(default_factory=Size)
 
 
@@ -256,6 +258,11 @@ class Sandboxes:
     def mark_input(self, path: Path) -> None:
         """Remember that a sandbox has copies of input."""
         self._records[path].has_input = True
+
+    def mark_partial(self, key: TaskKey, fence: int) -> None:
+        """Remember that a launch has written on a full disk."""
+        if path := self._live.get((key, fence)):
+            self._records[path].has_partial_files = True
 
     def release(
         self, agent_id: AgentId, key: TaskKey, fence: int, *, is_stored: bool = False

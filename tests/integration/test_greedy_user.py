@@ -541,6 +541,23 @@ def test_the_python_of_an_image_keeps_its_path_and_gives_no_short_result(scene: 
             assert "File too large" in scene.cluster.run("job", "show", name, user=MODEST)
 
 
+def test_an_agent_recovers_from_a_disk_that_a_task_and_a_neighbor_filled_in_its_absence(
+    scene: Scene,
+) -> None:
+    markers = scene.markers
+    scene.add_result(48 * MIB)
+    wait = f"touch {markers}/ready; {wait_for_marker(markers / 'go')}"
+    fill = f"[ -e {markers}/full ] || head -c {DISK_MIB}M /dev/zero > data; touch {markers}/full"
+    scene.submit(MODEST, f"{wait}; {fill}")
+    assert eventually((markers / "ready").exists)
+    with restart_agent(scene):
+        (scene.directory / "machine-2/agent/data/foreign").write_bytes(bytes(48 * MIB))
+        (markers / "go").touch()
+        assert eventually((markers / "full").exists)
+    scene.add_result(1)
+    scene.check_results()
+
+
 @pytest.mark.parametrize("result_mib", [16, 80], ids=["smaller", "larger"])
 def test_results_outlast_a_neighbor_that_fills_the_disk_and_a_restart(
     scene: Scene, result_mib: int

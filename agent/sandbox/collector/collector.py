@@ -7,7 +7,7 @@ from collections import Counter as Tally
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from functools import partial, reduce
+from functools import partial
 from itertools import chain, islice
 from pathlib import Path
 from typing import Final, TypeVar
@@ -119,6 +119,8 @@ class Collector:
         self._unmeasurable: set[SandboxRecord] = set()
         self._prunable: dict[SandboxRecord, Size] = {}
         """The sandboxes with input or scratch, and the size of that."""
+        self._adopted: list[SandboxRecord] = []
+        """The sandboxes of the tasks that have run while the agent was down."""
         self._due_s = 0.0
         self._pool = ThreadPoolExecutor(1, thread_name_prefix="collector")
         self._backlog = DeletionBacklog(sandboxes.slowed_owners)
@@ -151,6 +153,8 @@ class Collector:
         await self._run(self.deletions.load)
         await self._run(self._capacity.load)
         await self._sandboxes.recover(held)
+        paths = filter(None, (self._sandboxes.find(*launch) for launch in held))
+        self._adopted = list(filter(None, map(self._sandboxes.find_record, paths)))
 
     async def keep_collecting(self, held: Collection[tuple[TaskKey, int]]) -> None:
         """Call `recover`, and then collect until cancelled."""
@@ -243,8 +247,7 @@ class Collector:
             victims = await self._choose(self._choose_for_disk)
             if await self._shrink_caches(spares_results=bool(victims)) and victims:
                 victims = await self._choose(self._choose_for_disk)
-            replaced = (sandbox.size for sandbox in victims if not sandbox.is_stored)
-            self._capacity.accept_loss(reduce(Size.plus, replaced, Size()))
+            self._capacity.accept_loss(_sum_results(victims))
         if not victims and finished.has_expired(self._now_ms()):
             victims = await self._choose(lambda: finished.choose_expired(self._now_ms()))
         if not victims and len(finished.group_of) > finished.limits.kept_max:
@@ -252,9 +255,7 @@ class Collector:
         before = len(self._sandboxes.released)
         await self.delete(victims)
         if is_short and victims:
-            # Another program may take this space before the next round, and that must show.
-            await self._backlog.drain()
-            self._update_capacity(*self._disk())
+            await self._record_freed(victims)
         has_more = len(victims) == BATCH_MAX
         if has_more:
             # A backlog that shrinks, as after a large job, is no reason to delay other work.
@@ -314,16 +315,29 @@ class Collector:
     def _choose_for_disk(self) -> Victims:
         if self._unmeasurable:  # They count as over any limit, and their results cannot be listed.
             return dict.fromkeys(islice(self._unmeasurable, BATCH_MAX), Reason.DISK)
+        free, unfinished = self._assess_shortage()
+        foreign = self._capacity.loss
+        victims = self._finished.choose_for_disk(free, unfinished, foreign, is_full=self._is_full())
+        if not victims and self._is_full():
+            # Nobody has seen whether these tasks or other programs have filled the disk.
+            return self._finished.choose_partial(self._adopted, free)
+        return victims
+
+    async def _record_freed(self, deleted: Iterable[SandboxRecord]) -> None:
+        """Take a reading before another program takes the space, so that the next one shows it."""
+        await self._backlog.drain()
+        if any(sandbox.has_partial_files for sandbox in deleted):
+            self._finished.end_shortage()  # If the next attempt writes them again, that is growth.
+        self._assess_shortage()
+
+    def _assess_shortage(self) -> tuple[Size, Mapping[str, Size]]:
+        """Record a reading. Return the free room, and what users hold besides their results."""
         free, total = self._disk()
         unfinished = self._list_unfinished(total.plus(free, -1))
         self._update_capacity(free, total)
-        return self._finished.choose_for_disk(
-            free,
-            unfinished,
-            self._capacity.loss,
-            is_full=self._is_full(),
-            unmeasured=chain(self._unmeasured, self._sandboxes.released),
-        )
+        unmeasured = chain(self._unmeasured, self._sandboxes.released)
+        self._finished.begin_shortage(free.plus(self._capacity.loss), unfinished, unmeasured)
+        return free, unfinished
 
     async def _review_accounts(self) -> bool:
         """Bring the accounts up to date, and return whether they are complete."""
@@ -458,6 +472,15 @@ def _find_backlog_owners(waiting: Sequence[SandboxRecord], *, tolerated: int) ->
     counts = Tally(sandbox.owner for sandbox in waiting)
     equal_share = len(waiting) / len(counts)
     return {owner for owner, count in counts.items() if count >= equal_share}
+
+
+def _sum_results(sandboxes: Iterable[SandboxRecord]) -> Size:
+    """Return the size of the sandboxes that are deleted only to make room for new data."""
+    total = Size()
+    for sandbox in sandboxes:
+        if not sandbox.is_stored and not sandbox.has_partial_files:
+            total = total.plus(sandbox.size)
+    return total
 
 
 def _group_by_owner(sandboxes: Iterable[SandboxRecord]) -> dict[str, list[SandboxRecord]]:

@@ -160,6 +160,23 @@ class FinishedSandboxes:
             sizes[key.owner] = sizes.get(key.owner, Size()).plus(group.size)
         return sizes
 
+    def begin_shortage(
+        self, free_alone: Size, unfinished: Mapping[str, Size], unmeasured: Iterable[SandboxRecord]
+    ) -> None:
+        """Record what each user has, unless a shortage has already begun.
+
+        Args:
+            free_alone: What would be free without the recent growth of other programs.
+            unfinished: All that each user holds besides these sandboxes.
+            unmeasured: The sandboxes of tasks that have just terminated, which are in no account.
+        """
+        if self._before_shortage is not None:
+            return
+        if any(self.find_shortage(free_alone)):  # The files of recent tasks may be the cause.
+            self._before_shortage = _Holdings(self.list_sizes(), {}, set())
+        else:
+            self._before_shortage = _Holdings(self.list_sizes(), unfinished, set(unmeasured))
+
     def end_shortage(self) -> None:
         self._before_shortage = None
 
@@ -220,29 +237,17 @@ class FinishedSandboxes:
         )
 
     def choose_for_disk(
-        self,
-        free: Size,
-        unfinished: Mapping[str, Size],
-        foreign: Size,
-        *,
-        is_full: bool,
-        unmeasured: Iterable[SandboxRecord] = (),
+        self, free: Size, unfinished: Mapping[str, Size], foreign: Size, *, is_full: bool
     ) -> Victims:
-        """Return a batch of the sandboxes to delete for lack of space.
+        """Return a batch of the sandboxes to delete for lack of space, after `begin_shortage`.
 
         Args:
             unfinished: All that each user holds besides these sandboxes.
             foreign: What other programs have added since the disk last had room.
             is_full: Whether the agent has stopped accepting tasks.
-            unmeasured: The sandboxes of tasks that have just terminated, which are in no account.
         """
         # The largest users give up only what would also be missing without the other programs.
         free_alone = free.plus(foreign)
-        if self._before_shortage is None:
-            if any(self.find_shortage(free_alone)):  # The files of recent tasks may be the cause.
-                self._before_shortage = _Holdings(self.list_sizes(), {}, set())
-            else:
-                self._before_shortage = _Holdings(self.list_sizes(), unfinished, set(unmeasured))
         for unit, shortage in enumerate(self.find_shortage(free)):
             if not shortage:
                 continue
@@ -255,6 +260,20 @@ class FinishedSandboxes:
             self._take(victims, self._list_replaced(need, free, unfinished), need)
             if victims:
                 return victims
+        return {}
+
+    def choose_partial(self, candidates: Iterable[SandboxRecord], free: Size) -> Victims:
+        """Return the largest candidate with partial files, if that helps a full agent."""
+        partial = [
+            sandbox
+            for sandbox in candidates
+            if sandbox.has_partial_files and sandbox in self.group_of
+        ]
+        for unit, reserve in enumerate(self.limits.reserve):
+            need = self._find_need(unit, free, is_full=True)
+            largest = max(partial, key=need.measure, default=None)
+            if largest and need.urgent > 0 and need.measure(largest) > reserve // GROWTH_SHARE:
+                return {largest: Reason.DISK}
         return {}
 
     def _find_need(self, unit: int, free: Size, *, is_full: bool) -> _Need:

@@ -51,7 +51,7 @@ class Rig:
         self._owners: list[str] = []
         self.restart(kept_max=100)
 
-    def restart(self, kept_max: int) -> None:
+    def restart(self, kept_max: int, held: Sequence[tuple[TaskKey, int]] = ()) -> None:
         self.boxes = Sandboxes(self.root, owner_of=lambda _, fence: self._owners[fence])
         self.registry = CollectorRegistry()
         self.collector = Collector(
@@ -68,7 +68,7 @@ class Rig:
             disk=self._disk,
             now_ms=lambda: monotonic_ms() + self.ahead_ms,
         )
-        asyncio.run(self.collector.recover(()))
+        asyncio.run(self.collector.recover(held))
 
     async def _review(self, _is_outdated: bool) -> bool:
         while self.exits_during_review:
@@ -274,6 +274,23 @@ def test_a_task_that_exits_as_a_shortage_begins_keeps_its_result(rig: Rig) -> No
     for _ in range(2):
         rig.collect()
     assert kept(box) == "x"
+
+
+def test_neither_an_unseen_overflow_nor_its_retry_keeps_the_disk_full(rig: Rig) -> None:
+    rig.has_accounts = True
+    result = rig.run("result", "bob", 30)
+    box = rig.start("job")
+    rig.collect()
+    [launch] = rig.boxes.live()
+    rig.foreign = 58
+    write(box, data=12)
+    rig.restart(kept_max=100, held=[launch])
+    rig.boxes.mark_partial(*launch)
+    rig.end(box)
+    rig.collect()
+    retry = rig.run("job", units=12)
+    rig.collect()
+    assert kept(result, box, retry) == "x--"
 
 
 def test_foreign_data_that_has_left_room_does_not_excuse_a_user(rig: Rig) -> None:
