@@ -249,7 +249,7 @@ class DiskGuard:
         """Stop whoever exceeds their share. Return whether results may be deleted afterwards.
 
         Args:
-            is_outdated: Whether the caller has seen a change that the accounts do not explain.
+            is_outdated: Whether the caller needs new accounts even after a small change.
         """
         if not self._reserve.bytes:
             return True

@@ -54,8 +54,10 @@ class UsualCapacity:
     def is_saved(self) -> bool:
         return _is_close(self._find_usual(), self._saved)
 
-    def has_changed(self, reading: Reading) -> bool:
-        """Return whether the capacity differs from that of the last reading."""
+    def needs_review(self, reading: Reading) -> bool:
+        """Return whether outdated accounts could make a reading wrong in a way that matters."""
+        if any(self.loss) and not reading.has_room:
+            return True  # Deleted files that still count would cause further deletions.
         return self._last is None or not _is_close(reading.capacity, self._last.capacity)
 
     def update(self, reading: Reading, *, is_pulling: bool) -> None:

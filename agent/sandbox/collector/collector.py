@@ -246,6 +246,7 @@ class Collector:
                 return True
             victims = await self._choose(self._choose_for_disk)
             if await self._shrink_caches(spares_results=bool(victims)) and victims:
+                await self._review_accounts()
                 victims = await self._choose(self._choose_for_disk)
             self._capacity.accept_loss(_sum_results(victims))
         if not victims and finished.has_expired(self._now_ms()):
@@ -344,7 +345,7 @@ class Collector:
         if self._review_shares is None:
             return True
         reading = self._read_capacity(*self._disk())
-        is_outdated = reading is not None and self._capacity.has_changed(reading)
+        is_outdated = reading is not None and self._capacity.needs_review(reading)
         return await self._review_shares(is_outdated)
 
     def _update_capacity(self, free: Size, total: Size) -> None:

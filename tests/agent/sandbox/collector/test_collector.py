@@ -45,6 +45,7 @@ class Rig:
         self.cached = 0
         """The part of `foreign` that is in the caches of users."""
         self.has_accounts = False
+        self.reviewed_cache = 0
         self.counted_twice = 0
         self.is_pulling = False
         self.exits_during_review: list[Path] = []
@@ -70,7 +71,9 @@ class Rig:
         )
         asyncio.run(self.collector.recover(held))
 
-    async def _review(self, _is_outdated: bool) -> bool:
+    async def _review(self, is_outdated: bool) -> bool:
+        if is_outdated:
+            self.reviewed_cache = self.cached
         while self.exits_during_review:
             self.end(self.exits_during_review.pop())
         return True
@@ -78,7 +81,7 @@ class Rig:
     def _sum_accounts(self) -> AccountSum | None:
         if not self.has_accounts:
             return None
-        total = measure(self.root).plus(Size(self.counted_twice * UNIT))
+        total = measure(self.root).plus(Size((self.counted_twice + self.reviewed_cache) * UNIT))
         running_bytes = sum(measure(path).bytes for path in self.boxes.live().values())
         return AccountSum(total, Size(running_bytes))
 
@@ -291,6 +294,18 @@ def test_neither_an_unseen_overflow_nor_its_retry_keeps_the_disk_full(rig: Rig) 
     retry = rig.run("job", units=12)
     rig.collect()
     assert kept(result, box, retry) == "x--"
+
+
+def test_an_evicted_cache_spares_results_beside_foreign_data(rig: Rig) -> None:
+    rig.has_accounts = True
+    rig.foreign = 5
+    rig.cached = 5
+    old = rig.run("job", units=78)
+    rig.collect()
+    new = rig.run("job", units=4)
+    rig.foreign += 10
+    rig.collect()
+    assert kept(old, new) == "xx"
 
 
 def test_foreign_data_that_has_left_room_does_not_excuse_a_user(rig: Rig) -> None:
