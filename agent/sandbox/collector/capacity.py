@@ -93,6 +93,10 @@ class UsualCapacity:
         self._recent = deque(lowered, READINGS_MAX)
         self.loss = self.loss.minus(accepted)
 
+    def reset(self) -> None:
+        """Make the next reading the usual capacity."""
+        self._recent.clear()
+
     def load(self) -> None:
         """Read the file, if there is a valid one. This blocks."""
         with suppress(OSError, DecodeError):

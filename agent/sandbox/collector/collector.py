@@ -328,7 +328,11 @@ class Collector:
         """Take a reading before another program takes the space, so that the next one shows it."""
         await self._backlog.drain()
         if any(sandbox.has_partial_files for sandbox in deleted):
-            self._finished.end_shortage()  # If the next attempt writes them again, that is growth.
+            # The next attempt may fill the disk again at once, and must then count as the cause.
+            self._finished.end_shortage()
+            reading = self._read_capacity(*self._disk())
+            if reading is not None and reading.has_room:
+                self._capacity.reset()
         self._assess_shortage()
 
     def _assess_shortage(self) -> tuple[Size, Mapping[str, Size]]:

@@ -279,19 +279,21 @@ def test_a_task_that_exits_as_a_shortage_begins_keeps_its_result(rig: Rig) -> No
     assert kept(box) == "x"
 
 
-def test_neither_an_unseen_overflow_nor_its_retry_keeps_the_disk_full(rig: Rig) -> None:
+@pytest.mark.parametrize("room", [12, 40])
+def test_neither_an_unseen_overflow_nor_its_retry_keeps_the_disk_full(rig: Rig, room: int) -> None:
     rig.has_accounts = True
     result = rig.run("result", "bob", 30)
     box = rig.start("job")
     rig.collect()
     [launch] = rig.boxes.live()
-    rig.foreign = 58
-    write(box, data=12)
+    rig.foreign = 70 - room
+    write(box, data=room)
     rig.restart(kept_max=100, held=[launch])
     rig.boxes.mark_partial(*launch)
     rig.end(box)
-    rig.collect()
-    retry = rig.run("job", units=12)
+    for _ in range(2):
+        rig.collect()
+    retry = rig.run("job", units=room)
     rig.collect()
     assert kept(result, box, retry) == "x--"
 
