@@ -119,8 +119,6 @@ class Collector:
         self._unmeasurable: set[SandboxRecord] = set()
         self._prunable: dict[SandboxRecord, Size] = {}
         """The sandboxes with input or scratch, and the size of that."""
-        self._adopted: list[SandboxRecord] = []
-        """The sandboxes of the tasks that have run while the agent was down."""
         self._due_s = 0.0
         self._pool = ThreadPoolExecutor(1, thread_name_prefix="collector")
         self._backlog = DeletionBacklog(sandboxes.slowed_owners)
@@ -153,8 +151,6 @@ class Collector:
         await self._run(self.deletions.load)
         await self._run(self._capacity.load)
         await self._sandboxes.recover(held)
-        paths = filter(None, (self._sandboxes.find(*launch) for launch in held))
-        self._adopted = list(filter(None, map(self._sandboxes.find_record, paths)))
 
     async def keep_collecting(self, held: Collection[tuple[TaskKey, int]]) -> None:
         """Call `recover`, and then collect until cancelled."""
@@ -318,11 +314,7 @@ class Collector:
             return dict.fromkeys(islice(self._unmeasurable, BATCH_MAX), Reason.DISK)
         free, unfinished = self._assess_shortage()
         foreign = self._capacity.loss
-        victims = self._finished.choose_for_disk(free, unfinished, foreign, is_full=self._is_full())
-        if not victims and self._is_full():
-            # Nobody has seen whether these tasks or other programs have filled the disk.
-            return self._finished.choose_partial(self._adopted, free)
-        return victims
+        return self._finished.choose_for_disk(free, unfinished, foreign, is_full=self._is_full())
 
     async def _record_freed(self, deleted: Iterable[SandboxRecord]) -> None:
         """Take a reading before another program takes the space, so that the next one shows it."""

@@ -119,6 +119,7 @@ class FinishedSandboxes:
         self.groups: Final[dict[GroupKey, Group]] = {}
         self.group_of: Final[dict[SandboxRecord, Group]] = {}
         self.size = Size()
+        self._partial: dict[SandboxRecord, None] = {}
         self._before_shortage: _Holdings | None = None
 
     def add(self, sandbox: SandboxRecord) -> None:
@@ -134,6 +135,8 @@ class FinishedSandboxes:
             group.is_running = True
             group.asked_ms = _NEVER_MS
         self.group_of[sandbox] = group
+        if sandbox.has_partial_files:
+            self._partial[sandbox] = None
 
     def resize(self, sandbox: SandboxRecord, size: Size) -> None:
         change = size.plus(sandbox.size, -1)
@@ -148,6 +151,7 @@ class FinishedSandboxes:
 
     def remove(self, sandbox: SandboxRecord) -> None:
         self.resize(sandbox, Size())
+        self._partial.pop(sandbox, None)
         group = self.group_of.pop(sandbox)
         del group.sandboxes[sandbox]
         if not group.sandboxes:
@@ -260,18 +264,17 @@ class FinishedSandboxes:
             self._take(victims, self._list_replaced(need, free, unfinished), need)
             if victims:
                 return victims
-        return {}
+        return self._choose_partial(free) if is_full else {}
 
-    def choose_partial(self, candidates: Iterable[SandboxRecord], free: Size) -> Victims:
-        """Return the largest candidate with partial files, if that helps a full agent."""
-        partial = [
-            sandbox
-            for sandbox in candidates
-            if sandbox.has_partial_files and sandbox in self.group_of
-        ]
+    def _choose_partial(self, free: Size) -> Victims:
+        """Return the largest sandbox with partial files, if that helps a full agent.
+
+        It is no result. Two agents whose tasks have filled one disk together would otherwise each
+        wait for the other.
+        """
         for unit, reserve in enumerate(self.limits.reserve):
             need = self._find_need(unit, free, is_full=True)
-            largest = max(partial, key=need.measure, default=None)
+            largest = max(self._partial, key=need.measure, default=None)
             if largest and need.urgent > 0 and need.measure(largest) > reserve // GROWTH_SHARE:
                 return {largest: Reason.DISK}
         return {}

@@ -280,7 +280,10 @@ def test_a_task_that_exits_as_a_shortage_begins_keeps_its_result(rig: Rig) -> No
 
 
 @pytest.mark.parametrize("room", [12, 40])
-def test_neither_an_unseen_overflow_nor_its_retry_keeps_the_disk_full(rig: Rig, room: int) -> None:
+@pytest.mark.parametrize("is_restarted", [False, True])
+def test_neither_a_joint_overflow_nor_its_retry_keeps_the_disk_full(
+    rig: Rig, room: int, is_restarted: bool
+) -> None:
     rig.has_accounts = True
     result = rig.run("result", "bob", 30)
     box = rig.start("job")
@@ -288,7 +291,8 @@ def test_neither_an_unseen_overflow_nor_its_retry_keeps_the_disk_full(rig: Rig, 
     [launch] = rig.boxes.live()
     rig.foreign = 70 - room
     write(box, data=room)
-    rig.restart(kept_max=100, held=[launch])
+    if is_restarted:
+        rig.restart(kept_max=100, held=[launch])
     rig.boxes.mark_partial(*launch)
     rig.end(box)
     for _ in range(2):
