@@ -246,7 +246,7 @@ class DiskGuard:
         self._accounts.close()
 
     async def review_if_changed(self, is_outdated: bool) -> bool:
-        """Stop whoever exceeds their share. Return whether results may be deleted afterwards.
+        """Enforce the disk shares, and return whether the accounts are complete.
 
         Args:
             is_outdated: Whether the caller needs new accounts even after a small change.

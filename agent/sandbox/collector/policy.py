@@ -269,8 +269,8 @@ class FinishedSandboxes:
     def _choose_partial(self, free: Size) -> Victims:
         """Return the largest sandbox with partial files, if that helps a full agent.
 
-        It is no result. Two agents whose tasks have filled one disk together would otherwise each
-        wait for the other.
+        Its attempt has not succeeded. Without this step, two agents whose tasks have filled a
+        shared disk would each wait for the other to free space.
         """
         for unit, reserve in enumerate(self.limits.reserve):
             need = self._find_need(unit, free, is_full=True)
