@@ -4,10 +4,9 @@ import asyncio
 import os
 import threading
 from collections import Counter, defaultdict, deque
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
-from functools import reduce
 from pathlib import Path
 from typing import Final
 
@@ -21,7 +20,7 @@ from trimast.agent.disk.shares import NOBODY, Account, TaskUse
 from trimast.agent.environments.caches import UserCaches
 from trimast.agent.runtime.uids import has_account
 from trimast.agent.sandbox.collector.capacity import AccountSum
-from trimast.agent.sandbox.contents import Size
+from trimast.agent.sandbox.contents import Size, sum_sizes
 from trimast.agent.sandbox.disk_usage import LOAD_MAX, find_requested_bytes, measure_tree
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.agent.sandbox.volumes import Volumes
@@ -196,8 +195,8 @@ class DiskAccounts:
 
     def sum_measured(self) -> AccountSum:
         """Return what all users hold, without the use that no measurement explains."""
-        total = _sum(account.total for account in self._list_measured().values())
-        return AccountSum(total, running=_sum(self.list_launches().values()))
+        totals = {user: account.total for user, account in self._list_measured().items()}
+        return AccountSum(totals, running=sum_sizes(self.list_launches().values()))
 
     def list_launches(self) -> dict[LaunchId, Size]:
         """Return the size of the private files of each launch that has not been released."""
@@ -205,7 +204,7 @@ class DiskAccounts:
         for holdings in self._holdings.values():
             for launch, paths in holdings.private.items():
                 items = [holdings.items[launch], *(holdings.items[path] for path in paths)]
-                sizes[launch] = _sum(item.size for item in items if not item.is_elsewhere)
+                sizes[launch] = sum_sizes(item.size for item in items if not item.is_elsewhere)
         return sizes
 
     def list_volumes(self) -> list[VolumeDiskUse]:
@@ -244,7 +243,7 @@ class DiskAccounts:
         unmeasured = [account for account in accounts.values() if not account.is_measured]
         if self._holdings and self.is_complete and not unmeasured:
             self._foreign = usual
-        self._foreign = Size(*map(min, self._foreign, remainder))
+        self._foreign = self._foreign.at_most(remainder)
         for account in unmeasured:
             # An unprivileged agent cannot read parts of ordinary containers. If their user paid
             # for the whole machine, they would be stopped instead of the one who fills the disk.
@@ -262,7 +261,7 @@ class DiskAccounts:
         history = self._remainders
         if history and now_ms - history[-1][0] < 60_000:
             began_ms, least = history.pop()
-            history.append((began_ms, Size(*map(min, least, remainder))))
+            history.append((began_ms, least.at_most(remainder)))
         else:
             history.append((now_ms, remainder))
         while now_ms - history[0][0] > UNEXPLAINED_MS:
@@ -376,8 +375,8 @@ def _sum_holdings(
         if launch in pids:
             writable = private + select(*holdings.shared[launch])
             account.tasks[launch] = TaskUse(
-                private=_sum(item.size for item in private),
-                growth=_sum(item.growth for item in writable),
+                private=sum_sizes(item.size for item in private),
+                growth=sum_sizes(item.growth for item in writable),
                 is_measured=all(item.is_measured for item in writable),
                 requested_bytes=holdings.requested_bytes.get(launch, 0),
             )
@@ -385,11 +384,11 @@ def _sum_holdings(
     if account.tasks:
         pinned += select(*holdings.environments)
         # Evicting what a task is writing frees nothing for long.
-        refilled = _sum(item.growth for item in cached)
+        refilled = sum_sizes(item.growth for item in cached)
     else:
         cached += select(*holdings.environments)
-    account.pinned = _sum(item.size for item in pinned).plus(refilled)
-    account.cached = _sum(item.size for item in cached).minus(refilled)
+    account.pinned = sum_sizes(item.size for item in pinned).plus(refilled)
+    account.cached = sum_sizes(item.size for item in cached).minus(refilled)
     account.is_measured = all(item.is_measured for item in (*pinned, *cached))
     return account
 
@@ -425,7 +424,3 @@ def _limit_uids(work_dir: Path, owners: list[tuple[str, int]], room: Size) -> di
             if user_counts[uid] == 1 and uid != os.geteuid() and not has_account(uid):
                 used[user] = used.get(user, Size()).plus(limit_growth(work_dir, uid, room))
     return used
-
-
-def _sum(sizes: Iterable[Size]) -> Size:
-    return reduce(Size.plus, sizes, Size())

@@ -448,7 +448,7 @@ class DiskGuard:
         totals = {user: account.total for user, account in accounts.items()}
         if self._is_full():  # Otherwise the operator would blame a user for another program.
             unknown = totals.get(NOBODY, Size())
-            totals[NOBODY] = Size(*map(max, unknown, self._find_foreign_growth()))
+            totals[NOBODY] = unknown.at_least(self._find_foreign_growth())
         users = [
             UserDiskUse(user, *total, is_over_share=user in self._policy.restrictions)
             for user, total in totals.items()

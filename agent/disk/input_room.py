@@ -9,12 +9,12 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable, Hashable, Mapping
 from dataclasses import dataclass
-from functools import partial, reduce
+from functools import partial
 from typing import Final, Protocol, TypeVar
 
 from trimast.agent.environments.memos import Memo
 from trimast.agent.sandbox.collector.collector import UNLIMITED
-from trimast.agent.sandbox.contents import Size
+from trimast.agent.sandbox.contents import Size, sum_sizes
 from trimast.agent.sandbox.fetcher.settings import FetchFailed, NoSpace, Unavailable
 from trimast.agent.sandbox.fetcher.start_wait import StartWait
 from trimast.model.ids import LaunchId
@@ -138,7 +138,7 @@ class InputRoom:
             for holder, size in sizes.items()
             if holder != launch and holder.fence <= shortage.last_fence
         )
-        future_room = reduce(Size.plus, returning, shortage.too_little)
+        future_room = shortage.too_little.plus(sum_sizes(returning))
         is_contended = self._turn.locked() or self._disk.is_filled_by_others(user)
         if is_contended or _may_fit(shortage, future_room):
             raise Unavailable(_describe(room))
@@ -159,7 +159,7 @@ class InputRoom:
             shortage.rivals = frozenset(self._first_tries)
             # Inputs that have filled the disk together may each fit alone.
             if self._overflow_count == overflows_before + 1:
-                shortage.too_little = Size(*map(min, room, self._disk.read_room()))
+                shortage.too_little = room.at_most(self._disk.read_room())
         raise Unavailable(_describe(room))
 
     async def _clean_up(self, user: str) -> None:

@@ -8,10 +8,11 @@ import os
 import stat
 import time
 from collections import defaultdict, deque
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from enum import Enum, StrEnum, auto
+from functools import reduce
 from pathlib import Path
 from typing import Any, Final, NamedTuple, TypeVar
 
@@ -105,6 +106,23 @@ class Size(NamedTuple):
     def minus(self, other: "Size") -> "Size":
         """Return the difference, but at least 0 in each unit."""
         return Size(max(0, self.bytes - other.bytes), max(0, self.files - other.files))
+
+    def at_least(self, other: "Size") -> "Size":
+        return Size(max(self.bytes, other.bytes), max(self.files, other.files))
+
+    def at_most(self, other: "Size") -> "Size":
+        return Size(min(self.bytes, other.bytes), min(self.files, other.files))
+
+
+def sum_sizes(sizes: Iterable[Size]) -> Size:
+    return reduce(Size.plus, sizes, Size())
+
+
+def sum_by_user(sizes: Iterable[tuple[str, Size]]) -> dict[str, Size]:
+    totals: dict[str, Size] = {}
+    for user, size in sizes:
+        totals[user] = totals.get(user, Size()).plus(size)
+    return totals
 
 
 @dataclass(slots=True)

@@ -5,13 +5,14 @@ write, including the tasks of another agent on the same disk, but not when its o
 """
 
 from collections import deque
+from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from msgspec import DecodeError, json
 
-from trimast.agent.sandbox.contents import Size
+from trimast.agent.sandbox.contents import Size, sum_sizes
 from trimast.process.durable_files import replace_file
 
 READINGS_MAX: Final = 3
@@ -21,18 +22,22 @@ TOLERANCE: Final = 0.001
 
 
 class AccountSum(NamedTuple):
-    """What all users hold, and the part of it that is in the sandboxes of running tasks."""
+    """What each user holds, and how much of all that is in the sandboxes of running tasks."""
 
-    total: Size
+    totals: Mapping[str, Size]
     running: Size
 
 
 class Reading(NamedTuple):
     """The state of the disk at one moment. `has_room` means that no result has to make way."""
 
-    capacity: Size
+    totals: Mapping[str, Size]
     free: Size
     has_room: bool
+
+    @property
+    def capacity(self) -> Size:
+        return self.free.plus(sum_sizes(self.totals.values()))
 
 
 class UsualCapacity:
@@ -74,10 +79,10 @@ class UsualCapacity:
             # Accounts count linked and cloned files twice, so the capacity also falls when those
             # are deleted. Other programs can only have taken space that was free.
             taken = self._last.free.minus(reading.free)
-            loss = Size(*map(min, loss, self._peak_loss.plus(taken)))
-        self._peak_loss = loss if reading.has_room else Size(*map(max, loss, self._peak_loss))
+            loss = loss.at_most(self._peak_loss.plus(taken))
+        self._peak_loss = loss if reading.has_room else loss.at_least(self._peak_loss)
         if is_pulling and self._last is not None:
-            loss = Size(*map(min, loss, self.loss))
+            loss = loss.at_most(self.loss)
         self._last = reading
         self.loss = loss
 

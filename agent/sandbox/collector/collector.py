@@ -95,7 +95,7 @@ class Collector:
         is_full: Callable[[], bool] = lambda: False,
         shrink_cache: Callable[[int], bool] = lambda _bytes: False,
         reclaim_user_caches: Reclaim | None = None,
-        review_shares: Callable[[bool], Awaitable[bool]] | None = None,
+        review_shares: Callable[[bool], Awaitable[bool]] = lambda _: asyncio.sleep(0, True),
         list_unfinished: Callable[[Size], Mapping[str, Size]] = lambda _used: {},
         sum_accounts: Callable[[], AccountSum | None] = lambda: None,
         is_pulling: Callable[[], bool] = lambda: False,
@@ -235,8 +235,8 @@ class Collector:
         is_short = await self._is_short_of_space() or self._is_full()
         if not is_short:
             finished.end_shortage()
-            if not self._unmeasured and await self._review_accounts():
-                self._update_capacity(*self._disk())
+            if not self._unmeasured:
+                await self._record_room()
         elif await self._review_accounts():
             if await self._prune():
                 return True
@@ -331,28 +331,37 @@ class Collector:
         """Record a reading. Return the free room, and what users hold besides their results."""
         free, total = self._disk()
         unfinished = self._list_unfinished(total.plus(free, -1))
-        self._update_capacity(free, total)
+        if reading := self._read_capacity(free, total):
+            self._capacity.update(reading, is_pulling=self._is_pulling())
         unmeasured = chain(self._unmeasured, self._sandboxes.released)
-        self._finished.begin_shortage(free.plus(self._capacity.loss), unfinished, unmeasured)
+        self._finished.record_shortage(free, unfinished, self._capacity.loss, unmeasured)
         return free, unfinished
 
     async def _review_accounts(self) -> bool:
         """Bring the accounts up to date, and return whether they are complete."""
-        if self._review_shares is None:
-            return True
         reading = self._read_capacity(*self._disk())
         is_outdated = reading is not None and self._capacity.needs_review(reading)
         return await self._review_shares(is_outdated)
 
-    def _update_capacity(self, free: Size, total: Size) -> None:
-        if reading := self._read_capacity(free, total):
-            self._capacity.update(reading, is_pulling=self._is_pulling())
+    async def _record_room(self) -> None:
+        """Record a reading of a disk that is not short of space."""
+        reading = self._read_capacity(*self._disk())
+        if reading is None:  # Without accounts, all files of running tasks will count as new.
+            self._finished.record_room(Size(), {})
+            return
+        if self._capacity.needs_review(reading):
+            if not await self._review_shares(True):
+                return
+            reading = self._read_capacity(*self._disk()) or reading
+        self._capacity.update(reading, is_pulling=self._is_pulling())
+        if not any(self._finished.find_shortage(reading.free)):  # It may have filled up meanwhile.
+            self._finished.record_room(reading.free, reading.totals)
 
     def _read_capacity(self, free: Size, total: Size) -> Reading | None:
         held = self._sum_accounts()
         if held is None or not total.bytes:
             return None
-        return Reading(free.plus(held.total), free, self._finished.has_room(free, held.running))
+        return Reading(held.totals, free, self._finished.has_room(free, held.running))
 
     async def _is_short_of_space(self) -> bool:
         """Compare the free space with the limits. If it may be low, measure all sandboxes."""
@@ -473,11 +482,11 @@ def _find_backlog_owners(waiting: Sequence[SandboxRecord], *, tolerated: int) ->
 
 def _sum_results(sandboxes: Iterable[SandboxRecord]) -> Size:
     """Return the size of the sandboxes that are deleted only to make room for new data."""
-    total = Size()
-    for sandbox in sandboxes:
-        if not sandbox.is_stored and not sandbox.has_partial_files:
-            total = total.plus(sandbox.size)
-    return total
+    return contents.sum_sizes(
+        sandbox.size
+        for sandbox in sandboxes
+        if not sandbox.is_stored and not sandbox.has_partial_files
+    )
 
 
 def _group_by_owner(sandboxes: Iterable[SandboxRecord]) -> dict[str, list[SandboxRecord]]:

@@ -5,10 +5,11 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
-from itertools import islice
+from itertools import chain, islice
 from typing import Final, NamedTuple
 
-from trimast.agent.sandbox.contents import Size
+from trimast.agent.sandbox.collector.growth import GrowthLimits
+from trimast.agent.sandbox.contents import Size, sum_by_user
 from trimast.agent.sandbox.sandboxes import SandboxRecord
 from trimast.model.ids import JobName
 from trimast.model.jobs.info import JOBS, InstanceId
@@ -97,18 +98,8 @@ class _Need(NamedTuple):
     def measure(self, sandbox: SandboxRecord) -> int:
         return sandbox.size[self.unit]
 
-
-class _Holdings(NamedTuple):
-    """What each user had when a shortage began.
-
-    Attributes:
-        unfinished: This may become results without counting as growth.
-        unmeasured: These sandboxes are added to `finished` once their size is known.
-    """
-
-    finished: dict[str, Size]
-    unfinished: Mapping[str, Size]
-    unmeasured: set[SandboxRecord]
+    def at_most(self, other: "_Need") -> "_Need":
+        return _Need(self.unit, min(self.amount, other.amount), min(self.urgent, other.urgent))
 
 
 class FinishedSandboxes:
@@ -120,7 +111,10 @@ class FinishedSandboxes:
         self.group_of: Final[dict[SandboxRecord, Group]] = {}
         self.size = Size()
         self._partial: dict[SandboxRecord, None] = {}
-        self._before_shortage: _Holdings | None = None
+        self._last_room: tuple[Size, Mapping[str, Size]] | None = None
+        self._growth: GrowthLimits | None = None
+        self._exempt: set[SandboxRecord] = set()
+        """The sandboxes from before the shortage whose size is not known yet."""
 
     def add(self, sandbox: SandboxRecord) -> None:
         is_job = sandbox.key.framework_id == JOBS
@@ -144,10 +138,9 @@ class FinishedSandboxes:
         group = self.group_of[sandbox]
         group.size = group.size.plus(change)
         self.size = self.size.plus(change)
-        before = self._before_shortage
-        if before is not None and sandbox in before.unmeasured:
-            before.unmeasured.remove(sandbox)
-            before.finished[sandbox.owner] = before.finished.get(sandbox.owner, Size()).plus(change)
+        if self._growth is not None and sandbox in self._exempt:
+            self._exempt.remove(sandbox)
+            self._growth.exempt(sandbox.owner, change)
 
     def remove(self, sandbox: SandboxRecord) -> None:
         self.resize(sandbox, Size())
@@ -159,30 +152,40 @@ class FinishedSandboxes:
 
     def list_sizes(self) -> dict[str, Size]:
         """Return the size of each user's sandboxes, as far as they were measured."""
-        sizes: dict[str, Size] = {}
-        for key, group in self.groups.items():
-            sizes[key.owner] = sizes.get(key.owner, Size()).plus(group.size)
-        return sizes
+        return sum_by_user((key.owner, group.size) for key, group in self.groups.items())
 
-    def begin_shortage(
-        self, free_alone: Size, unfinished: Mapping[str, Size], unmeasured: Iterable[SandboxRecord]
+    def record_room(self, free: Size, totals: Mapping[str, Size]) -> None:
+        """Record all that each user holds while nothing is short."""
+        self._last_room = (free, totals)
+
+    def record_shortage(
+        self,
+        free: Size,
+        unfinished: Mapping[str, Size],
+        foreign: Size,
+        unmeasured: Iterable[SandboxRecord] = (),
     ) -> None:
-        """Record what each user has, unless a shortage has already begun.
+        """Record a reading of a disk that is short of space. See also `choose_for_disk`.
 
         Args:
-            free_alone: What would be free without the recent growth of other programs.
-            unfinished: All that each user holds besides these sandboxes.
             unmeasured: The sandboxes of tasks that have just terminated, which are in no account.
         """
-        if self._before_shortage is not None:
-            return
-        if any(self.find_shortage(free_alone)):  # The files of recent tasks may be the cause.
-            self._before_shortage = _Holdings(self.list_sizes(), {}, set())
-        else:
-            self._before_shortage = _Holdings(self.list_sizes(), unfinished, set(unmeasured))
+        results = self.list_sizes()
+        totals = sum_by_user(chain(results.items(), unfinished.items()))
+        if self._growth is None:
+            if self._last_room is not None and any(self.find_shortage(free.plus(foreign))):
+                # The latest writes of any user may be the cause.
+                free_before, totals_before = self._last_room
+            else:
+                free_before, totals_before = free, totals
+                self._exempt = set(unmeasured)
+            slack = Size(*(reserve // GROWTH_SHARE for reserve in self.limits.reserve))
+            self._growth = GrowthLimits(free_before, results, totals_before, slack)
+        self._growth.update(free, results, totals)
 
     def end_shortage(self) -> None:
-        self._before_shortage = None
+        self._growth = None
+        self._exempt.clear()
 
     def has_expired(self, now_ms: int) -> bool:
         oldest = next(iter(self.group_of), None)
@@ -243,7 +246,7 @@ class FinishedSandboxes:
     def choose_for_disk(
         self, free: Size, unfinished: Mapping[str, Size], foreign: Size, *, is_full: bool
     ) -> Victims:
-        """Return a batch of the sandboxes to delete for lack of space, after `begin_shortage`.
+        """Return a batch of the sandboxes to delete for lack of space, after `record_shortage`.
 
         Args:
             unfinished: All that each user holds besides these sandboxes.
@@ -257,11 +260,11 @@ class FinishedSandboxes:
                 continue
             need = self._find_need(unit, free, is_full=is_full)
             own_need = self._find_need(unit, free_alone, is_full=is_full)
-            own_need = _Need(*map(min, own_need, need))  # More would not end the shortage.
+            own_need = own_need.at_most(need)  # More would not end the shortage.
             victims: Victims = {}
             self._take(victims, self._list_stored(need), need)
             self._take(victims, self._list_of_largest(own_need, unfinished), own_need)
-            self._take(victims, self._list_replaced(need, free, unfinished), need)
+            self._take(victims, self._list_replaced(need), need)
             if victims:
                 return victims
         return self._choose_partial(free) if is_full else {}
@@ -297,23 +300,12 @@ class FinishedSandboxes:
         spared = self.limits.reserve[need.unit] // SPARED_SHARE
         return _in_fair_order(deletable, totals, need.measure, spared)
 
-    def _list_replaced(
-        self, need: _Need, free: Size, unfinished: Mapping[str, Size]
-    ) -> Iterator[SandboxRecord]:
-        """Yield the oldest results of those who have added more during the shortage than is free.
-
-        Otherwise they would fill the disk beside a larger user or program, and it would stay full.
-        """
-        before = self._before_shortage
-        assert before is not None
-        unit = need.unit
-        results, deletable = self._find_results(need)
-        allowance = max(free[unit], self.limits.reserve[unit] // GROWTH_SHARE)
-        for user, amount in results.items():
-            released = before.unfinished.get(user, Size()).minus(unfinished.get(user, Size()))
-            growth = amount - before.finished.get(user, Size())[unit] - released[unit]
-            if growth > allowance:
-                yield from _in_fair_order(deletable, {user: growth}, need.measure, allowance)
+    def _list_replaced(self, need: _Need) -> Iterator[SandboxRecord]:
+        """Yield the oldest results of those who have added too much during the shortage."""
+        assert self._growth is not None
+        _, deletable = self._find_results(need)
+        for user, excess in self._growth.list_excess(need.unit, need.urgent).items():
+            yield from _in_fair_order(deletable, {user: excess}, need.measure)
 
     def _find_results(self, need: _Need) -> tuple[Counter[str], list[Group]]:
         """Return the size of each user's results that are in no store, and those that may go."""

@@ -23,7 +23,7 @@ from trimast.agent.sandbox.collector.capacity import READINGS_MAX, AccountSum
 from trimast.agent.sandbox.collector.collector import UNLIMITED, Collector
 from trimast.agent.sandbox.collector.deletions import DeletionRecord
 from trimast.agent.sandbox.collector.policy import READ_GRACE_MS, Limits
-from trimast.agent.sandbox.contents import Size, record_input, record_outputs
+from trimast.agent.sandbox.contents import Size, record_input, record_outputs, sum_by_user
 from trimast.agent.sandbox.output_files import read_results
 from trimast.agent.sandbox.output_routes import OutputRoutes
 from trimast.agent.sandbox.sandboxes import Sandboxes
@@ -44,6 +44,8 @@ class Rig:
         self.running: set[str] | None = set()
         self.cached = 0
         """The part of `foreign` that is in the caches of users."""
+        self.volume = 0
+        """The volume of the user mal."""
         self.has_accounts = False
         self.reviewed_cache = 0
         self.counted_twice = 0
@@ -81,12 +83,17 @@ class Rig:
     def _sum_accounts(self) -> AccountSum | None:
         if not self.has_accounts:
             return None
-        total = measure(self.root).plus(Size((self.counted_twice + self.reviewed_cache) * UNIT))
+        others = Size((self.counted_twice + self.reviewed_cache) * UNIT)
+        sizes = [("", others), ("mal", Size(self.volume * UNIT))]
+        sizes += [
+            (self.boxes.owner_at(path), measure(path)) for _, path in self.boxes.all_launches()
+        ]
         running_bytes = sum(measure(path).bytes for path in self.boxes.live().values())
-        return AccountSum(total, Size(running_bytes))
+        return AccountSum(sum_by_user(sizes), Size(running_bytes))
 
     def _list_unfinished(self, _used: Size) -> dict[str, Size]:
-        return {self.boxes.owner_at(path): measure(path) for path in self.boxes.live().values()}
+        sizes = [(self.boxes.owner_at(path), measure(path)) for path in self.boxes.live().values()]
+        return sum_by_user([("mal", Size(self.volume * UNIT)), *sizes])
 
     async def _reclaim(self, _amount_bytes: int, _is_urgent: bool) -> bool:
         freed = self.cached
@@ -126,7 +133,7 @@ class Rig:
         return None if self.running is None else [job in self.running for job, _ in launches]
 
     def _disk(self, root: Path) -> tuple[Size, Size]:
-        free = (100 - self.foreign) * UNIT - measure(root).bytes
+        free = (100 - self.foreign - self.volume) * UNIT - measure(root).bytes
         return Size(free, UNLIMITED), Size(100 * UNIT, 0)
 
 
@@ -253,6 +260,39 @@ def test_no_growth_of_other_programs_costs_a_result(rig: Rig, seed: int) -> None
             rig.restart(kept_max=100)
         rig.collect()
         assert kept(*boxes) == "xxxx"
+
+
+@pytest.mark.parametrize("rival", ["foreign", "volume"])
+@pytest.mark.parametrize("seed", range(8))
+def test_a_user_who_has_left_half_of_the_room_loses_nothing_when_others_take_it(
+    rig: Rig, rival: str, seed: int
+) -> None:
+    random = Random(seed)
+    rig.has_accounts = True
+    rig.volume = 50
+    boxes = [rig.run("job", units=5) for _ in range(3)]
+    rig.collect()
+    room = 35
+    written = 0
+    running: list[Path] = []
+    while room:
+        added = random.randint(0, max(0, room - written) // 2)
+        written += added
+        running.append(rig.start("job"))
+        write(running[-1], result=added)
+        if random.random() < 0.5:
+            rig.collect()
+        taken = random.randint(1, room - added)
+        setattr(rig, rival, getattr(rig, rival) + taken)
+        room -= added + taken
+        if random.random() < 0.2:
+            rig.restart(kept_max=100, held=list(rig.boxes.live()))
+        if random.random() < 0.5:
+            boxes.append(rig.end(running.pop()))
+        rig.collect()
+    boxes += map(rig.end, running)
+    rig.collect()
+    assert "-" not in kept(*boxes)
 
 
 def test_a_task_keeps_what_it_wrote_before_another_program_filled_the_disk(rig: Rig) -> None:

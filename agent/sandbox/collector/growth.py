@@ -1,0 +1,83 @@
+"""Limits what a user adds while the disk is short of space. It reads no clock and no disk.
+
+Beside a larger user or program whose files cannot be deleted, new results would fill the disk, and
+it would stay full. So a user may take half of the room that they find, and then replaces their own
+results. An allowance never shrinks, since others would then decide what that user loses.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+from trimast.agent.sandbox.contents import Size
+
+
+@dataclass(slots=True)
+class _User:
+    """One user during a shortage.
+
+    Attributes:
+        room: What would have been free at the last reading without their growth.
+        growth: By how much both their results and their whole account have grown.
+    """
+
+    room: Size
+    results_before: Size = field(default_factory=Size)
+    total_before: Size = field(default_factory=Size)
+    growth: Size = field(default_factory=Size)
+    allowance: Size = field(default_factory=Size)
+
+
+class GrowthLimits:
+    """The allowances of users during one shortage.
+
+    Args:
+        free: The free room before the shortage.
+        results, totals: What each user had then, as results and altogether.
+        slack: What any user may add. It also follows their growth, as far as there is room.
+    """
+
+    def __init__(
+        self, free: Size, results: Mapping[str, Size], totals: Mapping[str, Size], slack: Size
+    ) -> None:
+        self._free = free
+        self._slack = slack
+        self._users: dict[str, _User] = {}
+        for name in (*results, *totals):
+            owned = results.get(name, Size())
+            self._users[name] = _User(free, owned, totals.get(name, Size()).at_least(owned))
+
+    def exempt(self, name: str, size: Size) -> None:
+        """Count a result that was measured late among those from before the shortage."""
+        user = self._users.setdefault(name, _User(self._free))
+        user.results_before = user.results_before.plus(size)
+        user.total_before = user.total_before.plus(size)
+
+    def update(self, free: Size, results: Mapping[str, Size], totals: Mapping[str, Size]) -> None:
+        """Record a reading. The files of a running task get their allowance as they are written."""
+        for name in totals:
+            self._users.setdefault(name, _User(self._free))
+        for name, user in self._users.items():
+            added = totals.get(name, Size()).minus(user.total_before)
+            room = free.plus(added)
+            # Since the last reading, the user may have written before others took the space.
+            half = Size(*(amount // 2 for amount in room.at_least(user.room)))
+            granted = added.plus(self._slack).at_most(half)
+            user.allowance = user.allowance.at_least(granted).at_least(self._slack)
+            user.room = room
+            user.growth = results.get(name, Size()).minus(user.results_before).at_most(added)
+        self._free = free
+
+    def list_excess(self, unit: int, urgent: int) -> dict[str, int]:
+        """Return how much each user must give up who has exceeded their allowance.
+
+        Args:
+            unit: An index into `Size`.
+            urgent: What a full agent lacks. For that, these users keep no more than is free.
+        """
+        excess: dict[str, int] = {}
+        for name, user in self._users.items():
+            beyond_allowance = user.growth[unit] - user.allowance[unit]
+            beyond_free = user.growth[unit] - max(self._free[unit], self._slack[unit])
+            if beyond_allowance > 0:
+                excess[name] = max(beyond_allowance, min(urgent, beyond_free))
+        return excess
