@@ -13,32 +13,35 @@ import tarfile
 import tempfile
 import zipfile
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import AbstractContextManager, closing, contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from functools import partial
 from pathlib import Path
 from random import Random
-from typing import Any, Final
+from typing import Final
 
 import psutil
 import pytest
 
-from tests.harness.agent.container_node import real_rules, why_no_real_podman
+from tests.harness.agent.container_node import why_no_real_podman
 from tests.harness.agent.python_image import build_python_image
-from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster, response_to
+from tests.harness.cluster.small_disk_scene import (
+    DISK_INODES,
+    DISK_MIB,
+    GREEDY,
+    MODEST,
+    Scene,
+    restart_agent,
+    start_scene,
+)
 from tests.harness.conditions import eventually
-from tests.harness.faults.loop_disk import loop_disk, needs_file_system
-from tests.harness.faults.small_disks import needs_small_disks, preallocate_all, small_disk
+from tests.harness.faults.loop_disk import needs_file_system
+from tests.harness.faults.small_disks import needs_small_disks, preallocate_all
 from tests.harness.host_features import AS_IN_A_CONTAINER
 from trimast.agent.launcher.keeper import LAUNCHER_NAME
 from trimast.model.units import MIB
 
 pytestmark = needs_small_disks
 
-GREEDY: Final = "mal"
-MODEST: Final = "bob"
-DISK_MIB: Final = 128
-BLOCK_DISK_MIB: Final = 1024
-DISK_INODES: Final = 16_000
 STEPS: Final = 32
 """A job fills the disk in this many steps."""
 STEP_BYTES: Final = DISK_MIB * MIB // STEPS
@@ -66,78 +69,6 @@ SHAPES: Final = {
     "deep": f"mkdir -p $step/{'d/' * STEP_INODES}",
 }
 """The shell command for one step of each kind of growth."""
-
-
-class Scene:
-    """An agent with a small disk, as its two users see it."""
-
-    def __init__(self, cluster: JoinedCluster) -> None:
-        self.cluster = cluster
-        self.directory = cluster.directory
-        self._job_count = 0
-        self._results: list[str] = []
-        # A job on a full disk cannot report its progress in its output.
-        self.markers = self.directory / "markers"
-        self.markers.mkdir()
-        self.markers.chmod(0o777)
-
-    def submit(self, user: str, script: str, *options: str) -> str:
-        """Submit a job, and return its name."""
-        self._job_count += 1
-        name = f"{user}-{self._job_count}"
-        common = ("--name", name, "--cpus", "0.5", "--project", "none")
-        self.cluster.run("submit", *common, *options, "--", "sh", "-c", script, user=user)
-        return name
-
-    def show(self, user: str, name: str) -> Any:
-        master = self.cluster.address(self.cluster.machines[0])
-        _, body = response_to(self.cluster, user, f"master {master}:5050 /v1/jobs/{name}")
-        return json.loads(body)
-
-    def has_finished(self, user: str, name: str) -> bool:
-        return self.show(user, name)["job"]["ended_at_ms"] is not None
-
-    def wait(self, user: str, name: str) -> None:
-        has_finished = eventually(partial(self.has_finished, user, name))
-        assert has_finished, self.cluster.run("explain", "job", name, user=user)
-
-    def consume(self, script: str, *options: str) -> str:
-        """Return the name of a greedy job once it has been stopped, or holds all that it got."""
-        marker = self.markers / str(self._job_count)
-        name = self.submit(GREEDY, f"{script}; touch {marker}; exec sleep 600", *options)
-        has_consumed = eventually(lambda: marker.exists() or self.has_finished(GREEDY, name))
-        assert has_consumed, self.cluster.run("explain", "job", name, user=GREEDY)
-        return name
-
-    def stop_consuming(self, name: str) -> None:
-        """Stop a greedy job. Only its volume is deleted, since no agent may do that by itself."""
-        master = self.cluster.address(self.cluster.machines[0])
-        response_to(self.cluster, GREEDY, f"master {master}:5050 /v1/jobs/{name}/cancel", {})
-        self.wait(GREEDY, name)
-        _, body = response_to(self.cluster, GREEDY, f"master {master}:5050 /v1/volumes")
-        for volume in json.loads(body)["items"]:
-            self.cluster.run("volume", "delete", volume["name"], "--yes", user=GREEDY)
-
-    def add_result(self, size_bytes: int) -> None:
-        name = self.submit(MODEST, f"head -c {size_bytes} /dev/zero > result && wc -c < result")
-        self.wait(MODEST, name)
-        details = self.show(MODEST, name)
-        assert details["job"]["state"] == "done", details["failures"]
-        self._results.append(name)
-
-    def check_results(self, count: int | None = None) -> None:
-        """Read the oldest results, which an agent would delete first, or by default all."""
-        for name in self._results[:count]:
-            size_bytes = int(self.cluster.run("logs", name, user=MODEST))
-            with tempfile.TemporaryDirectory() as copy:
-                self.cluster.run("job", "fetch", name, copy, user=MODEST)
-                [result] = Path(copy).rglob("result")
-                assert result.read_bytes() == bytes(size_bytes)
-
-    def read_peak_memory_kib(self) -> int:
-        pid = self.cluster.pid(self.cluster.machines[1], "agent")
-        [peak] = re.findall(r"VmHWM:\s+(\d+)", Path(f"/proc/{pid}/status").read_text())
-        return int(peak)
 
 
 def repeat(step: str, pause_s: float = 0) -> str:
@@ -244,34 +175,8 @@ def privileges() -> tuple[str, ...]:
 @pytest.fixture
 def scene(request: pytest.FixtureRequest, privileges: tuple[str, ...]) -> Iterator[Scene]:
     """A cluster whose agent has a tmpfs, or the file system that the parameter names."""
-    # Tasks share /tmp with the machine if the work directory is below it.
-    with tempfile.TemporaryDirectory(prefix="trimast-test-", dir="/var/lib") as path:
-        directory = Path(path)
-        directory.chmod(0o755)
-        (directory / "archives").mkdir()
-        work_dir = directory / "machine-2/agent/data"
-        disk: AbstractContextManager[object]
-        if hasattr(request, "param"):
-            disk = loop_disk(work_dir, BLOCK_DISK_MIB, request.param)
-        else:
-            disk = small_disk(work_dir, DISK_MIB, inodes=DISK_INODES)
-        with (
-            disk,
-            closing(JoinedCluster(directory, separates_users=True, in_process=True)) as cluster,
-        ):
-            cluster.through = privileges
-            cluster.agent_settings |= {
-                "resources": "cpus:8;mem:4096;disk:1000",
-                "podman_args": " ".join(real_rules().args),
-                "disk_reserve_bytes": 4 * MIB,
-                "container_disk_watch_interval_ms": 100,
-                "fetcher_file_roots": [str(directory / "archives")],
-            }
-            _, for_agents = TOKEN.findall(cluster.set_up("init", "--cluster", "prod"))
-            cluster.set_up("join", for_agents)
-            cluster.log_in(GREEDY, "developer")
-            cluster.log_in(MODEST, "developer")
-            yield Scene(cluster)
+    with start_scene(getattr(request, "param", ""), privileges) as scene:
+        yield scene
 
 
 def check_way(scene: Scene, way: str, random: Random) -> None:
@@ -320,13 +225,6 @@ def pause_agent(scene: Scene) -> AbstractContextManager[None]:
     return pause_process(scene.cluster.pid(scene.cluster.machines[1], "agent"))
 
 
-@contextmanager
-def restart_agent(scene: Scene) -> Iterator[None]:
-    scene.cluster.kill(scene.cluster.machines[1], "agent")
-    yield
-    scene.cluster.revive(scene.cluster.machines[1], "agent")
-
-
 def find_launcher(scene: Scene) -> psutil.Process:
     launchers = [
         process
@@ -353,7 +251,7 @@ def restart_agent_and_launcher(scene: Scene) -> Iterator[None]:
 @contextmanager
 def fill_disk(scene: Scene) -> Iterator[None]:
     """Keep the agent's disk full, and tell its tasks by the markers `full` and `free`."""
-    filler = scene.directory / "machine-2/agent/data/foreign"
+    filler = scene.work_dir / "foreign"
     with pytest.raises(OSError, match="No space"):
         filler.write_bytes(bytes(DISK_MIB * MIB))
     (scene.markers / "full").touch()
@@ -363,7 +261,7 @@ def fill_disk(scene: Scene) -> Iterator[None]:
 
 
 def join_agent_on_same_disk(scene: Scene) -> None:
-    work_dir = scene.directory / "machine-2/agent/data/neighbor"
+    work_dir = scene.work_dir / "neighbor"
     work_dir.mkdir()
     link = scene.directory / "machine-3/agent/data"
     link.parent.mkdir(parents=True)
@@ -450,7 +348,7 @@ def test_a_preallocation_between_two_readings_gives_no_short_result(
     name = scene.submit(MODEST, f"{wait}; {write}")
     assert eventually((markers / "ready").exists)
     keeper = find_launcher(scene).ppid()
-    filler = scene.directory / "machine-2/agent/data/foreign"
+    filler = scene.work_dir / "foreign"
 
     with absence(scene), pause_process(keeper):
         preallocate_all(filler)
@@ -551,7 +449,7 @@ def test_an_agent_recovers_from_a_disk_that_a_task_and_a_neighbor_filled_in_its_
     scene.submit(MODEST, f"{wait}; {fill}")
     assert eventually((markers / "ready").exists)
     with restart_agent(scene):
-        (scene.directory / "machine-2/agent/data/foreign").write_bytes(bytes(48 * MIB))
+        (scene.work_dir / "foreign").write_bytes(bytes(48 * MIB))
         (markers / "go").touch()
         assert eventually((markers / "full").exists)
     scene.add_result(1)
@@ -662,7 +560,7 @@ def copy_large_input(scene: Scene, _random: Random) -> str:
 def test_input_that_can_never_fit_fails_once(
     scene: Scene, way: Callable[[Scene, Random], str]
 ) -> None:
-    (scene.directory / "machine-2/agent/data/foreign").write_bytes(bytes(DISK_MIB * MIB // 4))
+    (scene.work_dir / "foreign").write_bytes(bytes(DISK_MIB * MIB // 4))
     name = way(scene, Random(0))
     scene.wait(GREEDY, name)
     [failure] = scene.show(GREEDY, name)["failures"]

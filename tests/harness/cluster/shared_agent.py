@@ -1,12 +1,8 @@
 """An agent that the developers user-a and user-b share, and a web server for their jobs."""
 
-import hashlib
-import io
 import json
-import shutil
 import socket
 import ssl
-import tarfile
 import tempfile
 import threading
 import time
@@ -19,6 +15,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from tests.harness.agent.container_node import real_rules
+from tests.harness.agent.image_registry import MANIFEST_TYPE, build_image
 from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster
 from tests.harness.conditions import eventually
 from trimast.auth.connection_owner import ConnectionOwners
@@ -29,7 +26,6 @@ USER_B: Final = "user-b"
 DOWNLOADS_OF_ONE_USER: Final = 16
 CHECKS_OF_ONE_USER: Final = 64
 _LOGIN: Final = b64encode(b"user-a:marker").decode()
-_MANIFEST_TYPE: Final = "application/vnd.oci.image.manifest.v1+json"
 _SMALL: Final = {"cpus": 0.01, "memory": "32M"}
 
 
@@ -48,7 +44,7 @@ class WebServer(ThreadingHTTPServer):
         self.address = f"127.0.0.1:{self.server_port}"
         self.uids: dict[str, int | None] = {}
         self.hanging: dict[socket.socket, str] = {}
-        self.image = _build_image()
+        self.image = build_image()
 
     def count_hanging(self, path: str) -> int:
         return list(self.hanging.values()).count(path)
@@ -83,7 +79,7 @@ class _Handler(BaseHTTPRequestHandler):
         if self.path == "/login":
             self.send_header("Set-Cookie", "session=marker")
         self.send_header("WWW-Authenticate", 'Basic realm="test"')
-        self.send_header("Content-Type", _MANIFEST_TYPE)
+        self.send_header("Content-Type", MANIFEST_TYPE)
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
         self.wfile.write(body)
@@ -102,29 +98,6 @@ class _Handler(BaseHTTPRequestHandler):
             self.connection.recv(1)
         finally:
             del self.server.hanging[self.connection]
-
-
-def _build_image() -> dict[str, bytes]:
-    """Return the manifest and the blobs of an image with busybox, by tag and digest."""
-    parts: dict[str, bytes] = {}
-
-    def add(kind: str, data: bytes) -> dict[str, object]:
-        digest = f"sha256:{hashlib.sha256(data).hexdigest()}"
-        parts[digest] = data
-        media_type = f"application/vnd.oci.image.{kind}"
-        return {"mediaType": media_type, "digest": digest, "size": len(data)}
-
-    files = io.BytesIO()
-    with tarfile.open(fileobj=files, mode="w", dereference=True) as archive:
-        archive.add(str(shutil.which("busybox")), "bin/busybox")
-        archive.addfile(tarfile.TarInfo("etc/passwd"))
-    layer = add("layer.v1.tar", files.getvalue())
-    settings = {"os": "linux", "rootfs": {"type": "layers", "diff_ids": [layer["digest"]]}}
-    config = add("config.v1+json", json.dumps(settings).encode())
-    manifest = {"schemaVersion": 2, "config": config, "layers": [layer]}
-    parts["latest"] = json.dumps(manifest).encode()
-    add("manifest.v1+json", parts["latest"])
-    return parts
 
 
 class SharedAgent:

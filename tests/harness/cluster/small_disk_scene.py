@@ -1,0 +1,148 @@
+"""A cluster with certificates, whose two users share an agent with a small disk."""
+
+import json
+import re
+import tempfile
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, closing, contextmanager
+from functools import partial
+from pathlib import Path
+from typing import Any, Final
+
+from tests.harness.agent.container_node import real_rules
+from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster, response_to
+from tests.harness.conditions import eventually
+from tests.harness.faults.loop_disk import loop_disk
+from tests.harness.faults.small_disks import small_disk
+from trimast.model.units import MIB
+
+GREEDY: Final = "mal"
+MODEST: Final = "bob"
+DISK_MIB: Final = 128
+BLOCK_DISK_MIB: Final = 1024
+DISK_INODES: Final = 16_000
+_WORK_DIR: Final = "machine-2/agent/data"
+
+
+class Scene:
+    """An agent with a small disk, as its two users see it."""
+
+    def __init__(self, cluster: JoinedCluster) -> None:
+        self.cluster = cluster
+        self.directory = cluster.directory
+        self.work_dir = self.directory / _WORK_DIR
+        self._job_count = 0
+        self._results: list[str] = []
+        # A job on a full disk cannot report its progress in its output.
+        self.markers = self.directory / "markers"
+        self.markers.mkdir()
+        self.markers.chmod(0o777)
+
+    def submit(self, user: str, script: str, *options: str) -> str:
+        """Submit a job, and return its name."""
+        self._job_count += 1
+        name = f"{user}-{self._job_count}"
+        common = ("--name", name, "--cpus", "0.5", "--project", "none")
+        self.cluster.run("submit", *common, *options, "--", "sh", "-c", script, user=user)
+        return name
+
+    def show(self, user: str, name: str) -> Any:
+        master = self.cluster.address(self.cluster.machines[0])
+        _, body = response_to(self.cluster, user, f"master {master}:5050 /v1/jobs/{name}")
+        return json.loads(body)
+
+    def has_finished(self, user: str, name: str) -> bool:
+        return self.show(user, name)["job"]["ended_at_ms"] is not None
+
+    def wait(self, user: str, name: str) -> None:
+        has_finished = eventually(partial(self.has_finished, user, name))
+        assert has_finished, self.cluster.run("explain", "job", name, user=user)
+
+    def consume(self, script: str, *options: str) -> str:
+        """Return the name of a greedy job once it has been stopped, or holds all that it got."""
+        marker = self.markers / str(self._job_count)
+        name = self.submit(GREEDY, f"{script}; touch {marker}; exec sleep 600", *options)
+        has_consumed = eventually(lambda: marker.exists() or self.has_finished(GREEDY, name))
+        assert has_consumed, self.cluster.run("explain", "job", name, user=GREEDY)
+        return name
+
+    def stop_consuming(self, name: str) -> None:
+        """Stop a greedy job. Only its volume is deleted, since no agent may do that by itself."""
+        master = self.cluster.address(self.cluster.machines[0])
+        response_to(self.cluster, GREEDY, f"master {master}:5050 /v1/jobs/{name}/cancel", {})
+        self.wait(GREEDY, name)
+        _, body = response_to(self.cluster, GREEDY, f"master {master}:5050 /v1/volumes")
+        for volume in json.loads(body)["items"]:
+            self.cluster.run("volume", "delete", volume["name"], "--yes", user=GREEDY)
+
+    def add_result(self, size_bytes: int) -> None:
+        name = self.submit(MODEST, f"head -c {size_bytes} /dev/zero > result && wc -c < result")
+        self.wait(MODEST, name)
+        details = self.show(MODEST, name)
+        assert details["job"]["state"] == "done", details["failures"]
+        self._results.append(name)
+
+    def check_results(self, count: int | None = None) -> None:
+        """Read the oldest results, which an agent would delete first, or by default all."""
+        for name in self._results[:count]:
+            size_bytes = int(self.cluster.run("logs", name, user=MODEST))
+            with tempfile.TemporaryDirectory() as copy:
+                self.cluster.run("job", "fetch", name, copy, user=MODEST)
+                [result] = Path(copy).rglob("result")
+                assert result.read_bytes() == bytes(size_bytes)
+
+    def read_peak_memory_kib(self) -> int:
+        pid = self.cluster.pid(self.cluster.machines[1], "agent")
+        [peak] = re.findall(r"VmHWM:\s+(\d+)", Path(f"/proc/{pid}/status").read_text())
+        return int(peak)
+
+
+@contextmanager
+def start_scene(
+    file_system: str = "", privileges: tuple[str, ...] = (), *, has_image_store: bool = False
+) -> Iterator[Scene]:
+    """Start the cluster.
+
+    Args:
+        file_system: That of the agent's disk, which is a tmpfs by default.
+        privileges: The command that limits the agent.
+        has_image_store: Whether podman keeps its images on that disk, too.
+    """
+    # Tasks share /tmp with the machine if the work directory is below it.
+    with tempfile.TemporaryDirectory(prefix="trimast-test-", dir="/var/lib") as path:
+        directory = Path(path)
+        directory.chmod(0o755)
+        (directory / "archives").mkdir()
+        work_dir = directory / _WORK_DIR
+        podman_args = real_rules().args
+        if has_image_store:
+            podman_args += (f"--root={work_dir}/store", f"--runroot={directory}/run")
+        disk: AbstractContextManager[object]
+        if file_system:
+            disk = loop_disk(work_dir, BLOCK_DISK_MIB, file_system)
+        else:
+            disk = small_disk(work_dir, DISK_MIB, inodes=DISK_INODES)
+        with (
+            disk,
+            closing(JoinedCluster(directory, separates_users=True, in_process=True)) as cluster,
+        ):
+            cluster.through = privileges
+            cluster.agent_settings |= {
+                "resources": "cpus:8;mem:4096;disk:1000",
+                "podman_args": " ".join(podman_args),
+                "disk_reserve_bytes": 4 * MIB,
+                "container_disk_watch_interval_ms": 100,
+                "fetcher_file_roots": [str(directory / "archives")],
+            }
+            _, for_agents = TOKEN.findall(cluster.set_up("init", "--cluster", "prod"))
+            cluster.set_up("join", for_agents)
+            cluster.log_in(GREEDY, "developer")
+            cluster.log_in(MODEST, "developer")
+            yield Scene(cluster)
+
+
+@contextmanager
+def restart_agent(scene: Scene) -> Iterator[None]:
+    scene.cluster.kill(scene.cluster.machines[1], "agent")
+    yield
+    scene.cluster.revive(scene.cluster.machines[1], "agent")
