@@ -276,7 +276,6 @@ class RunningAgent:
             review_shares=lambda is_outdated: self._disk.review_if_changed(is_outdated),
             list_unfinished=lambda used: self._disk.list_unfinished(used),
             sum_accounts=lambda: self._disk.sum_accounts(),
-            is_pulling=lambda: self._containerizer.podman.is_pulling(),
             disk=lambda path: self._disk.read_disk(path),
         )
         self._checksums: Checksums = Checksums(
@@ -337,7 +336,7 @@ class RunningAgent:
             fetcher=self._fetcher,
             store_probe=StoreProbe(config.store_urls, self._access.find_login),
             volumes=self._volumes,
-            podman=podman_rules(config),
+            podman=podman_rules(config, self._reserve),
             environments=environments,
             admit=self._disk.admit,
             room=InputRoom(self._disk, self._free_caches),
@@ -372,6 +371,7 @@ class RunningAgent:
             find_layers=lambda launch: self._containerizer.find_writable(launch),
             find_main_pids=lambda pids: self._containerizer.find_main_pids(pids),
             measure_images=lambda device: self._containerizer.images.collector.measure(device),
+            list_pulls=lambda: self._containerizer.images.puller.list_sizes(),
             list_finished=self._collector.list_sizes,
             list_fetched=self._fetcher.list_cached,
             list_checkpoints=self._checkpoints.retention.list_sizes,
@@ -525,13 +525,13 @@ class RunningAgent:
             from trimast.net.renewal import keep_renewed  # See `agent/auth/guard.py`.
 
             self._background_tasks.append(start_critical_task(keep_renewed(self._access.identity)))
+        images = self._containerizer.images
+        cleaning = images.puller.keep_cleaning(self._lacks_room_for_images)
+        self._background_tasks.append(start_critical_task(cleaning))
         # An agent that may no longer pull could not get its images back.
         if self._config.image_keep_ms and self._config.image_pull != ImagePull.NEVER.value:
-            collecting = self._containerizer.images.collector.keep_collecting(
-                self._config.image_keep_ms / 1000,
-                # Unused images must not keep their user over the share.
-                lambda: self._disk_space.is_short() or self._disk.is_reserve_open,
-            )
+            keep_s = self._config.image_keep_ms / 1000
+            collecting = images.collector.keep_collecting(keep_s, self._lacks_room_for_images)
             self._background_tasks.append(start_critical_task(collecting))
         log.info(
             "agent_started",
@@ -602,6 +602,10 @@ class RunningAgent:
             starved_jobs=self._starvation.jobs,
             disk=self._disk.report(),
         )
+
+    def _lacks_room_for_images(self) -> bool:
+        # Unused images must not keep their user over the share.
+        return self._disk_space.is_short() or self._disk.is_reserve_open
 
     async def _free_caches(self, user: str) -> None:
         self._fetcher.shrink_cache(self._config.fetcher_cache_bytes_max)

@@ -47,6 +47,7 @@ class Sources:
     Attributes:
         find_layers: Returns the directories in podman's store to which a task can write.
         measure_images: Returns the size of each user's images, if they are on a given device.
+        list_pulls: Returns the size of each user's images that are incomplete.
         list_finished, list_fetched: Return each user's finished sandboxes and cached downloads.
         list_checkpoints: Returns the size of each user's checkpoints.
     """
@@ -58,6 +59,7 @@ class Sources:
     find_layers: Callable[[LaunchId], Awaitable[tuple[Path, ...]]]
     find_main_pids: Callable[[Mapping[LaunchId, int]], Awaitable[dict[LaunchId, int]]]
     measure_images: Callable[[int], Awaitable[Mapping[str, Size]]]
+    list_pulls: Callable[[], Mapping[str, Size]]
     list_finished: Callable[[], Mapping[str, Size]]
     list_fetched: Callable[[], Mapping[str, Size]]
     list_checkpoints: Callable[[], Mapping[str, Size]]
@@ -226,8 +228,9 @@ class DiskAccounts:
             accounts[user].finished = size
         for user, size in self._sources.list_fetched().items():
             accounts[user].cached = accounts[user].cached.plus(size)
-        for user, size in (*self._images.items(), *self._sources.list_checkpoints().items()):
-            accounts[user].pinned = accounts[user].pinned.plus(size)
+        for sizes in (self._images, self._sources.list_pulls(), self._sources.list_checkpoints()):
+            for user, size in sizes.items():
+                accounts[user].pinned = accounts[user].pinned.plus(size)
         for user, size in self._kernel_counts.items():
             unseen = size.minus(accounts[user].total)
             accounts[user].pinned = accounts[user].pinned.plus(unseen)

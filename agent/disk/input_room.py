@@ -15,7 +15,7 @@ from typing import Final, Protocol, TypeVar
 from trimast.agent.environments.memos import Memo
 from trimast.agent.sandbox.collector.collector import UNLIMITED
 from trimast.agent.sandbox.contents import Size, sum_sizes
-from trimast.agent.sandbox.fetcher.settings import FetchFailed, NoSpace, Unavailable
+from trimast.agent.sandbox.fetcher.settings import FetchFailed, NoSpace, ReserveReached, Unavailable
 from trimast.agent.sandbox.fetcher.start_wait import StartWait
 from trimast.model.ids import LaunchId
 from trimast.model.units import format_mib
@@ -111,8 +111,8 @@ class InputRoom:
         self._first_tries.add(launch)
         try:
             return await step()
-        except NoSpace:
-            await self._clean_up(user)
+        except NoSpace as error:
+            await self._clean_up(user, error)
         finally:
             self._first_tries.remove(launch)
         holders = await self._disk.measure_batch_tasks()
@@ -154,17 +154,18 @@ class InputRoom:
         if _may_fit(shortage, room):
             try:
                 return await step()
-            except NoSpace:
-                await self._clean_up(user)
+            except NoSpace as error:
+                await self._clean_up(user, error)
             shortage.rivals = frozenset(self._first_tries)
             # Inputs that have filled the disk together may each fit alone.
             if self._overflow_count == overflows_before + 1:
                 shortage.too_little = room.at_most(self._disk.read_room())
         raise Unavailable(_describe(room))
 
-    async def _clean_up(self, user: str) -> None:
+    async def _clean_up(self, user: str, error: NoSpace) -> None:
         self._overflow_count += 1
-        await self._disk.record_overflow(user)
+        if not isinstance(error, ReserveReached):
+            await self._disk.record_overflow(user)
         await self._free_caches(user)
 
     def _decide(self, key: Hashable, shortage: _Shortage) -> None:
@@ -184,4 +185,4 @@ def _describe(room: Size) -> str:
     amount = format_mib(room.bytes)
     if room.files < UNLIMITED:
         amount += f" in {room.files} files"
-    return f"its files or its environment do not fit: the agent's disk has room for {amount}"
+    return f"its files, image or environment do not fit: the agent's disk has room for {amount}"

@@ -136,6 +136,7 @@ class LauncherContainerizer:
             on_event,
             end_launch=lambda run: self.kill(*run),
             start_timeout_s=podman.start_timeout_ms / 1000,
+            room=room,
         )
         self._bridges = Bridges(directory, isolation.bridge_subnet, on_event)
         self.terminals = Terminals(directory)

@@ -10,7 +10,7 @@ import os
 import shutil
 from collections import Counter
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, Final
@@ -64,6 +64,23 @@ class PodmanFailed(Exception):
 
 class RegistryUnavailable(PodmanFailed):
     """The registry of an image is unreachable or overloaded, so a later try may succeed."""
+
+
+class StoreFull(PodmanFailed):
+    """A pull has run out of disk space."""
+
+
+@dataclass(slots=True)
+class Progress:
+    """What a command has done so far.
+
+    Attributes:
+        written_bytes: What its processes have written to block devices, as the kernel counts it.
+        errors: The end of its stderr.
+    """
+
+    written_bytes: int = 0
+    errors: bytearray = field(default_factory=bytearray)
 
 
 @dataclass(frozen=True, slots=True)
@@ -137,9 +154,6 @@ class Podman:
                     "image", "exists", "localhost/trimast-ping", timeout_s=PING_TIMEOUT_S
                 )
 
-    def is_pulling(self) -> bool:
-        return self._running_commands["pull"] > 0
-
     def is_changing_storage(self) -> bool:
         """Return whether a command is running for which all others may have to wait."""
         return any(self._running_commands[name] for name in _STORAGE_COMMANDS)
@@ -154,15 +168,31 @@ class Podman:
         """Return podman's version. Raises PodmanFailed."""
         return (await self._call("version", "--format={{.Client.Version}}")).strip()
 
-    async def pull(self, name: str, credentials: Path | None = None) -> str:
-        """Pull an image by its full name, and return its id. Raises PodmanFailed."""
+    async def pull(
+        self,
+        name: str,
+        credentials: Path | None = None,
+        *,
+        downloads: Path | None = None,
+        progress: Progress | None = None,
+    ) -> str:
+        """Pull an image by its full name, and return its id. Raises PodmanFailed.
+
+        Args:
+            downloads: The directory for the compressed layers.
+        """
+        variables = {} if downloads is None else {"TMPDIR": str(downloads)}
         options: list[str] = []
         if credentials is not None:
             options.append(f"--authfile={credentials}")
         timeout_s = self._rules.pull_timeout_ms / 1000
         code, output, errors = await self._run(
-            "pull", "--quiet", *options, name, timeout_s=timeout_s
+            "pull", *options, name, timeout_s=timeout_s, variables=variables, progress=progress
         )
+        if code < 0:  # Its last line is about its progress.
+            raise PodmanFailed(f"podman pull {name} was killed by signal {-code}")
+        if code != 0 and error_messages.is_out_of_space(errors):
+            raise StoreFull(f"podman pull {name}: {summarize(errors)}")
         if code != 0:
             raise classify_registry_error("pull", name, errors.strip() or f"exit {code}")
         return summarize(output)
@@ -170,6 +200,15 @@ class Podman:
     async def find_store(self) -> str:
         """Return the directory of all images. Raises PodmanFailed."""
         return (await self._call("info", "--format={{.Store.GraphRoot}}")).strip()
+
+    async def find_pull_directories(self) -> tuple[Path, Path]:
+        """Return where a pull unpacks layers, and where it downloads them. Raises PodmanFailed."""
+        output = await self._call("info", "--format={{json .Store}}")
+        try:
+            store = json.loads(output)
+            return Path(store["graphRoot"]), Path(store.get("imageCopyTmpDir") or "/var/tmp")
+        except (ValueError, TypeError, KeyError) as error:
+            raise PodmanFailed(f"podman info returned {output[:80]!r}: {error}") from None
 
     async def sync_store(self) -> None:
         """Wait until the files of all images are on disk. Raises PodmanFailed."""
@@ -314,6 +353,7 @@ class Podman:
         *args: str,
         timeout_s: float = COMMAND_TIMEOUT_S,
         variables: dict[str, str] | None = None,
+        progress: Progress | None = None,
     ) -> tuple[int, str, str]:
         command = [self.program(), *self._rules.args, *args]
         self._running_commands[args[0]] += 1
@@ -324,6 +364,7 @@ class Podman:
                 timeout_s,
                 variables,
                 limits_memory=args[0] in _IMAGE_COMMANDS,
+                progress=progress,
             )
         finally:
             self._running_commands[args[0]] -= 1
@@ -336,6 +377,7 @@ async def _run(
     variables: dict[str, str] | None = None,
     *,
     limits_memory: bool = False,
+    progress: Progress | None = None,
 ) -> tuple[int, str, str]:
     """Run a command, and return its exit code, stdout and stderr. Raises PodmanFailed.
 
@@ -355,12 +397,13 @@ async def _run(
         )
     except OSError as error:
         raise PodmanFailed(f"{command[0]} cannot be run: {error.strerror}") from None
-    watchdog = asyncio.create_task(_kill_if_too_large(process.pid)) if limits_memory else None
+    progress = progress or Progress()
+    watchdog = asyncio.create_task(_watch(process.pid, progress)) if limits_memory else None
     try:
         async with asyncio.timeout(timeout_s):
             output, errors = await asyncio.gather(
-                _read_tail(process.stdout, OUTPUT_BYTES_MAX + 1),
-                _read_tail(process.stderr, ERROR_BYTES_MAX),
+                _read_tail(process.stdout, bytearray(), OUTPUT_BYTES_MAX + 1),
+                _read_tail(process.stderr, progress.errors, ERROR_BYTES_MAX),
             )
             await process.wait()
         if watchdog is not None and watchdog.done():
@@ -387,30 +430,40 @@ async def _run(
     )
 
 
-async def _kill_if_too_large(group: int) -> None:
-    """Wait until a process group exceeds `MEMORY_MIB_MAX`, and kill it."""
+async def _watch(group: int, progress: Progress) -> None:
+    """Measure a process group until it exceeds `MEMORY_MIB_MAX`, and kill it."""
     used_bytes = 0
     while used_bytes <= MEMORY_MIB_MAX * MIB:
         await asyncio.sleep(_MEMORY_POLL_S)
-        used_bytes = await asyncio.to_thread(_measure_memory, group)
+        used_bytes, progress.written_bytes = await asyncio.to_thread(_measure_group, group)
     with contextlib.suppress(ProcessLookupError):
         os.killpg(group, 9)
 
 
-def _measure_memory(group: int) -> int:
-    """Return the resident bytes of a process group. podman unpacks layers in child processes."""
+def _measure_group(group: int) -> tuple[int, int]:
+    """Return the resident and the written bytes of podman and its children, which unpack layers."""
     pages = 0
+    written_bytes = 0
     for pid in map(int, filter(str.isdecimal, os.listdir("/proc"))):
-        with contextlib.suppress(OSError):  # The process has exited.
+        with contextlib.suppress(OSError):  # It has exited, or the kernel counts no writes.
             if os.getpgid(pid) == group and (stat := proc_stat.stat_of(pid)):
                 pages += int(stat[proc_stat.RESIDENT_PAGES])
-    return pages * os.sysconf("SC_PAGE_SIZE")
+                written_bytes += _read_written(pid)
+    return pages * os.sysconf("SC_PAGE_SIZE"), written_bytes
 
 
-async def _read_tail(stream: asyncio.StreamReader | None, bytes_max: int) -> bytearray:
-    """Read a pipe until it is closed, and return its last bytes."""
+def _read_written(pid: int) -> int:
+    """Return the bytes that a process and its reaped children have written. Raises OSError."""
+    lines = Path(f"/proc/{pid}/io").read_text().splitlines()
+    counters = dict(line.split(": ") for line in lines)
+    return int(counters["write_bytes"]) - int(counters["cancelled_write_bytes"])
+
+
+async def _read_tail(
+    stream: asyncio.StreamReader | None, tail: bytearray, bytes_max: int
+) -> bytearray:
+    """Keep the last bytes of a pipe in `tail`, and return that when the pipe is closed."""
     assert stream is not None
-    tail = bytearray()
     while chunk := await stream.read(_CHUNK_BYTES):
         tail += chunk
         del tail[:-bytes_max]

@@ -10,6 +10,7 @@ import os
 import signal
 from collections.abc import Callable, Coroutine, Mapping
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -18,6 +19,7 @@ from msgspec.structs import replace
 
 from trimast.agent.core import events as ev
 from trimast.agent.core.events import ProcessExited, ProcessPaused, ProcessStarted
+from trimast.agent.disk.input_room import InputRoom
 from trimast.agent.launcher.launch import is_killed
 from trimast.agent.launcher.processes import signal_group
 from trimast.agent.runtime.command_line import CannotStart
@@ -34,6 +36,7 @@ from trimast.agent.runtime.podman.command import add_output_hook
 from trimast.agent.runtime.podman.gateways import Gateways
 from trimast.agent.runtime.podman.images import Images, ProvidedImage
 from trimast.agent.runtime.podman.mounts import pin_volumes, unpin_volumes
+from trimast.agent.runtime.podman.puller import ImageTooLarge
 from trimast.agent.runtime.podman.records import (
     ContainerRecord,
     ContainerRecords,
@@ -43,7 +46,7 @@ from trimast.agent.runtime.podman.records import (
 )
 from trimast.agent.runtime.preparation import ContainerSpec
 from trimast.agent.sandbox.error_line import is_permission_error
-from trimast.agent.sandbox.fetcher.settings import Unavailable
+from trimast.agent.sandbox.fetcher.settings import FetchFailed, ReserveReached, Unavailable
 from trimast.auth.principal import working_for
 from trimast.model.ids import JOBS, LaunchId
 from trimast.model.status_update import ERROR_LINE_CHARS_MAX
@@ -99,7 +102,9 @@ class Containers:
         *,
         end_launch: Callable[[LaunchId], None],
         start_timeout_s: float = 60.0,
+        room: InputRoom | None = None,
     ) -> None:
+        self._room = room
         self._podman = podman
         self._gateways = Gateways()
         self._images = images
@@ -261,16 +266,26 @@ class Containers:
 
     async def _obtain_image(self, run: LaunchId, wanted: ContainerSpec) -> ProvidedImage:
         """Pull an image. Raises Unavailable if the instance should return to the queue."""
-        if not wanted.waits_for_registry:
+        if run.key.framework_id != JOBS:
             return await self._pull(wanted)
 
         async def try_pull() -> ProvidedImage:
             try:
                 return await self._pull(wanted)
+            except ImageTooLarge as error:
+                raise ReserveReached(str(error)) from None
             except RegistryUnavailable as error:
-                raise Unavailable(str(error)) from None
+                if wanted.waits_for_registry:
+                    raise Unavailable(str(error)) from None
+                raise
 
-        return await plan_instance_wait(run, self._on_event).retry(try_pull)
+        wait = plan_instance_wait(run, self._on_event)
+        step = partial(wait.retry, try_pull)
+        if self._room is None:
+            return await step()
+        return await self._room.provide(
+            step, launch=run, user=wanted.user, content=wanted.image, wait=wait
+        )
 
     async def _pull(self, wanted: ContainerSpec) -> ProvidedImage:
         await self._podman.check()
@@ -296,7 +311,7 @@ class Containers:
             await self._set_up(wanted)
         except Unavailable as error:
             on_failed(requeued_event(run, error))
-        except (PodmanFailed, CannotStart, OSError, ValueError) as error:
+        except (PodmanFailed, FetchFailed, CannotStart, OSError, ValueError) as error:
             on_failed(start_failed(run, str(error)))
         except Exception as error:
             on_failed(start_failed(run, report_internal_error(*run, error)))

@@ -6,7 +6,9 @@ with an image of any registry, which another user may have pulled.
 
 import asyncio
 import hashlib
+from collections.abc import Collection
 from contextlib import suppress
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 from weakref import WeakValueDictionary
@@ -15,6 +17,7 @@ from trimast.agent.core.limits import ImagePull
 from trimast.agent.runtime.podman.client import Podman, PodmanFailed
 from trimast.agent.runtime.podman.image_collector import ImageCollector
 from trimast.agent.runtime.podman.pull_journal import Pull, PullJournal
+from trimast.agent.runtime.podman.puller import ImageTooLarge, Puller
 from trimast.agent.runtime.podman.settings import PodmanRules
 from trimast.model.identity import is_name
 from trimast.model.jobs.image_reference import (
@@ -41,6 +44,14 @@ class ProvidedImage(Value):
         return cls(image_id, digest=image_id)
 
 
+@dataclass
+class _Waiters:
+    """The tasks of a user that want the same image. They wait for one pull."""
+
+    lock: asyncio.Lock = field(default_factory=asyncio.Lock)
+    overflow_count: int = 0
+
+
 class Images:
     """The images of this agent's tasks.
 
@@ -53,10 +64,11 @@ class Images:
         self._rules = rules
         self._receipts = receipts
         self.collector: Final = ImageCollector(podman, receipts / "images")
+        self.puller: Final = Puller(podman, receipts.with_name("open-pulls"), rules.disk_reserve)
         self._journal = PullJournal(podman, receipts.with_name("unsynced-pulls"))
         self._repairing = asyncio.Lock()
         self._slots = FairSlots("pulls", PULLS_MAX)
-        self._locks = WeakValueDictionary[tuple[str, str], asyncio.Lock]()
+        self._waiters = WeakValueDictionary[tuple[str, str], _Waiters]()
 
     async def provide(self, image: str, user: str = "", *, always: bool) -> str:
         """Return the id of an image, and pull it if necessary.
@@ -165,8 +177,11 @@ class Images:
         reference = parse_image_reference(image)
         policy = self._rules.pull
         may_reuse = policy is ImagePull.NEVER or not (always or policy is ImagePull.ALWAYS)
-        # A user's tasks with the same image wait for one pull.
-        async with self._locks.setdefault((user, image), asyncio.Lock()):
+        waiters = self._waiters.setdefault((user, image), _Waiters())
+        overflows_before = waiters.overflow_count
+        async with waiters.lock:
+            if waiters.overflow_count != overflows_before:
+                raise ImageTooLarge(image)
             if may_reuse:
                 names = [reference.full_name(LOCAL_REGISTRY), reference.full_name()]
                 for name in dict.fromkeys(names):
@@ -177,7 +192,11 @@ class Images:
                 raise PodmanFailed(
                     f"image {image} is not on this machine, and the agent has --image-pull never"
                 )
-            return await self._repair_and_pull(user, reference.full_name())
+            try:
+                return await self._repair_and_pull(user, reference.full_name())
+            except ImageTooLarge:
+                waiters.overflow_count += 1
+                raise
 
     def _may_use(self, user: str, name: str, image_id: str) -> bool:
         """Return whether the operator has provided an image, or this user has pulled it."""
@@ -226,7 +245,7 @@ class Images:
             present = None
         try:
             async with self._journal.record(user, name, frozenset(present or ())) as pull:
-                image_id = await self._pull(user, name)
+                image_id = await self._pull(user, name, present)
         except PodmanFailed:
             await self._journal.sync()  # Some layers may have arrived.
             raise
@@ -237,9 +256,9 @@ class Images:
             await asyncio.to_thread(self.collector.record_owner, image_id, user)
         return image_id
 
-    async def _pull(self, user: str, name: str) -> str:
+    async def _pull(self, user: str, name: str, present: Collection[str] | None = None) -> str:
         async with self._slots.hold(user):
-            image_id = await self._podman.pull(name, self._find_credentials(user))
+            image_id = await self.puller.pull(user, name, self._find_credentials(user), present)
         await asyncio.to_thread(self._write_receipt, user, name, image_id)
         await asyncio.to_thread(self.collector.record_pull, image_id, name, is_new=False)
         return image_id

@@ -1,12 +1,13 @@
 """The settings of podman: which program, and what containers may access on the machine."""
 
 import shlex
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
 from trimast.agent.config import AgentConfig
 from trimast.agent.core.limits import ImagePull
+from trimast.agent.sandbox.contents import Size
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,12 +31,13 @@ class PodmanRules:
     parameters: tuple[str, ...] = ()
     image_uids: range = range(0)
     auth_directory: Path | None = None
+    disk_reserve: Size = field(default_factory=Size)
 
 
 NO_PODMAN: Final = PodmanRules(program="")
 
 
-def podman_rules(config: AgentConfig) -> PodmanRules:
+def podman_rules(config: AgentConfig, disk_reserve: Size) -> PodmanRules:
     return PodmanRules(
         program=config.podman,
         args=tuple(shlex.split(config.podman_args)),
@@ -48,4 +50,5 @@ def podman_rules(config: AgentConfig) -> PodmanRules:
         parameters=config.podman_parameters,
         image_uids=config.client_image_uids,
         auth_directory=config.image_auth_dir,
+        disk_reserve=disk_reserve,
     )

@@ -65,13 +65,8 @@ class UsualCapacity:
             return True  # Deleted files that still count would cause further deletions.
         return self._last is None or not _is_close(reading.capacity, self._last.capacity)
 
-    def update(self, reading: Reading, *, is_pulling: bool) -> None:
-        """Record a reading.
-
-        Args:
-            is_pulling: Whether an image is arriving. It is in no account until it is complete, so
-                a further loss cannot be attributed to other programs.
-        """
+    def update(self, reading: Reading) -> None:
+        """Record a reading."""
         if reading.has_room or not self._recent:
             self._recent.append(reading.capacity)
         loss = self._find_usual().minus(reading.capacity)
@@ -81,8 +76,6 @@ class UsualCapacity:
             taken = self._last.free.minus(reading.free)
             loss = loss.at_most(self._peak_loss.plus(taken))
         self._peak_loss = loss if reading.has_room else loss.at_least(self._peak_loss)
-        if is_pulling and self._last is not None:
-            loss = loss.at_most(self.loss)
         self._last = reading
         self.loss = loss
 

@@ -82,7 +82,6 @@ class Collector:
         reclaim_user_caches: Shrinks the caches of users, if the agent keeps any.
         review_shares: See `DiskGuard.review_if_changed`.
         list_unfinished, sum_accounts: See these methods of `DiskGuard`.
-        is_pulling: Returns whether the agent is pulling an image.
     """
 
     def __init__(
@@ -98,7 +97,6 @@ class Collector:
         review_shares: Callable[[bool], Awaitable[bool]] = lambda _: asyncio.sleep(0, True),
         list_unfinished: Callable[[Size], Mapping[str, Size]] = lambda _used: {},
         sum_accounts: Callable[[], AccountSum | None] = lambda: None,
-        is_pulling: Callable[[], bool] = lambda: False,
         disk: Callable[[Path], tuple[Size, Size]] = read_disk,
         now_ms: Callable[[], int] = monotonic_ms,
     ) -> None:
@@ -111,7 +109,6 @@ class Collector:
         self._review_shares = review_shares
         self._list_unfinished = list_unfinished
         self._sum_accounts = sum_accounts
-        self._is_pulling = is_pulling
         self._now_ms = now_ms
         self._capacity = UsualCapacity(sandboxes.root / ".capacity.json")
         self._finished = FinishedSandboxes(limits)
@@ -332,7 +329,7 @@ class Collector:
         free, total = self._disk()
         unfinished = self._list_unfinished(total.plus(free, -1))
         if reading := self._read_capacity(free, total):
-            self._capacity.update(reading, is_pulling=self._is_pulling())
+            self._capacity.update(reading)
         unmeasured = chain(self._unmeasured, self._sandboxes.released)
         self._finished.record_shortage(free, unfinished, self._capacity.loss, unmeasured)
         return free, unfinished
@@ -353,7 +350,7 @@ class Collector:
             if not await self._review_shares(True):
                 return
             reading = self._read_capacity(*self._disk()) or reading
-        self._capacity.update(reading, is_pulling=self._is_pulling())
+        self._capacity.update(reading)
         if not any(self._finished.find_shortage(reading.free)):  # It may have filled up meanwhile.
             self._finished.record_room(reading.free, reading.totals)
 

@@ -55,6 +55,7 @@ class Rig:
             find_layers=lambda _launch: asyncio.sleep(0, (self.layer,)),
             find_main_pids=lambda pids: asyncio.sleep(0, dict(pids)),
             measure_images=lambda _device: asyncio.sleep(0, {"bob": Size(MIB, 1)}),
+            list_pulls=dict,
             list_finished=lambda: {"bob": Size(MIB, 1)},
             list_checkpoints=lambda: {"bob": Size(MIB, 1)},
             list_fetched=lambda: {"bob": Size(MIB, 1)},

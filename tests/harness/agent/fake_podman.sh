@@ -142,6 +142,7 @@ case "$* " in
     "run "* | "monitor "* | "ps "*) exec "$python" -I -S "$module" "$@" ;;
     "version "*) echo fake ;;
     "info "*GraphRoot*) echo /proc ;; # Syncing it takes no time.
+    "info "*json*) printf '{"graphRoot": "%s", "imageCopyTmpDir": "%s"}' "$HOME" "$HOME" ;;
     "info "*) echo "$HOME/fake" ;; # The path of the runtime.
     "image inspect "*"{{.Digest}}"*) list_digests ;;
     "image inspect "*.Config.Env*) echo null ;;

@@ -49,7 +49,6 @@ class Rig:
         self.has_accounts = False
         self.reviewed_cache = 0
         self.counted_twice = 0
-        self.is_pulling = False
         self.exits_during_review: list[Path] = []
         self._owners: list[str] = []
         self.restart(kept_max=100)
@@ -67,7 +66,6 @@ class Rig:
             review_shares=self._review,
             list_unfinished=self._list_unfinished,
             sum_accounts=self._sum_accounts,
-            is_pulling=lambda: self.is_pulling,
             disk=self._disk,
             now_ms=lambda: monotonic_ms() + self.ahead_ms,
         )
@@ -377,12 +375,12 @@ def test_files_that_were_counted_twice_do_not_excuse_a_user(rig: Rig) -> None:
     assert kept(box) == "-"
 
 
-def test_foreign_data_counts_again_after_a_pull_or_a_wrong_reading(rig: Rig) -> None:
+def test_foreign_data_counts_again_after_a_wrong_reading(rig: Rig) -> None:
     rig.has_accounts = True
     rig.run("job", units=2)
     rig.collect()
     rig.foreign = 98
-    for rig.is_pulling, rig.counted_twice in [(True, 0), (False, 30), (False, 0)]:
+    for rig.counted_twice in (0, 30, 0):
         rig.collect()
     assert rig.collector.foreign_growth.bytes == 98 * UNIT
 
@@ -410,16 +408,14 @@ def test_a_busy_agent_regains_its_headroom_on_a_disk_that_has_shrunk(rig: Rig) -
     assert measure(rig.root).bytes <= 78 * UNIT
 
 
-def test_results_make_room_for_an_image_but_not_for_earlier_foreign_data(rig: Rig) -> None:
+def test_results_make_room_for_a_smaller_user_but_not_for_foreign_data(rig: Rig) -> None:
     rig.has_accounts = True
     boxes = [rig.run("job", units=5) for _ in range(16)]
     rig.collect()
     rig.foreign = 10
     rig.collect()
-    rig.is_pulling = True
-    rig.collect()
     assert "-" not in kept(*boxes)
-    rig.foreign += 8
+    rig.volume = 8
     rig.collect()
     assert kept(*boxes).count("-") == 1
 

@@ -1,0 +1,294 @@
+"""Pulls images within the room on the agent's disk, and charges unfinished ones to their users.
+
+No manifest states the unpacked size of an image, and no quota holds podman. So a pull is measured
+while it runs, and is stopped at the reserve. See docs/decisions/0144-who-pays-for-a-full-disk.md.
+"""
+
+import asyncio
+import os
+import secrets
+import shutil
+import time
+from collections.abc import AsyncIterator, Callable, Collection
+from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Final, NamedTuple
+
+import structlog
+from msgspec import DecodeError, json
+
+from trimast.agent.runtime.podman.client import Podman, PodmanFailed, Progress, StoreFull
+from trimast.agent.runtime.podman.error_messages import list_copied_layers
+from trimast.agent.runtime.podman.orphan_layers import Layer, read_orphans, write_image
+from trimast.agent.sandbox.collector.collector import read_disk
+from trimast.agent.sandbox.contents import Size, sum_by_user
+from trimast.agent.sandbox.disk_usage import measure_tree
+from trimast.model.value import Value
+from trimast.process.durable_files import replace_file
+
+log = structlog.get_logger()
+
+POLL_S: Final = 0.05
+CLEANUP_INTERVAL_S: Final = 5.0
+RESUMABLE_S: Final = 600.0
+"""How long the layers of a failed pull stay for its next try, while the disk has room."""
+SMALL_SHARE: Final = 4
+"""A pull may take the reserve divided by this even from a full disk, since most add nothing."""
+
+
+class ImageTooLarge(PodmanFailed):
+    """A pull has reached the reserve of the agent's disk, and was undone."""
+
+    def __init__(self, name: str) -> None:
+        super().__init__(f"the image {name} does not fit on the agent's disk")
+
+
+class _Locations(NamedTuple):
+    """Where podman writes, and whether each directory is on the agent's disk."""
+
+    store: Path
+    downloads: Path
+    counts_store: bool
+    counts_downloads: bool
+
+
+class _Record(Value):
+    """What a restarted agent needs to clean up after a pull."""
+
+    user: str
+    digests: frozenset[str] = frozenset()
+
+
+@dataclass(slots=True, eq=False)
+class _Pull:
+    """A pull that is running, or whose layers may belong to no image.
+
+    Attributes:
+        key: The name of its record, and of the directory of its downloads.
+        ended_s: When podman exited, on the monotonic clock.
+    """
+
+    key: str
+    record: _Record
+    progress: Progress = field(default_factory=Progress)
+    size_bytes: int = 0
+    used_before: Size = field(default_factory=Size)
+    lacks_room: bool = False
+    is_swept: bool = False
+    ended_s: float | None = None
+
+    @property
+    def digests(self) -> frozenset[str]:
+        """The layers that it has begun to copy."""
+        return self.record.digests | list_copied_layers(bytes(self.progress.errors))
+
+
+class Puller:
+    """The unfinished pulls of this agent.
+
+    Args:
+        directory: Holds a record of each. It is on the agent's disk.
+        reserve: The room that pulls leave free there.
+    """
+
+    def __init__(self, podman: Podman, directory: Path, reserve: Size) -> None:
+        self._podman = podman
+        self._directory = directory
+        self._reserve = reserve
+        self._locations: _Locations | None = None
+        self._cleaning = asyncio.Lock()
+        self._pulls: list[_Pull] = []
+        for path in directory.glob("*.json"):
+            with suppress(DecodeError):
+                record = json.decode(path.read_bytes(), type=_Record)
+                self._pulls.append(_Pull(path.stem, record, ended_s=time.monotonic()))
+
+    def list_sizes(self) -> dict[str, Size]:
+        """Return what the unfinished pulls of each user hold on the agent's disk."""
+        return sum_by_user((pull.record.user, Size(pull.size_bytes)) for pull in self._pulls)
+
+    async def pull(
+        self, user: str, name: str, credentials: Path | None, present: Collection[str] | None
+    ) -> str:
+        """Pull an image by its full name, and return its id. Raises PodmanFailed, OSError.
+
+        Args:
+            present: The ids of the machine's images. If they are unknown, no image is removed.
+        """
+        pull = _Pull(f"trimast-pull-{secrets.token_hex(8)}", _Record(user))
+        try:
+            async with self._track(pull):
+                image_id = await self._run(pull, name, credentials)
+            is_new = present is not None and image_id not in present
+            if pull.lacks_room and is_new and await self._try_remove(image_id):
+                raise ImageTooLarge(name)
+        except (ImageTooLarge, StoreFull):
+            await self.clean_up(is_urgent=True)
+            raise
+        await self.clean_up(is_urgent=False)  # The image may have the layers of an earlier try.
+        return image_id
+
+    async def keep_cleaning(self, is_disk_short: Callable[[], bool]) -> None:
+        """Call `clean_up` periodically, until cancelled."""
+        while True:
+            await self.clean_up(is_urgent=is_disk_short())
+            await asyncio.sleep(CLEANUP_INTERVAL_S)
+
+    async def clean_up(self, *, is_urgent: bool) -> None:
+        """Measure what pulls have left, and remove it if it is old or if that is urgent."""
+        async with self._cleaning:
+            ended = {pull: pull.ended_s for pull in self._pulls if pull.ended_s is not None}
+            if not ended:
+                return
+            kept_s = 0.0 if is_urgent else RESUMABLE_S
+            due = [pull for pull in ended if time.monotonic() - ended[pull] >= kept_s]
+            try:
+                locations = await self._locate()
+                await self._sweep([pull for pull in ended if not pull.is_swept])
+                try:
+                    await self._remove_layers(due, locations)
+                finally:
+                    await self._review(ended, locations)
+            except (PodmanFailed, OSError, DecodeError) as error:
+                log.warning("pull_not_cleaned_up", reason=str(error))
+                for pull in due:
+                    pull.ended_s = time.monotonic()
+
+    @asynccontextmanager
+    async def _track(self, pull: _Pull) -> AsyncIterator[None]:
+        """List a pull while it runs, and afterwards if it fails."""
+        async with self._cleaning:  # Otherwise it could build on a layer that is being removed.
+            self._pulls.append(pull)
+        try:
+            yield
+            await self._delete_downloads(pull)
+            await self._forget(pull)
+        finally:
+            pull.ended_s = time.monotonic()
+
+    async def _run(self, pull: _Pull, name: str, credentials: Path | None) -> str:
+        """Run podman until it exits, or until the disk lacks room."""
+        locations = await self._locate()
+        await asyncio.to_thread(self._prepare, pull, locations)
+        downloads = locations.downloads / pull.key
+        pulling = asyncio.create_task(
+            self._podman.pull(name, credentials, downloads=downloads, progress=pull.progress)
+        )
+        try:
+            while not pulling.done():
+                await asyncio.wait([pulling], timeout=POLL_S)
+                await asyncio.to_thread(self._measure, pull, locations)
+                if pull.lacks_room and not pulling.done():
+                    raise ImageTooLarge(name)
+            return pulling.result()
+        except StoreFull:
+            if locations.counts_store:
+                raise ImageTooLarge(name) from None
+            raise
+        finally:
+            pulling.cancel()
+            await asyncio.gather(pulling, return_exceptions=True)
+
+    async def _try_remove(self, image_id: str) -> bool:
+        try:
+            await self._podman.remove_image(image_id)
+        except PodmanFailed:
+            return False  # It is charged to its user, and collected later.
+        return True
+
+    async def _locate(self) -> _Locations:
+        if self._locations is None:
+            store, downloads = await self._podman.find_pull_directories()
+            counts_store = await asyncio.to_thread(self._is_on_disk, store)
+            counts_downloads = await asyncio.to_thread(self._is_on_disk, downloads)
+            self._locations = _Locations(store, downloads, counts_store, counts_downloads)
+        return self._locations
+
+    async def _sweep(self, ended: Collection[_Pull]) -> None:
+        """Delete what no further try can use."""
+        for pull in ended:
+            await self._delete_downloads(pull)
+        if any(pull.digests for pull in ended):
+            await self._podman.find_store()  # This also deletes the layers that are incomplete.
+        for pull in ended:
+            pull.is_swept = True
+
+    async def _remove_layers(self, due: Collection[_Pull], locations: _Locations) -> None:
+        if not due:
+            return
+        orphans = await asyncio.to_thread(read_orphans, locations.store)
+        unwanted = {digest for pull in due for digest in pull.digests}
+        needed = {digest for pull in self._pulls if pull not in due for digest in pull.digests}
+        for stack in orphans.list_stacks(unwanted, needed):
+            with TemporaryDirectory(prefix="trimast-layers-") as directory:
+                await asyncio.to_thread(write_image, Path(directory), stack)
+                image_id = await self._podman.pull(f"dir:{directory}")
+            await self._podman.remove_image(image_id)
+            log.info("orphan_layers_removed", top=stack[-1].id)
+
+    async def _review(self, ended: Collection[_Pull], locations: _Locations) -> None:
+        """Charge each orphan to the first pull that has named it, and forget pulls without any."""
+        orphans = await asyncio.to_thread(read_orphans, locations.store)
+        charged: set[Layer] = set()
+        for pull in ended:
+            layers = orphans.select(pull.digests)
+            pull.size_bytes = 0
+            if locations.counts_store:
+                pull.size_bytes = sum(layer.diff_size for layer in layers - charged)
+            charged |= layers
+            if not layers:
+                await self._forget(pull)
+
+    async def _delete_downloads(self, pull: _Pull) -> None:
+        locations = await self._locate()
+        await asyncio.to_thread(shutil.rmtree, locations.downloads / pull.key, ignore_errors=True)
+
+    async def _forget(self, pull: _Pull) -> None:
+        await asyncio.to_thread(self._path_of(pull).unlink, missing_ok=True)
+        self._pulls.remove(pull)
+
+    # These methods block.
+
+    def _is_on_disk(self, path: Path) -> bool:
+        self._directory.mkdir(0o700, exist_ok=True)
+        return path.stat().st_dev == self._directory.stat().st_dev
+
+    def _prepare(self, pull: _Pull, locations: _Locations) -> None:
+        pull.used_before = self._read_used()
+        self._save(pull)
+        (locations.downloads / pull.key).mkdir(0o700)  # A killed podman leaves its downloads.
+
+    def _measure(self, pull: _Pull, locations: _Locations) -> None:
+        if pull.digests != pull.record.digests:
+            self._save(pull)
+        downloaded_bytes = 0
+        with suppress(OSError):
+            downloaded_bytes = measure_tree(locations.downloads / pull.key).bytes
+        counted: list[int] = []
+        if locations.counts_downloads:
+            counted.append(downloaded_bytes)
+        if locations.counts_store:
+            counted.append(max(0, pull.progress.written_bytes - downloaded_bytes))
+        pull.size_bytes = sum(counted)
+        room, _total = read_disk(self._directory)
+        taken = self._read_used().minus(pull.used_before)
+        pull.lacks_room = bool(counted) and any(
+            left < reserve and amount > reserve // SMALL_SHARE
+            for left, amount, reserve in zip(room, taken, self._reserve, strict=True)
+        )
+
+    def _read_used(self) -> Size:
+        """Return the use of the disk, which also grows in the blocks that only root can have."""
+        disk = os.statvfs(self._directory)
+        return Size((disk.f_blocks - disk.f_bfree) * disk.f_frsize, disk.f_files - disk.f_ffree)
+
+    def _save(self, pull: _Pull) -> None:
+        pull.record = _Record(pull.record.user, pull.digests)
+        path = self._path_of(pull)
+        with suppress(OSError):  # The record in memory is enough, unless the agent restarts.
+            replace_file(path, json.encode(pull.record), draft=path.with_suffix(".new"), sync=False)
+
+    def _path_of(self, pull: _Pull) -> Path:
+        return self._directory / f"{pull.key}.json"

@@ -1,0 +1,151 @@
+"""Results, real images and the files of other programs compete for an agent's disk."""
+
+import json
+import os
+import shutil
+import threading
+from collections.abc import Iterator
+from pathlib import Path
+from random import Random
+from typing import Final
+
+import pytest
+
+from tests.harness.agent.container_node import why_no_real_podman
+from tests.harness.agent.image_registry import ImageRegistry, build_image, start_registry
+from tests.harness.cluster.small_disk_scene import GREEDY, Scene, restart_agent, start_scene
+from tests.harness.conditions import eventually
+from tests.harness.faults.loop_disk import needs_file_system
+from trimast.model.units import MIB
+
+pytestmark = needs_file_system("ext4")
+
+ROOM_BYTES: Final = 256 * MIB
+
+
+@pytest.fixture
+def registry(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[ImageRegistry]:
+    if reason := why_no_real_podman():
+        pytest.skip(reason)
+    with start_registry() as registry:
+        settings = tmp_path / "registries.conf"
+        settings.write_text(f'[[registry]]\nlocation = "{registry.address}"\ninsecure = true\n')
+        monkeypatch.setenv("CONTAINERS_REGISTRIES_CONF", str(settings))
+        yield registry
+
+
+@pytest.fixture
+def scene(registry: ImageRegistry) -> Iterator[Scene]:
+    with start_scene("ext4", has_image_store=True) as scene:
+        with restart_agent(scene):
+            leave_free(scene, ROOM_BYTES, "system")
+            (scene.work_dir / "slaves/.capacity.json").unlink(missing_ok=True)
+        yield scene
+
+
+def read_free(scene: Scene) -> int:
+    return shutil.disk_usage(scene.work_dir).free
+
+
+def read_account(scene: Scene, user: str) -> int:
+    [agent] = json.loads(scene.cluster.run("agents", "--json"))
+    return sum(use["used_bytes"] for use in agent["disk_users"] or () if use["user"] == user)
+
+
+def leave_free(scene: Scene, free_bytes: int, name: str = "foreign") -> None:
+    """Let the file of another program grow until only this much is free."""
+    with (scene.work_dir / name).open("ab") as file:
+        os.posix_fallocate(file.fileno(), file.tell(), max(1, read_free(scene) - free_bytes))
+
+
+@pytest.mark.parametrize("seed", [0, *(pytest.param(n, marks=pytest.mark.long) for n in (1, 2, 3))])
+def test_results_outlast_a_neighbor_that_grows_between_jobs_and_during_a_pull(
+    scene: Scene, registry: ImageRegistry, seed: int
+) -> None:
+    def is_full_with_all_results() -> bool:
+        scene.check_results(1)
+        return "unknown user or program has" in scene.cluster.run("agents")
+
+    def hold_layer(_number: int) -> bool:
+        is_pulling.set()
+        return may_finish.wait(300)
+
+    random = Random(seed)
+    is_pulling = threading.Event()
+    may_finish = threading.Event()
+    registry.admit = hold_layer
+    for _ in range(4):
+        scene.add_result(random.randint(45, 50) * MIB)
+    scene.submit(GREEDY, "true", "--image", registry.image)
+    assert eventually(is_pulling.is_set)
+
+    leave_free(scene, random.randint(12, 15) * MIB)
+    for _ in range(2):
+        scene.check_results(1)
+        scene.add_result(random.randint(1, 2) * MIB)
+    leave_free(scene, random.randrange(MIB))
+    assert eventually(is_full_with_all_results)
+    with restart_agent(scene):
+        scene.cluster.kill(scene.cluster.machines[0], "master")
+        scene.cluster.revive(scene.cluster.machines[0], "master")
+    assert eventually(lambda: "unknown user or program has" in scene.cluster.run("agents"))
+
+    (scene.work_dir / "foreign").unlink()
+    may_finish.set()
+    scene.add_result(1)
+    scene.check_results()
+
+
+def test_old_results_make_room_for_an_image_as_it_arrives(
+    scene: Scene, registry: ImageRegistry
+) -> None:
+    def wait_for_room(number: int) -> bool:
+        previous = f"store/*/*/*/data-{number - 2}"
+        return eventually(
+            lambda: (
+                (number < 2 or any(scene.work_dir.glob(previous))) and read_free(scene) > 15 * MIB
+            )
+        )
+
+    scene.add_result(8 * MIB)
+    scene.wait(GREEDY, scene.submit(GREEDY, "fallocate -l 10M result", "--count", "21"))
+    registry.parts = build_image([4 * MIB] * 12)
+    registry.admit = wait_for_room
+    assert read_free(scene) < 48 * MIB
+    name = scene.submit(GREEDY, "true", "--image", registry.image)
+    scene.wait(GREEDY, name)
+    assert scene.show(GREEDY, name)["failures"] == []
+    scene.check_results()
+
+
+@pytest.mark.parametrize("layer_count", [8, pytest.param(1, marks=pytest.mark.long)])
+def test_an_image_that_is_too_large_fails_its_job_and_leaves_the_disk_free(
+    scene: Scene, registry: ImageRegistry, layer_count: int
+) -> None:
+    scene.add_result(32 * MIB)
+    registry.parts = build_image([ROOM_BYTES // layer_count] * layer_count)
+    name = scene.submit(GREEDY, "true", "--image", registry.image)
+    scene.wait(GREEDY, name)
+    [failure] = scene.show(GREEDY, name)["failures"]
+    assert "the agent's disk has room for" in failure["message"]
+    assert read_free(scene) > ROOM_BYTES - 40 * MIB
+    scene.add_result(128 * MIB)
+    scene.check_results()
+
+
+def test_a_cancelled_pull_counts_for_its_user_after_a_restart_and_gives_way(
+    scene: Scene, registry: ImageRegistry
+) -> None:
+    has_finished = threading.Event()
+    registry.parts = build_image([96 * MIB, MIB, MIB])
+    registry.admit = lambda number: number < 3 or has_finished.wait(300)
+    name = scene.submit(GREEDY, "true", "--image", registry.image)
+    assert eventually(lambda: any(scene.work_dir.glob("store/*/*/*/data-1")))
+    scene.stop_consuming(name)
+    with restart_agent(scene):
+        has_finished.set()
+    assert eventually(lambda: read_account(scene, GREEDY) > 96 * MIB)
+    leave_free(scene, 0)
+    assert eventually(lambda: read_free(scene) > 90 * MIB)
+    scene.add_result(32 * MIB)
+    scene.check_results()
