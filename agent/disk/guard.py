@@ -229,9 +229,9 @@ class DiskGuard:
             for _ in range(len(self._held_events)):  # Later ones need the next review.
                 # The event stays in the list meanwhile, so that no later one overtakes it.
                 event = await self._failed_writes.amend(self._held_events[0])
-                del self._held_events[0]
                 if isinstance(event, _Termination) and event.may_have_partial_files:
-                    self._sandboxes.mark_partial(event.key, event.fence)
+                    await asyncio.to_thread(self._sandboxes.mark_partial, event.key, event.fence)
+                del self._held_events[0]
                 self._submit(event)
             self._is_idle = not self._state.tasks
             interval_s = min(IDLE_POLL_S, self._every_s)

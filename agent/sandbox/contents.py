@@ -82,6 +82,8 @@ class Note(StrEnum):
     """It exists if scratch was deleted."""
     STORED = ".stored"
     """It exists if the results are in a result store."""
+    PARTIAL = ".partial"
+    """It exists if the attempt has written on a full disk, and so is not done."""
     UNSYNCED = ".unsynced"
     """It exists if release 1.0 has concluded that a crash may have truncated files."""
     CHECKSUM = ".checksum"

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import quote, unquote
 
-from trimast.agent.sandbox.contents import Note, Size
+from trimast.agent.sandbox.contents import Note, Size, write_note
 from trimast.agent.sandbox.file_clock import FileClock
 from trimast.auth.principal import current_principal
 from trimast.model.access import Handover, Verb
@@ -260,9 +260,11 @@ class Sandboxes:
         self._records[path].has_input = True
 
     def mark_partial(self, key: TaskKey, fence: int) -> None:
-        """Remember that a launch has written on a full disk."""
+        """Remember that a launch has written on a full disk. This blocks."""
         if path := self._live.get((key, fence)):
             self._records[path].has_partial_files = True
+            with suppress(OSError):  # An empty file needs no block, but it needs an inode.
+                write_note(path, Note.PARTIAL, b"")
 
     def release(
         self, agent_id: AgentId, key: TaskKey, fence: int, *, is_stored: bool = False
@@ -372,6 +374,7 @@ def _read_record(
         since_ms=clock.to_monotonic(run.stat(follow_symlinks=False).st_mtime),
         has_input=run.name + Note.INPUT in names,
         is_stored=run.name + Note.STORED in names,
+        has_partial_files=run.name + Note.PARTIAL in names,
     )
 
 

@@ -329,9 +329,9 @@ def test_neither_a_joint_overflow_nor_its_retry_keeps_the_disk_full(
     [launch] = rig.boxes.live()
     rig.foreign = 70 - room
     write(box, data=room)
+    rig.boxes.mark_partial(*launch)
     if is_restarted:
         rig.restart(kept_max=100, held=[launch])
-    rig.boxes.mark_partial(*launch)
     rig.end(box)
     for _ in range(2):
         rig.collect()
