@@ -6,8 +6,10 @@
 import asyncio
 import contextlib
 import json
+import math
 import os
 import shutil
+import time
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field
@@ -15,10 +17,11 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, Final
 
+from trimast.agent.environments.memos import Memo
 from trimast.agent.launcher import proc_stat
 from trimast.agent.runtime.command_line import PATH
 from trimast.agent.runtime.podman import error_messages
-from trimast.agent.runtime.podman.command import LABEL_LAUNCH, LABEL_OWNER
+from trimast.agent.runtime.podman.command import LABEL_LAUNCH, LABEL_OWNER, find_variable
 from trimast.agent.runtime.podman.error_messages import summarize
 from trimast.agent.runtime.podman.settings import PodmanRules
 from trimast.model.jobs.image_reference import is_local
@@ -32,6 +35,7 @@ OUTPUT_BYTES_MAX: Final = 32 * 1024 * 1024
 ERROR_BYTES_MAX: Final = 64 * 1024
 VARIABLES_CHARS_MAX: Final = 1024 * 1024
 MEMORY_MIB_MAX: Final = 2048
+_REMEMBERED_IMAGES_MAX: Final = 8
 _MEMORY_POLL_S: Final = 0.2
 _IMAGE_COMMANDS: Final = ("pull", "manifest", "save")
 """Commands whose memory depends on an image, and is therefore limited."""
@@ -126,6 +130,7 @@ class Podman:
         self._runtime: str | None = None
         self._is_needed = False
         self._running_commands = Counter[str]()
+        self._python_paths = Memo[str](time.monotonic, _REMEMBERED_IMAGES_MAX)
 
     def program(self) -> str:
         """Return the path of podman. Raises PodmanFailed."""
@@ -250,12 +255,17 @@ class Podman:
         output = await self._call("image", "inspect", f"--format={_DIGESTS}", image_id)
         return list(dict.fromkeys(word.rpartition("@")[2] for word in output.split()))
 
-    async def list_variables(self, image_id: str) -> tuple[str, ...]:
-        """Return an image's environment, as `NAME=VALUE`. Raises PodmanFailed, ValueError."""
+    async def find_python_path(self, image_id: str) -> str:
+        """Return the PYTHONPATH that an image sets, or "". Raises PodmanFailed, ValueError."""
+        known = self._python_paths.get(image_id)
+        if known is not None:
+            return known
         output = await self._call("image", "inspect", "--format={{json .Config.Env}}", image_id)
         if len(output) > VARIABLES_CHARS_MAX:
             raise ValueError(f"the image's variables exceed {VARIABLES_CHARS_MAX} characters")
-        return tuple(json.loads(output) or ())
+        python_path = find_variable("PYTHONPATH", json.loads(output) or ())
+        self._python_paths.put(image_id, python_path, math.inf)  # An id names fixed contents.
+        return python_path
 
     async def is_index(self, name: str, credentials: Path | None) -> bool:
         """Return whether a name stands for a list of architectures.

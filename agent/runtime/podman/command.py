@@ -339,17 +339,16 @@ def env_file_of(order: StartProcess) -> str:
     )
 
 
-def add_output_hook(env_file: str, image_variables: Iterable[str]) -> str:
-    """Return an environment file that puts the hook before the PYTHONPATH of the task or image.
+def find_variable(name: str, assignments: Iterable[str], default: str = "") -> str:
+    """Return the last value of a variable among strings of the form `NAME=VALUE`."""
+    parts = (assignment.partition("=") for assignment in assignments)
+    return {key: value for key, _, value in parts}.get(name, default)
 
-    Args:
-        image_variables: The image's environment, as `NAME=VALUE`.
-    """
-    python_path = OUTPUT_HOOK
-    for assignment in (*image_variables, *env_file.split("\n")):
-        name, _, value = assignment.partition("=")
-        if name == "PYTHONPATH":
-            python_path = join_paths(OUTPUT_HOOK, value)
+
+def add_output_hook(env_file: str, path_of_image: str) -> str:
+    """Return an environment file that puts the hook before the PYTHONPATH of the task or image."""
+    chosen_path = find_variable("PYTHONPATH", env_file.split("\n"), path_of_image)
+    python_path = join_paths(OUTPUT_HOOK, chosen_path)
     if not _fits_env_file("PYTHONPATH", python_path):
         return env_file
     return f"{env_file}PYTHONPATH={python_path}\n"  # podman uses the last line with a name.

@@ -260,7 +260,8 @@ class Containers:
         image = await self._obtain_image(run, wanted)
         env_file = wanted.env_file
         if wanted.has_output_hook:
-            env_file = add_output_hook(env_file, await self._podman.list_variables(image.image_id))
+            python_path = await self._podman.find_python_path(image.image_id)
+            env_file = add_output_hook(env_file, python_path)
         record = replace(wanted.record, image_digest=image.digest)
         return replace(wanted, image=image.image_id, record=record, env_file=env_file)
 

@@ -156,6 +156,17 @@ def test_too_much_output_is_an_error(rules: PodmanRules, monkeypatch: pytest.Mon
         ask(rules, Podman.list_images)
 
 
+def test_the_variables_of_an_image_are_limited_and_read_once(
+    rules: PodmanRules, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    podman = Podman(rules)
+    asyncio.run(podman.find_python_path("good"))
+    monkeypatch.setattr("trimast.agent.runtime.podman.client.VARIABLES_CHARS_MAX", 2)
+    assert asyncio.run(podman.find_python_path("good")) == ""
+    with pytest.raises(ValueError, match="variables exceed 2 characters"):
+        asyncio.run(podman.find_python_path("far"))
+
+
 def test_an_image_is_charged_to_the_first_user_who_pulls_it(rules: PodmanRules) -> None:
     provide(rules, "far", "ann")
     provide(rules, "far", "bob")
