@@ -97,7 +97,7 @@ class AgentConfig:
     disk_reserve_bytes: Annotated[int, AtLeast(0)] = 64 * MIB
     """Free space in work_dir, in bytes, below which the agent rejects new tasks.
 
-    It accepts them again once twice as much is free. 0 disables the check.
+    It accepts them again once twice as much is free, or this much for 30 s. 0 disables the check.
     """
     identity: Path | None = None
     """Directory with this agent's certificate, as created by `trimast join`.

@@ -20,7 +20,7 @@ from trimast.agent.disk.shares import NOBODY, Account, TaskUse
 from trimast.agent.environments.caches import UserCaches
 from trimast.agent.runtime.uids import has_account
 from trimast.agent.sandbox.collector.capacity import AccountSum
-from trimast.agent.sandbox.contents import Size, sum_sizes
+from trimast.agent.sandbox.contents import Size, sum_by_user, sum_sizes
 from trimast.agent.sandbox.disk_usage import LOAD_MAX, find_requested_bytes, measure_tree
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.agent.sandbox.volumes import Volumes
@@ -197,8 +197,15 @@ class DiskAccounts:
 
     def sum_measured(self) -> AccountSum:
         """Return what all users hold, without the use that no measurement explains."""
-        totals = {user: account.total for user, account in self._list_measured().items()}
-        return AccountSum(totals, running=sum_sizes(self.list_launches().values()))
+        total = sum_sizes(account.total for account in self._list_measured().values())
+        sandboxes = self._sources.sandboxes
+        live = sandboxes.live()
+        running = sum_by_user(
+            (sandboxes.owner_at(live[launch]), size)
+            for launch, size in self.list_launches().items()
+            if launch in live
+        )
+        return AccountSum(total, running)
 
     def list_launches(self) -> dict[LaunchId, Size]:
         """Return the size of the private files of each launch that has not been released."""

@@ -137,8 +137,8 @@ class SharePolicy:
         """Update `restrictions` from new measurements.
 
         Args:
-            is_full: Whether the agent has stopped accepting tasks. It resumes only at twice the
-                reserve, so shares apply up to there. Otherwise everybody would wait forever.
+            is_full: Whether the agent has stopped accepting tasks. It needs twice the reserve to
+                resume without a delay, so shares apply up to there.
         """
         is_shared = len(accounts.keys() - {NOBODY}) > 1
         restrictions: dict[str, Restriction] = {}

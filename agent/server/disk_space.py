@@ -13,10 +13,12 @@ from prometheus_client import CollectorRegistry, Gauge
 from trimast.agent.core.events import DiskSpaceChanged
 from trimast.agent.sandbox.contents import Size
 from trimast.model.units import MIB, format_mib
+from trimast.process.clock import monotonic_ms
 
 log = structlog.get_logger()
 
 CHECK_INTERVAL_S: Final = 1.0
+STABLE_MS: Final = 30_000
 FREE_INODES_MIN: Final = 1_000
 """Free inodes: a disk can run out of them while it still has free bytes."""
 OPEN_RESERVE_FRACTION: Final = 1 / 16
@@ -27,7 +29,8 @@ class DiskSpaceMonitor:
     """A monitor of the free space in the work directory.
 
     Args:
-        reserve_bytes: A shortage begins with less free space than this, and ends at twice as much.
+        reserve_bytes: A shortage begins with less free space than this. It ends at twice as much,
+            or once this much has been free for `STABLE_MS`.
         on_change: Called when a shortage begins or ends.
         ballast: Returns the part of the reserve that the agent itself occupies.
         is_reserve_open: See `DiskGuard`.
@@ -49,6 +52,7 @@ class DiskSpaceMonitor:
         self._reserve_bytes = reserve_bytes
         self._on_change = on_change
         self._is_short = False
+        self._below_reserve_ms = 0
         self._free = Gauge(
             "trimast_agent_disk_free_bytes",
             "Free space on the disk of the work directory.",
@@ -85,15 +89,20 @@ class DiskSpaceMonitor:
             # The agent keeps accepting tasks, but operators must still learn of a full disk.
             self._full.set(free_bytes < MIB or free_inodes == 0)
             return
-        # A shortage ends only at twice the reserve, so that the state does not flap.
-        factor = 2.0 if self._is_short else 1.0
+        factor = 1.0
         free_files = disk.f_favail
         if self._is_reserve_open():
             factor *= OPEN_RESERVE_FRACTION
         else:
             free_bytes += self._ballast().bytes
             free_files += self._ballast().files
-        lacks_files = disk.f_files > 0 and free_files < factor * FREE_INODES_MIN
+        usable_files = free_files if disk.f_files else math.inf
+        if usable_files < factor * FREE_INODES_MIN or free_bytes < factor * self._reserve_bytes:
+            self._below_reserve_ms = monotonic_ms()
+        # The margin keeps the state from flapping. It expires, since nothing may be left to delete.
+        if self._is_short and monotonic_ms() - self._below_reserve_ms < STABLE_MS:
+            factor *= 2
+        lacks_files = usable_files < factor * FREE_INODES_MIN
         is_short = lacks_files or free_bytes < factor * self._reserve_bytes
         self._full.set(is_short or self._is_reserve_open())
         if is_short != self._is_short:

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 
 from msgspec import DecodeError, json
 
-from trimast.agent.sandbox.contents import Size, sum_sizes
+from trimast.agent.sandbox.contents import Size
 from trimast.process.durable_files import replace_file
 
 READINGS_MAX: Final = 3
@@ -22,22 +22,19 @@ TOLERANCE: Final = 0.001
 
 
 class AccountSum(NamedTuple):
-    """What each user holds, and how much of all that is in the sandboxes of running tasks."""
+    """What all users hold, and what each has in the sandboxes of running tasks."""
 
-    totals: Mapping[str, Size]
-    running: Size
+    total: Size
+    running: Mapping[str, Size]
 
 
 class Reading(NamedTuple):
     """The state of the disk at one moment. `has_room` means that no result has to make way."""
 
-    totals: Mapping[str, Size]
+    capacity: Size
     free: Size
     has_room: bool
-
-    @property
-    def capacity(self) -> Size:
-        return self.free.plus(sum_sizes(self.totals.values()))
+    running: Mapping[str, Size]
 
 
 class UsualCapacity:

@@ -232,7 +232,9 @@ class Collector:
         is_short = await self._is_short_of_space() or self._is_full()
         if not is_short:
             finished.end_shortage()
-            if not self._unmeasured:
+            if self._unmeasured:
+                finished.forget_room()
+            else:
                 await self._record_room()
         elif await self._review_accounts():
             if await self._prune():
@@ -328,10 +330,12 @@ class Collector:
         """Record a reading. Return the free room, and what users hold besides their results."""
         free, total = self._disk()
         unfinished = self._list_unfinished(total.plus(free, -1))
+        running: Mapping[str, Size] = {}
         if reading := self._read_capacity(free, total):
             self._capacity.update(reading)
+            running = reading.running
         unmeasured = chain(self._unmeasured, self._sandboxes.released)
-        self._finished.record_shortage(free, unfinished, self._capacity.loss, unmeasured)
+        self._finished.record_shortage(free, running, unmeasured)
         return free, unfinished
 
     async def _review_accounts(self) -> bool:
@@ -343,22 +347,22 @@ class Collector:
     async def _record_room(self) -> None:
         """Record a reading of a disk that is not short of space."""
         reading = self._read_capacity(*self._disk())
-        if reading is None:  # Without accounts, all files of running tasks will count as new.
-            self._finished.record_room(Size(), {})
+        if reading is None:
             return
         if self._capacity.needs_review(reading):
             if not await self._review_shares(True):
                 return
             reading = self._read_capacity(*self._disk()) or reading
         self._capacity.update(reading)
-        if not any(self._finished.find_shortage(reading.free)):  # It may have filled up meanwhile.
-            self._finished.record_room(reading.free, reading.totals)
+        if not self._sandboxes.released:  # These are in no account, and would later look new.
+            self._finished.record_room(reading.free, reading.running)
 
     def _read_capacity(self, free: Size, total: Size) -> Reading | None:
         held = self._sum_accounts()
         if held is None or not total.bytes:
             return None
-        return Reading(held.totals, free, self._finished.has_room(free, held.running))
+        has_room = self._finished.has_room(free, contents.sum_sizes(held.running.values()))
+        return Reading(free.plus(held.total), free, has_room, held.running)
 
     async def _is_short_of_space(self) -> bool:
         """Compare the free space with the limits. If it may be low, measure all sandboxes."""

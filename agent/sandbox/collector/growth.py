@@ -7,8 +7,25 @@ results. An allowance never shrinks, since others would then decide what that us
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
-from trimast.agent.sandbox.contents import Size
+from trimast.agent.sandbox.contents import Size, sum_by_user, sum_sizes
+
+
+class SandboxUse(NamedTuple):
+    """The free room, and the sandboxes of each user's terminated and running tasks."""
+
+    free: Size
+    results: Mapping[str, Size]
+    running: Mapping[str, Size]
+
+    def list_totals(self) -> dict[str, Size]:
+        return sum_by_user([*self.results.items(), *self.running.items()])
+
+    def predict_free(self, earlier: "SandboxUse") -> Size:
+        """Return what would be free if only sandboxes had changed since an earlier reading."""
+        room = earlier.free.plus(sum_sizes(earlier.list_totals().values()))
+        return room.minus(sum_sizes(self.list_totals().values()))
 
 
 @dataclass(slots=True)
@@ -17,7 +34,7 @@ class _User:
 
     Attributes:
         room: What would have been free at the last reading without their growth.
-        growth: By how much both their results and their whole account have grown.
+        growth: By how much both their results and all of their sandboxes have grown.
     """
 
     room: Size
@@ -31,20 +48,17 @@ class GrowthLimits:
     """The allowances of users during one shortage.
 
     Args:
-        free: The free room before the shortage.
-        results, totals: What each user had then, as results and altogether.
+        before: The reading from which growth is counted.
         slack: What any user may add. It also follows their growth, as far as there is room.
     """
 
-    def __init__(
-        self, free: Size, results: Mapping[str, Size], totals: Mapping[str, Size], slack: Size
-    ) -> None:
-        self._free = free
+    def __init__(self, before: SandboxUse, slack: Size) -> None:
+        self._free = before.free
         self._slack = slack
-        self._users: dict[str, _User] = {}
-        for name in (*results, *totals):
-            owned = results.get(name, Size())
-            self._users[name] = _User(free, owned, totals.get(name, Size()).at_least(owned))
+        self._users = {
+            name: _User(before.free, before.results.get(name, Size()), total)
+            for name, total in before.list_totals().items()
+        }
 
     def exempt(self, name: str, size: Size) -> None:
         """Count a result that was measured late among those from before the shortage."""
@@ -52,20 +66,21 @@ class GrowthLimits:
         user.results_before = user.results_before.plus(size)
         user.total_before = user.total_before.plus(size)
 
-    def update(self, free: Size, results: Mapping[str, Size], totals: Mapping[str, Size]) -> None:
+    def update(self, use: SandboxUse) -> None:
         """Record a reading. The files of a running task get their allowance as they are written."""
+        totals = use.list_totals()
         for name in totals:
             self._users.setdefault(name, _User(self._free))
         for name, user in self._users.items():
             added = totals.get(name, Size()).minus(user.total_before)
-            room = free.plus(added)
+            room = use.free.plus(added)
             # Since the last reading, the user may have written before others took the space.
             half = Size(*(amount // 2 for amount in room.at_least(user.room)))
             granted = added.plus(self._slack).at_most(half)
             user.allowance = user.allowance.at_least(granted).at_least(self._slack)
             user.room = room
-            user.growth = results.get(name, Size()).minus(user.results_before).at_most(added)
-        self._free = free
+            user.growth = use.results.get(name, Size()).minus(user.results_before).at_most(added)
+        self._free = use.free
 
     def list_excess(self, unit: int, urgent: int) -> dict[str, int]:
         """Return how much each user must give up who has exceeded their allowance.

@@ -5,10 +5,10 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
-from itertools import chain, islice
+from itertools import islice
 from typing import Final, NamedTuple
 
-from trimast.agent.sandbox.collector.growth import GrowthLimits
+from trimast.agent.sandbox.collector.growth import GrowthLimits, SandboxUse
 from trimast.agent.sandbox.contents import Size, sum_by_user
 from trimast.agent.sandbox.sandboxes import SandboxRecord
 from trimast.model.ids import JobName
@@ -41,7 +41,7 @@ class Limits:
 
     Attributes:
         headroom: The fraction to keep free of the space that is free or held by these sandboxes.
-        reserve: The agent accepts no tasks with less room than this, until it has twice as much.
+        reserve: The agent accepts no tasks with less room than this. Deletions free twice as much.
     """
 
     kept_max: int
@@ -111,7 +111,7 @@ class FinishedSandboxes:
         self.group_of: Final[dict[SandboxRecord, Group]] = {}
         self.size = Size()
         self._partial: dict[SandboxRecord, None] = {}
-        self._last_room: tuple[Size, Mapping[str, Size]] | None = None
+        self._last_room: SandboxUse | None = None
         self._growth: GrowthLimits | None = None
         self._exempt: set[SandboxRecord] = set()
         """The sandboxes from before the shortage whose size is not known yet."""
@@ -154,34 +154,33 @@ class FinishedSandboxes:
         """Return the size of each user's sandboxes, as far as they were measured."""
         return sum_by_user((key.owner, group.size) for key, group in self.groups.items())
 
-    def record_room(self, free: Size, totals: Mapping[str, Size]) -> None:
-        """Record all that each user holds while nothing is short."""
-        self._last_room = (free, totals)
+    def record_room(self, free: Size, running: Mapping[str, Size]) -> None:
+        """Record the sandboxes of each user's running tasks. All others must have been measured."""
+        if not any(self.find_shortage(free)):
+            self._last_room = SandboxUse(free, self.list_sizes(), running)
+
+    def forget_room(self) -> None:
+        """Discard the reading of `record_room`, because it cannot be kept up to date."""
+        self._last_room = None
 
     def record_shortage(
-        self,
-        free: Size,
-        unfinished: Mapping[str, Size],
-        foreign: Size,
-        unmeasured: Iterable[SandboxRecord] = (),
+        self, free: Size, running: Mapping[str, Size], unmeasured: Iterable[SandboxRecord] = ()
     ) -> None:
-        """Record a reading of a disk that is short of space. See also `choose_for_disk`.
+        """Record a reading of a disk that is short of space.
 
         Args:
             unmeasured: The sandboxes of tasks that have just terminated, which are in no account.
         """
-        results = self.list_sizes()
-        totals = sum_by_user(chain(results.items(), unfinished.items()))
+        use = SandboxUse(free, self.list_sizes(), running)
         if self._growth is None:
-            if self._last_room is not None and any(self.find_shortage(free.plus(foreign))):
-                # The latest writes of any user may be the cause.
-                free_before, totals_before = self._last_room
-            else:
-                free_before, totals_before = free, totals
+            before = self._last_room
+            # The latest writes count only if they would have caused the shortage by themselves.
+            if before is None or not any(self.find_shortage(use.predict_free(before))):
+                before = use
                 self._exempt = set(unmeasured)
             slack = Size(*(reserve // GROWTH_SHARE for reserve in self.limits.reserve))
-            self._growth = GrowthLimits(free_before, results, totals_before, slack)
-        self._growth.update(free, results, totals)
+            self._growth = GrowthLimits(before, slack)
+        self._growth.update(use)
 
     def end_shortage(self) -> None:
         self._growth = None
@@ -237,10 +236,10 @@ class FinishedSandboxes:
 
     def has_room(self, free: Size, running: Size) -> bool:
         """Return whether nothing is short, and the files of running tasks could stay as results."""
-        amounts = zip(free, running, self.limits.reserve, strict=True)
-        return not any(self.find_shortage(free)) and all(
-            left >= max(self.limits.headroom * (left + written), 2 * reserve)
-            for left, written, reserve in amounts
+        amounts = zip(free, self.size.plus(running), self.limits.reserve, strict=True)
+        return all(
+            left >= max(self.limits.headroom * (left + held), 2 * reserve)
+            for left, held, reserve in amounts
         )
 
     def choose_for_disk(
@@ -259,12 +258,14 @@ class FinishedSandboxes:
             if not shortage:
                 continue
             need = self._find_need(unit, free, is_full=is_full)
-            own_need = self._find_need(unit, free_alone, is_full=is_full)
+            is_full_alone = is_full and free_alone[unit] < self.limits.reserve[unit]
+            own_need = self._find_need(unit, free_alone, is_full=is_full_alone)
             own_need = own_need.at_most(need)  # More would not end the shortage.
             victims: Victims = {}
             self._take(victims, self._list_stored(need), need)
             self._take(victims, self._list_of_largest(own_need, unfinished), own_need)
-            self._take(victims, self._list_replaced(need), need)
+            if not victims:
+                self._take(victims, self._list_replaced(need), need)
             if victims:
                 return victims
         return self._choose_partial(free) if is_full else {}

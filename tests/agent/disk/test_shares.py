@@ -45,7 +45,7 @@ def test_nobody_pays_for_a_larger_volume(bobs: list[int], mals: list[int], free:
     add_results(finished, "bob", bobs)
     add_results(finished, "mal", mals)
     volumes = {"mal": Size(sum(bobs) + 1)}
-    finished.record_shortage(Size(free), volumes, Size())
+    finished.record_shortage(Size(free), {})
     victims = finished.choose_for_disk(Size(free), volumes, Size(), is_full=True)
     assert {sandbox.owner for sandbox in victims} <= {"mal"}
 
@@ -55,10 +55,10 @@ def test_beside_a_larger_volume_a_user_replaces_their_own_results() -> None:
     volumes = {"mal": Size(9_000)}
     add_results(finished, "bob", [400])
     add_results(finished, "ann", [3_000])
-    finished.record_shortage(Size(1_200), volumes, Size())
+    finished.record_shortage(Size(1_200), {})
     assert not finished.choose_for_disk(Size(1_200), volumes, Size(), is_full=False)
     add_results(finished, "bob", [700])
-    finished.record_shortage(Size(500), volumes, Size())
+    finished.record_shortage(Size(500), {})
     [victim] = finished.choose_for_disk(Size(500), volumes, Size(), is_full=True)
     assert (victim.owner, victim.size) == ("bob", Size(400))
 

@@ -57,6 +57,14 @@ def test_a_shortage_ends_at_twice_the_reserve(monkeypatch: pytest.MonkeyPatch) -
     assert disk.check(free_mib=128) == [""]
 
 
+def test_a_shortage_also_ends_if_the_reserve_stays_free(monkeypatch: pytest.MonkeyPatch) -> None:
+    disk = Disk(monkeypatch)
+    disk.check(free_mib=10)
+    monkeypatch.setattr("trimast.agent.server.disk_space.STABLE_MS", 0)
+    assert disk.check(free_mib=63) == []
+    assert disk.check(free_mib=64) == [""]
+
+
 def test_a_disk_without_inodes_is_full(monkeypatch: pytest.MonkeyPatch) -> None:
     disk = Disk(monkeypatch)
     assert disk.check(free_files=999) == [

@@ -81,17 +81,14 @@ class Rig:
     def _sum_accounts(self) -> AccountSum | None:
         if not self.has_accounts:
             return None
-        others = Size((self.counted_twice + self.reviewed_cache) * UNIT)
-        sizes = [("", others), ("mal", Size(self.volume * UNIT))]
-        sizes += [
-            (self.boxes.owner_at(path), measure(path)) for _, path in self.boxes.all_launches()
-        ]
-        running_bytes = sum(measure(path).bytes for path in self.boxes.live().values())
-        return AccountSum(sum_by_user(sizes), Size(running_bytes))
+        others = Size((self.counted_twice + self.reviewed_cache + self.volume) * UNIT)
+        return AccountSum(measure(self.root).plus(others), sum_by_user(self._list_running()))
 
     def _list_unfinished(self, _used: Size) -> dict[str, Size]:
-        sizes = [(self.boxes.owner_at(path), measure(path)) for path in self.boxes.live().values()]
-        return sum_by_user([("mal", Size(self.volume * UNIT)), *sizes])
+        return sum_by_user([("mal", Size(self.volume * UNIT)), *self._list_running()])
+
+    def _list_running(self) -> list[tuple[str, Size]]:
+        return [(self.boxes.owner_at(path), measure(path)) for path in self.boxes.live().values()]
 
     async def _reclaim(self, _amount_bytes: int, _is_urgent: bool) -> bool:
         freed = self.cached
@@ -291,6 +288,35 @@ def test_a_user_who_has_left_half_of_the_room_loses_nothing_when_others_take_it(
     boxes += map(rig.end, running)
     rig.collect()
     assert "-" not in kept(*boxes)
+
+
+def test_another_program_costs_an_unfinished_job_nothing_close_to_the_reserve(rig: Rig) -> None:
+    rig.has_accounts = True
+    rig.running = {"job"}
+    boxes = [rig.run("job", units=22) for _ in range(4)]
+    for rig.foreign in (0, 6, 12):
+        rig.collect()
+    assert kept(*boxes) == "xxxx"
+
+
+@pytest.mark.parametrize("linked", [0, 20])
+def test_a_result_that_fills_the_disk_at_once_replaces_an_old_one(rig: Rig, linked: int) -> None:
+    rig.has_accounts = True
+    rig.volume = 55
+    rig.counted_twice = linked
+    old = rig.run("job", units=20)
+    rig.collect()
+    rig.counted_twice = 0
+    new = rig.run("job", units=20)
+    rig.collect()
+    assert kept(old, new) == "-x"
+
+
+def test_there_is_room_only_if_all_running_tasks_could_finish() -> None:
+    finished = policy.FinishedSandboxes(Limits(9, 9, headroom=0.1))
+    finished.size = Size(500)
+    assert not finished.has_room(Size(90), running=Size(500))
+    assert finished.has_room(Size(120), running=Size(500))
 
 
 def test_a_task_keeps_what_it_wrote_before_another_program_filled_the_disk(rig: Rig) -> None:
