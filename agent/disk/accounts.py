@@ -131,6 +131,7 @@ class DiskAccounts:
         self._in_progress: dict[str, asyncio.Task[None]] = {}
         self._volume_users: dict[Path, str] = {}
         self._images: Mapping[str, Size] = {}
+        self._lacks_images = False
         self._kernel_counts: dict[str, Size] = {}
         self._remainders = deque[tuple[int, Size]]()
         """The least use outside all accounts in each recent minute, with the time of its start."""
@@ -164,6 +165,7 @@ class DiskAccounts:
                 )
                 self._in_progress[user] = start_critical_task(measuring)
         await asyncio.wait(self._in_progress.values(), timeout=timeout_s)
+        self._lacks_images = NOBODY in self._in_progress
 
     async def limit_growth(self, room: Size) -> None:
         """Let the kernel hold each user to this much more, if the file system has quotas."""
@@ -205,7 +207,7 @@ class DiskAccounts:
             for launch, size in self.list_launches().items()
             if launch in live
         )
-        return AccountSum(total, running)
+        return AccountSum(total, running, self._lacks_images)
 
     def list_launches(self) -> dict[LaunchId, Size]:
         """Return the size of the private files of each launch that has not been released."""
@@ -248,7 +250,9 @@ class DiskAccounts:
         remainder = disk_used
         for account in accounts.values():
             remainder = remainder.minus(account.total)
-        usual = self._find_usual_remainder(remainder)
+        # The size of a pull is an estimate, and one that is too high would count for an hour.
+        pulled = sum_sizes(self._sources.list_pulls().values())
+        usual = self._find_usual_remainder(remainder.plus(pulled))
         growth = remainder.minus(usual)
         unmeasured = [account for account in accounts.values() if not account.is_measured]
         if self._holdings and self.is_complete and not unmeasured:

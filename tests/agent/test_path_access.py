@@ -32,8 +32,8 @@ REVIEWED: Final = {
         runtime/podman/image_collector runtime/podman/pull_journal runtime/terminals runtime/uids
         sandbox/collector/deletions sandbox/collector/trash:empty_trash sandbox/fetcher/cache
         sandbox/checksums:recover sandbox/compat/crash_marker:mark_unsynced
-        sandbox/collector/capacity runtime/podman/client:_read_written runtime/podman/puller
-        runtime/podman/orphan_layers
+        sandbox/collector/capacity runtime/podman/client:_read_io runtime/podman/puller
+        runtime/podman/layers
         sandbox/file_clock sandbox/volumes:_read_fence sandbox/volumes:_make
         sandbox/volumes:_read_user sandbox/volumes:record_user
         server/core_failure server/incarnation server/journal server/self_tests server/work_dir

@@ -9,6 +9,7 @@ from pathlib import Path
 from random import Random
 from typing import Final
 
+import psutil
 import pytest
 
 from tests.harness.agent.container_node import why_no_real_podman
@@ -50,6 +51,11 @@ def read_free(scene: Scene) -> int:
 def read_account(scene: Scene, user: str) -> int:
     [agent] = json.loads(scene.cluster.run("agents", "--json"))
     return sum(use["used_bytes"] for use in agent["disk_users"] or () if use["user"] == user)
+
+
+def list_pulls(image: str) -> list[psutil.Process]:
+    processes = psutil.process_iter(["cmdline"])
+    return [process for process in processes if image in str(process.info["cmdline"])]
 
 
 def leave_free(scene: Scene, free_bytes: int, name: str = "foreign") -> None:
@@ -133,7 +139,7 @@ def test_an_image_that_is_too_large_fails_its_job_and_leaves_the_disk_free(
     scene.check_results()
 
 
-def test_a_cancelled_pull_counts_for_its_user_after_a_restart_and_gives_way(
+def test_a_pull_dies_with_its_agent_and_its_layers_count_until_they_give_way(
     scene: Scene, registry: ImageRegistry
 ) -> None:
     has_finished = threading.Event()
@@ -141,9 +147,10 @@ def test_a_cancelled_pull_counts_for_its_user_after_a_restart_and_gives_way(
     registry.admit = lambda number: number < 3 or has_finished.wait(300)
     name = scene.submit(GREEDY, "true", "--image", registry.image)
     assert eventually(lambda: any(scene.work_dir.glob("store/*/*/*/data-1")))
-    scene.stop_consuming(name)
     with restart_agent(scene):
-        has_finished.set()
+        assert eventually(lambda: not list_pulls(registry.image))
+    scene.stop_consuming(name)
+    has_finished.set()
     assert eventually(lambda: read_account(scene, GREEDY) > 96 * MIB)
     leave_free(scene, 0)
     assert eventually(lambda: read_free(scene) > 90 * MIB)

@@ -9,6 +9,7 @@ import json
 import math
 import os
 import shutil
+import sys
 import time
 from collections import Counter
 from collections.abc import Iterator
@@ -42,6 +43,13 @@ _IMAGE_COMMANDS: Final = ("pull", "manifest", "save")
 _CHUNK_BYTES: Final = 64 * 1024
 _STORAGE_COMMANDS: Final = ("pull", "rm", "rmi")
 """Commands that lock podman's storage for a time that depends on the image or the task."""
+_DIE_WITH_PARENT: Final = """
+import ctypes, os, signal, sys
+PR_SET_PDEATHSIG = 1
+ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
+os.execv(sys.argv[1], sys.argv[1:])
+"""
+"""A program of its own, since a process with gRPC threads must run no code after a fork."""
 _ANONYMOUS_NAME_CHARS: Final = 64
 _DIGESTS: Final = "{{.Digest}}{{range .RepoDigests}} {{.}}{{end}}"
 _ID_AND_NAMES: Final = "{{.ID}}{{range .RepoTags}} {{.}}{{end}}{{range .RepoDigests}} {{.}}{{end}}"
@@ -80,10 +88,12 @@ class Progress:
 
     Attributes:
         written_bytes: What its processes have written to block devices, as the kernel counts it.
+        output_bytes: What they have written to any file or pipe.
         errors: The end of its stderr.
     """
 
     written_bytes: int = 0
+    output_bytes: int = 0
     errors: bytearray = field(default_factory=bytearray)
 
 
@@ -121,7 +131,6 @@ class StoredImage:
 
     names: tuple[str, ...]
     is_used: bool
-    size_bytes: int = 0
 
 
 class Podman:
@@ -366,6 +375,8 @@ class Podman:
         progress: Progress | None = None,
     ) -> tuple[int, str, str]:
         command = [self.program(), *self._rules.args, *args]
+        if args[0] == "pull":  # Without the agent, nothing would limit its disk and memory.
+            command = [sys.executable, "-I", "-S", "-c", _DIE_WITH_PARENT, *command]
         self._running_commands[args[0]] += 1
         try:
             return await _run(
@@ -445,28 +456,30 @@ async def _watch(group: int, progress: Progress) -> None:
     used_bytes = 0
     while used_bytes <= MEMORY_MIB_MAX * MIB:
         await asyncio.sleep(_MEMORY_POLL_S)
-        used_bytes, progress.written_bytes = await asyncio.to_thread(_measure_group, group)
+        used_bytes, io = await asyncio.to_thread(_measure_group, group)
+        if io:  # Otherwise podman has just exited.
+            progress.written_bytes = io["write_bytes"] - io["cancelled_write_bytes"]
+            progress.output_bytes = io["wchar"]
     with contextlib.suppress(ProcessLookupError):
         os.killpg(group, 9)
 
 
-def _measure_group(group: int) -> tuple[int, int]:
-    """Return the resident and the written bytes of podman and its children, which unpack layers."""
+def _measure_group(group: int) -> tuple[int, Counter[str]]:
+    """Return the resident bytes and the I/O of podman and its children, which unpack layers."""
     pages = 0
-    written_bytes = 0
+    io = Counter[str]()
     for pid in map(int, filter(str.isdecimal, os.listdir("/proc"))):
         with contextlib.suppress(OSError):  # It has exited, or the kernel counts no writes.
             if os.getpgid(pid) == group and (stat := proc_stat.stat_of(pid)):
                 pages += int(stat[proc_stat.RESIDENT_PAGES])
-                written_bytes += _read_written(pid)
-    return pages * os.sysconf("SC_PAGE_SIZE"), written_bytes
+                io.update(_read_io(pid))
+    return pages * os.sysconf("SC_PAGE_SIZE"), io
 
 
-def _read_written(pid: int) -> int:
-    """Return the bytes that a process and its reaped children have written. Raises OSError."""
+def _read_io(pid: int) -> dict[str, int]:
+    """Return the I/O counters of a process and its reaped children. Raises OSError."""
     lines = Path(f"/proc/{pid}/io").read_text().splitlines()
-    counters = dict(line.split(": ") for line in lines)
-    return int(counters["write_bytes"]) - int(counters["cancelled_write_bytes"])
+    return {name: int(count) for name, count in (line.split(": ") for line in lines)}
 
 
 async def _read_tail(
@@ -508,7 +521,6 @@ def _parse_image(image: Any) -> StoredImage:
     return StoredImage(
         tuple(image.get("Names") or ()),
         is_used=bool(image["Containers"]),
-        size_bytes=int(image.get("Size", 0)),
     )
 
 

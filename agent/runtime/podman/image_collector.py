@@ -13,8 +13,10 @@ from pathlib import Path
 from typing import Final
 
 import structlog
+from msgspec import DecodeError
 
 from trimast.agent.runtime.podman.client import Podman, PodmanFailed, StoredImage
+from trimast.agent.runtime.podman.layers import read_store
 from trimast.agent.sandbox.contents import Size
 from trimast.agent.sandbox.file_clock import FileClock
 from trimast.model.jobs.image_reference import parse_image_reference
@@ -76,7 +78,7 @@ class ImageCollector:
             if owners != self._measured_owners:
                 self._sizes = await self._sum_sizes(owners, device)
                 self._measured_owners = owners
-        except (PodmanFailed, OSError) as error:
+        except (PodmanFailed, OSError, DecodeError) as error:
             log.warning("images_not_measured", reason=str(error))
         return self._sizes
 
@@ -91,14 +93,10 @@ class ImageCollector:
         return owners
 
     async def _sum_sizes(self, owners: dict[str, str], device: int) -> dict[str, Size]:
-        store = await asyncio.to_thread(os.stat, await self._podman.find_store())
-        if store.st_dev != device:
+        store, _downloads = await self._podman.find_pull_directories()
+        if (await asyncio.to_thread(store.stat)).st_dev != device:
             return {}
-        sizes: dict[str, Size] = {}
-        for image_id, image in (await self._podman.list_images()).items():
-            if user := owners.get(image_id):
-                sizes[user] = sizes.get(user, Size()).plus(Size(image.size_bytes, 1))
-        return sizes
+        return await asyncio.to_thread(lambda: read_store(store).measure_images(owners))
 
     def record_use(self, image_id: str) -> None:
         with suppress(FileNotFoundError):

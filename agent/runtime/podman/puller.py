@@ -5,7 +5,6 @@ while it runs, and is stopped at the reserve. See docs/decisions/0144-who-pays-f
 """
 
 import asyncio
-import os
 import secrets
 import shutil
 import time
@@ -21,9 +20,9 @@ from msgspec import DecodeError, json
 
 from trimast.agent.runtime.podman.client import Podman, PodmanFailed, Progress, StoreFull
 from trimast.agent.runtime.podman.error_messages import list_copied_layers
-from trimast.agent.runtime.podman.orphan_layers import Layer, read_orphans, write_image
+from trimast.agent.runtime.podman.layers import Layer, measure_layer, read_store, write_image
 from trimast.agent.sandbox.collector.collector import read_disk
-from trimast.agent.sandbox.contents import Size, sum_by_user
+from trimast.agent.sandbox.contents import Size, sum_by_user, sum_sizes
 from trimast.agent.sandbox.disk_usage import measure_tree
 from trimast.model.value import Value
 from trimast.process.durable_files import replace_file
@@ -73,8 +72,7 @@ class _Pull:
     key: str
     record: _Record
     progress: Progress = field(default_factory=Progress)
-    size_bytes: int = 0
-    used_before: Size = field(default_factory=Size)
+    size: Size = field(default_factory=Size)
     lacks_room: bool = False
     is_swept: bool = False
     ended_s: float | None = None
@@ -107,7 +105,7 @@ class Puller:
 
     def list_sizes(self) -> dict[str, Size]:
         """Return what the unfinished pulls of each user hold on the agent's disk."""
-        return sum_by_user((pull.record.user, Size(pull.size_bytes)) for pull in self._pulls)
+        return sum_by_user((pull.record.user, pull.size) for pull in self._pulls)
 
     async def pull(
         self, user: str, name: str, credentials: Path | None, present: Collection[str] | None
@@ -218,10 +216,12 @@ class Puller:
     async def _remove_layers(self, due: Collection[_Pull], locations: _Locations) -> None:
         if not due:
             return
-        orphans = await asyncio.to_thread(read_orphans, locations.store)
+        store = await asyncio.to_thread(read_store, locations.store)
         unwanted = {digest for pull in due for digest in pull.digests}
         needed = {digest for pull in self._pulls if pull not in due for digest in pull.digests}
-        for stack in orphans.list_stacks(unwanted, needed):
+        for pull in due:
+            pull.size = Size()  # Deleted files that still count could cost their user results.
+        for stack in store.list_stacks(unwanted, needed):
             with TemporaryDirectory(prefix="trimast-layers-") as directory:
                 await asyncio.to_thread(write_image, Path(directory), stack)
                 image_id = await self._podman.pull(f"dir:{directory}")
@@ -230,19 +230,20 @@ class Puller:
 
     async def _review(self, ended: Collection[_Pull], locations: _Locations) -> None:
         """Charge each orphan to the first pull that has named it, and forget pulls without any."""
-        orphans = await asyncio.to_thread(read_orphans, locations.store)
+        store = await asyncio.to_thread(read_store, locations.store)
         charged: set[Layer] = set()
         for pull in ended:
-            layers = orphans.select(pull.digests)
-            pull.size_bytes = 0
-            if locations.counts_store:
-                pull.size_bytes = sum(layer.diff_size for layer in layers - charged)
+            layers = store.find_orphans(pull.digests)
+            counted = layers - charged if locations.counts_store else ()
+            sizes = (measure_layer(store.path, layer) for layer in counted)
+            pull.size = await asyncio.to_thread(sum_sizes, sizes)
             charged |= layers
             if not layers:
                 await self._forget(pull)
 
     async def _delete_downloads(self, pull: _Pull) -> None:
         locations = await self._locate()
+        pull.size = Size()
         await asyncio.to_thread(shutil.rmtree, locations.downloads / pull.key, ignore_errors=True)
 
     async def _forget(self, pull: _Pull) -> None:
@@ -256,7 +257,6 @@ class Puller:
         return path.stat().st_dev == self._directory.stat().st_dev
 
     def _prepare(self, pull: _Pull, locations: _Locations) -> None:
-        pull.used_before = self._read_used()
         self._save(pull)
         (locations.downloads / pull.key).mkdir(0o700)  # A killed podman leaves its downloads.
 
@@ -266,23 +266,25 @@ class Puller:
         downloaded_bytes = 0
         with suppress(OSError):
             downloaded_bytes = measure_tree(locations.downloads / pull.key).bytes
-        counted: list[int] = []
+        size_bytes = 0
         if locations.counts_downloads:
-            counted.append(downloaded_bytes)
+            size_bytes += downloaded_bytes
         if locations.counts_store:
-            counted.append(max(0, pull.progress.written_bytes - downloaded_bytes))
-        pull.size_bytes = sum(counted)
-        room, _total = read_disk(self._directory)
-        taken = self._read_used().minus(pull.used_before)
-        pull.lacks_room = bool(counted) and any(
-            left < reserve and amount > reserve // SMALL_SHARE
-            for left, amount, reserve in zip(room, taken, self._reserve, strict=True)
-        )
+            size_bytes += max(0, pull.progress.written_bytes - downloaded_bytes)
+        pull.size = Size(size_bytes)
+        if locations.counts_downloads or locations.counts_store:
+            pull.lacks_room = self._lacks_room(pull)
 
-    def _read_used(self) -> Size:
-        """Return the use of the disk, which also grows in the blocks that only root can have."""
-        disk = os.statvfs(self._directory)
-        return Size((disk.f_blocks - disk.f_bfree) * disk.f_frsize, disk.f_files - disk.f_ffree)
+    def _lacks_room(self, pull: _Pull) -> bool:
+        small = Size(*(amount // SMALL_SHARE for amount in self._reserve))
+        output_bytes = pull.progress.output_bytes
+        if output_bytes <= small.bytes:
+            return False
+        floor = self._reserve
+        if any(other.progress.output_bytes > output_bytes for other in self._pulls):
+            floor = small  # Undoing the largest pull may be enough.
+        room, _total = read_disk(self._directory)
+        return any(floor.minus(room))
 
     def _save(self, pull: _Pull) -> None:
         pull.record = _Record(pull.record.user, pull.digests)

@@ -22,10 +22,15 @@ TOLERANCE: Final = 0.001
 
 
 class AccountSum(NamedTuple):
-    """What all users hold, and what each has in the sandboxes of running tasks."""
+    """What all users hold, and what each has in the sandboxes of running tasks.
+
+    Attributes:
+        lacks_images: Whether new images are still being measured, so that the total is too low.
+    """
 
     total: Size
     running: Mapping[str, Size]
+    lacks_images: bool = False
 
 
 class Reading(NamedTuple):

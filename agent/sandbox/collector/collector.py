@@ -362,6 +362,7 @@ class Collector:
         if held is None or not total.bytes:
             return None
         has_room = self._finished.has_room(free, contents.sum_sizes(held.running.values()))
+        has_room &= not held.lacks_images  # Such a reading must not become the usual one.
         return Reading(free.plus(held.total), free, has_room, held.running)
 
     async def _is_short_of_space(self) -> bool:

@@ -1,6 +1,7 @@
 """Calls of podman, and its failures."""
 
 import asyncio
+import json
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from pathlib import Path
@@ -18,6 +19,7 @@ from trimast.agent.runtime.podman.client import (
 )
 from trimast.agent.runtime.podman.images import Images
 from trimast.agent.runtime.podman.settings import PodmanRules
+from trimast.agent.sandbox.contents import Size
 
 
 @pytest.fixture
@@ -167,17 +169,29 @@ def test_the_variables_of_an_image_are_limited_and_read_once(
         asyncio.run(podman.find_python_path("far"))
 
 
-def test_an_image_is_charged_to_the_first_user_who_pulls_it(rules: PodmanRules) -> None:
+def test_a_layer_is_charged_to_the_first_user_who_pulls_it(rules: PodmanRules) -> None:
     provide(rules, "far", "ann")
     provide(rules, "far", "bob")
+    store = Path.home()
+    lists = {
+        "layers": [{"id": "base", "diff-size": 10**9}, {"id": "top", "parent": "base"}],
+        "images": [{"id": "good", "layer": "base"}, {"id": "far", "layer": "top"}],
+    }
+    for kind, entries in lists.items():
+        (store / f"overlay-{kind}").mkdir()
+        (store / f"overlay-{kind}/{kind}.json").write_text(json.dumps(entries))
+    for number in range(20):
+        (store / f"overlay/top/{number}").mkdir(parents=True)
 
-    def list_charged(device: int) -> list[str]:
+    def measure(device: int) -> dict[str, Size]:
         images = Images(Podman(rules), rules, Path.home() / "receipts")
-        return list(asyncio.run(images.collector.measure(device)))
+        return asyncio.run(images.collector.measure(device))
 
-    store = Path(asyncio.run(Podman(rules).find_store()))
-    assert list_charged(store.stat().st_dev) == ["ann"]
-    assert list_charged(store.stat().st_dev + 1) == []
+    [(user, size)] = measure(store.stat().st_dev).items()
+    assert user == "ann"
+    assert size.bytes < 10**9
+    assert size.files >= 20
+    assert measure(store.stat().st_dev + 1) == {}
 
 
 def test_the_memory_of_a_pull_is_limited_with_that_of_its_children(

@@ -1,15 +1,23 @@
-"""Finds the layers that belong to no image, which a failed pull leaves. All functions block.
+"""Reads and measures the layers in podman's store, but never changes it. All functions block.
 
-podman has no command that lists them, and deletes a layer only with an image. So this reads the
-lists in its store, and describes an image that consists of such layers. It never changes the store.
+podman reports neither the inodes of an image, nor the orphans that a failed pull leaves, which are
+layers without an image. It deletes a layer only with an image, so orphans must first get one.
 """
 
 import hashlib
+import threading
 from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
+from functools import lru_cache
 from pathlib import Path
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from msgspec import Struct, json
+
+from trimast.agent.sandbox.contents import Size, sum_by_user
+from trimast.agent.sandbox.disk_usage import measure_tree
+
+MEASURED_LAYERS_MAX: Final = 4096
 
 
 class Layer(Struct, frozen=True, rename="kebab"):
@@ -23,37 +31,65 @@ class Layer(Struct, frozen=True, rename="kebab"):
 
 
 class _Image(Struct):
+    id: str
     layer: str = ""
 
 
-class OrphanLayers(NamedTuple):
-    """All layers of a store by id, and those of them that no image has."""
+class LayerStore(NamedTuple):
+    """The layers of a store.
 
+    Attributes:
+        layers: By id.
+        first_images: The id of the oldest image that has each layer. Orphans have no entry.
+    """
+
+    path: Path
     layers: Mapping[str, Layer]
-    orphans: frozenset[Layer]
+    first_images: Mapping[Layer, str]
 
-    def select(self, digests: Collection[str]) -> set[Layer]:
-        return {layer for layer in self.orphans if layer.compressed_diff_digest in digests}
+    def measure_images(self, owners: Mapping[str, str]) -> dict[str, Size]:
+        """Return the size of each user's layers, given the user of each image id."""
+        return sum_by_user(
+            (owners[image_id], measure_layer(self.path, layer))
+            for layer, image_id in self.first_images.items()
+            if image_id in owners
+        )
+
+    def find_orphans(self, digests: Collection[str]) -> set[Layer]:
+        named = {layer for layer in self.layers.values() if layer.compressed_diff_digest in digests}
+        return named - self.first_images.keys()
 
     def list_stacks(self, unwanted: Collection[str], needed: Collection[str]) -> list[list[Layer]]:
         """Return the layers of each image whose removal frees unwanted digests, but no needed."""
-        selected = self.select(unwanted)
+        selected = self.find_orphans(unwanted)
         parents = {layer.parent for layer in selected}
         stacks = [_list_stack(self.layers, top.id) for top in selected if top.id not in parents]
-        return list(filter(self.select(needed).isdisjoint, stacks))
+        return list(filter(self.find_orphans(needed).isdisjoint, stacks))
 
 
-def read_orphans(store: Path) -> OrphanLayers:
+def read_store(store: Path) -> LayerStore:
     """Read the lists of a store. Raises OSError, DecodeError."""
     layers: dict[str, Layer] = {}
     for path in store.glob("*-layers/layers.json"):
         listed = json.decode(path.read_bytes(), type=list[Layer] | None)
         layers |= {layer.id: layer for layer in listed or ()}
-    orphans = set(layers.values())
+    first_images: dict[Layer, str] = {}
     for path in store.glob("*-images/images.json"):
         for image in json.decode(path.read_bytes(), type=list[_Image] | None) or ():
-            orphans.difference_update(_list_stack(layers, image.layer))
-    return OrphanLayers(layers, frozenset(orphans))
+            for layer in _list_stack(layers, image.layer):
+                first_images.setdefault(layer, image.id)
+    return LayerStore(store, layers, first_images)
+
+
+@lru_cache(MEASURED_LAYERS_MAX)
+def measure_layer(store: Path, layer: Layer) -> Size:
+    """Return the size of a layer, or that of its archive if its files cannot be read."""
+    has_forbidden = threading.Event()
+    with suppress(OSError):  # Other drivers have other directories.
+        size = measure_tree(store / "overlay" / layer.id, has_forbidden.set)
+        if not has_forbidden.is_set():
+            return size
+    return Size(layer.diff_size, 1)
 
 
 def write_image(directory: Path, stack: Sequence[Layer]) -> None:

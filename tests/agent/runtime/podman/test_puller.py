@@ -1,0 +1,61 @@
+"""Which of several pulls is stopped as the disk fills."""
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from trimast.agent.runtime.podman import puller
+from trimast.agent.runtime.podman.client import Podman, Progress
+from trimast.agent.runtime.podman.puller import ImageTooLarge, Puller
+from trimast.agent.runtime.podman.settings import NO_PODMAN
+from trimast.agent.sandbox.contents import Size
+
+
+class StalledPodman(Podman):
+    """Writes as many bytes as the name of an image says, and frees them when it is stopped."""
+
+    def __init__(self, directory: Path) -> None:
+        super().__init__(NO_PODMAN)
+        self._directory = directory
+        self.pulls: list[int] = []
+        self.may_finish = asyncio.Event()
+
+    async def find_pull_directories(self) -> tuple[Path, Path]:
+        return self._directory, self._directory
+
+    async def pull(
+        self,
+        name: str,
+        credentials: Path | None = None,
+        *,
+        downloads: Path | None = None,
+        progress: Progress | None = None,
+    ) -> str:
+        assert progress is not None
+        progress.output_bytes = int(name)
+        self.pulls.append(int(name))
+        try:
+            await self.may_finish.wait()
+        finally:
+            self.pulls.remove(int(name))
+        return name
+
+
+@pytest.mark.parametrize(("smaller", "larger"), [("200", "750"), ("10", "990")])
+def test_a_smaller_pull_outlasts_the_one_that_takes_the_reserve(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, smaller: str, larger: str
+) -> None:
+    podman = StalledPodman(tmp_path)
+    monkeypatch.setattr(puller, "read_disk", lambda _: (Size(1000 - sum(podman.pulls)), Size()))
+    pulls = Puller(podman, tmp_path / "records", reserve=Size(100))
+
+    async def pull_both() -> None:
+        survivor = asyncio.create_task(pulls.pull("bob", smaller, None, ()))
+        with pytest.raises(ImageTooLarge):
+            await pulls.pull("mal", larger, None, ())
+        podman.may_finish.set()
+        assert await survivor == smaller
+
+    asyncio.run(pull_both())
+    assert [path.name for path in tmp_path.rglob("*")] == ["records"]
