@@ -113,6 +113,7 @@ class FinishedSandboxes:
         self._partial: dict[SandboxRecord, None] = {}
         self._last_room: SandboxUse | None = None
         self._growth: GrowthLimits | None = None
+        self._is_provisional = False
         self._exempt: set[SandboxRecord] = set()
         """The sandboxes from before the shortage whose size is not known yet."""
 
@@ -172,12 +173,15 @@ class FinishedSandboxes:
             unmeasured: The sandboxes of tasks that have just terminated, which are in no account.
         """
         use = SandboxUse(free, self.list_sizes(), running)
-        if self._growth is None:
+        if self._growth is None or self._is_provisional:
+            self._exempt.clear()
             before = self._last_room
             # The latest writes count only if they would have caused the shortage by themselves.
             if before is None or not any(self.find_shortage(use.predict_free(before))):
                 before = use
                 self._exempt = set(unmeasured)
+            # The next reading has the sizes of those sandboxes, which may be the cause.
+            self._is_provisional = self._growth is None and bool(self._exempt)
             slack = Size(*(reserve // GROWTH_SHARE for reserve in self.limits.reserve))
             self._growth = GrowthLimits(before, slack)
         self._growth.update(use)
@@ -265,7 +269,7 @@ class FinishedSandboxes:
             self._take(victims, self._list_stored(need), need)
             self._take(victims, self._list_of_largest(own_need, unfinished), own_need)
             if not victims:
-                self._take(victims, self._list_replaced(need), need)
+                self._take(victims, self._list_replaced(need, own_need), need)
             if victims:
                 return victims
         return self._choose_partial(free) if is_full else {}
@@ -301,10 +305,10 @@ class FinishedSandboxes:
         spared = self.limits.reserve[need.unit] // SPARED_SHARE
         return _in_fair_order(deletable, totals, need.measure, spared)
 
-    def _list_replaced(self, need: _Need) -> Iterator[SandboxRecord]:
+    def _list_replaced(self, need: _Need, own_need: _Need) -> Iterator[SandboxRecord]:
         """Yield the oldest results of those who have added too much during the shortage."""
         assert self._growth is not None
-        _, deletable = self._find_results(need)
+        _, deletable = self._find_results(own_need)
         for user, excess in self._growth.list_excess(need.unit, need.urgent).items():
             yield from _in_fair_order(deletable, {user: excess}, need.measure)
 

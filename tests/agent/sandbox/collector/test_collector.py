@@ -293,6 +293,7 @@ def test_a_user_who_has_left_half_of_the_room_loses_nothing_when_others_take_it(
 def test_another_program_costs_an_unfinished_job_nothing_close_to_the_reserve(rig: Rig) -> None:
     rig.has_accounts = True
     rig.running = {"job"}
+    rig.collect()
     boxes = [rig.run("job", units=22) for _ in range(4)]
     for rig.foreign in (0, 6, 12):
         rig.collect()
@@ -300,14 +301,23 @@ def test_another_program_costs_an_unfinished_job_nothing_close_to_the_reserve(ri
 
 
 @pytest.mark.parametrize("linked", [0, 20])
-def test_a_result_that_fills_the_disk_at_once_replaces_an_old_one(rig: Rig, linked: int) -> None:
+@pytest.mark.parametrize("exits_late", [False, True])
+def test_a_result_that_fills_the_disk_at_once_replaces_an_old_one(
+    rig: Rig, linked: int, exits_late: bool
+) -> None:
     rig.has_accounts = True
     rig.volume = 55
     rig.counted_twice = linked
     old = rig.run("job", units=20)
     rig.collect()
     rig.counted_twice = 0
-    new = rig.run("job", units=20)
+    new = rig.start("job")
+    write(new, result=20)
+    if exits_late:
+        rig.exits_during_review.append(new)
+        rig.collect()
+    else:
+        rig.end(new)
     rig.collect()
     assert kept(old, new) == "-x"
 
