@@ -14,7 +14,7 @@ import pytest
 
 from tests.harness.agent.container_node import why_no_real_podman
 from tests.harness.agent.image_registry import ImageRegistry, build_image, start_registry
-from tests.harness.cluster.small_disk_scene import GREEDY, Scene, restart_agent, start_scene
+from tests.harness.cluster.small_disk_scene import GREEDY, MODEST, Scene, restart_agent, start_scene
 from tests.harness.conditions import eventually
 from tests.harness.faults.loop_disk import needs_file_system
 from trimast.model.units import MIB
@@ -137,6 +137,30 @@ def test_an_image_that_is_too_large_fails_its_job_and_leaves_the_disk_free(
     assert read_free(scene) > ROOM_BYTES - 40 * MIB
     scene.add_result(128 * MIB)
     scene.check_results()
+
+
+@pytest.mark.long
+def test_a_pull_survives_the_removal_of_a_larger_image_with_the_same_base(
+    scene: Scene, registry: ImageRegistry
+) -> None:
+    may_finish = threading.Event()
+    registry.parts = build_image([1, 2])
+    registry.admit = lambda number: number < 2 or may_finish.wait(300)
+    small = scene.submit(MODEST, "true", "--image", registry.image)
+    assert eventually(lambda: any(scene.work_dir.glob("store/*/*/*/data-0")))
+
+    small_parts = registry.parts
+    registry.parts = small_parts | build_image([1, *[ROOM_BYTES // 8] * 8])
+    registry.admit = lambda _number: True
+    large = scene.submit(GREEDY, "true", "--image", registry.image)
+    assert eventually(lambda: "do not fit" in scene.cluster.run("explain", "job", large))
+    scene.stop_consuming(large)
+    assert read_free(scene) > ROOM_BYTES - 16 * MIB
+
+    registry.parts = small_parts
+    may_finish.set()
+    scene.wait(MODEST, small)
+    assert scene.show(MODEST, small)["failures"] == []
 
 
 def test_a_pull_dies_with_its_agent_and_its_layers_count_until_they_give_way(

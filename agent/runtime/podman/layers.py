@@ -59,12 +59,11 @@ class LayerStore(NamedTuple):
         named = {layer for layer in self.layers.values() if layer.compressed_diff_digest in digests}
         return named - self.first_images.keys()
 
-    def list_stacks(self, unwanted: Collection[str], needed: Collection[str]) -> list[list[Layer]]:
-        """Return the layers of each image whose removal frees unwanted digests, but no needed."""
-        selected = self.find_orphans(unwanted)
+    def list_stacks(self, digests: Collection[str]) -> list[list[Layer]]:
+        """Return the layers of each image whose removal would free these orphans."""
+        selected = self.find_orphans(digests)
         parents = {layer.parent for layer in selected}
-        stacks = [_list_stack(self.layers, top.id) for top in selected if top.id not in parents]
-        return list(filter(self.find_orphans(needed).isdisjoint, stacks))
+        return [_list_stack(self.layers, top.id) for top in selected if top.id not in parents]
 
 
 def read_store(store: Path) -> LayerStore:

@@ -74,6 +74,7 @@ class _Pull:
     progress: Progress = field(default_factory=Progress)
     size: Size = field(default_factory=Size)
     lacks_room: bool = False
+    has_lost_layers: bool = False
     is_swept: bool = False
     ended_s: float | None = None
 
@@ -125,6 +126,10 @@ class Puller:
         except (ImageTooLarge, StoreFull):
             await self.clean_up(is_urgent=True)
             raise
+        except PodmanFailed:
+            if pull.has_lost_layers:
+                return await self.pull(user, name, credentials, present)
+            raise
         await self.clean_up(is_urgent=False)  # The image may have the layers of an earlier try.
         return image_id
 
@@ -146,7 +151,7 @@ class Puller:
                 locations = await self._locate()
                 await self._sweep([pull for pull in ended if not pull.is_swept])
                 try:
-                    await self._remove_layers(due, locations)
+                    await self._remove_layers(due, locations, is_urgent=is_urgent)
                 finally:
                     await self._review(ended, locations)
             except (PodmanFailed, OSError, DecodeError) as error:
@@ -213,15 +218,23 @@ class Puller:
         for pull in ended:
             pull.is_swept = True
 
-    async def _remove_layers(self, due: Collection[_Pull], locations: _Locations) -> None:
+    async def _remove_layers(
+        self, due: Collection[_Pull], locations: _Locations, *, is_urgent: bool
+    ) -> None:
         if not due:
             return
         store = await asyncio.to_thread(read_store, locations.store)
         unwanted = {digest for pull in due for digest in pull.digests}
-        needed = {digest for pull in self._pulls if pull not in due for digest in pull.digests}
-        for pull in due:
-            pull.size = Size()  # Deleted files that still count could cost their user results.
-        for stack in store.list_stacks(unwanted, needed):
+        others = {pull: store.find_orphans(pull.digests) for pull in self._pulls if pull not in due}
+        for stack in store.list_stacks(unwanted):
+            # podman also removes the orphans below a layer, on which another pull may build.
+            affected = [pull for pull, layers in others.items() if not layers.isdisjoint(stack)]
+            if affected and not is_urgent:
+                continue
+            for pull in affected:
+                pull.has_lost_layers = True
+            for pull in due:
+                pull.size = Size()  # Deleted files that still count could cost their user results.
             with TemporaryDirectory(prefix="trimast-layers-") as directory:
                 await asyncio.to_thread(write_image, Path(directory), stack)
                 image_id = await self._podman.pull(f"dir:{directory}")
