@@ -113,6 +113,8 @@ class FinishedSandboxes:
         self._partial: dict[SandboxRecord, None] = {}
         self._last_room: SandboxUse | None = None
         self._growth: GrowthLimits | None = None
+        self._slack = Size(*(reserve // GROWTH_SHARE for reserve in limits.reserve))
+        self._is_full_alone = False
         self._is_provisional = False
         self._exempt: set[SandboxRecord] = set()
         """The sandboxes from before the shortage whose size is not known yet."""
@@ -182,12 +184,12 @@ class FinishedSandboxes:
                 self._exempt = set(unmeasured)
             # The next reading has the sizes of those sandboxes, which may be the cause.
             self._is_provisional = self._growth is None and bool(self._exempt)
-            slack = Size(*(reserve // GROWTH_SHARE for reserve in self.limits.reserve))
-            self._growth = GrowthLimits(before, slack)
+            self._growth = GrowthLimits(before, self._slack)
         self._growth.update(use)
 
     def end_shortage(self) -> None:
         self._growth = None
+        self._is_full_alone = False
         self._exempt.clear()
 
     def has_expired(self, now_ms: int) -> bool:
@@ -258,12 +260,14 @@ class FinishedSandboxes:
         """
         # The largest users give up only what would also be missing without the other programs.
         free_alone = free.plus(foreign)
+        # The agent's own logs are foreign data too, and must not keep it just below its reserve.
+        lacks_reserve = any(self.limits.reserve.minus(free.plus(foreign.minus(self._slack))))
+        self._is_full_alone = is_full and (self._is_full_alone or lacks_reserve)
         for unit, shortage in enumerate(self.find_shortage(free)):
             if not shortage:
                 continue
             need = self._find_need(unit, free, is_full=is_full)
-            is_full_alone = is_full and free_alone[unit] < self.limits.reserve[unit]
-            own_need = self._find_need(unit, free_alone, is_full=is_full_alone)
+            own_need = self._find_need(unit, free_alone, is_full=self._is_full_alone)
             own_need = own_need.at_most(need)  # More would not end the shortage.
             victims: Victims = {}
             self._take(victims, self._list_stored(need), need)
@@ -280,10 +284,10 @@ class FinishedSandboxes:
         Its attempt has not succeeded. Without this step, two agents whose tasks have filled a
         shared disk would each wait for the other to free space.
         """
-        for unit, reserve in enumerate(self.limits.reserve):
+        for unit, slack in enumerate(self._slack):
             need = self._find_need(unit, free, is_full=True)
             largest = max(self._partial, key=need.measure, default=None)
-            if largest and need.urgent > 0 and need.measure(largest) > reserve // GROWTH_SHARE:
+            if largest and need.urgent > 0 and need.measure(largest) > slack:
                 return {largest: Reason.DISK}
         return {}
 

@@ -63,6 +63,17 @@ def test_beside_a_larger_volume_a_user_replaces_their_own_results() -> None:
     assert (victim.owner, victim.size) == ("bob", Size(400))
 
 
+def test_an_unfinished_job_that_has_filled_the_disk_gives_way_until_the_agent_resumes() -> None:
+    finished = FinishedSandboxes(Limits(99, 99, 0.1, RESERVE))
+    add_results(finished, "bob", [RESERVE.bytes] * 9)
+    for group in finished.groups.values():
+        group.is_running = True
+    logs = Size(2)
+    for free in (Size(RESERVE.bytes - 1, 10**6), Size(2 * RESERVE.bytes - 9, 10**6)):
+        finished.record_shortage(free, {})
+        assert finished.choose_for_disk(free, {}, logs, is_full=True)
+
+
 def test_a_lone_user_may_use_all_but_the_reserve() -> None:
     policy = SharePolicy(RESERVE)
     mal = Account(pinned=Size(10**6))
