@@ -20,7 +20,6 @@ from trimast.agent.core.connection import describe_agent
 from trimast.agent.core.dispatch import Agent
 from trimast.agent.core.effects import AgentEffect
 from trimast.agent.core.failures import split_suspect_order, tasks_of
-from trimast.agent.core.limits import ImagePull
 from trimast.agent.core.shutdown import COPY_EXIT_CODE
 from trimast.agent.core.tasks.sandbox_lookup import host_of_task, sandboxes_in_use
 from trimast.agent.core.tasks.task import Task
@@ -525,14 +524,11 @@ class RunningAgent:
             from trimast.net.renewal import keep_renewed  # See `agent/auth/guard.py`.
 
             self._background_tasks.append(start_critical_task(keep_renewed(self._access.identity)))
-        images = self._containerizer.images
-        cleaning = images.puller.keep_cleaning(self._lacks_room_for_images)
-        self._background_tasks.append(start_critical_task(cleaning))
-        # An agent that may no longer pull could not get its images back.
-        if self._config.image_keep_ms and self._config.image_pull != ImagePull.NEVER.value:
-            keep_s = self._config.image_keep_ms / 1000
-            collecting = images.collector.keep_collecting(keep_s, self._lacks_room_for_images)
-            self._background_tasks.append(start_critical_task(collecting))
+        collecting = self._containerizer.images.keep_collecting(
+            # Unused images must not keep their user over the share.
+            lambda: self._disk_space.is_short() or self._disk.is_reserve_open
+        )
+        self._background_tasks.append(start_critical_task(collecting))
         log.info(
             "agent_started",
             agent_id=self._state.agent_id,
@@ -603,13 +599,10 @@ class RunningAgent:
             disk=self._disk.report(),
         )
 
-    def _lacks_room_for_images(self) -> bool:
-        # Unused images must not keep their user over the share.
-        return self._disk_space.is_short() or self._disk.is_reserve_open
-
     async def _free_caches(self, user: str) -> None:
         self._fetcher.shrink_cache(self._config.fetcher_cache_bytes_max)
         await self._cache_collector.make_room(user)
+        await self._containerizer.images.free_unused()
 
     def _has_cgroups(self) -> bool:
         return not self._containerizer.no_isolation_reason

@@ -9,6 +9,7 @@ import json
 import math
 import os
 import shutil
+import signal
 import sys
 import time
 from collections import Counter
@@ -88,13 +89,27 @@ class Progress:
 
     Attributes:
         written_bytes: What its processes have written to block devices, as the kernel counts it.
-        output_bytes: What they have written to any file or pipe.
+        process: The main process, once it has started.
         errors: The end of its stderr.
     """
 
     written_bytes: int = 0
-    output_bytes: int = 0
+    process: asyncio.subprocess.Process | None = None
     errors: bytearray = field(default_factory=bytearray)
+
+    @contextlib.contextmanager
+    def paused(self) -> Iterator[None]:
+        """Pause the main process. Its children then lack input, but can still exit with it."""
+        self._signal(signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            self._signal(signal.SIGCONT)
+
+    def _signal(self, number: int) -> None:
+        if self.process is not None and self.process.returncode is None:
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(self.process.pid, number)
 
 
 @dataclass(frozen=True, slots=True)
@@ -419,6 +434,7 @@ async def _run(
     except OSError as error:
         raise PodmanFailed(f"{command[0]} cannot be run: {error.strerror}") from None
     progress = progress or Progress()
+    progress.process = process
     watchdog = asyncio.create_task(_watch(process.pid, progress)) if limits_memory else None
     try:
         async with asyncio.timeout(timeout_s):
@@ -459,7 +475,6 @@ async def _watch(group: int, progress: Progress) -> None:
         used_bytes, io = await asyncio.to_thread(_measure_group, group)
         if io:  # Otherwise podman has just exited.
             progress.written_bytes = io["write_bytes"] - io["cancelled_write_bytes"]
-            progress.output_bytes = io["wchar"]
     with contextlib.suppress(ProcessLookupError):
         os.killpg(group, 9)
 

@@ -109,10 +109,14 @@ class ImageCollector:
             unused_s = UNUSED_MIN_S
             if not is_disk_short():
                 unused_s = max(unused_s, keep_s)
-            try:
-                await self.collect(unused_s)
-            except (PodmanFailed, OSError) as error:
-                log.warning("images_not_collected", reason=str(error))
+            await self.try_collect(unused_s)
+
+    async def try_collect(self, unused_s: float = UNUSED_MIN_S) -> None:
+        """Call `collect`, and log its failure."""
+        try:
+            await self.collect(unused_s)
+        except (PodmanFailed, OSError) as error:
+            log.warning("images_not_collected", reason=str(error))
 
     async def collect(self, unused_s: float) -> None:
         """Remove the images that have been unused for this long. Raises PodmanFailed, OSError."""

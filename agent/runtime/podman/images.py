@@ -6,7 +6,7 @@ with an image of any registry, which another user may have pulled.
 
 import asyncio
 import hashlib
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -69,6 +69,20 @@ class Images:
         self._repairing = asyncio.Lock()
         self._slots = FairSlots("pulls", PULLS_MAX)
         self._waiters = WeakValueDictionary[tuple[str, str], _Waiters]()
+        # An agent that may no longer pull could not get its images back.
+        self._may_collect = rules.keep_ms > 0 and rules.pull is not ImagePull.NEVER
+
+    async def keep_collecting(self, is_disk_short: Callable[[], bool]) -> None:
+        """Remove unused images and the layers of failed pulls, until cancelled."""
+        loops = [self.puller.keep_cleaning(is_disk_short)]
+        if self._may_collect:
+            loops.append(self.collector.keep_collecting(self._rules.keep_ms / 1000, is_disk_short))
+        await asyncio.gather(*loops)
+
+    async def free_unused(self) -> None:
+        """Remove the images that may give way on a full disk."""
+        if self._may_collect:
+            await self.collector.try_collect()
 
     async def provide(self, image: str, user: str = "", *, always: bool) -> str:
         """Return the id of an image, and pull it if necessary.

@@ -1,10 +1,12 @@
 """Pulls images within the room on the agent's disk, and charges unfinished ones to their users.
 
 No manifest states the unpacked size of an image, and no quota holds podman. So a pull is measured
-while it runs, and is stopped at the reserve. See docs/decisions/0144-who-pays-for-a-full-disk.md.
+while it runs, and pauses at the reserve. It is undone unless the garbage collector makes room.
+See docs/decisions/0144-who-pays-for-a-full-disk.md.
 """
 
 import asyncio
+import os
 import secrets
 import shutil
 import time
@@ -29,12 +31,13 @@ from trimast.process.durable_files import replace_file
 
 log = structlog.get_logger()
 
-POLL_S: Final = 0.05
+POLL_S: Final = 0.02
+PAUSE_S: Final = 5.0
+"""How long the largest pull waits for room. The others must outlast its removal."""
+LONG_PAUSE_S: Final = 20.0
 CLEANUP_INTERVAL_S: Final = 5.0
 RESUMABLE_S: Final = 600.0
 """How long the layers of a failed pull stay for its next try, while the disk has room."""
-SMALL_SHARE: Final = 4
-"""A pull may take the reserve divided by this even from a full disk, since most add nothing."""
 
 
 class ImageTooLarge(PodmanFailed):
@@ -66,6 +69,8 @@ class _Pull:
 
     Attributes:
         key: The name of its record, and of the directory of its downloads.
+        is_critical: Whether so little is free that writes of tasks are about to fail.
+        has_lost_layers: Whether some of its layers were removed with those of another pull.
         ended_s: When podman exited, on the monotonic clock.
     """
 
@@ -73,7 +78,9 @@ class _Pull:
     record: _Record
     progress: Progress = field(default_factory=Progress)
     size: Size = field(default_factory=Size)
+    used_before: Size = field(default_factory=Size)
     lacks_room: bool = False
+    is_critical: bool = False
     has_lost_layers: bool = False
     is_swept: bool = False
     ended_s: float | None = None
@@ -89,13 +96,16 @@ class Puller:
 
     Args:
         directory: Holds a record of each. It is on the agent's disk.
-        reserve: The room that pulls leave free there.
+        reserve: The room below which the agent accepts no tasks.
     """
 
     def __init__(self, podman: Podman, directory: Path, reserve: Size) -> None:
         self._podman = podman
         self._directory = directory
-        self._reserve = reserve
+        # Half of the reserve may be ballast. Its few inodes would not last until the next reading.
+        self._floor = Size(reserve.bytes // 2, 4 * reserve.files)
+        self._margin = Size(*(amount // 4 for amount in self._floor))
+        """What a pull may always take, since most add nothing, and what no pause may occupy."""
         self._locations: _Locations | None = None
         self._cleaning = asyncio.Lock()
         self._pulls: list[_Pull] = []
@@ -124,13 +134,17 @@ class Puller:
             if pull.lacks_room and is_new and await self._try_remove(image_id):
                 raise ImageTooLarge(name)
         except (ImageTooLarge, StoreFull):
-            await self.clean_up(is_urgent=True)
+            # A cancellation could leave the layers in an image that nobody removes.
+            await asyncio.shield(self.clean_up(is_urgent=True))
             raise
         except PodmanFailed:
             if pull.has_lost_layers:
                 return await self.pull(user, name, credentials, present)
             raise
-        await self.clean_up(is_urgent=False)  # The image may have the layers of an earlier try.
+        digests = pull.digests
+        for earlier in self._pulls:
+            if earlier.ended_s is not None and earlier.digests <= digests:
+                earlier.size = Size()  # Its layers now count with the image.
         return image_id
 
     async def keep_cleaning(self, is_disk_short: Callable[[], bool]) -> None:
@@ -183,16 +197,30 @@ class Puller:
             while not pulling.done():
                 await asyncio.wait([pulling], timeout=POLL_S)
                 await asyncio.to_thread(self._measure, pull, locations)
+                if pull.lacks_room:
+                    with pull.progress.paused():
+                        await self._wait_for_room(pull, locations)
                 if pull.lacks_room and not pulling.done():
                     raise ImageTooLarge(name)
             return pulling.result()
         except StoreFull:
-            if locations.counts_store:
+            if pull.lacks_room:  # Otherwise the full disk may be another one.
                 raise ImageTooLarge(name) from None
             raise
         finally:
             pulling.cancel()
             await asyncio.gather(pulling, return_exceptions=True)
+
+    async def _wait_for_room(self, pull: _Pull, locations: _Locations) -> None:
+        rivals = (other for other in self._pulls if other.ended_s is None or other.lacks_room)
+        written_bytes = pull.progress.written_bytes
+        is_largest = all(other.progress.written_bytes <= written_bytes for other in rivals)
+        deadline_s = time.monotonic() + (PAUSE_S if is_largest else LONG_PAUSE_S)
+        while pull.lacks_room and time.monotonic() < deadline_s:
+            if is_largest and pull.is_critical:
+                return
+            await asyncio.sleep(POLL_S)
+            await asyncio.to_thread(self._measure, pull, locations)
 
     async def _try_remove(self, image_id: str) -> bool:
         try:
@@ -270,34 +298,21 @@ class Puller:
         return path.stat().st_dev == self._directory.stat().st_dev
 
     def _prepare(self, pull: _Pull, locations: _Locations) -> None:
+        pull.used_before = _read_used(self._directory)
         self._save(pull)
         (locations.downloads / pull.key).mkdir(0o700)  # A killed podman leaves its downloads.
 
     def _measure(self, pull: _Pull, locations: _Locations) -> None:
         if pull.digests != pull.record.digests:
             self._save(pull)
-        downloaded_bytes = 0
+        if not locations.counts_downloads and not locations.counts_store:
+            return
         with suppress(OSError):
-            downloaded_bytes = measure_tree(locations.downloads / pull.key).bytes
-        size_bytes = 0
-        if locations.counts_downloads:
-            size_bytes += downloaded_bytes
-        if locations.counts_store:
-            size_bytes += max(0, pull.progress.written_bytes - downloaded_bytes)
-        pull.size = Size(size_bytes)
-        if locations.counts_downloads or locations.counts_store:
-            pull.lacks_room = self._lacks_room(pull)
-
-    def _lacks_room(self, pull: _Pull) -> bool:
-        small = Size(*(amount // SMALL_SHARE for amount in self._reserve))
-        output_bytes = pull.progress.output_bytes
-        if output_bytes <= small.bytes:
-            return False
-        floor = self._reserve
-        if any(other.progress.output_bytes > output_bytes for other in self._pulls):
-            floor = small  # Undoing the largest pull may be enough.
+            pull.size = Size(_estimate_bytes(pull, locations))
         room, _total = read_disk(self._directory)
-        return any(floor.minus(room))
+        taken = _read_used(self._directory).minus(pull.used_before)
+        pull.lacks_room = any(self._floor.minus(room).at_most(taken.minus(self._margin)))
+        pull.is_critical = any(self._margin.minus(room))
 
     def _save(self, pull: _Pull) -> None:
         pull.record = _Record(pull.record.user, pull.digests)
@@ -307,3 +322,21 @@ class Puller:
 
     def _path_of(self, pull: _Pull) -> Path:
         return self._directory / f"{pull.key}.json"
+
+
+def _estimate_bytes(pull: _Pull, locations: _Locations) -> int:
+    """Return what a running pull holds on the agent's disk. This blocks, and raises OSError."""
+    written_bytes = pull.progress.written_bytes
+    is_on_block_device = os.major(locations.downloads.stat().st_dev) != 0
+    if locations.counts_store and (locations.counts_downloads or not is_on_block_device):
+        return max(0, written_bytes)  # The kernel counts no writes to a tmpfs.
+    downloaded_bytes = measure_tree(locations.downloads / pull.key).bytes
+    if locations.counts_store:
+        return max(0, written_bytes - downloaded_bytes)
+    return downloaded_bytes
+
+
+def _read_used(path: Path) -> Size:
+    """Return the use of a disk, which also grows in the blocks that only root can have."""
+    disk = os.statvfs(path)
+    return Size((disk.f_blocks - disk.f_bfree) * disk.f_frsize, disk.f_files - disk.f_ffree)

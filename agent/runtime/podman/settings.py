@@ -32,6 +32,7 @@ class PodmanRules:
     image_uids: range = range(0)
     auth_directory: Path | None = None
     disk_reserve: Size = field(default_factory=Size)
+    keep_ms: int = 0
 
 
 NO_PODMAN: Final = PodmanRules(program="")
@@ -51,4 +52,5 @@ def podman_rules(config: AgentConfig, disk_reserve: Size) -> PodmanRules:
         image_uids=config.client_image_uids,
         auth_directory=config.image_auth_dir,
         disk_reserve=disk_reserve,
+        keep_ms=config.image_keep_ms,
     )

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.conditions import until
 from trimast.agent.runtime.podman import puller
 from trimast.agent.runtime.podman.client import Podman, Progress
 from trimast.agent.runtime.podman.puller import ImageTooLarge, Puller
@@ -33,7 +34,7 @@ class StalledPodman(Podman):
         progress: Progress | None = None,
     ) -> str:
         assert progress is not None
-        progress.output_bytes = int(name)
+        progress.written_bytes = int(name)
         self.pulls.append(int(name))
         try:
             await self.may_finish.wait()
@@ -42,13 +43,41 @@ class StalledPodman(Podman):
         return name
 
 
-@pytest.mark.parametrize(("smaller", "larger"), [("200", "750"), ("10", "990")])
-def test_a_smaller_pull_outlasts_the_one_that_takes_the_reserve(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, smaller: str, larger: str
-) -> None:
+@pytest.fixture
+def podman(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> StalledPodman:
     podman = StalledPodman(tmp_path)
     monkeypatch.setattr(puller, "read_disk", lambda _: (Size(1000 - sum(podman.pulls)), Size()))
-    pulls = Puller(podman, tmp_path / "records", reserve=Size(100))
+    monkeypatch.setattr(puller, "_read_used", lambda _: Size(sum(podman.pulls)))
+    return podman
+
+
+def test_a_pull_waits_until_old_results_have_made_room(
+    podman: StalledPodman, tmp_path: Path
+) -> None:
+    pulls = Puller(podman, tmp_path / "records", reserve=Size(200))
+    old_results = 700
+    podman.pulls.append(old_results)
+
+    async def pull() -> None:
+        pulling = asyncio.create_task(pulls.pull("bob", "250", None, ()))
+        await until(lambda: pulls.list_sizes() == {"bob": Size(250)})
+        podman.pulls.remove(old_results)
+        podman.may_finish.set()
+        assert await pulling == "250"
+
+    asyncio.run(pull())
+
+
+@pytest.mark.parametrize(("smaller", "larger"), [("200", "750"), ("10", "990")])
+def test_a_smaller_pull_outlasts_the_one_that_takes_the_reserve(
+    podman: StalledPodman,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    smaller: str,
+    larger: str,
+) -> None:
+    monkeypatch.setattr(puller, "PAUSE_S", 0)
+    pulls = Puller(podman, tmp_path / "records", reserve=Size(200))
 
     async def pull_both() -> None:
         survivor = asyncio.create_task(pulls.pull("bob", smaller, None, ()))
