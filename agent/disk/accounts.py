@@ -71,6 +71,7 @@ class _Item:
 
     Attributes:
         settled: The size from which growth is counted.
+        measured_ms: When the last walk of a tree began.
         due_ms: When to measure it again while the disk has room.
         is_too_large: Whether the reason why it is not measured is its number of files or levels.
         is_elsewhere: Whether it is on another disk than the work directory.
@@ -78,6 +79,7 @@ class _Item:
 
     size: Size = field(default_factory=Size)
     settled: Size = field(default_factory=Size)
+    measured_ms: int | None = None
     due_ms: int = 0
     is_measured: bool = True
     is_too_large: bool = False
@@ -207,7 +209,14 @@ class DiskAccounts:
             for launch, size in self.list_launches().items()
             if launch in live
         )
-        return AccountSum(total, running, self._lacks_images)
+        now_ms = monotonic_ms()
+        ages_ms = (
+            now_ms - item.measured_ms
+            for holdings in self._holdings.values()
+            for item in holdings.items.values()
+            if item.measured_ms is not None and not item.is_elsewhere
+        )
+        return AccountSum(total, running, max(ages_ms, default=0), self._lacks_images)
 
     def list_launches(self) -> dict[LaunchId, Size]:
         """Return the size of the private files of each launch that has not been released."""
@@ -425,6 +434,7 @@ def _update_item(item: _Item, path: Path, device: int) -> None:
     else:
         item.is_measured = not has_forbidden.is_set()
         item.is_too_large = False
+    item.measured_ms = began_ms
     item.due_ms = began_ms + LOAD_MAX * (monotonic_ms() - began_ms)
 
 

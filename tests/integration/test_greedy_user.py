@@ -102,6 +102,14 @@ def leave_outputs(scene: Scene, random: Random) -> str:
     return name
 
 
+def delete_and_fill_volume(scene: Scene, random: Random) -> str:
+    """Fill the disk beside a result, while the agent still counts files that were deleted."""
+    result = f"seq {DISK_INODES // 5} | xargs touch"
+    scratch = f"mkdir d; seq -f d/%g {DISK_INODES // 2} | xargs touch; sleep 2.5; rm -r d; sleep 1"
+    scene.wait(GREEDY, scene.submit(GREEDY, f"{result}; {scratch}"))
+    return grow("volume", "wide", scene, random)
+
+
 def run_small_jobs(scene: Scene, random: Random) -> str:
     step = SHAPES[random.choice(["files", "wide"])]
     name = scene.submit(GREEDY, f"step=1; {step}; true", "--count", str(STEPS))
@@ -155,6 +163,7 @@ WAYS: Final[dict[str, Callable[[Scene, Random], str]]] = {
     "output": print_output,
     "memory": allocate_memory,
     "outputs": leave_outputs,
+    "deleted-then-volume": delete_and_fill_volume,
     "small-jobs": run_small_jobs,
     "inputs": copy_inputs,
     "uploads": upload_files,

@@ -25,21 +25,30 @@ class AccountSum(NamedTuple):
     """What all users hold, and what each has in the sandboxes of running tasks.
 
     Attributes:
+        age_ms: The age of the oldest measurement in the total.
         lacks_images: Whether new images are still being measured, so that the total is too low.
     """
 
     total: Size
     running: Mapping[str, Size]
+    age_ms: int = 0
     lacks_images: bool = False
 
 
 class Reading(NamedTuple):
-    """The state of the disk at one moment. `has_room` means that no result has to make way."""
+    """The state of the disk at one moment.
+
+    Attributes:
+        has_room: Whether no result has to make way.
+        accounts_ms: The time of the oldest measurement in the capacity.
+    """
 
     capacity: Size
     free: Size
     has_room: bool
     running: Mapping[str, Size]
+    time_ms: int
+    accounts_ms: int
 
 
 class UsualCapacity:
@@ -54,6 +63,7 @@ class UsualCapacity:
         self._recent = deque[Size](maxlen=READINGS_MAX)
         self._saved = Size()
         self._last: Reading | None = None
+        self._rise: Reading | None = None
         self._peak_loss = Size()
         self.loss = Size()
 
@@ -61,16 +71,27 @@ class UsualCapacity:
     def is_saved(self) -> bool:
         return _is_close(self._find_usual(), self._saved)
 
+    def record_rise(self, reading: Reading) -> None:
+        """Remember the first reading above the usual capacity, until new accounts confirm it."""
+        usual = self._find_usual()
+        if not self._recent or _is_close(reading.capacity.at_least(usual), usual):
+            self._rise = None
+        elif self._rise is None:
+            self._rise = reading
+
     def needs_review(self, reading: Reading) -> bool:
         """Return whether outdated accounts could make a reading wrong in a way that matters."""
         if any(self.loss) and not reading.has_room:
             return True  # Deleted files that still count would cause further deletions.
+        if self._rise is not None and reading.has_room:
+            return True
         return self._last is None or not _is_close(reading.capacity, self._last.capacity)
 
     def update(self, reading: Reading) -> None:
         """Record a reading."""
+        self.record_rise(reading)
         if reading.has_room or not self._recent:
-            self._recent.append(reading.capacity)
+            self._recent.append(self._confirm(reading))
         loss = self._find_usual().minus(reading.capacity)
         if self._last is not None:
             # Accounts count linked and cloned files twice, so the capacity also falls when those
@@ -110,6 +131,18 @@ class UsualCapacity:
             draft = self._path.with_suffix(".new")
             replace_file(self._path, json.encode(usual), draft=draft, sync=True)
             self._saved = usual
+
+    def _confirm(self, reading: Reading) -> Size:
+        """Return the capacity without a rise that may be from deleted files which still count."""
+        rise = self._rise
+        if rise is None:
+            return reading.capacity
+        ceiling = self._find_usual()
+        if reading.accounts_ms >= rise.time_ms:
+            freed_since = reading.free.minus(rise.free)
+            ceiling = ceiling.at_least(rise.capacity.at_most(reading.capacity.minus(freed_since)))
+            self._rise = None
+        return reading.capacity.at_most(ceiling)
 
     def _find_usual(self) -> Size:
         return Size(*map(max, zip(*self._recent, strict=True)))

@@ -349,6 +349,7 @@ class Collector:
         reading = self._read_capacity(*self._disk())
         if reading is None:
             return
+        self._capacity.record_rise(reading)
         if self._capacity.needs_review(reading):
             if not await self._review_shares(True):
                 return
@@ -363,7 +364,9 @@ class Collector:
             return None
         has_room = self._finished.has_room(free, contents.sum_sizes(held.running.values()))
         has_room &= not held.lacks_images  # Such a reading must not become the usual one.
-        return Reading(free.plus(held.total), free, has_room, held.running)
+        now_ms = self._now_ms()
+        capacity = free.plus(held.total)
+        return Reading(capacity, free, has_room, held.running, now_ms, now_ms - held.age_ms)
 
     async def _is_short_of_space(self) -> bool:
         """Compare the free space with the limits. If it may be low, measure all sandboxes."""

@@ -49,6 +49,7 @@ class Rig:
         self.has_accounts = False
         self.reviewed_cache = 0
         self.counted_twice = 0
+        self.accounts_age_ms = 0
         self.exits_during_review: list[Path] = []
         self._owners: list[str] = []
         self.restart(kept_max=100)
@@ -82,7 +83,9 @@ class Rig:
         if not self.has_accounts:
             return None
         others = Size((self.counted_twice + self.reviewed_cache + self.volume) * UNIT)
-        return AccountSum(measure(self.root).plus(others), sum_by_user(self._list_running()))
+        return AccountSum(
+            measure(self.root).plus(others), sum_by_user(self._list_running()), self.accounts_age_ms
+        )
 
     def _list_unfinished(self, _used: Size) -> dict[str, Size]:
         return sum_by_user([("mal", Size(self.volume * UNIT)), *self._list_running()])
@@ -407,6 +410,20 @@ def test_files_that_were_counted_twice_do_not_excuse_a_user(rig: Rig) -> None:
     rig.collect()
     rig.counted_twice = 0
     rig.running = set()
+    rig.collect()
+    assert kept(box) == "-"
+
+
+def test_deleted_files_that_still_counted_do_not_excuse_a_volume(rig: Rig) -> None:
+    rig.has_accounts = True
+    box = rig.run("job", "mal", units=20)
+    rig.collect()
+    rig.counted_twice = 50
+    rig.accounts_age_ms = 60_000
+    for _ in range(READINGS_MAX):
+        rig.collect()
+    rig.counted_twice = 0
+    rig.volume = 80
     rig.collect()
     assert kept(box) == "-"
 
