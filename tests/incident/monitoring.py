@@ -62,6 +62,7 @@ class Monitoring:
         self._firing: dict[str, Alert] = {}
         self._fired: list[Alert] = []
         self._allowed: list[dict[str, str]] = []
+        self._trends: list[dict[str, str]] = []
 
     def configure(self) -> None:
         """Write the configuration as documented, and then shorten its durations."""
@@ -113,10 +114,15 @@ class Monitoring:
         """Accept an alert that is true, but fires only if the repair is slow."""
         self._allowed.append({"alertname": name, **labels})
 
+    def allow_trend(self, name: str, /, **labels: str) -> None:
+        """Accept an alert also in later incidents, because its range still covers this one."""
+        self._trends.append({"alertname": name, **labels})
+
     def check_quiet(self) -> None:
         """Wait until all alerts have cleared, and check that only expected ones have fired."""
         wait_until(lambda: not self.firing(), "all alerts clear", self.firing)
-        unexpected = [each for each in self._fired if not any(map(each.matches, self._allowed))]
+        allowed = self._allowed + self._trends
+        unexpected = [each for each in self._fired if not any(map(each.matches, allowed))]
         assert not unexpected
         self._fired.clear()
         self._allowed.clear()

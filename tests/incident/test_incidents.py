@@ -152,7 +152,7 @@ def test_the_disk_of_the_leader_fills_up(site: Site) -> None:
     name = id_of(master)
     master.run("fallocate -l $(($(df --output=avail -B1 . | tail -1) - 40000000)) filler")
     site.alerts.allow("TrimastMasterDown", master=name)
-    site.alerts.allow("TrimastDiskFillsUp", master=name)
+    site.alerts.allow_trend("TrimastDiskFillsUp", master=name)
     site.alerts.wait_for("TrimastMasterDiskNearlyFull", master=name)
     site.wait_for_problems(f"master {name} .* its disk is nearly full")
     assert site.leader() is not master
