@@ -85,7 +85,7 @@ class StoreFull(PodmanFailed):
 
 @dataclass(slots=True)
 class Progress:
-    """What a command has done so far.
+    """The progress of a running podman command.
 
     Attributes:
         written_bytes: What its processes have written to block devices, as the kernel counts it.

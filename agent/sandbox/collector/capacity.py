@@ -22,7 +22,7 @@ TOLERANCE: Final = 0.001
 
 
 class AccountSum(NamedTuple):
-    """What all users hold, and what each has in the sandboxes of running tasks.
+    """The total disk usage of all users, and the sandbox size of each user's running tasks.
 
     Attributes:
         age_ms: The age of the oldest measurement in the total.
