@@ -54,6 +54,7 @@ from trimast.agent.sandbox.disk_usage import DiskLimits
 from trimast.agent.sandbox.fetcher.fetcher import Fetcher
 from trimast.agent.sandbox.fetcher.metrics import FetchMetrics
 from trimast.agent.sandbox.fetcher.settings import fetch_rules
+from trimast.agent.sandbox.footprints import NO_GRID, read_grid
 from trimast.agent.sandbox.log_rotation import LogRotation
 from trimast.agent.sandbox.output_routes import wait_for_recovery
 from trimast.agent.sandbox.result_checker import ResultChecker
@@ -259,6 +260,7 @@ class RunningAgent:
         )
         reserve_inodes = FREE_INODES_MIN if config.disk_reserve_bytes else 0
         self._reserve = Size(config.disk_reserve_bytes, reserve_inodes)
+        self._grid = NO_GRID if self._access.identity is None else read_grid(work_dir.path)
         self._collector = Collector(
             self._sandboxes,
             Limits(
@@ -276,6 +278,7 @@ class RunningAgent:
             list_unfinished=lambda used: self._disk.list_unfinished(used),
             sum_accounts=lambda: self._disk.sum_accounts(),
             disk=lambda path: self._disk.read_disk(path),
+            grid=self._grid,
         )
         self._checksums: Checksums = Checksums(
             work_dir.sandboxes,
@@ -297,6 +300,7 @@ class RunningAgent:
             sandboxes=self._sandboxes,
             checksums=self._checksums,
             on_resized=self._collector.measure_again,
+            grid=self._grid,
         )
         self._checkpoints = CheckpointService(
             self._state,
@@ -374,6 +378,9 @@ class RunningAgent:
             list_finished=self._collector.list_sizes,
             list_fetched=self._fetcher.list_cached,
             list_checkpoints=self._checkpoints.retention.list_sizes,
+            checkpoint_footprints=self._checkpoints.retention.footprints,
+            fetched_directory=self._work_dir.fetcher,
+            grid=self._grid,
         )
         self._disk: DiskGuard = DiskGuard(
             self._work_dir.path,

@@ -1,7 +1,7 @@
 """Keeps each checkpoint for as long as the leader needs it, and on a stopping agent serves it."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Hashable, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -12,7 +12,8 @@ import structlog
 from trimast.agent.checkpoints.storage import CheckpointStorage, HeldCheckpoint
 from trimast.agent.core.state import AgentState
 from trimast.agent.sandbox.checksums import Checksums
-from trimast.agent.sandbox.contents import Size, delete_directory, measure
+from trimast.agent.sandbox.contents import Size, delete_directory, measure, sum_by_user
+from trimast.agent.sandbox.footprints import NO_GRID, Footprint, Grid, Sampler
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.auth.principal import working_for
 from trimast.model.ids import JOBS, AgentId, TaskKey
@@ -51,7 +52,9 @@ class CheckpointRetention:
         sandboxes: Sandboxes,
         checksums: Checksums,
         on_resized: Callable[[Path], None],
+        grid: Grid = NO_GRID,
     ) -> None:
+        self._grid = grid
         self._state = state
         self._storage = storage
         self._find_needs = find_needs
@@ -60,15 +63,16 @@ class CheckpointRetention:
         self._on_resized = on_resized
         self._sizes: dict[HeldCheckpoint, Size] = {}
         """The measured sizes, oldest measurement first."""
+        self.footprints: Final[dict[Hashable, Footprint]] = {}
 
     def list_sizes(self) -> dict[str, Size]:
         """Return the size of each user's checkpoints. Hard links share a size with a sandbox."""
-        sizes: dict[str, Size] = {}
+        sizes: list[tuple[str, Size]] = []
         for held in self._storage.list_held():
             size = self._sizes.get(held, Size(held.size_bytes, held.segment_count))
             owner = self._sandboxes.find_recipient(held.id.job, held.id.fence) or held.owner
-            sizes[owner] = sizes.get(owner, Size()).plus(size)
-        return sizes
+            sizes.append((owner, size))
+        return sum_by_user(sizes)
 
     async def keep_collecting(self) -> None:
         await self._sandboxes.is_complete.wait()
@@ -85,9 +89,8 @@ class CheckpointRetention:
                     await self._delete(held, is_superseded=need == CheckpointNeed.SUPERSEDED)
         unmeasured = [held for held in self._storage.list_held() if held not in self._sizes]
         for held in [*unmeasured, *self._sizes][:MEASURED_PER_ROUND]:
-            self._sizes.pop(held, None)
-            with working_for(held.owner), suppress(OSError):
-                self._sizes[held], _ = await asyncio.to_thread(measure, self._storage.path_of(held))
+            with working_for(held.owner):
+                await self._measure(held)
 
     async def wait_for_handoff(self) -> None:
         """Return when no other agent is about to copy a checkpoint, or no leader responds."""
@@ -103,6 +106,23 @@ class CheckpointRetention:
                     return
                 responded_ms = monotonic_ms()
             await asyncio.sleep(HANDOFF_POLL_S)
+
+    async def _measure(self, held: HeldCheckpoint) -> None:
+        sampler = Sampler(self._grid)
+        try:
+            size, _ = await asyncio.to_thread(
+                measure, self._storage.path_of(held), sampler.add_entry
+            )
+        except OSError:
+            return
+        finally:
+            self._forget(held)
+        self._sizes[held] = size
+        self.footprints[held] = sampler.build()
+
+    def _forget(self, held: HeldCheckpoint) -> None:
+        self._sizes.pop(held, None)
+        self.footprints.pop(held, None)
 
     async def _ask_leader(self) -> dict[HeldCheckpoint, str] | None:
         agent_id = self._state.agent_id
@@ -130,6 +150,6 @@ class CheckpointRetention:
             await asyncio.to_thread(self._storage.delete, held)
         except OSError as error:
             log.warning("checkpoint_not_deleted", job=held.id.job, error=error.strerror)
-        self._sizes.pop(held, None)
+        self._forget(held)
         if sandbox is not None:
             self._on_resized(sandbox)

@@ -4,7 +4,7 @@ import asyncio
 import os
 import threading
 from collections import Counter, defaultdict, deque
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Container, Hashable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -22,6 +22,7 @@ from trimast.agent.runtime.uids import has_account
 from trimast.agent.sandbox.collector.capacity import AccountSum
 from trimast.agent.sandbox.contents import Size, sum_by_user, sum_sizes
 from trimast.agent.sandbox.disk_usage import LOAD_MAX, find_requested_bytes, measure_tree
+from trimast.agent.sandbox.footprints import NO_FOOTPRINT, Footprint, Grid, Sampler
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.agent.sandbox.volumes import Volumes
 from trimast.auth.principal import current_user, working_for
@@ -50,6 +51,7 @@ class Sources:
         list_pulls: Returns the size of each user's images that are incomplete.
         list_finished, list_fetched: Return each user's finished sandboxes and cached downloads.
         list_checkpoints: Returns the size of each user's checkpoints.
+        fetched_directory: Holds the cached downloads, from which input may be cloned.
     """
 
     state: AgentState
@@ -63,6 +65,9 @@ class Sources:
     list_finished: Callable[[], Mapping[str, Size]]
     list_fetched: Callable[[], Mapping[str, Size]]
     list_checkpoints: Callable[[], Mapping[str, Size]]
+    checkpoint_footprints: Mapping[Hashable, Footprint]
+    fetched_directory: Path
+    grid: Grid
 
 
 @dataclass(slots=True)
@@ -78,6 +83,7 @@ class _Item:
     """
 
     size: Size = field(default_factory=Size)
+    footprint: Footprint = NO_FOOTPRINT
     settled: Size = field(default_factory=Size)
     measured_ms: int | None = None
     due_ms: int = 0
@@ -97,6 +103,7 @@ class _Holdings:
     Attributes:
         private: The sandbox and the layers of each launch that has not been released.
         shared: The volumes and caches to which each launch can write.
+        sampled: The trees whose sizes another component reports, but not their footprints.
         requested_bytes: The `disk` that each task has requested.
         items: The measurements. The key of a task's deleted files is its launch.
     """
@@ -106,8 +113,13 @@ class _Holdings:
     volumes: list[Path] = field(default_factory=list)
     caches: list[Path] = field(default_factory=list)
     environments: list[Path] = field(default_factory=list)
+    sampled: list[Path] = field(default_factory=list)
     requested_bytes: dict[LaunchId, int] = field(default_factory=dict)
     items: dict[Path | LaunchId, _Item] = field(default_factory=dict)
+
+    def list_lasting(self) -> list[Path]:
+        """Return the trees that belong to no single launch."""
+        return [*self.volumes, *self.caches, *self.environments, *self.sampled]
 
 
 class DiskAccounts:
@@ -133,6 +145,7 @@ class DiskAccounts:
         self._in_progress: dict[str, asyncio.Task[None]] = {}
         self._volume_users: dict[Path, str] = {}
         self._images: Mapping[str, Size] = {}
+        self._is_measuring_images = False
         self._lacks_images = False
         self._kernel_counts: dict[str, Size] = {}
         self._remainders = deque[tuple[int, Size]]()
@@ -167,7 +180,7 @@ class DiskAccounts:
                 )
                 self._in_progress[user] = start_critical_task(measuring)
         await asyncio.wait(self._in_progress.values(), timeout=timeout_s)
-        self._lacks_images = NOBODY in self._in_progress
+        self._lacks_images = self._is_measuring_images
 
     async def limit_growth(self, room: Size) -> None:
         """Let the kernel hold each user to this much more, if the file system has quotas."""
@@ -216,7 +229,8 @@ class DiskAccounts:
             for item in holdings.items.values()
             if item.measured_ms is not None and not item.is_elsewhere
         )
-        return AccountSum(total, running, max(ages_ms, default=0), self._lacks_images)
+        footprints = self._list_footprints(live)
+        return AccountSum(total, running, footprints, max(ages_ms, default=0), self._lacks_images)
 
     def list_launches(self) -> dict[LaunchId, Size]:
         """Return the size of the private files of each launch that has not been released."""
@@ -235,6 +249,17 @@ class DiskAccounts:
             for path in holdings.volumes
             if path.parent.name == VOLUME_ROLE and holdings.items[path].is_measured
         ]
+
+    def _list_footprints(self, live: Container[tuple[TaskKey, int]]) -> dict[Hashable, Footprint]:
+        """Return the footprints of all that is in the accounts, except finished sandboxes."""
+        footprints = dict(self._sources.checkpoint_footprints)
+        for holdings in self._holdings.values():
+            keys: list[Path | LaunchId] = [*holdings.list_lasting()]
+            for launch, paths in holdings.private.items():
+                if launch in live:
+                    keys += [launch, *paths]
+            footprints.update((key, holdings.items[key].footprint) for key in keys)
+        return footprints
 
     def _list_measured(self) -> defaultdict[str, Account]:
         accounts = defaultdict[str, Account](Account)
@@ -303,6 +328,8 @@ class DiskAccounts:
     def _list_holdings(self, volumes: Mapping[Path, str]) -> dict[str, _Holdings]:
         sources = self._sources
         holdings = defaultdict[str, _Holdings](_Holdings, {NOBODY: _Holdings()})
+        if sources.grid.has_clones:
+            holdings[NOBODY].sampled.append(sources.fetched_directory)
         volume_users = {
             path: user or self._volume_users.get(path, NOBODY) for path, user in volumes.items()
         }
@@ -348,35 +375,39 @@ class DiskAccounts:
         pids = {
             run: pid for run, pid in self._list_pids().items() if pid and run in holdings.private
         }
-        deleted: dict[LaunchId, Size] = {}
+        deleted: dict[LaunchId, tuple[Size, Footprint]] = {}
         if pids:
             main_pids = await sources.find_main_pids(pids)
-            deleted = await self._threads.run(measure_deleted_files, main_pids, self._device)
+            deleted = await self._threads.run(
+                measure_deleted_files, main_pids, self._device, sources.grid
+            )
 
         async def measure(path: Path) -> _Item:
             item = holdings.items[path] = previous.get(path, _Item())
             if is_urgent or monotonic_ms() >= item.due_ms:
-                await self._threads.run(_update_item, item, path, self._device)
+                await self._threads.run(_update_item, item, path, self._device, sources.grid)
             return item
 
         for launch, paths in holdings.private.items():
             if launch in pids:
                 paths.extend(await sources.find_layers(launch))
             open_files = holdings.items[launch] = previous.get(launch, _Item())
-            open_files.size = deleted.get(launch, Size())
+            open_files.size, open_files.footprint = deleted.get(launch, (Size(), NO_FOOTPRINT))
             items = [await measure(path) for path in (*paths, *sources.caches.find_excess(launch))]
             used_bytes: int | None = None
             if not any(item.is_too_large for item in items):
                 used_bytes = sum(item.size.bytes for item in (open_files, *items))
             self._on_task_measured(launch, used_bytes)
-        for path in (*holdings.volumes, *holdings.caches, *holdings.environments):
+        for path in holdings.list_lasting():
             await measure(path)
         self._holdings[user] = holdings
         if is_first:
             # Otherwise all that an idle task wrote before the agent's restart would be growth.
             self.settle(user)
         if user == NOBODY:  # One listing serves all users, and a busy podman delays none of them.
+            self._is_measuring_images = True
             self._images = await sources.measure_images(self._device)
+            self._is_measuring_images = False
         del self._in_progress[user]
 
 
@@ -416,15 +447,17 @@ def _sum_holdings(
     return account
 
 
-def _update_item(item: _Item, path: Path, device: int) -> None:
+def _update_item(item: _Item, path: Path, device: int, grid: Grid) -> None:
     """Measure a tree, in a worker thread."""
     began_ms = monotonic_ms()
     has_forbidden = threading.Event()
+    sampler = Sampler(grid)
     try:
         item.is_elsewhere = path.lstat().st_dev != device
-        item.size = measure_tree(path, has_forbidden.set)
+        size = measure_tree(path, has_forbidden.set, sampler)
     except FileNotFoundError:
         item.size = Size()
+        item.footprint = NO_FOOTPRINT
         item.is_measured = True
     except OSError as error:
         if item.is_measured:
@@ -432,6 +465,8 @@ def _update_item(item: _Item, path: Path, device: int) -> None:
         item.is_measured = False
         item.is_too_large = isinstance(error, TreeTooLarge)
     else:
+        item.footprint = sampler.build()
+        item.size = size
         item.is_measured = not has_forbidden.is_set()
         item.is_too_large = False
     item.measured_ms = began_ms

@@ -4,12 +4,14 @@ import os
 import stat
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 from trimast.agent.disk.failed_writes import estimate_end_of_write
 from trimast.agent.runtime.isolation import cgroup_name
 from trimast.agent.sandbox.contents import Size
+from trimast.agent.sandbox.footprints import Footprint, Grid, Sampler
 from trimast.model.ids import LaunchId
 from trimast.model.units import STAT_BLOCK_BYTES
 
@@ -17,22 +19,26 @@ _REMEMBERED_MAX: Final = 50_000
 """Further files count once for each descriptor, which bounds the memory of the agent."""
 
 
-def measure_deleted_files(main_pids: Mapping[LaunchId, int], device: int) -> dict[LaunchId, Size]:
-    """Return the size of the deleted files on a device that each task has open or mapped.
+def measure_deleted_files(
+    main_pids: Mapping[LaunchId, int], device: int, grid: Grid
+) -> dict[LaunchId, tuple[Size, Footprint]]:
+    """Measure the deleted files on a device that each task has open or mapped.
 
     This blocks. A file that several of these tasks hold counts for one of them.
     """
     sizes: dict[LaunchId, Size] = {}
+    samplers = {launch: Sampler(grid) for launch in main_pids}
     seen: set[int] = set()
     for pid, launch in _find_processes(main_pids).items():
-        for _link, info in _list_deleted(pid, device):
+        for path, _link, info in _list_deleted(pid, device):
             if info.st_ino in seen:
                 continue
             if len(seen) < _REMEMBERED_MAX:
                 seen.add(info.st_ino)
             size = Size(info.st_blocks * STAT_BLOCK_BYTES, 1)
             sizes[launch] = sizes.get(launch, Size()).plus(size)
-    return sizes
+            samplers[launch].add_file(info, size, partial(os.open, path))
+    return {launch: (size, samplers[launch].build()) for launch, size in sizes.items()}
 
 
 def find_deleted_file_writers(
@@ -46,7 +52,7 @@ def find_deleted_file_writers(
     return {
         launch
         for pid, launch in _find_processes(main_pids).items()
-        for link, info in _list_deleted(pid, device)
+        for _path, link, info in _list_deleted(pid, device)
         # The mode of a link in /proc is the access mode of its descriptor.
         if link.st_mode & stat.S_IWUSR or estimate_end_of_write(info) >= since_s[launch]
     }
@@ -78,8 +84,8 @@ def _find_processes(main_pids: Mapping[LaunchId, int]) -> dict[int, LaunchId]:
     return launches
 
 
-def _list_deleted(pid: int, device: int) -> Iterator[tuple[os.stat_result, os.stat_result]]:
-    """Yield the status of each link in /proc to a deleted file on a device, and of that file."""
+def _list_deleted(pid: int, device: int) -> Iterator[tuple[str, os.stat_result, os.stat_result]]:
+    """Yield each link in /proc to a deleted file on a device, its status, and that of the file."""
     devices = {device}
     with suppress(OSError):
         # The files of a container have the device of its overlay, not that of the disk.
@@ -95,4 +101,4 @@ def _list_deleted(pid: int, device: int) -> Iterator[tuple[os.stat_result, os.st
                         continue
                     info = link.stat()
                     if info.st_dev in devices and not info.st_nlink:
-                        yield link.stat(follow_symlinks=False), info
+                        yield link.path, link.stat(follow_symlinks=False), info

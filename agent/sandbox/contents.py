@@ -352,8 +352,13 @@ def delete_scratch(sandbox: Path) -> None:
     _delete(sandbox, lambda path, info: contents.kind_of(path, info) is not FileKind.RESULT)
 
 
-def measure(sandbox: Path) -> tuple[Size, Size]:
+def measure(
+    sandbox: Path, on_entry: Callable[[TreeEntry, Size], None] = lambda _entry, _size: None
+) -> tuple[Size, Size]:
     """Return the size of a sandbox, and of the files in it that are not results.
+
+    Args:
+        on_entry: Receives each entry, and the size that is counted for it.
 
     Raises OSError, which is a `TreeTooLarge` if the user has made the sandbox unmeasurable.
     """
@@ -364,12 +369,14 @@ def measure(sandbox: Path) -> tuple[Size, Size]:
         with suppress(FileNotFoundError):
             total = total.plus(Size(os.lstat(f"{sandbox}{note}").st_blocks * STAT_BLOCK_BYTES, 1))
     other = Size()
-    for _, _, path, info in walk_tree(sandbox, on_error=skip_forbidden):
-        is_directory = stat.S_ISDIR(info.st_mode)
+    for entry in walk_tree(sandbox, on_error=skip_forbidden):
+        _, _, path, info = entry
+        is_directory = entry.is_directory
         size_bytes = info.st_blocks * STAT_BLOCK_BYTES
         if not is_directory:
             size_bytes //= info.st_nlink or 1  # The hard links of a file share its blocks.
         size = Size(size_bytes, 1)
+        on_entry(entry, size)
         total = total.plus(size)
         if not is_directory and contents.kind_of(path, info) is not FileKind.RESULT:
             other = other.plus(size)

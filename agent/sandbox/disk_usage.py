@@ -12,6 +12,7 @@ import structlog
 from trimast.agent.core.tasks.task import Phase, Task
 from trimast.agent.sandbox.contents import UNMEASURABLE_BYTES, Size
 from trimast.agent.sandbox.file_set import FileSet
+from trimast.agent.sandbox.footprints import NO_GRID, Sampler
 from trimast.model.resource_syntax import resources_from_text
 from trimast.model.units import MIB, STAT_BLOCK_BYTES
 from trimast.process.clock import monotonic_ms
@@ -56,11 +57,14 @@ def find_requested_bytes(task: Task) -> int:
     return milli_mib * MIB // 1000
 
 
-def measure_tree(root: Path, on_forbidden: Callable[[], None] = lambda: None) -> Size:
+def measure_tree(
+    root: Path, on_forbidden: Callable[[], None] = lambda: None, sampler: Sampler | None = None
+) -> Size:
     """Return the size of all that is in a directory. Holes take no space, nor do further links.
 
     Args:
         on_forbidden: Called for each part that is closed to the agent, and so is not counted.
+        sampler: Receives all that is counted.
 
     Raises OSError, which is a `TreeTooLarge` if the user has made the tree unmeasurable.
     """
@@ -69,6 +73,7 @@ def measure_tree(root: Path, on_forbidden: Callable[[], None] = lambda: None) ->
         skip_forbidden(path, error)
         on_forbidden()
 
+    sampler = sampler or Sampler(NO_GRID)
     blocks = 0
     files = 0
     linked = FileSet()
@@ -77,6 +82,9 @@ def measure_tree(root: Path, on_forbidden: Callable[[], None] = lambda: None) ->
         has_links = info.st_nlink > 1 and not entry.is_directory
         if not has_links or linked.add(f"{info.st_dev}/{info.st_ino}"):
             blocks += info.st_blocks
+            files += 1
+            sampler.add_entry(entry, Size(info.st_blocks * STAT_BLOCK_BYTES, 1))
+        elif sampler.grid.links_use_inodes:
             files += 1
     return Size(blocks * STAT_BLOCK_BYTES, files)
 

@@ -1,8 +1,6 @@
 """Results, real images and the files of other programs compete for an agent's disk."""
 
 import json
-import os
-import shutil
 import threading
 from collections.abc import Iterator
 from pathlib import Path
@@ -39,13 +37,9 @@ def registry(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[ImageR
 def scene(registry: ImageRegistry) -> Iterator[Scene]:
     with start_scene("ext4", has_image_store=True) as scene:
         with restart_agent(scene):
-            leave_free(scene, ROOM_BYTES, "system")
+            scene.leave_free(ROOM_BYTES, "system")
             (scene.work_dir / "slaves/.capacity.json").unlink(missing_ok=True)
         yield scene
-
-
-def read_free(scene: Scene) -> int:
-    return shutil.disk_usage(scene.work_dir).free
 
 
 def read_account(scene: Scene, user: str) -> int:
@@ -56,12 +50,6 @@ def read_account(scene: Scene, user: str) -> int:
 def list_pulls(image: str) -> list[psutil.Process]:
     processes = psutil.process_iter(["cmdline"])
     return [process for process in processes if image in str(process.info["cmdline"])]
-
-
-def leave_free(scene: Scene, free_bytes: int, name: str = "foreign") -> None:
-    """Let the file of another program grow until only this much is free."""
-    with (scene.work_dir / name).open("ab") as file:
-        os.posix_fallocate(file.fileno(), file.tell(), max(1, read_free(scene) - free_bytes))
 
 
 @pytest.mark.parametrize("seed", [0, *(pytest.param(n, marks=pytest.mark.long) for n in (1, 2, 3))])
@@ -85,11 +73,11 @@ def test_results_outlast_a_neighbor_that_grows_between_jobs_and_during_a_pull(
     scene.submit(GREEDY, "true", "--image", registry.image)
     assert eventually(is_pulling.is_set)
 
-    leave_free(scene, random.randint(12, 15) * MIB)
+    scene.leave_free(random.randint(12, 15) * MIB)
     for _ in range(2):
         scene.check_results(1)
         scene.add_result(random.randint(1, 2) * MIB)
-    leave_free(scene, random.randrange(MIB))
+    scene.leave_free(random.randrange(MIB))
     assert eventually(is_full_with_all_results)
     with restart_agent(scene):
         scene.cluster.kill(scene.cluster.machines[0], "master")
@@ -109,7 +97,7 @@ def test_old_results_make_room_for_an_image_as_it_arrives(
         previous = f"store/*/*/*/data-{number - 2}"
         return eventually(
             lambda: (
-                (number < 2 or any(scene.work_dir.glob(previous))) and read_free(scene) > 15 * MIB
+                (number < 2 or any(scene.work_dir.glob(previous))) and scene.read_free() > 15 * MIB
             )
         )
 
@@ -117,7 +105,7 @@ def test_old_results_make_room_for_an_image_as_it_arrives(
     scene.wait(GREEDY, scene.submit(GREEDY, "fallocate -l 10M result", "--count", "21"))
     registry.parts = build_image([4 * MIB] * 12)
     registry.admit = wait_for_room
-    assert read_free(scene) < 48 * MIB
+    assert scene.read_free() < 48 * MIB
     name = scene.submit(GREEDY, "true", "--image", registry.image)
     scene.wait(GREEDY, name)
     assert scene.show(GREEDY, name)["failures"] == []
@@ -134,7 +122,7 @@ def test_an_image_that_is_too_large_fails_its_job_and_leaves_the_disk_free(
     scene.wait(GREEDY, name)
     [failure] = scene.show(GREEDY, name)["failures"]
     assert "the agent's disk has room for" in failure["message"]
-    assert read_free(scene) > ROOM_BYTES - 40 * MIB
+    assert scene.read_free() > ROOM_BYTES - 40 * MIB
     scene.add_result(128 * MIB)
     scene.check_results()
 
@@ -155,7 +143,7 @@ def test_a_pull_survives_the_removal_of_a_larger_image_with_the_same_base(
     large = scene.submit(GREEDY, "true", "--image", registry.image)
     assert eventually(lambda: "do not fit" in scene.cluster.run("explain", "job", large))
     scene.stop_consuming(large)
-    assert read_free(scene) > ROOM_BYTES - 16 * MIB
+    assert scene.read_free() > ROOM_BYTES - 16 * MIB
 
     registry.parts = small_parts
     may_finish.set()
@@ -176,7 +164,7 @@ def test_a_pull_dies_with_its_agent_and_its_layers_count_until_they_give_way(
     scene.stop_consuming(name)
     has_finished.set()
     assert eventually(lambda: read_account(scene, GREEDY) > 96 * MIB)
-    leave_free(scene, 0)
-    assert eventually(lambda: read_free(scene) > 90 * MIB)
+    scene.leave_free(0)
+    assert eventually(lambda: scene.read_free() > 90 * MIB)
     scene.add_result(32 * MIB)
     scene.check_results()

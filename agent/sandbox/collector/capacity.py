@@ -5,32 +5,40 @@ write, including the tasks of another agent on the same disk, but not when its o
 """
 
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Hashable, Mapping
 from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from functools import reduce
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from msgspec import DecodeError, json
 
+from trimast.agent.sandbox.collector.shared_blocks import SharedBlocks
 from trimast.agent.sandbox.contents import Size
+from trimast.agent.sandbox.footprints import Footprint
 from trimast.process.durable_files import replace_file
 
 READINGS_MAX: Final = 3
 """The highest of these counts, since a reading can miss a task that writes or has just exited."""
 TOLERANCE: Final = 0.001
 """A smaller change of the capacity, as a fraction, is worth no measurement and no write."""
+FOREIGN_SHARE_MAX: Final = 0.25
+"""Users have filled a disk if their new data explains all but this part of the room that it had."""
 
 
 class AccountSum(NamedTuple):
     """The total disk usage of all users, and the sandbox size of each user's running tasks.
 
     Attributes:
+        footprints: Those of the trees in the total, except finished sandboxes.
         age_ms: The age of the oldest measurement in the total.
         lacks_images: Whether new images are still being measured, so that the total is too low.
     """
 
     total: Size
     running: Mapping[str, Size]
+    footprints: Mapping[Hashable, Footprint]
     age_ms: int = 0
     lacks_images: bool = False
 
@@ -40,15 +48,44 @@ class Reading(NamedTuple):
 
     Attributes:
         has_room: Whether no result has to make way.
+        is_full: Whether the agent has stopped accepting tasks.
         accounts_ms: The time of the oldest measurement in the capacity.
     """
 
     capacity: Size
     free: Size
     has_room: bool
+    is_full: bool
     running: Mapping[str, Size]
     time_ms: int
     accounts_ms: int
+
+
+@dataclass(slots=True)
+class _Baseline:
+    """A reading of a disk that had room. The fields are a storage format.
+
+    Attributes:
+        error: The sampling error of the capacity.
+        cloned: The result of `SharedBlocks.list_cloned`, which is valid with `stride_bytes`.
+        explained_bytes: The part of `SharedBlocks.measure_unfreed` that causes no loss.
+    """
+
+    capacity: Size = field(default_factory=Size)
+    error: Size = field(default_factory=Size)
+    free_bytes: int = 0
+    cloned: frozenset[int] = frozenset()
+    stride_bytes: int = 0
+    explained_bytes: int = 0
+
+    def discount_clones(self, reading: Reading, unfreed_bytes: int) -> None:
+        """Lower the capacity of a full disk if deleted clones can explain most of its loss."""
+        lost_bytes = self.capacity.minus(reading.capacity).bytes
+        self.explained_bytes = max(self.explained_bytes, unfreed_bytes - lost_bytes)
+        doubtful_bytes = max(0, unfreed_bytes - self.explained_bytes)
+        if reading.is_full and lost_bytes - doubtful_bytes <= FOREIGN_SHARE_MAX * self.free_bytes:
+            self.capacity = self.capacity.minus(Size(doubtful_bytes))
+            self.explained_bytes += doubtful_bytes
 
 
 class UsualCapacity:
@@ -58,10 +95,11 @@ class UsualCapacity:
         loss: How much of it other programs had taken at the last reading.
     """
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, shared: SharedBlocks) -> None:
+        self._shared = shared
         self._path = path
-        self._recent = deque[Size](maxlen=READINGS_MAX)
-        self._saved = Size()
+        self._recent = deque[_Baseline](maxlen=READINGS_MAX)
+        self._saved = _Baseline()
         self._last: Reading | None = None
         self._rise: Reading | None = None
         self._peak_loss = Size()
@@ -69,7 +107,24 @@ class UsualCapacity:
 
     @property
     def is_saved(self) -> bool:
-        return _is_close(self._find_usual(), self._saved)
+        usual = self._summarize()
+        changed_bytes = len(usual.cloned ^ self._saved.cloned) * usual.stride_bytes
+        if usual.cloned:
+            changed_bytes += abs(usual.explained_bytes - self._saved.explained_bytes)
+            changed_bytes += abs(usual.free_bytes - self._saved.free_bytes)
+        has_same_clones = changed_bytes <= TOLERANCE * usual.capacity.bytes
+        return has_same_clones and _is_close(usual.capacity, self._saved.capacity)
+
+    @property
+    def is_rising(self) -> bool:
+        return self._rise is not None
+
+    def estimate_highest_loss(self) -> Size:
+        """Return the loss plus its sampling error, so that no result is deleted for that error."""
+        error = self._summarize().error.at_least(self._shared.estimate_error())
+        # Without a loss, the error must not keep the agent full.
+        error_max = Size(*(int(FOREIGN_SHARE_MAX * lost) for lost in self.loss))
+        return self.loss.plus(error.at_most(error_max))
 
     def record_rise(self, reading: Reading) -> None:
         """Remember the first reading above the usual capacity, until new accounts confirm it."""
@@ -91,11 +146,14 @@ class UsualCapacity:
         """Record a reading."""
         self.record_rise(reading)
         if reading.has_room or not self._recent:
-            self._recent.append(self._confirm(reading))
+            self._add_baseline(reading)
+        else:
+            for baseline in self._recent:
+                baseline.discount_clones(reading, self._shared.measure_unfreed(baseline.cloned))
         loss = self._find_usual().minus(reading.capacity)
         if self._last is not None:
-            # Accounts count linked and cloned files twice, so the capacity also falls when those
-            # are deleted. Other programs can only have taken space that was free.
+            # The capacity also falls when outdated accounts are corrected. Other programs can only
+            # have taken space that was free.
             taken = self._last.free.minus(reading.free)
             loss = loss.at_most(self._peak_loss.plus(taken))
         self._peak_loss = loss if reading.has_room else loss.at_least(self._peak_loss)
@@ -110,9 +168,13 @@ class UsualCapacity:
         """
         amounts = zip(self.loss, replaced, strict=True)
         accepted = Size(*(min(lost, amount // 2) for lost, amount in amounts))
-        lowered = (capacity.minus(accepted) for capacity in self._recent)
-        self._recent = deque(lowered, READINGS_MAX)
+        self.lower(accepted)
         self.loss = self.loss.minus(accepted)
+
+    def lower(self, amount: Size) -> None:
+        """Lower the usual capacity, so that other programs are not blamed for this amount."""
+        for baseline in self._recent:
+            baseline.capacity = baseline.capacity.minus(amount)
 
     def reset(self) -> None:
         """Make the next reading the usual capacity."""
@@ -121,16 +183,35 @@ class UsualCapacity:
     def load(self) -> None:
         """Read the file, if there is a valid one. This blocks."""
         with suppress(OSError, DecodeError):
-            self._saved = json.decode(self._path.read_bytes(), type=Size)
-            self._recent.append(self._saved)
+            self._saved = json.decode(self._path.read_bytes(), type=_Baseline)
+            if self._saved.stride_bytes != self._shared.stride.bytes:  # The disk was resized.
+                self._saved.cloned = frozenset()
+            self._recent.append(replace(self._saved))
 
     def save(self) -> None:
         """Write the file, if the disk permits. This blocks, and must not overlap with a change."""
-        usual = self._find_usual()
+        usual = self._summarize()
         with suppress(OSError):
             draft = self._path.with_suffix(".new")
             replace_file(self._path, json.encode(usual), draft=draft, sync=True)
             self._saved = usual
+
+    def _add_baseline(self, reading: Reading) -> None:
+        capacity = self._confirm(reading)
+        baseline = _Baseline(
+            capacity=capacity,
+            error=self._shared.estimate_error(),
+            free_bytes=reading.free.bytes,
+            cloned=self._shared.list_cloned(),
+            stride_bytes=self._shared.stride.bytes,
+            explained_bytes=reading.capacity.minus(capacity).bytes,
+        )
+        self._recent.append(baseline)
+
+    def _summarize(self) -> _Baseline:
+        """Return one baseline that stands for the recent ones."""
+        highest = max(self._recent, key=lambda baseline: baseline.capacity, default=_Baseline())
+        return replace(highest, capacity=self._find_usual())
 
     def _confirm(self, reading: Reading) -> Size:
         """Return the capacity without a rise that may be from deleted files which still count."""
@@ -145,7 +226,7 @@ class UsualCapacity:
         return reading.capacity.at_most(ceiling)
 
     def _find_usual(self) -> Size:
-        return Size(*map(max, zip(*self._recent, strict=True)))
+        return reduce(Size.at_least, (baseline.capacity for baseline in self._recent), Size())
 
 
 def _is_close(size: Size, reference: Size) -> bool:

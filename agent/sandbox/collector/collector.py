@@ -10,7 +10,7 @@ from contextlib import suppress
 from functools import partial
 from itertools import chain, islice
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final, NamedTuple, TypeVar
 
 import structlog
 from prometheus_client import CollectorRegistry, Counter, Gauge
@@ -27,8 +27,11 @@ from trimast.agent.sandbox.collector.policy import (
     Reason,
     Victims,
 )
+from trimast.agent.sandbox.collector.shared_blocks import SharedBlocks
 from trimast.agent.sandbox.collector.trash import empty_trash, move_to_trash
 from trimast.agent.sandbox.contents import Note, Size
+from trimast.agent.sandbox.disk_usage import LOAD_MAX
+from trimast.agent.sandbox.footprints import NO_FOOTPRINT, NO_GRID, Footprint, Grid, Sampler
 from trimast.agent.sandbox.sandboxes import Sandboxes, SandboxRecord
 from trimast.model.ids import JobName, TaskKey
 from trimast.model.jobs.info import JOBS
@@ -45,6 +48,8 @@ INPUTS_WAITING_MAX: Final = 32
 """Starts slow down while more copies of input than this wait to be deleted."""
 MEASURED_AHEAD_MAX: Final = 20
 """The sandboxes that are measured in each interval while the disk has room."""
+AUDIT_INTERVAL_MS: Final = 3_000
+"""The shortest time between two rounds of measuring all sandboxes again."""
 UNLIMITED: Final = 2**62
 
 T = TypeVar("T")
@@ -52,6 +57,12 @@ FindRunning = Callable[[Sequence[tuple[JobName, int]]], Awaitable[Sequence[bool]
 """Asks the leader if the jobs with these names and fences are unfinished; None if it is away."""
 Reclaim = Callable[[int, bool], Awaitable[bool]]
 """Frees about this many bytes, with True also of what is in use. Returns whether it freed any."""
+
+
+class _Measurement(NamedTuple):
+    total: Size
+    prunable: Size
+    footprint: Footprint
 
 
 def read_disk(root: Path) -> tuple[Size, Size]:
@@ -98,6 +109,7 @@ class Collector:
         list_unfinished: Callable[[Size], Mapping[str, Size]] = lambda _used: {},
         sum_accounts: Callable[[], AccountSum | None] = lambda: None,
         disk: Callable[[Path], tuple[Size, Size]] = read_disk,
+        grid: Grid = NO_GRID,
         now_ms: Callable[[], int] = monotonic_ms,
     ) -> None:
         self._sandboxes = sandboxes
@@ -110,7 +122,12 @@ class Collector:
         self._list_unfinished = list_unfinished
         self._sum_accounts = sum_accounts
         self._now_ms = now_ms
-        self._capacity = UsualCapacity(sandboxes.root / ".capacity.json")
+        self._grid = grid
+        self._shared = SharedBlocks(grid.stride)
+        self._capacity = UsualCapacity(sandboxes.root / ".capacity.json", self._shared)
+        self._unaudited: list[SandboxRecord] = []
+        self._needs_audit = False
+        self._audit_due_ms = 0
         self._finished = FinishedSandboxes(limits)
         self._unmeasured: dict[SandboxRecord, None] = {}
         self._unmeasurable: set[SandboxRecord] = set()
@@ -248,10 +265,14 @@ class Collector:
             victims = await self._choose(lambda: finished.choose_expired(self._now_ms()))
         if not victims and len(finished.group_of) > finished.limits.kept_max:
             victims = await self._choose(lambda: finished.choose_surplus(self._now_ms()))
+        if is_short and victims:
+            await self._audit(victims)
         before = len(self._sandboxes.released)
         await self.delete(victims)
         if is_short and victims:
             await self._record_freed(victims)
+        else:
+            await self._continue_audit()
         has_more = len(victims) == BATCH_MAX
         if has_more:
             # A backlog that shrinks, as after a large job, is no reason to delay other work.
@@ -274,6 +295,7 @@ class Collector:
             if reason is Reason.DISK_FULL:
                 running[owner, job] += 1
             self._finished.remove(sandbox)
+            self._shared.put(sandbox, NO_FOOTPRINT)
             self._unmeasured.pop(sandbox, None)
             self._unmeasurable.discard(sandbox)
             self._prunable.pop(sandbox, None)
@@ -312,7 +334,7 @@ class Collector:
         if self._unmeasurable:  # They count as over any limit, and their results cannot be listed.
             return dict.fromkeys(islice(self._unmeasurable, BATCH_MAX), Reason.DISK)
         free, unfinished = self._assess_shortage()
-        foreign = self._capacity.loss
+        foreign = self._capacity.estimate_highest_loss()
         return self._finished.choose_for_disk(free, unfinished, foreign, is_full=self._is_full())
 
     async def _record_freed(self, deleted: Iterable[SandboxRecord]) -> None:
@@ -350,6 +372,7 @@ class Collector:
         if reading is None:
             return
         self._capacity.record_rise(reading)
+        self._needs_audit |= self._capacity.is_rising
         if self._capacity.needs_review(reading):
             if not await self._review_shares(True):
                 return
@@ -365,8 +388,10 @@ class Collector:
         has_room = self._finished.has_room(free, contents.sum_sizes(held.running.values()))
         has_room &= not held.lacks_images  # Such a reading must not become the usual one.
         now_ms = self._now_ms()
-        capacity = free.plus(held.total)
-        return Reading(capacity, free, has_room, held.running, now_ms, now_ms - held.age_ms)
+        self._shared.replace_unfinished(held.footprints)
+        capacity = free.plus(held.total).minus(self._shared.measure_excess())
+        accounts_ms = now_ms - held.age_ms
+        return Reading(capacity, free, has_room, self._is_full(), held.running, now_ms, accounts_ms)
 
     async def _is_short_of_space(self) -> bool:
         """Compare the free space with the limits. If it may be low, measure all sandboxes."""
@@ -383,17 +408,56 @@ class Collector:
             self._throttle(_find_backlog_owners(self._sandboxes.released, tolerated=BATCH_MAX))
         return any(self._finished.find_shortage(self._disk()[0]))
 
+    async def _continue_audit(self) -> None:
+        """Measure all sandboxes again in batches, if the disk is full or its capacity has risen.
+
+        Later tasks of the same user, or an operator, can change the files of a finished task.
+        """
+        is_full = self._is_full()
+        began_ms = self._now_ms()
+        if began_ms < self._audit_due_ms:
+            return
+        if not self._unaudited and (is_full or self._needs_audit):
+            self._needs_audit = False
+            self._unaudited = list(self._finished.group_of)
+        if not self._unaudited:
+            return
+        count = min(len(self._unaudited), BATCH_MAX if is_full else MEASURED_AHEAD_MAX)
+        await self._audit([self._unaudited.pop() for _ in range(count)])
+        self._audit_due_ms = began_ms + LOAD_MAX * (self._now_ms() - began_ms)
+        if not self._unaudited:
+            self._audit_due_ms += AUDIT_INTERVAL_MS
+
+    async def _audit(self, sandboxes: Iterable[SandboxRecord]) -> None:
+        """Correct the sizes of sandboxes. No user and no other program is blamed for a change."""
+        finished = self._finished
+        batch = list(filter(self._is_measured, sandboxes))
+        held_before = finished.size.plus(self._shared.measure_excess(), -1)
+        finished.exempt(batch)
+        await self._measure(batch)
+        held = finished.size.plus(self._shared.measure_excess(), -1)
+        self._capacity.lower(held_before.minus(held))
+
+    def _is_measured(self, sandbox: SandboxRecord) -> bool:
+        lacks_size = sandbox in self._unmeasured or sandbox in self._unmeasurable
+        return sandbox in self._finished.group_of and not lacks_size
+
     async def _measure(self, batch: Sequence[SandboxRecord]) -> None:
-        sizes = await self._run(lambda: [_measure(sandbox.path) for sandbox in batch])
-        for sandbox, measured in zip(batch, sizes, strict=True):
+        results = await self._run(lambda: [_measure(sandbox.path, self._grid) for sandbox in batch])
+        for sandbox, measured in zip(batch, results, strict=True):
             self._unmeasured.pop(sandbox, None)
-            if measured is None:
+            if isinstance(measured, TreeTooLarge):
                 self._unmeasurable.add(sandbox)
-                continue
-            total, prunable = measured
-            self._finished.resize(sandbox, total)
-            if prunable.files:
-                self._prunable[sandbox] = prunable
+            elif isinstance(measured, OSError):  # An earlier size is the best estimate.
+                log.warning(
+                    "sandbox_not_collected", path=str(sandbox.path), error=measured.strerror
+                )
+                self._finished.resize(sandbox, sandbox.size.at_least(Size(0, 1)))
+            else:
+                self._finished.resize(sandbox, measured.total)
+                self._shared.put(sandbox, measured.footprint)
+                if measured.prunable.files:
+                    self._prunable[sandbox] = measured.prunable
 
     async def _prune(self) -> bool:
         """Delete as much input, or else scratch, as is needed. Return False if there is none."""
@@ -518,15 +582,15 @@ def _delete_scratch(sandboxes: Iterable[SandboxRecord]) -> None:
         _try(contents.delete_scratch, sandbox.path)
 
 
-def _measure(sandbox: Path) -> tuple[Size, Size] | None:
-    """Return the result of `contents.measure`, or None if the user has made that impossible."""
+def _measure(sandbox: Path, grid: Grid) -> _Measurement | OSError:
+    sampler = Sampler(grid)
     try:
-        return contents.measure(sandbox)
-    except TreeTooLarge:
-        return None
+        total, prunable = contents.measure(sandbox, sampler.add_entry)
+    except FileNotFoundError:
+        return _Measurement(Size(0, 1), Size(), NO_FOOTPRINT)
     except OSError as error:
-        log.warning("sandbox_not_collected", path=str(sandbox), error=error.strerror)
-        return Size(0, 1), Size()
+        return error
+    return _Measurement(total, prunable, sampler.build())
 
 
 def _try(work: Callable[[Path], T], sandbox: Path) -> T | None:

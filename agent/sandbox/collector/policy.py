@@ -145,6 +145,11 @@ class FinishedSandboxes:
             self._exempt.remove(sandbox)
             self._growth.exempt(sandbox.owner, change)
 
+    def exempt(self, sandboxes: Iterable[SandboxRecord]) -> None:
+        """Do not count the next change of these sizes as growth during the present shortage."""
+        if self._growth is not None:
+            self._exempt.update(sandboxes)
+
     def remove(self, sandbox: SandboxRecord) -> None:
         self.resize(sandbox, Size())
         self._partial.pop(sandbox, None)

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from trimast.agent.sandbox.contents import Size
+from trimast.agent.sandbox.contents import Size, sum_by_user
 from trimast.agent.sandbox.fetcher.metrics import FetchMetrics
 from trimast.process.shared_calls import SharedCalls
 
@@ -165,11 +165,11 @@ class FetchCache:
 
     def list_sizes(self) -> dict[str, Size]:
         """Return the size of each user's files, including the downloads in progress."""
-        sizes = {user: Size(self._bytes_of(user), self._files_of(user)) for user in self._shares}
+        sizes = [(user, Size(self._bytes_of(user), self._files_of(user))) for user in self._shares]
         for partial, user in self._users_by_partial.items():
             with suppress(OSError):
-                sizes[user] = sizes.get(user, Size()).plus(Size(partial.stat().st_size, 1))
-        return sizes
+                sizes.append((user, Size(partial.stat().st_size, 1)))
+        return sum_by_user(sizes)
 
     def _files_of(self, user: str) -> int:
         return len(self._shares[user].bytes_by_name)

@@ -24,6 +24,7 @@ from trimast.agent.environments.caches import UserCaches
 from trimast.agent.launcher.messages import Shortage, ShortageReport
 from trimast.agent.sandbox.contents import Size
 from trimast.agent.sandbox.disk_usage import DiskLimits
+from trimast.agent.sandbox.footprints import read_grid
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.agent.sandbox.volumes import Volumes
 from trimast.model.ids import JOBS, LaunchId, TaskId, TaskKey
@@ -56,6 +57,9 @@ class Rig:
             find_main_pids=lambda pids: asyncio.sleep(0, dict(pids)),
             measure_images=lambda _device: asyncio.sleep(0, {"bob": Size(MIB, 1)}),
             list_pulls=dict,
+            checkpoint_footprints={},
+            fetched_directory=root / "fetch",
+            grid=read_grid(root),
             list_finished=lambda: {"bob": Size(MIB, 1)},
             list_checkpoints=lambda: {"bob": Size(MIB, 1)},
             list_fetched=lambda: {"bob": Size(MIB, 1)},
@@ -121,7 +125,7 @@ def test_a_huge_sandbox_delays_no_other_user(rig: Rig, monkeypatch: pytest.Monke
     rig.state.tasks[OTHER] = dataclasses.replace(rig.state.tasks[KEY], key=OTHER)
     rig.boxes.create(AGENT, OTHER, 7)
 
-    def measure(path: Path, _on_forbidden: object) -> Size:
+    def measure(path: Path, *_observers: object) -> Size:
         if path == rig.sandbox:
             rig.has_stopped.wait(20)
         return Size(2 * MIB, 1)
@@ -165,7 +169,7 @@ def test_a_quota_is_the_present_use_plus_the_room(
 def test_an_unreadable_directory_is_not_charged_for_other_programs(
     rig: Rig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def forbid(_path: Path, _on_forbidden: object) -> Size:
+    def forbid(_path: Path, *_observers: object) -> Size:
         raise PermissionError
 
     monkeypatch.setattr(guard, "read_disk", lambda _path: (Size(100 * MIB), Size(9_000 * MIB)))

@@ -1,7 +1,9 @@
 """A cluster with certificates, whose two users share an agent with a small disk."""
 
 import json
+import os
 import re
+import shutil
 import tempfile
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, closing, contextmanager
@@ -91,6 +93,14 @@ class Scene:
                 [result] = Path(copy).rglob("result")
                 assert result.read_bytes() == bytes(size_bytes)
 
+    def read_free(self) -> int:
+        return shutil.disk_usage(self.work_dir).free
+
+    def leave_free(self, free_bytes: int, name: str = "foreign") -> None:
+        """Let the file of another program grow until only this much is free."""
+        with (self.work_dir / name).open("ab") as file:
+            os.posix_fallocate(file.fileno(), file.tell(), max(1, self.read_free() - free_bytes))
+
     def read_peak_memory_kib(self) -> int:
         pid = self.cluster.pid(self.cluster.machines[1], "agent")
         [peak] = re.findall(r"VmHWM:\s+(\d+)", Path(f"/proc/{pid}/status").read_text())
@@ -99,7 +109,11 @@ class Scene:
 
 @contextmanager
 def start_scene(
-    file_system: str = "", privileges: tuple[str, ...] = (), *, has_image_store: bool = False
+    file_system: str = "",
+    privileges: tuple[str, ...] = (),
+    *,
+    has_image_store: bool = False,
+    reserve_mib: int = 4,
 ) -> Iterator[Scene]:
     """Start the cluster.
 
@@ -130,7 +144,7 @@ def start_scene(
             cluster.agent_settings |= {
                 "resources": "cpus:8;mem:4096;disk:1000",
                 "podman_args": " ".join(podman_args),
-                "disk_reserve_bytes": 4 * MIB,
+                "disk_reserve_bytes": reserve_mib * MIB,
                 "container_disk_watch_interval_ms": 100,
                 "fetcher_file_roots": [str(directory / "archives")],
             }

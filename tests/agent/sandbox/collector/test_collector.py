@@ -84,7 +84,10 @@ class Rig:
             return None
         others = Size((self.counted_twice + self.reviewed_cache + self.volume) * UNIT)
         return AccountSum(
-            measure(self.root).plus(others), sum_by_user(self._list_running()), self.accounts_age_ms
+            measure(self.root).plus(others),
+            sum_by_user(self._list_running()),
+            {},
+            self.accounts_age_ms,
         )
 
     def _list_unfinished(self, _used: Size) -> dict[str, Size]:

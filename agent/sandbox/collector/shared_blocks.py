@@ -1,0 +1,110 @@
+"""Tells by how much clones and hard links inflate the accounts. It reads no clock and no disk."""
+
+import math
+from collections import Counter
+from collections.abc import Hashable, Iterable, Mapping
+from typing import Final
+
+from trimast.agent.sandbox.contents import Size
+from trimast.agent.sandbox.footprints import NO_FOOTPRINT, Footprint, Sample
+
+SHARED_POINTS_MAX: Final = 500_000
+"""This is 15 times the disk, and bounds the agent's memory. Further trees count in full."""
+
+
+class _Space:
+    """How often each point of one address space occurs in all trees."""
+
+    def __init__(self, stride: int) -> None:
+        self.private: Final = Counter[int]()
+        self.shared: Final = Counter[int]()
+        self._stride = stride
+        self._counted = 0
+
+    def replace(self, old: Sample, new: Sample) -> None:
+        if old != new:
+            _subtract(self.private, old.private)
+            _subtract(self.shared, old.shared)
+            self.private.update(new.private)
+            self.shared.update(new.shared)
+            self._counted += new.counted - old.counted
+
+    def measure_excess(self) -> int:
+        # A tree that was measured before its file became shared has already counted that file.
+        distinct = len(self.shared) - len(self.shared.keys() & self.private.keys())
+        return self._counted - distinct * self._stride
+
+    def estimate_error(self) -> int:
+        """Return three standard deviations for small files, which are the worst case."""
+        points = len(self.shared) + min(1, self._counted / self._stride)
+        return int(3 * math.sqrt(points) * self._stride)
+
+
+class SharedBlocks:
+    """The footprints of all trees in the accounts. Amounts are estimates from their points."""
+
+    def __init__(self, stride: Size) -> None:
+        self.stride: Final = stride
+        self._blocks = _Space(stride.bytes)
+        self._contents = _Space(stride.bytes)
+        self._inodes = _Space(stride.files)
+        self._footprints: dict[Hashable, Footprint] = {}
+        self._unfinished: set[Hashable] = set()
+        self._shared_count = 0
+
+    def put(self, tree: Hashable, footprint: Footprint) -> None:
+        """Replace the footprint of a tree. `NO_FOOTPRINT` removes it."""
+        old = self._footprints.pop(tree, NO_FOOTPRINT)
+        self._shared_count -= old.count_shared()
+        if self._shared_count + footprint.count_shared() > SHARED_POINTS_MAX:
+            footprint = NO_FOOTPRINT
+        self._shared_count += footprint.count_shared()
+        self._blocks.replace(old.blocks, footprint.blocks)
+        self._contents.replace(old.contents, footprint.contents)
+        self._inodes.replace(old.inodes, footprint.inodes)
+        if footprint != NO_FOOTPRINT:
+            self._footprints[tree] = footprint
+
+    def replace_unfinished(self, footprints: Mapping[Hashable, Footprint]) -> None:
+        """Replace the trees of the previous call, which are all but the finished sandboxes."""
+        for tree in self._unfinished - footprints.keys():
+            self.put(tree, NO_FOOTPRINT)
+        for tree, footprint in footprints.items():
+            self.put(tree, footprint)
+        self._unfinished = set(footprints)
+
+    def measure_excess(self) -> Size:
+        """Return the sum of the trees' sizes minus what they occupy. It can be negative."""
+        excess_bytes = self._blocks.measure_excess() + self._contents.measure_excess()
+        return Size(excess_bytes, self._inodes.measure_excess())
+
+    def estimate_error(self) -> Size:
+        """Return by how much `measure_excess` may be wrong. That is 0 if nothing is shared."""
+        error_bytes = self._blocks.estimate_error() + self._contents.estimate_error()
+        return Size(error_bytes, self._inodes.estimate_error())
+
+    def list_cloned(self) -> frozenset[int]:
+        """Return the points of all clones."""
+        return frozenset(self._blocks.shared)
+
+    def measure_unfreed(self, cloned: frozenset[int]) -> int:
+        """Return the most bytes by which the trees can have shrunk without freeing space.
+
+        A clone may share its blocks with a file outside all trees, and the kernel does not say.
+
+        Args:
+            cloned: The result of `list_cloned` at the time to compare with.
+        """
+        shared = self._blocks.shared
+        private = self._blocks.private
+        removed = sum(point not in shared and point not in private for point in cloned)
+        # A new clone without a partner in any tree has certainly taken no space.
+        added = sum(shared[point] == 1 and point not in private for point in shared.keys() - cloned)
+        return max(0, removed - added) * self.stride.bytes
+
+
+def _subtract(counts: Counter[int], points: Iterable[int]) -> None:
+    for point in points:
+        count = counts.pop(point)
+        if count > 1:
+            counts[point] = count - 1

@@ -1,0 +1,101 @@
+"""Clones, hard links and changes of old results neither block an agent nor cost any result."""
+
+from collections.abc import Iterator
+from contextlib import nullcontext
+from random import Random
+from typing import Final
+
+import pytest
+
+from tests.harness.cluster.small_disk_scene import GREEDY, Scene, restart_agent, start_scene
+from tests.harness.conditions import eventually
+from tests.harness.faults.loop_disk import needs_file_system
+from trimast.model.units import MIB
+
+pytestmark = needs_file_system("xfs")
+
+LEFT_BYTES: Final = 12 * MIB
+"""With this much free, the agent is full, although no write fails."""
+_CLONE: Final = "cp --reflink=always"
+_WRITE: Final = "head -c $size /dev/zero >"
+_PAIR: Final = f"{_WRITE} a; {_CLONE} a b"
+CHANGES: Final = {
+    "deleted": (_PAIR, "rm b"),
+    "kept": (_PAIR, "true"),
+    "overwritten": (_PAIR, "dd if=/dev/zero of=b bs=1M count=100 conv=notrunc,fsync"),
+    "replaced": (f"{_PAIR}; {_CLONE} a c", f"rm b c; {_WRITE} b; {_CLONE} b c"),
+    "open": (f"{_PAIR}; exec 3< b; rm b", "exec 3<&-"),
+    "in-volume": (f"{_WRITE} a; {_CLONE} a data/b", "rm data/b"),
+    "in-cache": (f"{_WRITE} a; {_CLONE} a $XDG_CACHE_HOME/b", "rm $XDG_CACHE_HOME/b"),
+    "linked": (f"{_WRITE} a; ln a data/b", "rm data/b"),
+    "of-foreign-file": (f"{_CLONE} $dataset a; {_CLONE} a b", "rm a b"),
+    "of-old-result": (f"{_CLONE} $old/result a", "rm a"),
+    "old-result-deleted": ("rm $old/result", "true"),
+    "old-result-grows": ("true", "cd $old"),
+}
+"""What a task does while the disk has room, and what it does just before the disk is filled."""
+SAMPLED_CHANGES: Final = [
+    pytest.param(name, marks=() if name == "deleted" else pytest.mark.long) for name in CHANGES
+]
+
+
+@pytest.fixture
+def scene() -> Iterator[Scene]:
+    with start_scene("xfs", reserve_mib=64) as scene:
+        yield scene
+
+
+def start_change(scene: Scene, change: str, last_step: str) -> str:
+    """Return the name of a job that waits between the two steps of a change."""
+    size_bytes = Random(change).randint(110, 140) * MIB
+    dataset = scene.work_dir / "dataset"
+    dataset.write_bytes(bytes(size_bytes))
+    markers = scene.markers
+    for _ in range(3):
+        script = f"size={size_bytes}; {_WRITE} result; pwd > {markers}/old"
+        scene.wait(GREEDY, scene.submit(GREEDY, script))
+    before, after = CHANGES[change]
+    steps = [
+        f"set -e; size={size_bytes}; dataset={dataset}; old=$(cat {markers}/old)",
+        f"sleep 2; {before}; sleep 5; touch {markers}/ready",  # The agent gets used to each state.
+        f"until [ -e {markers}/go ]; do sleep 0.02; done",
+        f"{after}; {last_step}; rm {markers}/ready",
+    ]
+    name = scene.submit(GREEDY, "; ".join(steps), "--volume", "v:data:1M")
+    assert eventually((markers / "ready").exists), scene.show(GREEDY, name)["failures"]
+    return name
+
+
+def finish_change(scene: Scene, name: str) -> None:
+    (scene.markers / "go").touch()
+    ready = scene.markers / "ready"
+    assert eventually(lambda: not ready.exists() or scene.has_finished(GREEDY, name))
+
+
+@pytest.mark.parametrize("is_agent_down", [pytest.param(False, marks=pytest.mark.long), True])
+@pytest.mark.parametrize("change", SAMPLED_CHANGES)
+def test_a_greedy_user_with_shared_blocks_blocks_no_other_user(
+    scene: Scene, change: str, is_agent_down: bool
+) -> None:
+    scene.add_result(8 * MIB)
+    fill = f"fallocate -l $(($(df --output=avail -B1 . | tail -1) - {LEFT_BYTES})) filler"
+    name = start_change(scene, change, fill)
+    with restart_agent(scene) if is_agent_down else nullcontext():
+        finish_change(scene, name)
+    scene.wait(GREEDY, name)
+    scene.add_result(1)
+    scene.check_results()
+
+
+@pytest.mark.parametrize("change", SAMPLED_CHANGES)
+def test_results_with_shared_blocks_outlast_a_neighbor(scene: Scene, change: str) -> None:
+    name = start_change(scene, change, "true")
+    results = set(scene.work_dir.rglob("result"))
+    with restart_agent(scene):
+        finish_change(scene, name)
+        scene.leave_free(LEFT_BYTES)
+    scene.wait(GREEDY, name)
+    assert eventually(lambda: "unknown user or program has" in scene.cluster.run("agents"))
+    (scene.work_dir / "foreign").unlink()
+    scene.add_result(1)
+    assert results < set(scene.work_dir.rglob("result"))
