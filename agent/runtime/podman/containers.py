@@ -46,7 +46,7 @@ from trimast.agent.runtime.podman.records import (
 )
 from trimast.agent.runtime.preparation import ContainerSpec
 from trimast.agent.sandbox.error_line import is_permission_error
-from trimast.agent.sandbox.fetcher.settings import FetchFailed, ReserveReached, Unavailable
+from trimast.agent.sandbox.fetcher.settings import FetchFailed, NoSpace, ReserveReached, Unavailable
 from trimast.auth.principal import working_for
 from trimast.model.ids import JOBS, LaunchId
 from trimast.model.status_update import ERROR_LINE_CHARS_MAX
@@ -274,6 +274,8 @@ class Containers:
             try:
                 return await self._pull(wanted)
             except ImageTooLarge as error:
+                if error.has_filled_disk:
+                    raise NoSpace(str(error)) from None
                 raise ReserveReached(str(error)) from None
             except RegistryUnavailable as error:
                 if wanted.waits_for_registry:

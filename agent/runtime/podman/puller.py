@@ -41,10 +41,15 @@ RESUMABLE_S: Final = 600.0
 
 
 class ImageTooLarge(PodmanFailed):
-    """A pull has reached the reserve of the agent's disk, and was undone."""
+    """A pull has reached the reserve of the agent's disk, and was undone.
 
-    def __init__(self, name: str) -> None:
+    Attributes:
+        has_filled_disk: Whether it has outrun its pause, so that other writes may have failed.
+    """
+
+    def __init__(self, name: str, *, has_filled_disk: bool = False) -> None:
         super().__init__(f"the image {name} does not fit on the agent's disk")
+        self.has_filled_disk = has_filled_disk
 
 
 class _Locations(NamedTuple):
@@ -81,6 +86,7 @@ class _Pull:
     used_before: Size = field(default_factory=Size)
     lacks_room: bool = False
     is_critical: bool = False
+    has_filled_disk: bool = False
     has_lost_layers: bool = False
     is_swept: bool = False
     ended_s: float | None = None
@@ -132,7 +138,7 @@ class Puller:
                 image_id = await self._run(pull, name, credentials)
             is_new = present is not None and image_id not in present
             if pull.lacks_room and is_new and await self._try_remove(image_id):
-                raise ImageTooLarge(name)
+                raise ImageTooLarge(name, has_filled_disk=pull.has_filled_disk)
         except (ImageTooLarge, StoreFull):
             # A cancellation could leave the layers in an image that nobody removes.
             await asyncio.shield(self.clean_up(is_urgent=True))
@@ -201,11 +207,11 @@ class Puller:
                     with pull.progress.paused():
                         await self._wait_for_room(pull, locations)
                 if pull.lacks_room and not pulling.done():
-                    raise ImageTooLarge(name)
+                    raise ImageTooLarge(name, has_filled_disk=pull.has_filled_disk)
             return pulling.result()
         except StoreFull:
             if pull.lacks_room:  # Otherwise the full disk may be another one.
-                raise ImageTooLarge(name) from None
+                raise ImageTooLarge(name, has_filled_disk=True) from None
             raise
         finally:
             pulling.cancel()
@@ -313,6 +319,7 @@ class Puller:
         taken = _read_used(self._directory).minus(pull.used_before)
         pull.lacks_room = any(self._floor.minus(room).at_most(taken.minus(self._margin)))
         pull.is_critical = any(self._margin.minus(room))
+        pull.has_filled_disk |= not all(room)
 
     def _save(self, pull: _Pull) -> None:
         pull.record = _Record(pull.record.user, pull.digests)

@@ -46,7 +46,7 @@ class StalledPodman(Podman):
 @pytest.fixture
 def podman(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> StalledPodman:
     podman = StalledPodman(tmp_path)
-    monkeypatch.setattr(puller, "read_disk", lambda _: (Size(1000 - sum(podman.pulls)), Size()))
+    monkeypatch.setattr(puller, "read_disk", lambda _: (Size(1000 - sum(podman.pulls), 1), Size()))
     monkeypatch.setattr(puller, "_read_used", lambda _: Size(sum(podman.pulls)))
     return podman
 
@@ -88,3 +88,13 @@ def test_a_smaller_pull_outlasts_the_one_that_takes_the_reserve(
 
     asyncio.run(pull_both())
     assert [path.name for path in tmp_path.rglob("*")] == ["records"]
+
+
+@pytest.mark.parametrize(("size", "has_filled_disk"), [("990", False), ("1000", True)])
+def test_a_pull_that_outruns_its_pause_says_so(
+    podman: StalledPodman, tmp_path: Path, size: str, has_filled_disk: bool
+) -> None:
+    pulls = Puller(podman, tmp_path / "records", reserve=Size(200))
+    with pytest.raises(ImageTooLarge) as raised:
+        asyncio.run(pulls.pull("mal", size, None, ()))
+    assert raised.value.has_filled_disk == has_filled_disk
