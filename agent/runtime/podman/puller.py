@@ -84,6 +84,7 @@ class _Pull:
     progress: Progress = field(default_factory=Progress)
     size: Size = field(default_factory=Size)
     used_before: Size = field(default_factory=Size)
+    image_id: str = ""
     lacks_room: bool = False
     is_critical: bool = False
     has_filled_disk: bool = False
@@ -136,9 +137,11 @@ class Puller:
         try:
             async with self._track(pull):
                 image_id = await self._run(pull, name, credentials)
-            is_new = present is not None and image_id not in present
-            if pull.lacks_room and is_new and await self._try_remove(image_id):
+            if await self._remove_if_too_large(pull, present):
                 raise ImageTooLarge(name, has_filled_disk=pull.has_filled_disk)
+        except asyncio.CancelledError:
+            await asyncio.shield(self._remove_if_too_large(pull, present))
+            raise
         except (ImageTooLarge, StoreFull):
             # A cancellation could leave the layers in an image that nobody removes.
             await asyncio.shield(self.clean_up(is_urgent=True))
@@ -215,7 +218,9 @@ class Puller:
             raise
         finally:
             pulling.cancel()
-            await asyncio.gather(pulling, return_exceptions=True)
+            [outcome] = await asyncio.gather(pulling, return_exceptions=True)
+            if isinstance(outcome, str):
+                pull.image_id = outcome
 
     async def _wait_for_room(self, pull: _Pull, locations: _Locations) -> None:
         rivals = (other for other in self._pulls if other.ended_s is None or other.lacks_room)
@@ -228,9 +233,13 @@ class Puller:
             await asyncio.sleep(POLL_S)
             await asyncio.to_thread(self._measure, pull, locations)
 
-    async def _try_remove(self, image_id: str) -> bool:
+    async def _remove_if_too_large(self, pull: _Pull, present: Collection[str] | None) -> bool:
+        """Remove a complete new image for which there is no room. Return whether it is gone."""
+        is_new = pull.image_id and present is not None and pull.image_id not in present
+        if not is_new or not pull.lacks_room:
+            return False
         try:
-            await self._podman.remove_image(image_id)
+            await self._podman.remove_image(pull.image_id)
         except PodmanFailed:
             return False  # It is charged to its user, and collected later.
         return True

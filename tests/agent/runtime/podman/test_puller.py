@@ -25,6 +25,9 @@ class StalledPodman(Podman):
     async def find_pull_directories(self) -> tuple[Path, Path]:
         return self._directory, self._directory
 
+    async def remove_image(self, image_id: str) -> None:
+        self.pulls.remove(int(image_id))
+
     async def pull(
         self,
         name: str,
@@ -98,3 +101,21 @@ def test_a_pull_that_outruns_its_pause_says_so(
     with pytest.raises(ImageTooLarge) as raised:
         asyncio.run(pulls.pull("mal", size, None, ()))
     assert raised.value.has_filled_disk == has_filled_disk
+
+
+def test_a_complete_image_is_removed_if_it_is_cancelled_while_it_waits_for_room(
+    podman: StalledPodman, tmp_path: Path
+) -> None:
+    pulls = Puller(podman, tmp_path / "records", reserve=Size(2000))
+
+    async def cancel() -> None:
+        pulling = asyncio.create_task(pulls.pull("mal", "300", None, ()))
+        await until(lambda: pulls.list_sizes() == {"mal": Size(300)})
+        podman.pulls.append(300)
+        podman.may_finish.set()
+        await until(lambda: podman.pulls == [300])
+        pulling.cancel()
+        await asyncio.wait([pulling])
+
+    asyncio.run(cancel())
+    assert podman.pulls == []
