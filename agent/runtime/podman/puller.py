@@ -32,6 +32,8 @@ from trimast.process.durable_files import replace_file
 log = structlog.get_logger()
 
 POLL_S: Final = 0.02
+SIZE_INTERVAL_S: Final = 0.2
+"""How often the size of a pull is estimated. Only the free space is read at every poll."""
 PAUSE_S: Final = 5.0
 """How long the largest pull waits for room. The others must outlast its removal."""
 LONG_PAUSE_S: Final = 20.0
@@ -76,6 +78,7 @@ class _Pull:
         key: The name of its record, and of the directory of its downloads.
         is_critical: Whether so little is free that writes of tasks are about to fail.
         has_lost_layers: Whether some of its layers were removed with those of another pull.
+        saved_output: The output of podman that the record reflects.
         ended_s: When podman exited, on the monotonic clock.
     """
 
@@ -90,6 +93,8 @@ class _Pull:
     has_filled_disk: bool = False
     has_lost_layers: bool = False
     is_swept: bool = False
+    saved_output: bytes = b""
+    size_due_s: float = 0.0
     ended_s: float | None = None
 
     @property
@@ -318,12 +323,15 @@ class Puller:
         (locations.downloads / pull.key).mkdir(0o700)  # A killed podman leaves its downloads.
 
     def _measure(self, pull: _Pull, locations: _Locations) -> None:
-        if pull.digests != pull.record.digests:
+        if pull.progress.errors != pull.saved_output:
+            pull.saved_output = bytes(pull.progress.errors)
             self._save(pull)
         if not locations.counts_downloads and not locations.counts_store:
             return
-        with suppress(OSError):
-            pull.size = Size(_estimate_bytes(pull, locations))
+        if time.monotonic() >= pull.size_due_s:
+            pull.size_due_s = time.monotonic() + SIZE_INTERVAL_S
+            with suppress(OSError):
+                pull.size = Size(_estimate_bytes(pull, locations))
         room, _total = read_disk(self._directory)
         taken = _read_used(self._directory).minus(pull.used_before)
         pull.lacks_room = any(self._floor.minus(room).at_most(taken.minus(self._margin)))
