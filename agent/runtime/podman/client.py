@@ -226,10 +226,6 @@ class Podman:
             raise classify_registry_error("pull", name, errors.strip() or f"exit {code}")
         return summarize(output)
 
-    async def find_store(self) -> str:
-        """Return the directory of all images. Raises PodmanFailed."""
-        return (await self._call("info", "--format={{.Store.GraphRoot}}")).strip()
-
     async def find_pull_directories(self) -> tuple[Path, Path]:
         """Return where a pull unpacks layers, and where it downloads them. Raises PodmanFailed."""
         output = await self._call("info", "--format={{json .Store}}")
@@ -241,9 +237,9 @@ class Podman:
 
     async def sync_store(self) -> None:
         """Wait until the files of all images are on disk. Raises PodmanFailed."""
-        store = await self.find_store()
+        store, _downloads = await self.find_pull_directories()
         timeout_s = self._rules.pull_timeout_ms / 1000
-        code, _, errors = await _run(["sync", "-f", store], "sync", timeout_s)
+        code, _, errors = await _run(["sync", "-f", str(store)], "sync", timeout_s)
         if code != 0:
             raise PodmanFailed(f"the image cannot be written to disk: {summarize(errors)}")
 

@@ -262,7 +262,7 @@ class Puller:
         for pull in ended:
             await self._delete_downloads(pull)
         if any(pull.digests for pull in ended):
-            await self._podman.find_store()  # This also deletes the layers that are incomplete.
+            await self._podman.find_pull_directories()  # This also deletes incomplete layers.
         for pull in ended:
             pull.is_swept = True
 

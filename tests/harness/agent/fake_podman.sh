@@ -141,8 +141,8 @@ image_id=${image_id%"@$digest"}
 case "$* " in
     "run "* | "monitor "* | "ps "*) exec "$python" -I -S "$module" "$@" ;;
     "version "*) echo fake ;;
-    "info "*GraphRoot*) echo /proc ;; # Syncing it takes no time.
-    "info "*json*) printf '{"graphRoot": "%s", "imageCopyTmpDir": "%s"}' "$HOME" "$HOME" ;;
+    # Syncing /proc takes no time.
+    "info "*json*) printf '{"graphRoot": "/proc", "imageCopyTmpDir": "%s"}' "$HOME" ;;
     "info "*) echo "$HOME/fake" ;; # The path of the runtime.
     "image inspect "*"{{.Digest}}"*) list_digests ;;
     "image inspect "*.Config.Env*) echo null ;;

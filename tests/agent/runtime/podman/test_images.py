@@ -79,6 +79,13 @@ def test_a_pull_without_a_sync_is_synced_later_or_repeated_after_a_reboot(
         async def sync_store(self) -> None:
             raise InterruptedError
 
+    class Counting(Podman):
+        sync_count = 0
+
+        async def sync_store(self) -> None:
+            await super().sync_store()
+            Counting.sync_count += 1
+
     rules = fake_rules(tmp_path / "home", monkeypatch)
     with pytest.raises(InterruptedError):
         asyncio.run(
@@ -87,11 +94,11 @@ def test_a_pull_without_a_sync_is_synced_later_or_repeated_after_a_reboot(
     if has_rebooted:
         monkeypatch.setattr(pull_journal, "boot_id", lambda: "another boot")
     for _ in range(2):
-        restarted = Images(Podman(rules), rules, tmp_path / "pulls")
+        restarted = Images(Counting(rules), rules, tmp_path / "pulls")
         assert asyncio.run(restarted.provide("far", always=False)) == "far"
     calls = (tmp_path / "home/podman/calls").read_text()
     assert calls.count('"rmi"') == removals
-    assert calls.count("GraphRoot") == 1
+    assert Counting.sync_count == 1
     assert (tmp_path / "home/podman/pulled").exists()
 
 
