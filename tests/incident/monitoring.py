@@ -8,6 +8,7 @@ in six seconds, planned restarts cause alerts.
 import json
 import re
 import shlex
+import time
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -18,6 +19,8 @@ from tests.incident.machines import SHARED, Machine, say
 
 SPEED: Final = 10
 SCRAPE_INTERVAL_S: Final = 1
+TREND_S: Final = 3600 / SPEED
+"""The range of the rules that predict a full disk."""
 
 _CONFIGURATION: Final = "/etc/prometheus/prometheus.yml"
 _PAGER_PORT: Final = 9099
@@ -62,7 +65,7 @@ class Monitoring:
         self._firing: dict[str, Alert] = {}
         self._fired: list[Alert] = []
         self._allowed: list[dict[str, str]] = []
-        self._trends: list[dict[str, str]] = []
+        self._trends: list[tuple[dict[str, str], float]] = []
 
     def configure(self) -> None:
         """Write the configuration as documented, and then shorten its durations."""
@@ -115,17 +118,20 @@ class Monitoring:
         self._allowed.append({"alertname": name, **labels})
 
     def allow_trend(self, name: str, /, **labels: str) -> None:
-        """Accept an alert also in later incidents, because its range still covers this one."""
-        self._trends.append({"alertname": name, **labels})
+        """Accept an alert also in later incidents, until its range no longer covers this moment."""
+        self._trends.append(({"alertname": name, **labels}, time.monotonic() + TREND_S))
 
     def check_quiet(self) -> None:
         """Wait until all alerts have cleared, and check that only expected ones have fired."""
         wait_until(lambda: not self.firing(), "all alerts clear", self.firing)
-        allowed = self._allowed + self._trends
+        allowed = self._allowed + [labels for labels, _end_s in self._trends]
         unexpected = [each for each in self._fired if not any(map(each.matches, allowed))]
         assert not unexpected
         self._fired.clear()
         self._allowed.clear()
+        self._trends = [
+            (labels, end_s) for labels, end_s in self._trends if time.monotonic() < end_s
+        ]
 
     def firing(self) -> list[Alert]:
         lines = self._pages.read_text().split("\n")[self._lines_read : -1]
