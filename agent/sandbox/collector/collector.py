@@ -19,6 +19,7 @@ from trimast.agent.sandbox import contents
 from trimast.agent.sandbox.collector.backlog import DeletionBacklog
 from trimast.agent.sandbox.collector.capacity import AccountSum, Reading, UsualCapacity
 from trimast.agent.sandbox.collector.deletions import DeletionRecord
+from trimast.agent.sandbox.collector.growth import SandboxUse
 from trimast.agent.sandbox.collector.policy import (
     BATCH_MAX,
     FinishedSandboxes,
@@ -250,7 +251,7 @@ class Collector:
         if not is_short:
             finished.end_shortage()
             if self._unmeasured:
-                finished.forget_room()
+                finished.shortage.forget_room()
             else:
                 await self._record_room()
         elif await self._review_accounts():
@@ -357,7 +358,7 @@ class Collector:
             self._capacity.update(reading)
             running = reading.running
         unmeasured = chain(self._unmeasured, self._sandboxes.released)
-        self._finished.record_shortage(free, running, unmeasured)
+        self._finished.shortage.record(SandboxUse(free, self.list_sizes(), running), unmeasured)
         return free, unfinished
 
     async def _review_accounts(self) -> bool:
@@ -379,7 +380,8 @@ class Collector:
             reading = self._read_capacity(*self._disk()) or reading
         self._capacity.update(reading)
         if not self._sandboxes.released:  # These are in no account, and would later look new.
-            self._finished.record_room(reading.free, reading.running)
+            use = SandboxUse(reading.free, self.list_sizes(), reading.running)
+            self._finished.shortage.record_room(use)
 
     def _read_capacity(self, free: Size, total: Size) -> Reading | None:
         held = self._sum_accounts()
@@ -433,7 +435,7 @@ class Collector:
         finished = self._finished
         batch = list(filter(self._is_measured, sandboxes))
         held_before = finished.size.plus(self._shared.measure_excess(), -1)
-        finished.exempt(batch)
+        finished.shortage.exempt(batch)
         await self._measure(batch)
         held = finished.size.plus(self._shared.measure_excess(), -1)
         self._capacity.lower(held_before.minus(held))

@@ -5,11 +5,12 @@ it would stay full. So a user may take half of the room that they find, and then
 results. An allowance never shrinks, since others would then decide what that user loses.
 """
 
-from collections.abc import Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from trimast.agent.sandbox.contents import Size, sum_by_user, sum_sizes
+from trimast.agent.sandbox.sandboxes import SandboxRecord
 
 
 class SandboxUse(NamedTuple):
@@ -96,3 +97,64 @@ class GrowthLimits:
             if beyond_allowance > 0:
                 excess[name] = max(beyond_allowance, min(urgent, beyond_free))
         return excess
+
+
+class ShortageTracker:
+    """Chooses the reading from which growth is counted, and keeps the limits during a shortage.
+
+    Args:
+        slack: See `GrowthLimits`.
+        find_shortage: Returns how much is missing with this much free room.
+
+    Attributes:
+        limits: None while the disk is not short of space.
+    """
+
+    def __init__(self, slack: Size, find_shortage: Callable[[Size], Size]) -> None:
+        self._slack = slack
+        self._find_shortage = find_shortage
+        self._last_room: SandboxUse | None = None
+        self._is_provisional = False
+        self._exempt: set[SandboxRecord] = set()
+        self.limits: GrowthLimits | None = None
+
+    def record_room(self, use: SandboxUse) -> None:
+        """Record a reading for which all sandboxes were measured, unless it shows a shortage."""
+        if not any(self._find_shortage(use.free)):
+            self._last_room = use
+
+    def forget_room(self) -> None:
+        """Discard the reading of `record_room`, because it cannot be kept up to date."""
+        self._last_room = None
+
+    def record(self, use: SandboxUse, unmeasured: Iterable[SandboxRecord] = ()) -> None:
+        """Record a reading of a disk that is short of space.
+
+        Args:
+            unmeasured: The sandboxes of tasks that have just terminated, which are in no account.
+        """
+        if self.limits is None or self._is_provisional:
+            self._exempt.clear()
+            before = self._last_room
+            # The latest writes count only if they would have caused the shortage by themselves.
+            if before is None or not any(self._find_shortage(use.predict_free(before))):
+                before = use
+                self._exempt = set(unmeasured)
+            # The next reading has the sizes of those sandboxes, which may be the cause.
+            self._is_provisional = self.limits is None and bool(self._exempt)
+            self.limits = GrowthLimits(before, self._slack)
+        self.limits.update(use)
+
+    def exempt(self, sandboxes: Iterable[SandboxRecord]) -> None:
+        """Do not count the next change of these sizes as growth during the present shortage."""
+        if self.limits is not None:
+            self._exempt.update(sandboxes)
+
+    def record_resize(self, sandbox: SandboxRecord, change: Size) -> None:
+        if self.limits is not None and sandbox in self._exempt:
+            self._exempt.remove(sandbox)
+            self.limits.exempt(sandbox.owner, change)
+
+    def end(self) -> None:
+        self.limits = None
+        self._exempt.clear()

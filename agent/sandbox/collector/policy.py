@@ -8,7 +8,7 @@ from enum import StrEnum
 from itertools import islice
 from typing import Final, NamedTuple
 
-from trimast.agent.sandbox.collector.growth import GrowthLimits, SandboxUse
+from trimast.agent.sandbox.collector.growth import ShortageTracker
 from trimast.agent.sandbox.contents import Size, sum_by_user
 from trimast.agent.sandbox.sandboxes import SandboxRecord
 from trimast.model.ids import JobName
@@ -111,13 +111,9 @@ class FinishedSandboxes:
         self.group_of: Final[dict[SandboxRecord, Group]] = {}
         self.size = Size()
         self._partial: dict[SandboxRecord, None] = {}
-        self._last_room: SandboxUse | None = None
-        self._growth: GrowthLimits | None = None
         self._slack = Size(*(reserve // GROWTH_SHARE for reserve in limits.reserve))
         self._is_full_alone = False
-        self._is_provisional = False
-        self._exempt: set[SandboxRecord] = set()
-        """The sandboxes from before the shortage whose size is not known yet."""
+        self.shortage: Final = ShortageTracker(self._slack, self.find_shortage)
 
     def add(self, sandbox: SandboxRecord) -> None:
         is_job = sandbox.key.framework_id == JOBS
@@ -141,14 +137,7 @@ class FinishedSandboxes:
         group = self.group_of[sandbox]
         group.size = group.size.plus(change)
         self.size = self.size.plus(change)
-        if self._growth is not None and sandbox in self._exempt:
-            self._exempt.remove(sandbox)
-            self._growth.exempt(sandbox.owner, change)
-
-    def exempt(self, sandboxes: Iterable[SandboxRecord]) -> None:
-        """Do not count the next change of these sizes as growth during the present shortage."""
-        if self._growth is not None:
-            self._exempt.update(sandboxes)
+        self.shortage.record_resize(sandbox, change)
 
     def remove(self, sandbox: SandboxRecord) -> None:
         self.resize(sandbox, Size())
@@ -162,40 +151,9 @@ class FinishedSandboxes:
         """Return the size of each user's sandboxes, as far as they were measured."""
         return sum_by_user((key.owner, group.size) for key, group in self.groups.items())
 
-    def record_room(self, free: Size, running: Mapping[str, Size]) -> None:
-        """Record the sandboxes of each user's running tasks. All others must have been measured."""
-        if not any(self.find_shortage(free)):
-            self._last_room = SandboxUse(free, self.list_sizes(), running)
-
-    def forget_room(self) -> None:
-        """Discard the reading of `record_room`, because it cannot be kept up to date."""
-        self._last_room = None
-
-    def record_shortage(
-        self, free: Size, running: Mapping[str, Size], unmeasured: Iterable[SandboxRecord] = ()
-    ) -> None:
-        """Record a reading of a disk that is short of space.
-
-        Args:
-            unmeasured: The sandboxes of tasks that have just terminated, which are in no account.
-        """
-        use = SandboxUse(free, self.list_sizes(), running)
-        if self._growth is None or self._is_provisional:
-            self._exempt.clear()
-            before = self._last_room
-            # The latest writes count only if they would have caused the shortage by themselves.
-            if before is None or not any(self.find_shortage(use.predict_free(before))):
-                before = use
-                self._exempt = set(unmeasured)
-            # The next reading has the sizes of those sandboxes, which may be the cause.
-            self._is_provisional = self._growth is None and bool(self._exempt)
-            self._growth = GrowthLimits(before, self._slack)
-        self._growth.update(use)
-
     def end_shortage(self) -> None:
-        self._growth = None
+        self.shortage.end()
         self._is_full_alone = False
-        self._exempt.clear()
 
     def has_expired(self, now_ms: int) -> bool:
         oldest = next(iter(self.group_of), None)
@@ -256,7 +214,7 @@ class FinishedSandboxes:
     def choose_for_disk(
         self, free: Size, unfinished: Mapping[str, Size], foreign: Size, *, is_full: bool
     ) -> Victims:
-        """Return a batch of the sandboxes to delete for lack of space, after `record_shortage`.
+        """Return a batch of the sandboxes to delete for lack of space, after `shortage.record`.
 
         Args:
             unfinished: All that each user holds besides these sandboxes.
@@ -316,9 +274,9 @@ class FinishedSandboxes:
 
     def _list_replaced(self, need: _Need, own_need: _Need) -> Iterator[SandboxRecord]:
         """Yield the oldest results of those who have added too much during the shortage."""
-        assert self._growth is not None
+        assert self.shortage.limits is not None
         _, deletable = self._find_results(own_need)
-        for user, excess in self._growth.list_excess(need.unit, need.urgent).items():
+        for user, excess in self.shortage.limits.list_excess(need.unit, need.urgent).items():
             yield from _in_fair_order(deletable, {user: excess}, need.measure)
 
     def _find_results(self, need: _Need) -> tuple[Counter[str], list[Group]]:

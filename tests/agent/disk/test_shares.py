@@ -15,6 +15,7 @@ from trimast.agent.disk.shares import (
     TaskUse,
     find_share,
 )
+from trimast.agent.sandbox.collector.growth import SandboxUse
 from trimast.agent.sandbox.collector.policy import FinishedSandboxes, Limits
 from trimast.agent.sandbox.contents import Size
 from trimast.agent.sandbox.sandboxes import SandboxRecord
@@ -45,7 +46,7 @@ def test_nobody_pays_for_a_larger_volume(bobs: list[int], mals: list[int], free:
     add_results(finished, "bob", bobs)
     add_results(finished, "mal", mals)
     volumes = {"mal": Size(sum(bobs) + 1)}
-    finished.record_shortage(Size(free), {})
+    finished.shortage.record(SandboxUse(Size(free), finished.list_sizes(), {}))
     victims = finished.choose_for_disk(Size(free), volumes, Size(), is_full=True)
     assert {sandbox.owner for sandbox in victims} <= {"mal"}
 
@@ -55,10 +56,10 @@ def test_beside_a_larger_volume_a_user_replaces_their_own_results() -> None:
     volumes = {"mal": Size(9_000)}
     add_results(finished, "bob", [400])
     add_results(finished, "ann", [3_000])
-    finished.record_shortage(Size(1_200), {})
+    finished.shortage.record(SandboxUse(Size(1_200), finished.list_sizes(), {}))
     assert not finished.choose_for_disk(Size(1_200), volumes, Size(), is_full=False)
     add_results(finished, "bob", [700])
-    finished.record_shortage(Size(500), {})
+    finished.shortage.record(SandboxUse(Size(500), finished.list_sizes(), {}))
     [victim] = finished.choose_for_disk(Size(500), volumes, Size(), is_full=True)
     assert (victim.owner, victim.size) == ("bob", Size(400))
 
@@ -70,7 +71,7 @@ def test_an_unfinished_job_that_has_filled_the_disk_gives_way_until_the_agent_re
         group.is_running = True
     logs = Size(2)
     for free in (Size(RESERVE.bytes - 1, 10**6), Size(2 * RESERVE.bytes - 9, 10**6)):
-        finished.record_shortage(free, {})
+        finished.shortage.record(SandboxUse(free, finished.list_sizes(), {}))
         assert finished.choose_for_disk(free, {}, logs, is_full=True)
 
 
