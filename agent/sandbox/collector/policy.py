@@ -110,6 +110,8 @@ class FinishedSandboxes:
         self.groups: Final[dict[GroupKey, Group]] = {}
         self.group_of: Final[dict[SandboxRecord, Group]] = {}
         self.size = Size()
+        self._sizes_by_owner: dict[str, Size] | None = None
+        """The result of `list_sizes`, until a sandbox changes."""
         self._partial: dict[SandboxRecord, None] = {}
         self._slack = Size(*(reserve // GROWTH_SHARE for reserve in limits.reserve))
         self._is_full_alone = False
@@ -128,6 +130,7 @@ class FinishedSandboxes:
             group.is_running = True
             group.asked_ms = _NEVER_MS
         self.group_of[sandbox] = group
+        self._sizes_by_owner = None
         if sandbox.has_partial_files:
             self._partial[sandbox] = None
 
@@ -137,6 +140,7 @@ class FinishedSandboxes:
         group = self.group_of[sandbox]
         group.size = group.size.plus(change)
         self.size = self.size.plus(change)
+        self._sizes_by_owner = None
         self.shortage.record_resize(sandbox, change)
 
     def remove(self, sandbox: SandboxRecord) -> None:
@@ -149,7 +153,10 @@ class FinishedSandboxes:
 
     def list_sizes(self) -> dict[str, Size]:
         """Return the size of each user's sandboxes, as far as they were measured."""
-        return sum_by_user((key.owner, group.size) for key, group in self.groups.items())
+        if self._sizes_by_owner is None:
+            sizes = ((key.owner, group.size) for key, group in self.groups.items())
+            self._sizes_by_owner = sum_by_user(sizes)
+        return dict(self._sizes_by_owner)
 
     def end_shortage(self) -> None:
         self.shortage.end()
