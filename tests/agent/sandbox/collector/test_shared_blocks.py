@@ -1,0 +1,93 @@
+"""Generated files, links and clones are compared with what the kernel says that they occupy."""
+
+import os
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+from random import Random
+
+import pytest
+
+from tests.harness.faults.loop_disk import loop_disk, needs_file_system
+from tests.harness.faults.small_disks import needs_small_disks, small_disk
+from trimast.agent.sandbox import contents
+from trimast.agent.sandbox.collector.collector import read_disk
+from trimast.agent.sandbox.collector.shared_blocks import SharedBlocks
+from trimast.agent.sandbox.contents import Size
+from trimast.agent.sandbox.disk_usage import measure_tree
+from trimast.agent.sandbox.footprints import Sampler, read_grid
+from trimast.model.units import MIB
+
+
+@pytest.fixture(
+    params=[pytest.param(kind, marks=needs_file_system(kind)) for kind in ("xfs", "ext4")]
+)
+def disk(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Path]:
+    with loop_disk(tmp_path / "disk", 1024, request.param) as mounted:
+        yield mounted.path
+
+
+def measure_occupied(disk: Path) -> Size:
+    grid = read_grid(disk)
+    shared = SharedBlocks(grid.stride)
+    total = Size()
+    for tree in disk.iterdir():
+        sampler = Sampler(grid)
+        if tree.name == "finished":
+            size, _prunable = contents.measure(tree, sampler.add_entry)
+        else:
+            size = measure_tree(tree, sampler=sampler)
+        total = total.plus(size)
+        shared.put(tree, sampler.build())
+    return total.minus(shared.measure_excess())
+
+
+def write_range(path: Path, random: Random) -> None:
+    path.touch()
+    with path.open("r+b", buffering=0) as file:
+        file.seek(random.randrange(4) * MIB)
+        file.write(b"x" * random.randint(1, 4) * MIB)
+        os.fsync(file)
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_shared_blocks_count_once(disk: Path, seed: int) -> None:
+    random = Random(seed)
+    trees = [disk / name for name in ("finished", "running", "volume")]
+    for tree in trees:
+        tree.mkdir()
+    free_before, _total = read_disk(disk)
+    files: list[Path] = []
+    for number in range(60):
+        path = random.choice(trees) / str(number)
+        step = random.choice(["write", "link", "clone", "change"]) if files else "write"
+        if step == "link":
+            os.link(random.choice(files), path)
+        elif step != "write":
+            subprocess.run(["cp", "--reflink=auto", random.choice(files), path], check=True)
+        if step in ("write", "change"):
+            write_range(path, random)
+        files.append(path)
+    taken = free_before.minus(read_disk(disk)[0])
+    assert measure_occupied(disk).bytes == pytest.approx(taken.bytes, abs=MIB)
+
+
+def test_linked_files_take_one_inode(disk: Path) -> None:
+    (disk / "volume").mkdir()
+    for number in range(1000):
+        (disk / "volume" / str(number)).touch()
+    for name in ("finished", "running"):
+        subprocess.run(["cp", "-al", disk / "volume", disk / name], check=True)
+    assert measure_occupied(disk).files == pytest.approx(1000, abs=50)
+
+
+@needs_small_disks
+def test_each_link_takes_an_inode_of_a_tmpfs(tmp_path: Path) -> None:
+    disk = tmp_path / "disk"
+    with small_disk(disk, 1, inodes=1000):
+        (disk / "running").mkdir()
+        free_before, _total = read_disk(disk)
+        (disk / "running/file").touch()
+        for number in range(100):
+            os.link(disk / "running/file", disk / f"running/{number}")
+        assert measure_occupied(disk).files == free_before.minus(read_disk(disk)[0]).files
