@@ -37,7 +37,7 @@ def measure_deleted_files(
                 seen.add(info.st_ino)
             size = Size(info.st_blocks * STAT_BLOCK_BYTES, 1)
             sizes[launch] = sizes.get(launch, Size()).plus(size)
-            samplers[launch].add_file(info, size, partial(os.open, path))
+            samplers[launch].add_file(info, size, partial(_reopen, path, info))
     return {launch: (size, samplers[launch].build()) for launch, size in sizes.items()}
 
 
@@ -56,6 +56,18 @@ def find_deleted_file_writers(
         # The mode of a link in /proc is the access mode of its descriptor.
         if link.st_mode & stat.S_IWUSR or estimate_end_of_write(info) >= since_s[launch]
     }
+
+
+def _reopen(link: str, info: os.stat_result) -> int:
+    """Open the file of a link in /proc, unless the task has reused that link. Raises OSError."""
+    # The link could lead to any device by now, which the agent must not open for the task.
+    handle = os.open(link, os.O_PATH)
+    try:
+        if not os.path.samestat(os.fstat(handle), info):
+            raise FileNotFoundError(link)
+        return os.open(f"/proc/self/fd/{handle}", os.O_RDONLY | os.O_NONBLOCK)
+    finally:
+        os.close(handle)
 
 
 def _find_processes(main_pids: Mapping[LaunchId, int]) -> dict[int, LaunchId]:

@@ -9,7 +9,7 @@ import os
 import stat
 from array import array
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -20,7 +20,7 @@ from trimast.model.units import STAT_BLOCK_BYTES
 from trimast.process.extents import Extent, read_extents
 from trimast.process.mounts import find_mount
 from trimast.process.tree_walk import TreeEntry
-from trimast.process.user_paths import open_beneath
+from trimast.process.user_paths import open_entry
 
 POINTS_PER_DISK: Final = 2**15
 _STRIDE_MIN: Final = Size(64 * 1024, 4)
@@ -116,7 +116,7 @@ class _SampleBuilder:
             self._repeated.update(self._shared.intersection(points))
             self._shared.update(points)
             self._counted += weight * length
-        else:
+        elif points:
             self._private.update(points)
 
     def build(self) -> Sample:
@@ -137,13 +137,13 @@ class Sampler:
 
     def add_entry(self, entry: TreeEntry, size: Size) -> None:
         """Add an entry of a walk, for which the measurement has counted `size`."""
-        self.add_file(entry.info, size, partial(open_beneath, entry.parent, entry.name))
+        self.add_file(entry.info, size, partial(open_entry, entry))
 
-    def add_file(self, info: os.stat_result, size: Size, open_file: Callable[[int], int]) -> None:
+    def add_file(self, info: os.stat_result, size: Size, open_file: Callable[[], int]) -> None:
         """Add a file for which the measurement has counted `size`.
 
         Args:
-            open_file: Returns a descriptor that was opened with the given flags. Raises OSError.
+            open_file: Returns a descriptor for reading it. Raises OSError.
         """
         if info.st_dev != self.grid.device or stat.S_ISDIR(info.st_mode):
             return
@@ -163,31 +163,28 @@ class Sampler:
     def build(self) -> Footprint:
         return Footprint(self._blocks.build(), self._contents.build(), self._inodes.build())
 
-    def _list_extents(
-        self, info: os.stat_result, open_file: Callable[[int], int]
-    ) -> Iterator[Extent]:
+    def _list_extents(self, info: os.stat_result, open_file: Callable[[], int]) -> Iterator[Extent]:
         """Yield no more than the blocks in `info`, also of a file that has grown since."""
         left_bytes = info.st_blocks * STAT_BLOCK_BYTES
         end = 0
         if self.grid.has_clones and stat.S_ISREG(info.st_mode):
             for extent in _read_extents_safely(info, open_file):
-                if extent.length >= left_bytes:
+                if extent.length > left_bytes:
                     yield extent._replace(length=left_bytes)
                     return
                 yield extent
                 left_bytes -= extent.length
                 end = extent.offset + extent.length
-        yield Extent(end, left_bytes)
+        if left_bytes:
+            yield Extent(end, left_bytes)
 
 
-def _read_extents_safely(info: os.stat_result, open_file: Callable[[int], int]) -> Iterator[Extent]:
+def _read_extents_safely(info: os.stat_result, open_file: Callable[[], int]) -> Iterator[Extent]:
     """Yield the extents of a file, unless it is unreadable or its user has replaced it."""
-    with suppress(OSError), ExitStack() as stack:
-        # Opening a device in its place could have effects, so the check comes first.
-        handle = open_file(os.O_PATH)
-        stack.callback(os.close, handle)
-        opened = os.fstat(handle)
-        if os.path.samestat(opened, info) and stat.S_ISREG(opened.st_mode):
-            file = os.open(f"/proc/self/fd/{handle}", os.O_RDONLY | os.O_NONBLOCK)
-            stack.callback(os.close, file)
-            yield from read_extents(file)
+    with suppress(OSError):
+        file = open_file()
+        try:
+            if os.path.samestat(os.fstat(file), info):
+                yield from read_extents(file)
+        finally:
+            os.close(file)
