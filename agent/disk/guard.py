@@ -24,7 +24,7 @@ from trimast.agent.launcher.messages import Shortage, ShortageReport
 from trimast.agent.runtime.launcher_link import LauncherLink
 from trimast.agent.sandbox.collector.capacity import AccountSum
 from trimast.agent.sandbox.collector.collector import read_disk
-from trimast.agent.sandbox.contents import Size
+from trimast.agent.sandbox.contents import Size, sum_sizes
 from trimast.agent.sandbox.disk_usage import DiskLimits
 from trimast.agent.sandbox.fetcher.settings import Unavailable
 from trimast.model.disk_use import DiskUse, UserDiskUse, summarize_disk_use
@@ -448,7 +448,12 @@ class DiskGuard:
         totals = {user: account.total for user, account in accounts.items()}
         if self._is_full():  # Otherwise the operator would blame a user for another program.
             unknown = totals.get(NOBODY, Size())
-            totals[NOBODY] = unknown.at_least(self._find_foreign_growth())
+            foreign = self._find_foreign_growth()
+            # XFS offers fewer inodes as its space runs out, although nobody has taken those.
+            free, total = self.read_disk(self._work_dir)
+            of_users = sum_sizes(totals.values()).minus(unknown)
+            files_max = total.minus(free).minus(of_users).files
+            totals[NOBODY] = unknown.at_least(Size(foreign.bytes, min(foreign.files, files_max)))
         users = [
             UserDiskUse(user, *total, is_over_share=user in self._policy.restrictions)
             for user, total in totals.items()

@@ -1,5 +1,6 @@
 """Clones, hard links and changes of old results neither block an agent nor cost any result."""
 
+import json
 from collections.abc import Iterator
 from contextlib import nullcontext
 from random import Random
@@ -96,6 +97,8 @@ def test_results_with_shared_blocks_outlast_a_neighbor(scene: Scene, change: str
         scene.leave_free(LEFT_BYTES)
     scene.wait(GREEDY, name)
     assert eventually(lambda: "unknown user or program has" in scene.cluster.run("agents"))
+    [agent] = json.loads(scene.cluster.run("agents", "--json"))
+    assert all(use["used_inodes"] < 1000 for use in agent["disk_users"])
     (scene.work_dir / "foreign").unlink()
     scene.add_result(1)
     assert results < set(scene.work_dir.rglob("result"))
