@@ -378,7 +378,7 @@ class RunningAgent:
             list_finished=self._collector.list_sizes,
             list_fetched=self._fetcher.list_cached,
             list_checkpoints=self._checkpoints.retention.list_sizes,
-            checkpoint_footprints=self._checkpoints.retention.footprints,
+            list_checkpoint_footprints=self._checkpoints.retention.list_footprints,
             fetched_directory=self._work_dir.fetcher,
             grid=self._grid,
         )

@@ -13,7 +13,7 @@ from trimast.agent.checkpoints.storage import CheckpointStorage, HeldCheckpoint
 from trimast.agent.core.state import AgentState
 from trimast.agent.sandbox.checksums import Checksums
 from trimast.agent.sandbox.contents import Size, delete_directory, measure, sum_by_user
-from trimast.agent.sandbox.footprints import NO_GRID, Footprint, Grid, Sampler
+from trimast.agent.sandbox.footprints import NO_GRID, Footprint, Grid, Sample, Sampler
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.auth.principal import working_for
 from trimast.model.ids import JOBS, AgentId, TaskKey
@@ -63,7 +63,7 @@ class CheckpointRetention:
         self._on_resized = on_resized
         self._sizes: dict[HeldCheckpoint, Size] = {}
         """The measured sizes, oldest measurement first."""
-        self.footprints: Final[dict[Hashable, Footprint]] = {}
+        self._footprints: dict[HeldCheckpoint, Footprint] = {}
 
     def list_sizes(self) -> dict[str, Size]:
         """Return the size of each user's checkpoints. Hard links share a size with a sandbox."""
@@ -73,6 +73,13 @@ class CheckpointRetention:
             owner = self._sandboxes.find_recipient(held.id.job, held.id.fence) or held.owner
             sizes.append((owner, size))
         return sum_by_user(sizes)
+
+    def list_footprints(self) -> dict[Hashable, Footprint]:
+        """Return the footprint of each checkpoint. A new one is assumed to be all hard links."""
+        return {
+            held: self._footprints.get(held) or Footprint(contents=Sample(counted=held.size_bytes))
+            for held in self._storage.list_held()
+        }
 
     async def keep_collecting(self) -> None:
         await self._sandboxes.is_complete.wait()
@@ -118,11 +125,11 @@ class CheckpointRetention:
         finally:
             self._forget(held)
         self._sizes[held] = size
-        self.footprints[held] = sampler.build()
+        self._footprints[held] = sampler.build()
 
     def _forget(self, held: HeldCheckpoint) -> None:
         self._sizes.pop(held, None)
-        self.footprints.pop(held, None)
+        self._footprints.pop(held, None)
 
     async def _ask_leader(self) -> dict[HeldCheckpoint, str] | None:
         agent_id = self._state.agent_id

@@ -65,7 +65,7 @@ class Sources:
     list_finished: Callable[[], Mapping[str, Size]]
     list_fetched: Callable[[], Mapping[str, Size]]
     list_checkpoints: Callable[[], Mapping[str, Size]]
-    checkpoint_footprints: Mapping[Hashable, Footprint]
+    list_checkpoint_footprints: Callable[[], Mapping[Hashable, Footprint]]
     fetched_directory: Path
     grid: Grid
 
@@ -252,7 +252,7 @@ class DiskAccounts:
 
     def _list_footprints(self, live: Container[tuple[TaskKey, int]]) -> dict[Hashable, Footprint]:
         """Return the footprints of all that is in the accounts, except finished sandboxes."""
-        footprints = dict(self._sources.checkpoint_footprints)
+        footprints = dict(self._sources.list_checkpoint_footprints())
         for holdings in self._holdings.values():
             keys: list[Path | LaunchId] = [*holdings.list_lasting()]
             for launch, paths in holdings.private.items():

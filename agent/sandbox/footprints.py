@@ -1,14 +1,15 @@
 """Samples the blocks and inodes of a directory tree, so that shared ones can be counted once.
 
-A list of all blocks would grow with what users write. So a footprint has only the *points* of a
-tree, which are its addresses that are multiples of a stride. Since all trees of a disk use the same
-stride, those that share blocks also share points. See docs/decisions/0155-shared-blocks.md.
+A list of all blocks would grow with what users write. So addresses are divided into strides, each
+with one secret *point* (stratified sampling), and a footprint has only the points of a tree. Trees
+that share blocks also share points. See docs/decisions/0155-shared-blocks.md.
 """
 
 import os
+import secrets
 import stat
 from array import array
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -17,29 +18,36 @@ from typing import Final, NamedTuple
 
 from trimast.agent.sandbox.contents import Size
 from trimast.model.units import STAT_BLOCK_BYTES
+from trimast.process.durable_files import replace_file
 from trimast.process.extents import Extent, read_extents
 from trimast.process.mounts import find_mount
 from trimast.process.tree_walk import TreeEntry
 from trimast.process.user_paths import open_entry
 
 POINTS_PER_DISK: Final = 2**15
+EXTENTS_PER_TREE: Final = 100_000
+EXTENTS_PER_FILE: Final = 4
+"""A measurement reads at most `EXTENTS_PER_TREE`, and this many more for each of its files."""
+_POINTS_PER_EXTENT: Final = 64
+"""Adding this many points takes about as long as reading one extent."""
+_SEED_BYTES: Final = 7
 _STRIDE_MIN: Final = Size(64 * 1024, 4)
 _BYTES_PER_INODE: Final = 16 * 1024
 """The default of ext4. XFS reports a number of inodes that changes with its free space."""
 _CLONING_FILE_SYSTEMS: Final = ("xfs", "btrfs")
-_GOLDEN_RATIO: Final = 0x9E3779B97F4A7C15
-"""Multiplying by this spreads inode numbers evenly (Knuth, TAOCP, volume 3, section 6.4)."""
 
 
 class Grid(NamedTuple):
     """How the files of one disk are sampled.
 
     Attributes:
+        seed: Determines the points. A user who knew them could hide files between them.
         links_use_inodes: Whether each hard link counts toward the limit of inodes, as on a tmpfs.
     """
 
     device: int | None
     stride: Size
+    seed: int = 0
     has_clones: bool = False
     links_use_inodes: bool = False
 
@@ -49,7 +57,7 @@ NO_GRID: Final = Grid(None, Size(1, 1))
 
 
 def read_grid(directory: Path) -> Grid:
-    """Return the grid for the disk of a directory. Raises OSError."""
+    """Return the grid for the disk of a directory, and keep its seed there. Raises OSError."""
     disk = os.statvfs(directory)
     stride_bytes = disk.f_blocks * disk.f_frsize // POINTS_PER_DISK
     stride = Size(stride_bytes, stride_bytes // _BYTES_PER_INODE).at_least(_STRIDE_MIN)
@@ -57,10 +65,20 @@ def read_grid(directory: Path) -> Grid:
     kind = "" if mount is None else mount.kind
     return Grid(
         directory.stat().st_dev,
-        Size(stride.bytes | 1, stride.files | 1),  # File systems align things to powers of two.
+        stride,
+        _load_seed(directory / "sampling-seed"),
         has_clones=kind in _CLONING_FILE_SYSTEMS,
         links_use_inodes=kind == "tmpfs",
     )
+
+
+def _load_seed(path: Path) -> int:
+    with suppress(OSError):
+        return int.from_bytes(path.read_bytes()[:_SEED_BYTES])
+    seed = secrets.token_bytes(_SEED_BYTES)
+    with suppress(OSError):  # An agent must also start on a full disk.
+        replace_file(path, seed, draft=path.with_suffix(".new"), sync=True, mode=0o600)
+    return int.from_bytes(seed)
 
 
 class Sample(NamedTuple):
@@ -88,11 +106,13 @@ class Footprint:
         blocks: By position on the disk, which clones have in common.
         contents: By inode and position in the file, which hard links have in common.
         inodes: By inode number.
+        unsampled_bytes: What could not be sampled. It counts in full, although it may be shared.
     """
 
     blocks: Sample = _EMPTY_SAMPLE
     contents: Sample = _EMPTY_SAMPLE
     inodes: Sample = _EMPTY_SAMPLE
+    unsampled_bytes: int = 0
 
     def count_shared(self) -> int:
         return len(self.blocks.shared) + len(self.contents.shared) + len(self.inodes.shared)
@@ -102,16 +122,22 @@ NO_FOOTPRINT: Final = Footprint()
 
 
 class _SampleBuilder:
-    def __init__(self, stride: int) -> None:
+    def __init__(self, stride: int, seed: int) -> None:
+        self._seed = seed
         self._stride = stride
         self._private: set[int] = set()
         self._shared: set[int] = set()
         self._repeated: set[int] = set()
         self._counted = 0.0
 
+    def can_hold(self, length: int) -> bool:
+        """Return whether a range fits. Only hidden clones or compression exceed a whole disk."""
+        count = len(self._private) + len(self._shared) + length // self._stride
+        return count <= 2 * POINTS_PER_DISK
+
     def add(self, start: int, length: int, weight: float, *, is_shared: bool) -> None:
         """Add a range of addresses, of which the fraction `weight` is in the size of the tree."""
-        points = range(start // self._stride, (start + length) // self._stride)
+        points = range(self._count_points_before(start), self._count_points_before(start + length))
         if is_shared:
             self._repeated.update(self._shared.intersection(points))
             self._shared.update(points)
@@ -125,15 +151,21 @@ class _SampleBuilder:
         shared = array("Q", [*self._shared, *self._repeated])
         return Sample(array("Q", self._private), shared, round(self._counted))
 
+    def _count_points_before(self, address: int) -> int:
+        number, offset = divmod(address, self._stride)
+        return number + (_scramble(self._seed, number) % self._stride < offset)
+
 
 class Sampler:
     """Builds a footprint from the files that a measurement visits. Its methods block."""
 
     def __init__(self, grid: Grid) -> None:
         self.grid: Final = grid
-        self._blocks = _SampleBuilder(grid.stride.bytes)
-        self._contents = _SampleBuilder(grid.stride.bytes)
-        self._inodes = _SampleBuilder(grid.stride.files)
+        self._blocks = _SampleBuilder(grid.stride.bytes, grid.seed)
+        self._contents = _SampleBuilder(grid.stride.bytes, grid.seed)
+        self._inodes = _SampleBuilder(grid.stride.files, grid.seed)
+        self._extents_left = EXTENTS_PER_TREE
+        self._unsampled_bytes = 0
 
     def add_entry(self, entry: TreeEntry, size: Size) -> None:
         """Add an entry of a walk, for which the measurement has counted `size`."""
@@ -152,31 +184,42 @@ class Sampler:
             self._inodes.add(info.st_ino, 1, size.files, is_shared=is_linked)
         if not info.st_blocks:
             return
-        weight = size.bytes / (info.st_blocks * STAT_BLOCK_BYTES)
-        base = info.st_ino * _GOLDEN_RATIO % 2**64
-        for extent in self._list_extents(info, open_file):
-            if extent.address is not None:
-                self._blocks.add(extent.address, extent.length, weight, is_shared=extent.is_shared)
-            if not extent.is_shared:
-                self._contents.add(base + extent.offset, extent.length, weight, is_shared=is_linked)
+        extents: Iterable[Extent] = [Extent(0, info.st_blocks * STAT_BLOCK_BYTES)]
+        if self.grid.has_clones and stat.S_ISREG(info.st_mode):
+            extents = _read_extents_safely(info, open_file)
+        self._add_extents(info, size, extents)
 
     def build(self) -> Footprint:
-        return Footprint(self._blocks.build(), self._contents.build(), self._inodes.build())
+        return Footprint(
+            self._blocks.build(),
+            self._contents.build(),
+            self._inodes.build(),
+            self._unsampled_bytes,
+        )
 
-    def _list_extents(self, info: os.stat_result, open_file: Callable[[], int]) -> Iterator[Extent]:
-        """Yield no more than the blocks in `info`, also of a file that has grown since."""
+    def _add_extents(self, info: os.stat_result, size: Size, extents: Iterable[Extent]) -> None:
         left_bytes = info.st_blocks * STAT_BLOCK_BYTES
-        end = 0
-        if self.grid.has_clones and stat.S_ISREG(info.st_mode):
-            for extent in _read_extents_safely(info, open_file):
-                if extent.length > left_bytes:
-                    yield extent._replace(length=left_bytes)
-                    return
-                yield extent
-                left_bytes -= extent.length
-                end = extent.offset + extent.length
-        if left_bytes:
-            yield Extent(end, left_bytes)
+        weight = size.bytes / left_bytes
+        base = _scramble(self.grid.seed, info.st_ino)
+        self._extents_left += EXTENTS_PER_FILE
+        for extent in extents:
+            length = min(extent.length, left_bytes)  # The file may have grown since `info`.
+            if self._extents_left <= 0 or not length or not self._contents.can_hold(length):
+                break
+            self._extents_left -= 1 + length // (_POINTS_PER_EXTENT * self.grid.stride.bytes)
+            left_bytes -= length
+            if extent.address is not None:
+                self._blocks.add(extent.address, length, weight, is_shared=extent.is_shared)
+            if not extent.is_shared:
+                self._contents.add(
+                    base + extent.offset, length, weight, is_shared=info.st_nlink > 1
+                )
+        self._unsampled_bytes += round(weight * left_bytes)
+
+
+def _scramble(seed: int, number: int) -> int:
+    """Return 64 bits that look random. Unlike that of a string, this hash outlasts a restart."""
+    return hash((seed, number, seed)) % 2**64
 
 
 def _read_extents_safely(info: os.stat_result, open_file: Callable[[], int]) -> Iterator[Extent]:

@@ -102,3 +102,24 @@ def test_results_with_shared_blocks_outlast_a_neighbor(scene: Scene, change: str
     (scene.work_dir / "foreign").unlink()
     scene.add_result(1)
     assert results < set(scene.work_dir.rglob("result"))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "step", ["mv $old/result .", f"{_CLONE} $dataset copy"], ids=["move", "clone"]
+)
+def test_a_step_that_takes_no_space_costs_no_result_beside_a_neighbor(
+    scene: Scene, step: str
+) -> None:
+    def is_neighbor_blamed() -> bool:
+        return "unknown user or program has" in scene.cluster.run("agents")
+
+    scene.add_result(80 * MIB)  # If the step counted as new data, it would cause a deletion.
+    name = start_change(scene, "kept", f"{step}; sleep 8")
+    result_count = len(list(scene.work_dir.rglob("result")))
+    scene.leave_free(LEFT_BYTES)
+    assert eventually(is_neighbor_blamed)
+    finish_change(scene, name)
+    scene.wait(GREEDY, name)
+    assert not scene.show(GREEDY, name)["failures"]
+    assert len(list(scene.work_dir.rglob("result"))) == result_count

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 from msgspec import DecodeError, json
 
-from trimast.agent.sandbox.collector.shared_blocks import SharedBlocks
+from trimast.agent.sandbox.collector.shared_blocks import Clones, SharedBlocks
 from trimast.agent.sandbox.contents import Size
 from trimast.agent.sandbox.footprints import Footprint
 from trimast.process.durable_files import replace_file
@@ -66,16 +66,14 @@ class _Baseline:
     """A reading of a disk that had room. The fields are a storage format.
 
     Attributes:
-        error: The sampling error of the capacity.
-        cloned: The result of `SharedBlocks.list_cloned`, which is valid with `stride_bytes`.
+        error: The highest sampling error of the capacity since then.
         explained_bytes: The part of `SharedBlocks.measure_unfreed` that causes no loss.
     """
 
     capacity: Size = field(default_factory=Size)
     error: Size = field(default_factory=Size)
     free_bytes: int = 0
-    cloned: frozenset[int] = frozenset()
-    stride_bytes: int = 0
+    clones: Clones = field(default_factory=Clones)
     explained_bytes: int = 0
 
     def discount_clones(self, reading: Reading, unfreed_bytes: int) -> None:
@@ -108,8 +106,8 @@ class UsualCapacity:
     @property
     def is_saved(self) -> bool:
         usual = self._summarize()
-        changed_bytes = len(usual.cloned ^ self._saved.cloned) * usual.stride_bytes
-        if usual.cloned:
+        changed_bytes = self._shared.measure_difference(usual.clones, self._saved.clones)
+        if usual.clones.points:
             changed_bytes += abs(usual.explained_bytes - self._saved.explained_bytes)
             changed_bytes += abs(usual.free_bytes - self._saved.free_bytes)
         has_same_clones = changed_bytes <= TOLERANCE * usual.capacity.bytes
@@ -121,7 +119,7 @@ class UsualCapacity:
 
     def estimate_highest_loss(self) -> Size:
         """Return the loss plus its sampling error, so that no result is deleted for that error."""
-        error = self._summarize().error.at_least(self._shared.estimate_error())
+        error = self._summarize().error
         # Without a loss, the error must not keep the agent full.
         error_max = Size(*(int(FOREIGN_SHARE_MAX * lost) for lost in self.loss))
         return self.loss.plus(error.at_most(error_max))
@@ -147,10 +145,7 @@ class UsualCapacity:
         self.record_rise(reading)
         if reading.has_room or not self._recent:
             self._add_baseline(reading)
-        else:
-            for baseline in self._recent:
-                baseline.discount_clones(reading, self._shared.measure_unfreed(baseline.cloned))
-        loss = self._find_usual().minus(reading.capacity)
+        loss = reduce(Size.at_least, (self._compare(each, reading) for each in self._recent))
         if self._last is not None:
             # The capacity also falls when outdated accounts are corrected. Other programs can only
             # have taken space that was free.
@@ -184,8 +179,6 @@ class UsualCapacity:
         """Read the file, if there is a valid one. This blocks."""
         with suppress(OSError, DecodeError):
             self._saved = json.decode(self._path.read_bytes(), type=_Baseline)
-            if self._saved.stride_bytes != self._shared.stride.bytes:  # The disk was resized.
-                self._saved.cloned = frozenset()
             self._recent.append(replace(self._saved))
 
     def save(self) -> None:
@@ -198,15 +191,19 @@ class UsualCapacity:
 
     def _add_baseline(self, reading: Reading) -> None:
         capacity = self._confirm(reading)
-        baseline = _Baseline(
-            capacity=capacity,
-            error=self._shared.estimate_error(),
-            free_bytes=reading.free.bytes,
-            cloned=self._shared.list_cloned(),
-            stride_bytes=self._shared.stride.bytes,
-            explained_bytes=reading.capacity.minus(capacity).bytes,
-        )
-        self._recent.append(baseline)
+        clones = self._shared.list_clones()
+        usual = self._summarize()
+        if capacity.bytes == usual.capacity.bytes < reading.capacity.bytes:
+            clones = usual.clones  # New clones may be the rise that is not confirmed yet.
+        self._recent.append(_Baseline(capacity, free_bytes=reading.free.bytes, clones=clones))
+
+    def _compare(self, baseline: _Baseline, reading: Reading) -> Size:
+        """Update a baseline from a reading, and return what other programs have taken since."""
+        unfreed_bytes = self._shared.measure_unfreed(baseline.clones)
+        baseline.discount_clones(reading, unfreed_bytes)
+        baseline.error = baseline.error.at_least(self._shared.estimate_error())
+        added_clones = Size(max(0, -unfreed_bytes))
+        return baseline.capacity.plus(added_clones).minus(reading.capacity)
 
     def _summarize(self) -> _Baseline:
         """Return one baseline that stands for the recent ones."""

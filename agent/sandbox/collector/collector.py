@@ -124,7 +124,7 @@ class Collector:
         self._sum_accounts = sum_accounts
         self._now_ms = now_ms
         self._grid = grid
-        self._shared = SharedBlocks(grid.stride)
+        self._shared = SharedBlocks(grid)
         self._capacity = UsualCapacity(sandboxes.root / ".capacity.json", self._shared)
         self._unaudited: list[SandboxRecord] = []
         self._needs_audit = False

@@ -3,13 +3,25 @@
 import math
 from collections import Counter
 from collections.abc import Hashable, Iterable, Mapping
-from typing import Final
+from typing import Final, NamedTuple
 
 from trimast.agent.sandbox.contents import Size
-from trimast.agent.sandbox.footprints import NO_FOOTPRINT, Footprint, Sample
+from trimast.agent.sandbox.footprints import NO_FOOTPRINT, Footprint, Grid, Sample
 
 SHARED_POINTS_MAX: Final = 500_000
 """This is 15 times the disk, and bounds the agent's memory. Further trees count in full."""
+
+
+class Clones(NamedTuple):
+    """All that may have been cloned at one moment. The fields are a storage format.
+
+    Attributes:
+        grid_id: Identifies the grid of the points, which changes with the size of the disk.
+    """
+
+    points: frozenset[int] = frozenset()
+    unsampled_bytes: int = 0
+    grid_id: int = 0
 
 
 class _Space:
@@ -20,6 +32,7 @@ class _Space:
         self.shared: Final = Counter[int]()
         self._stride = stride
         self._counted = 0
+        self._private_count = 0
 
     def replace(self, old: Sample, new: Sample) -> None:
         if old != new:
@@ -28,6 +41,11 @@ class _Space:
             self.private.update(new.private)
             self.shared.update(new.shared)
             self._counted += new.counted - old.counted
+            self._private_count += len(new.private) - len(old.private)
+
+    def measure_moved(self) -> int:
+        """Return how much is private to several trees, because it has moved between them."""
+        return (self._private_count - len(self.private)) * self._stride
 
     def measure_excess(self) -> int:
         # A tree that was measured before its file became shared has already counted that file.
@@ -37,14 +55,18 @@ class _Space:
     def estimate_error(self) -> int:
         """Return three standard deviations for small files, which are the worst case."""
         points = len(self.shared) + min(1, self._counted / self._stride)
+        points += self._private_count - len(self.private)
         return int(3 * math.sqrt(points) * self._stride)
 
 
 class SharedBlocks:
     """The footprints of all trees in the accounts. Amounts are estimates from their points."""
 
-    def __init__(self, stride: Size) -> None:
-        self.stride: Final = stride
+    def __init__(self, grid: Grid) -> None:
+        stride = grid.stride
+        self._stride_bytes = stride.bytes
+        self._grid_id = hash((stride.bytes, grid.seed))
+        self._unsampled_bytes = 0
         self._blocks = _Space(stride.bytes)
         self._contents = _Space(stride.bytes)
         self._inodes = _Space(stride.files)
@@ -57,7 +79,9 @@ class SharedBlocks:
         old = self._footprints.pop(tree, NO_FOOTPRINT)
         self._shared_count -= old.count_shared()
         if self._shared_count + footprint.count_shared() > SHARED_POINTS_MAX:
-            footprint = NO_FOOTPRINT
+            shared_bytes = footprint.blocks.counted + footprint.contents.counted
+            footprint = Footprint(unsampled_bytes=footprint.unsampled_bytes + shared_bytes)
+        self._unsampled_bytes += footprint.unsampled_bytes - old.unsampled_bytes
         self._shared_count += footprint.count_shared()
         self._blocks.replace(old.blocks, footprint.blocks)
         self._contents.replace(old.contents, footprint.contents)
@@ -76,31 +100,38 @@ class SharedBlocks:
     def measure_excess(self) -> Size:
         """Return the sum of the trees' sizes minus what they occupy. It can be negative."""
         excess_bytes = self._blocks.measure_excess() + self._contents.measure_excess()
-        return Size(excess_bytes, self._inodes.measure_excess())
+        moved = Size(self._contents.measure_moved(), self._inodes.measure_moved())
+        return Size(excess_bytes, self._inodes.measure_excess()).plus(moved)
 
     def estimate_error(self) -> Size:
         """Return by how much `measure_excess` may be wrong. That is 0 if nothing is shared."""
         error_bytes = self._blocks.estimate_error() + self._contents.estimate_error()
         return Size(error_bytes, self._inodes.estimate_error())
 
-    def list_cloned(self) -> frozenset[int]:
-        """Return the points of all clones."""
-        return frozenset(self._blocks.shared)
+    def list_clones(self) -> Clones:
+        return Clones(frozenset(self._blocks.shared), self._unsampled_bytes, self._grid_id)
 
-    def measure_unfreed(self, cloned: frozenset[int]) -> int:
+    def measure_difference(self, first: Clones, second: Clones) -> int:
+        """Return the bytes that are in only one of two results of `list_clones`."""
+        sampled_bytes = len(first.points ^ second.points) * self._stride_bytes
+        return sampled_bytes + abs(first.unsampled_bytes - second.unsampled_bytes)
+
+    def measure_unfreed(self, earlier: Clones) -> int:
         """Return the most bytes by which the trees can have shrunk without freeing space.
 
         A clone may share its blocks with a file outside all trees, and the kernel does not say.
-
-        Args:
-            cloned: The result of `list_cloned` at the time to compare with.
+        The result is negative if the trees have grown by such clones, which take no space.
         """
+        if earlier.grid_id != self._grid_id:
+            return 0
+        cloned = earlier.points
         shared = self._blocks.shared
         private = self._blocks.private
         removed = sum(point not in shared and point not in private for point in cloned)
         # A new clone without a partner in any tree has certainly taken no space.
         added = sum(shared[point] == 1 and point not in private for point in shared.keys() - cloned)
-        return max(0, removed - added) * self.stride.bytes
+        unsampled_bytes = max(0, earlier.unsampled_bytes - self._unsampled_bytes)
+        return (removed - added) * self._stride_bytes + unsampled_bytes
 
 
 def _subtract(counts: Counter[int], points: Iterable[int]) -> None:

@@ -57,7 +57,7 @@ class Rig:
             find_main_pids=lambda pids: asyncio.sleep(0, dict(pids)),
             measure_images=lambda _device: asyncio.sleep(0, {"bob": Size(MIB, 1)}),
             list_pulls=dict,
-            checkpoint_footprints={},
+            list_checkpoint_footprints=dict,
             fetched_directory=root / "fetch",
             grid=read_grid(root),
             list_finished=lambda: {"bob": Size(MIB, 1)},

@@ -10,7 +10,7 @@ import pytest
 
 from tests.harness.faults.loop_disk import loop_disk, needs_file_system
 from tests.harness.faults.small_disks import needs_small_disks, small_disk
-from trimast.agent.sandbox import contents
+from trimast.agent.sandbox import contents, footprints
 from trimast.agent.sandbox.collector.collector import read_disk
 from trimast.agent.sandbox.collector.shared_blocks import SharedBlocks
 from trimast.agent.sandbox.contents import Size
@@ -28,10 +28,10 @@ def disk(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Path]:
 
 
 def measure_occupied(disk: Path) -> Size:
-    grid = read_grid(disk)
-    shared = SharedBlocks(grid.stride)
+    grid = read_grid(disk)._replace(seed=1)
+    shared = SharedBlocks(grid)
     total = Size()
-    for tree in disk.iterdir():
+    for tree in filter(Path.is_dir, disk.iterdir()):
         sampler = Sampler(grid)
         if tree.name == "finished":
             size, _prunable = contents.measure(tree, sampler.add_entry)
@@ -90,4 +90,33 @@ def test_each_link_takes_an_inode_of_a_tmpfs(tmp_path: Path) -> None:
         (disk / "running/file").touch()
         for number in range(100):
             os.link(disk / "running/file", disk / f"running/{number}")
-        assert measure_occupied(disk).files == free_before.minus(read_disk(disk)[0]).files
+        taken = free_before.minus(read_disk(disk)[0])
+        assert measure_occupied(disk).files == taken.files
+
+
+@pytest.mark.parametrize("limit", ["EXTENTS_PER_TREE", "POINTS_PER_DISK"])
+def test_files_beyond_the_limits_are_not_sampled_and_may_be_clones(
+    disk: Path, monkeypatch: pytest.MonkeyPatch, limit: str
+) -> None:
+    grid = read_grid(disk)
+    monkeypatch.setattr(footprints, "EXTENTS_PER_FILE", 0)
+    monkeypatch.setattr(footprints, limit, 10)
+    for number in range(20):
+        (disk / str(number)).write_bytes(bytes(MIB))
+    sampler = Sampler(grid)
+    measure_tree(disk, sampler=sampler)
+    shared = SharedBlocks(grid)
+    shared.put(disk, sampler.build())
+    earlier = shared.list_clones()
+    assert shared.measure_unfreed(earlier) == 0
+    shared.put(disk, footprints.NO_FOOTPRINT)
+    assert shared.measure_unfreed(earlier) >= 10 * MIB
+
+
+def test_the_points_are_secret_and_outlast_a_restart(tmp_path: Path) -> None:
+    grid = read_grid(tmp_path)
+    assert read_grid(tmp_path) == grid
+    [seed] = tmp_path.iterdir()
+    assert not seed.stat().st_mode & 0o077
+    seed.unlink()
+    assert read_grid(tmp_path) != grid
