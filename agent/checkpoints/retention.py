@@ -76,10 +76,11 @@ class CheckpointRetention:
 
     def list_footprints(self) -> dict[Hashable, Footprint]:
         """Return the footprint of each checkpoint. A new one is assumed to be all hard links."""
-        return {
-            held: self._footprints.get(held) or Footprint(contents=Sample(counted=held.size_bytes))
-            for held in self._storage.list_held()
-        }
+        footprints: dict[Hashable, Footprint] = {}
+        for held in self._storage.list_held():
+            assumed = Footprint(contents=Sample(counted=held.size_bytes), is_assumed=True)
+            footprints[held] = self._footprints.get(held, assumed)
+        return footprints
 
     async def keep_collecting(self) -> None:
         await self._sandboxes.is_complete.wait()

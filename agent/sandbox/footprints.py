@@ -107,12 +107,14 @@ class Footprint:
         contents: By inode and position in the file, which hard links have in common.
         inodes: By inode number.
         unsampled_bytes: What could not be sampled. It counts in full, although it may be shared.
+        is_assumed: Whether the tree has yet to be measured, and counts as all shared until then.
     """
 
     blocks: Sample = _EMPTY_SAMPLE
     contents: Sample = _EMPTY_SAMPLE
     inodes: Sample = _EMPTY_SAMPLE
     unsampled_bytes: int = 0
+    is_assumed: bool = False
 
     def count_shared(self) -> int:
         return len(self.blocks.shared) + len(self.contents.shared) + len(self.inodes.shared)

@@ -42,6 +42,10 @@ class AccountSum(NamedTuple):
     age_ms: int = 0
     lacks_images: bool = False
 
+    @property
+    def may_be_too_low(self) -> bool:
+        return self.lacks_images or any(each.is_assumed for each in self.footprints.values())
+
 
 class Reading(NamedTuple):
     """The state of the disk at one moment.

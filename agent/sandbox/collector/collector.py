@@ -388,7 +388,7 @@ class Collector:
         if held is None or not total.bytes:
             return None
         has_room = self._finished.has_room(free, contents.sum_sizes(held.running.values()))
-        has_room &= not held.lacks_images  # Such a reading must not become the usual one.
+        has_room &= not held.may_be_too_low  # Such a reading must not become the usual one.
         now_ms = self._now_ms()
         self._shared.replace_unfinished(held.footprints)
         capacity = free.plus(held.total).minus(self._shared.measure_excess())
