@@ -369,7 +369,8 @@ class DiskGuard:
 
     def _enforce_shares(self, accounts: dict[str, Account], free: Size) -> None:
         previous = self._policy.restrictions
-        self._policy.review(accounts, free, is_full=self._is_full())
+        _free, total = self.read_disk(self._work_dir)
+        self._policy.review(accounts, free, is_full=self._is_full(), used=total.minus(free))
         for user in accounts:
             restriction = self._policy.restrictions.get(user)
             if restriction is None:

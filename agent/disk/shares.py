@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Final
 
-from trimast.agent.sandbox.contents import Size
+from trimast.agent.sandbox.contents import Size, sum_sizes
 from trimast.model.ids import LaunchId
 from trimast.model.units import format_mib
 
@@ -133,13 +133,24 @@ class SharePolicy:
         """Return whether a change of the free room can change a decision."""
         return self._exceeds(Size(abs(change.bytes), abs(change.files)), _TASK_GROWTH_MAX)
 
-    def review(self, accounts: Mapping[str, Account], free: Size, *, is_full: bool = False) -> None:
+    def review(
+        self,
+        accounts: Mapping[str, Account],
+        free: Size,
+        *,
+        is_full: bool = False,
+        used: Size | None = None,
+    ) -> None:
         """Update `restrictions` from new measurements.
 
         Args:
             is_full: Whether the agent has stopped accepting tasks. It needs twice the reserve to
                 resume without a delay, so shares apply up to there.
+            used: How much of the whole disk is in use. With clones, the accounts can exceed that.
         """
+        held = sum_sizes(account.total for account in accounts.values())
+        if used is not None:
+            held = held.at_most(used)
         is_shared = len(accounts.keys() - {NOBODY}) > 1
         restrictions: dict[str, Restriction] = {}
         margins: list[int] = []
@@ -148,7 +159,7 @@ class SharePolicy:
             amounts = [account.total[unit] for account in accounts.values()]
             margin = reserve
             if is_shared:
-                wanted = int(MARGIN_FRACTION * (free[unit] + sum(amounts)))
+                wanted = int(MARGIN_FRACTION * (free[unit] + held[unit]))
                 margin = max(reserve, min(wanted, _MARGIN_MAX * reserve))
             margins.append(margin)
             # A restriction ends only a whole reserve above the margin, so that it does not flap.

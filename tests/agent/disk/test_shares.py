@@ -84,6 +84,13 @@ def test_a_lone_user_may_use_all_but_the_reserve() -> None:
     assert list(policy.restrictions) == ["mal"]
 
 
+def test_clones_do_not_make_a_disk_with_room_look_nearly_full() -> None:
+    policy = SharePolicy(RESERVE)
+    accounts = {"mal": Account(pinned=Size(10**6)), "bob": BOB}
+    policy.review(accounts, Size(5_000), used=Size(15_000))
+    assert not policy.restrictions
+
+
 def test_nobody_is_stopped_for_what_can_be_deleted_or_is_not_theirs() -> None:
     policy = SharePolicy(RESERVE)
     policy.review({"ann": Account(pinned=Size(9_000), finished=Size(2_000)), "bob": BOB}, Size())
