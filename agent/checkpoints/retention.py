@@ -121,12 +121,17 @@ class CheckpointRetention:
             size, _ = await asyncio.to_thread(
                 measure, self._storage.path_of(held), sampler.add_entry
             )
+            footprint = sampler.build()
         except OSError:
-            return
+            if held not in self._storage.list_held():
+                return
+            # While any footprint is assumed, the agent cannot update its usual capacity.
+            size = Size(held.size_bytes, held.segment_count)
+            footprint = Footprint(unsampled_bytes=held.size_bytes)
         finally:
             self._forget(held)
         self._sizes[held] = size
-        self._footprints[held] = sampler.build()
+        self._footprints[held] = footprint
 
     def _forget(self, held: HeldCheckpoint) -> None:
         self._sizes.pop(held, None)

@@ -27,6 +27,7 @@ from trimast.agent.sandbox.checksums import Checksums, Integrity
 from trimast.agent.sandbox.fetcher.settings import NoSpace, Unavailable
 from trimast.agent.sandbox.fetcher.start_wait import NO_WAIT
 from trimast.agent.sandbox.fetcher.transfer import StopFlag
+from trimast.agent.sandbox.footprints import Footprint
 from trimast.agent.sandbox.output_routes import OutputRoutes
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.auth.identification import Identifier
@@ -325,17 +326,11 @@ def test_only_the_leader_ends_a_checkpoint(attempts: Attempts, need: str | None)
     assert boot("second", [attempts.sandbox]).verify(attempts.sandbox) is Integrity.INTACT
 
 
-@pytest.mark.parametrize(("job_index", "payer"), [(5, "bob"), (8, "ann")])
-def test_a_handover_moves_only_the_checkpoints_of_its_job_to_the_new_account(
-    attempts: Attempts, job_index: int, payer: str
-) -> None:
+def make_leaderless_retention(attempts: Attempts, sandboxes: Sandboxes) -> CheckpointRetention:
     async def find_needs(_agent: str, _ids: Sequence[CheckpointId]) -> None:
         return None
 
-    attempts.take()
-    handover = Handover(PLAN.id.job, job_index, 9, "bob")
-    sandboxes = Sandboxes(attempts.root / "empty", find_handover={"j": handover}.get)
-    retention = CheckpointRetention(
+    return CheckpointRetention(
         welcomed_agent().state,
         attempts.storage,
         find_needs,
@@ -343,4 +338,23 @@ def test_a_handover_moves_only_the_checkpoints_of_its_job_to_the_new_account(
         checksums=Checksums(sandboxes.root, "first", threading.Lock()),
         on_resized=lambda _sandbox: None,
     )
+
+
+@pytest.mark.parametrize(("job_index", "payer"), [(5, "bob"), (8, "ann")])
+def test_a_handover_moves_only_the_checkpoints_of_its_job_to_the_new_account(
+    attempts: Attempts, job_index: int, payer: str
+) -> None:
+    attempts.take()
+    handover = Handover(PLAN.id.job, job_index, 9, "bob")
+    sandboxes = Sandboxes(attempts.root / "empty", find_handover={"j": handover}.get)
+    retention = make_leaderless_retention(attempts, sandboxes)
     assert list(retention.list_sizes()) == [payer]
+
+
+def test_a_checkpoint_that_cannot_be_measured_counts_in_full(attempts: Attempts) -> None:
+    attempts.take()
+    [held] = attempts.storage.list_held()
+    attempts.storage.path_of(held).rename(attempts.root / "moved")
+    retention = make_leaderless_retention(attempts, attempts.sandboxes)
+    asyncio.run(retention.collect())
+    assert retention.list_footprints() == {held: Footprint(unsampled_bytes=held.size_bytes)}
