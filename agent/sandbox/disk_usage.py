@@ -64,7 +64,7 @@ def measure_tree(
 
     Args:
         on_forbidden: Called for each part that is closed to the agent, and so is not counted.
-        sampler: Receives all that is counted.
+        sampler: Receives each entry.
 
     Raises OSError, which is a `TreeTooLarge` if the user has made the tree unmeasurable.
     """
@@ -84,8 +84,10 @@ def measure_tree(
             blocks += info.st_blocks
             files += 1
             sampler.add_entry(entry, Size(info.st_blocks * STAT_BLOCK_BYTES, 1))
-        elif sampler.grid.links_use_inodes:
-            files += 1
+        else:
+            sampler.add_entry(entry, Size())  # Otherwise the other name would seem to be elsewhere.
+            if sampler.grid.links_use_inodes:
+                files += 1
     return Size(blocks * STAT_BLOCK_BYTES, files)
 
 

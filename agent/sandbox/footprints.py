@@ -5,14 +5,17 @@ with one secret *point* (stratified sampling), and a footprint has only the poin
 that share blocks also share points. See docs/decisions/0155-shared-blocks.md.
 """
 
+import operator
 import os
 import secrets
 import stat
+import zlib
 from array import array
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
+from itertools import accumulate
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -28,6 +31,8 @@ POINTS_PER_DISK: Final = 2**15
 EXTENTS_PER_TREE: Final = 100_000
 EXTENTS_PER_FILE: Final = 4
 """A measurement reads at most `EXTENTS_PER_TREE`, and this many more for each of its files."""
+LINKED_RANGES_MAX: Final = POINTS_PER_DISK // 4
+"""The points of different hard links cannot be compressed, so this bounds a footprint's memory."""
 _POINTS_PER_EXTENT: Final = 64
 """Adding this many points takes about as long as reading one extent."""
 _SEED_BYTES: Final = 7
@@ -81,6 +86,30 @@ def _load_seed(path: Path) -> int:
     return int.from_bytes(seed)
 
 
+@dataclass(frozen=True, slots=True)
+class PackedPoints:
+    """A sorted list of points. It is compressed, since every tree can hold a clone of the disk."""
+
+    _length: int = 0
+    _gaps: bytes = b""
+
+    @classmethod
+    def pack(cls, points: Iterable[int]) -> "PackedPoints":
+        ordered = sorted(points)
+        if not ordered:
+            return cls()
+        gaps = array("Q", map(operator.sub, ordered, [0, *ordered]))
+        return cls(len(ordered), zlib.compress(gaps))
+
+    def __len__(self) -> int:
+        return self._length
+
+    def __iter__(self) -> Iterator[int]:
+        if not self._length:
+            return iter(())
+        return accumulate(array("Q", zlib.decompress(self._gaps)))
+
+
 class Sample(NamedTuple):
     """The points of a tree in one address space.
 
@@ -91,7 +120,7 @@ class Sample(NamedTuple):
     """
 
     private: Sequence[int] = ()
-    shared: Sequence[int] = ()
+    shared: PackedPoints = PackedPoints()
     counted: int = 0
 
 
@@ -131,6 +160,7 @@ class _SampleBuilder:
         self._shared: set[int] = set()
         self._repeated: set[int] = set()
         self._counted = 0.0
+        self.shared_range_count = 0
 
     def can_hold(self, length: int) -> bool:
         """Return whether a range fits. Only hidden clones or compression exceed a whole disk."""
@@ -141,6 +171,8 @@ class _SampleBuilder:
         """Add a range of addresses, of which the fraction `weight` is in the size of the tree."""
         points = range(self._count_points_before(start), self._count_points_before(start + length))
         if is_shared:
+            if points and points[0] not in self._shared:
+                self.shared_range_count += 1
             self._repeated.update(self._shared.intersection(points))
             self._shared.update(points)
             self._counted += weight * length
@@ -150,7 +182,7 @@ class _SampleBuilder:
     def build(self) -> Sample:
         if not self._private and not self._counted:
             return _EMPTY_SAMPLE
-        shared = array("Q", [*self._shared, *self._repeated])
+        shared = PackedPoints.pack([*self._shared, *self._repeated])
         return Sample(array("Q", self._private), shared, round(self._counted))
 
     def _count_points_before(self, address: int) -> int:
@@ -203,20 +235,21 @@ class Sampler:
         left_bytes = info.st_blocks * STAT_BLOCK_BYTES
         weight = size.bytes / left_bytes
         base = _scramble(self.grid.seed, info.st_ino)
+        is_linked = info.st_nlink > 1
         self._extents_left += EXTENTS_PER_FILE
         for extent in extents:
             length = min(extent.length, left_bytes)  # The file may have grown since `info`.
             if self._extents_left <= 0 or not length or not self._contents.can_hold(length):
+                break
+            if is_linked and self._contents.shared_range_count >= LINKED_RANGES_MAX:
                 break
             self._extents_left -= 1 + length // (_POINTS_PER_EXTENT * self.grid.stride.bytes)
             left_bytes -= length
             if extent.address is not None:
                 self._blocks.add(extent.address, length, weight, is_shared=extent.is_shared)
             if not extent.is_shared:
-                self._contents.add(
-                    base + extent.offset, length, weight, is_shared=info.st_nlink > 1
-                )
-        self._unsampled_bytes += round(weight * left_bytes)
+                self._contents.add(base + extent.offset, length, weight, is_shared=is_linked)
+        self._unsampled_bytes += left_bytes
 
 
 def _scramble(seed: int, number: int) -> int:

@@ -3,17 +3,21 @@
 import math
 from collections import Counter
 from collections.abc import Hashable, Iterable, Mapping
+from dataclasses import replace
+from itertools import islice
 from typing import Final, NamedTuple
 
 from trimast.agent.sandbox.contents import Size
-from trimast.agent.sandbox.footprints import NO_FOOTPRINT, Footprint, Grid, Sample
+from trimast.agent.sandbox.footprints import NO_FOOTPRINT, Footprint, Grid, PackedPoints, Sample
 
 SHARED_POINTS_MAX: Final = 500_000
-"""This is 15 times the disk, and bounds the agent's memory. Further trees count in full."""
+"""This is 15 times the disk. Further trees omit the points that already occur twice."""
+RETRIMMED_PER_READING: Final = 2
+"""This many of those are added again at each reading, since their partners may be gone."""
 
 
 class Clones(NamedTuple):
-    """All that may have been cloned at one moment. The fields are a storage format.
+    """All that may have been cloned or linked at one moment. The fields are a storage format.
 
     Attributes:
         grid_id: Identifies the grid of the points, which changes with the size of the disk.
@@ -43,6 +47,19 @@ class _Space:
             self._counted += new.counted - old.counted
             self._private_count += len(new.private) - len(old.private)
 
+    def trim(self, sample: Sample) -> Sample:
+        """Return a sample without the shared points that would not change any result now."""
+        needed = (point for point in sample.shared if self.shared[point] <= 1)
+        return sample._replace(shared=PackedPoints.pack(needed))
+
+    def count_unmatched(self, excluded: frozenset[int]) -> int:
+        """Return how many other points are shared only with files outside all trees."""
+        points = self.shared.keys() - excluded
+        return sum(self.shared[point] == 1 and point not in self.private for point in points)
+
+    def find_missing(self, points: Iterable[int]) -> list[int]:
+        return [point for point in points if point not in self.shared and point not in self.private]
+
     def measure_moved(self) -> int:
         """Return how much is private to several trees, because it has moved between them."""
         return (self._private_count - len(self.private)) * self._stride
@@ -71,31 +88,35 @@ class SharedBlocks:
         self._contents = _Space(stride.bytes)
         self._inodes = _Space(stride.files)
         self._footprints: dict[Hashable, Footprint] = {}
-        self._unfinished: set[Hashable] = set()
+        self._unfinished: dict[Hashable, Footprint] = {}
+        """The footprints before trimming, in the order in which they were added."""
         self._shared_count = 0
 
     def put(self, tree: Hashable, footprint: Footprint) -> None:
         """Replace the footprint of a tree. `NO_FOOTPRINT` removes it."""
-        old = self._footprints.pop(tree, NO_FOOTPRINT)
-        self._shared_count -= old.count_shared()
-        if self._shared_count + footprint.count_shared() > SHARED_POINTS_MAX:
-            shared_bytes = footprint.blocks.counted + footprint.contents.counted
-            footprint = Footprint(unsampled_bytes=footprint.unsampled_bytes + shared_bytes)
-        self._unsampled_bytes += footprint.unsampled_bytes - old.unsampled_bytes
-        self._shared_count += footprint.count_shared()
-        self._blocks.replace(old.blocks, footprint.blocks)
-        self._contents.replace(old.contents, footprint.contents)
-        self._inodes.replace(old.inodes, footprint.inodes)
-        if footprint != NO_FOOTPRINT:
-            self._footprints[tree] = footprint
+        others_count = self._shared_count - self._footprints.get(tree, NO_FOOTPRINT).count_shared()
+        if footprint.count_shared() > max(0, SHARED_POINTS_MAX - others_count):
+            self._store(tree, NO_FOOTPRINT)
+            footprint = replace(
+                footprint,
+                blocks=self._blocks.trim(footprint.blocks),
+                contents=self._contents.trim(footprint.contents),
+                inodes=self._inodes.trim(footprint.inodes),
+            )
+        self._store(tree, footprint)
 
     def replace_unfinished(self, footprints: Mapping[Hashable, Footprint]) -> None:
         """Replace the trees of the previous call, which are all but the finished sandboxes."""
-        for tree in self._unfinished - footprints.keys():
+        unfinished = self._unfinished
+        for tree in unfinished.keys() - footprints.keys():
+            del unfinished[tree]
             self.put(tree, NO_FOOTPRINT)
+        for tree in list(islice(filter(self._is_trimmed, unfinished), RETRIMMED_PER_READING)):
+            del unfinished[tree]
         for tree, footprint in footprints.items():
-            self.put(tree, footprint)
-        self._unfinished = set(footprints)
+            if unfinished.get(tree) != footprint:
+                unfinished[tree] = footprint
+                self.put(tree, footprint)
 
     def measure_excess(self) -> Size:
         """Return the sum of the trees' sizes minus what they occupy. It can be negative."""
@@ -109,7 +130,9 @@ class SharedBlocks:
         return Size(error_bytes, self._inodes.estimate_error())
 
     def list_clones(self) -> Clones:
-        return Clones(frozenset(self._blocks.shared), self._unsampled_bytes, self._grid_id)
+        # The points of contents are large random numbers, and so differ from those of blocks.
+        points = frozenset(self._blocks.shared).union(self._contents.shared)
+        return Clones(points, self._unsampled_bytes, self._grid_id)
 
     def measure_difference(self, first: Clones, second: Clones) -> int:
         """Return the bytes that are in only one of two results of `list_clones`."""
@@ -119,19 +142,32 @@ class SharedBlocks:
     def measure_unfreed(self, earlier: Clones) -> int:
         """Return the most bytes by which the trees can have shrunk without freeing space.
 
-        A clone may share its blocks with a file outside all trees, and the kernel does not say.
+        A clone or a hard link may share its blocks with a file outside all trees.
         The result is negative if the trees have grown by such clones, which take no space.
         """
         if earlier.grid_id != self._grid_id:
             return 0
-        cloned = earlier.points
-        shared = self._blocks.shared
-        private = self._blocks.private
-        removed = sum(point not in shared and point not in private for point in cloned)
-        # A new clone without a partner in any tree has certainly taken no space.
-        added = sum(shared[point] == 1 and point not in private for point in shared.keys() - cloned)
-        unsampled_bytes = max(0, earlier.unsampled_bytes - self._unsampled_bytes)
-        return (removed - added) * self._stride_bytes + unsampled_bytes
+        removed = len(self._contents.find_missing(self._blocks.find_missing(earlier.points)))
+        unsampled_growth = self._unsampled_bytes - earlier.unsampled_bytes
+        removed_bytes = removed * self._stride_bytes + max(0, -unsampled_growth)
+        # A new clone has certainly taken no space, unless its partner can be in a tree.
+        spaces = (self._blocks, self._contents)
+        added = sum(space.count_unmatched(earlier.points) for space in spaces)
+        added_bytes = added * self._stride_bytes - max(0, unsampled_growth)
+        return removed_bytes - max(0, added_bytes)
+
+    def _is_trimmed(self, tree: Hashable) -> bool:
+        return self._unfinished[tree] != self._footprints.get(tree, NO_FOOTPRINT)
+
+    def _store(self, tree: Hashable, footprint: Footprint) -> None:
+        old = self._footprints.pop(tree, NO_FOOTPRINT)
+        self._unsampled_bytes += footprint.unsampled_bytes - old.unsampled_bytes
+        self._shared_count += footprint.count_shared() - old.count_shared()
+        self._blocks.replace(old.blocks, footprint.blocks)
+        self._contents.replace(old.contents, footprint.contents)
+        self._inodes.replace(old.inodes, footprint.inodes)
+        if footprint != NO_FOOTPRINT:
+            self._footprints[tree] = footprint
 
 
 def _subtract(counts: Counter[int], points: Iterable[int]) -> None:

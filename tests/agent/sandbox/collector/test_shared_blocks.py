@@ -11,11 +11,12 @@ import pytest
 from tests.harness.faults.loop_disk import loop_disk, needs_file_system
 from tests.harness.faults.small_disks import needs_small_disks, small_disk
 from trimast.agent.sandbox import contents, footprints
+from trimast.agent.sandbox.collector import shared_blocks
 from trimast.agent.sandbox.collector.collector import read_disk
 from trimast.agent.sandbox.collector.shared_blocks import SharedBlocks
 from trimast.agent.sandbox.contents import Size
 from trimast.agent.sandbox.disk_usage import measure_tree
-from trimast.agent.sandbox.footprints import Sampler, read_grid
+from trimast.agent.sandbox.footprints import Footprint, PackedPoints, Sample, Sampler, read_grid
 from trimast.model.units import MIB
 
 
@@ -51,7 +52,7 @@ def write_range(path: Path, random: Random) -> None:
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_shared_blocks_count_once(disk: Path, seed: int) -> None:
+def test_shared_blocks_count_once(disk: Path, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     random = Random(seed)
     trees = [disk / name for name in ("finished", "running", "volume")]
     for tree in trees:
@@ -70,6 +71,34 @@ def test_shared_blocks_count_once(disk: Path, seed: int) -> None:
         files.append(path)
     taken = free_before.minus(read_disk(disk)[0])
     assert measure_occupied(disk).bytes == pytest.approx(taken.bytes, abs=MIB)
+    monkeypatch.setattr(shared_blocks, "SHARED_POINTS_MAX", 10)
+    assert measure_occupied(disk).bytes == pytest.approx(taken.bytes, abs=MIB)
+
+
+def test_trimmed_trees_regain_the_points_of_deleted_ones(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(shared_blocks, "SHARED_POINTS_MAX", 10)
+    clone = Footprint(Sample(shared=PackedPoints.pack(range(100)), counted=100))
+    shared = SharedBlocks(footprints.NO_GRID)
+    for first in range(0, 20, 3):
+        trees = range(first, 20)
+        shared.replace_unfinished(dict.fromkeys(trees, clone))
+        assert shared.measure_excess().bytes == 100 * (len(trees) - 1)
+
+
+@pytest.mark.parametrize("ranges_max", [3, 100])
+def test_new_files_with_several_names_are_new_data(
+    disk: Path, monkeypatch: pytest.MonkeyPatch, ranges_max: int
+) -> None:
+    monkeypatch.setattr(footprints, "LINKED_RANGES_MAX", ranges_max)
+    sampler = Sampler(read_grid(disk))
+    shared = SharedBlocks(sampler.grid)
+    earlier = shared.list_clones()
+    for number in range(10):
+        (disk / str(number)).write_bytes(bytes(MIB))
+        os.link(disk / str(number), disk / f"link-{number}")
+    measure_tree(disk, sampler=sampler)
+    shared.put(disk, sampler.build())
+    assert shared.measure_unfreed(earlier) == 0
 
 
 def test_linked_files_take_one_inode(disk: Path) -> None:
