@@ -115,11 +115,11 @@ class UsualCapacity:
             changed_bytes += abs(usual.explained_bytes - self._saved.explained_bytes)
             changed_bytes += abs(usual.free_bytes - self._saved.free_bytes)
         has_same_clones = changed_bytes <= TOLERANCE * usual.capacity.bytes
-        return has_same_clones and _is_close(usual.capacity, self._saved.capacity)
+        return has_same_clones and is_close(usual.capacity, self._saved.capacity)
 
     @property
-    def is_rising(self) -> bool:
-        return self._rise is not None
+    def size(self) -> Size:
+        return reduce(Size.at_least, (baseline.capacity for baseline in self._recent), Size())
 
     def estimate_highest_loss(self) -> Size:
         """Return the loss plus its sampling error, so that no result is deleted for that error."""
@@ -130,8 +130,8 @@ class UsualCapacity:
 
     def record_rise(self, reading: Reading) -> None:
         """Remember the first reading above the usual capacity, until new accounts confirm it."""
-        usual = self._find_usual()
-        if not self._recent or _is_close(reading.capacity.at_least(usual), usual):
+        usual = self.size
+        if not self._recent or is_close(reading.capacity.at_least(usual), usual):
             self._rise = None
         elif self._rise is None:
             self._rise = reading
@@ -142,7 +142,7 @@ class UsualCapacity:
             return True  # Deleted files that still count would cause further deletions.
         if self._rise is not None and reading.has_room:
             return True
-        return self._last is None or not _is_close(reading.capacity, self._last.capacity)
+        return self._last is None or not is_close(reading.capacity, self._last.capacity)
 
     def update(self, reading: Reading) -> None:
         """Record a reading."""
@@ -212,24 +212,21 @@ class UsualCapacity:
     def _summarize(self) -> _Baseline:
         """Return one baseline that stands for the recent ones."""
         highest = max(self._recent, key=lambda baseline: baseline.capacity, default=_Baseline())
-        return replace(highest, capacity=self._find_usual())
+        return replace(highest, capacity=self.size)
 
     def _confirm(self, reading: Reading) -> Size:
         """Return the capacity without a rise that may be from deleted files which still count."""
         rise = self._rise
         if rise is None:
             return reading.capacity
-        ceiling = self._find_usual()
+        ceiling = self.size
         if reading.accounts_ms >= rise.time_ms:
             freed_since = reading.free.minus(rise.free)
             ceiling = ceiling.at_least(rise.capacity.at_most(reading.capacity.minus(freed_since)))
             self._rise = None
         return reading.capacity.at_most(ceiling)
 
-    def _find_usual(self) -> Size:
-        return reduce(Size.at_least, (baseline.capacity for baseline in self._recent), Size())
 
-
-def _is_close(size: Size, reference: Size) -> bool:
+def is_close(size: Size, reference: Size) -> bool:
     amounts = zip(size, reference, strict=True)
     return all(abs(amount - expected) <= TOLERANCE * expected for amount, expected in amounts)

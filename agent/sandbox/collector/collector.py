@@ -16,6 +16,7 @@ import structlog
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
 from trimast.agent.sandbox import contents
+from trimast.agent.sandbox.collector.audits import AuditSchedule
 from trimast.agent.sandbox.collector.backlog import DeletionBacklog
 from trimast.agent.sandbox.collector.capacity import AccountSum, Reading, UsualCapacity
 from trimast.agent.sandbox.collector.deletions import DeletionRecord
@@ -31,7 +32,6 @@ from trimast.agent.sandbox.collector.policy import (
 from trimast.agent.sandbox.collector.shared_blocks import SharedBlocks
 from trimast.agent.sandbox.collector.trash import empty_trash, move_to_trash
 from trimast.agent.sandbox.contents import Note, Size
-from trimast.agent.sandbox.disk_usage import LOAD_MAX
 from trimast.agent.sandbox.footprints import NO_FOOTPRINT, NO_GRID, Footprint, Grid, Sampler
 from trimast.agent.sandbox.sandboxes import Sandboxes, SandboxRecord
 from trimast.model.ids import JobName, TaskKey
@@ -49,8 +49,6 @@ INPUTS_WAITING_MAX: Final = 32
 """Starts slow down while more copies of input than this wait to be deleted."""
 MEASURED_AHEAD_MAX: Final = 20
 """The sandboxes that are measured in each interval while the disk has room."""
-AUDIT_INTERVAL_MS: Final = 3_000
-"""The shortest time between two rounds of measuring all sandboxes again."""
 UNLIMITED: Final = 2**62
 
 T = TypeVar("T")
@@ -126,10 +124,8 @@ class Collector:
         self._grid = grid
         self._shared = SharedBlocks(grid)
         self._capacity = UsualCapacity(sandboxes.root / ".capacity.json", self._shared)
-        self._unaudited: list[SandboxRecord] = []
-        self._needs_audit = False
-        self._audit_due_ms = 0
         self._finished = FinishedSandboxes(limits)
+        self._audits = AuditSchedule(self._finished.group_of)
         self._unmeasured: dict[SandboxRecord, None] = {}
         self._unmeasurable: set[SandboxRecord] = set()
         self._prunable: dict[SandboxRecord, Size] = {}
@@ -258,6 +254,9 @@ class Collector:
             if await self._prune():
                 return True
             victims = await self._choose(self._choose_for_disk)
+            if victims and self._may_blame_wrong_user():
+                await self._run_audit(self._audits.take_all())
+                victims = await self._choose(self._choose_for_disk)
             if await self._shrink_caches(spares_results=bool(victims)) and victims:
                 await self._review_accounts()
                 victims = await self._choose(self._choose_for_disk)
@@ -267,7 +266,7 @@ class Collector:
         if not victims and len(finished.group_of) > finished.limits.kept_max:
             victims = await self._choose(lambda: finished.choose_surplus(self._now_ms()))
         if is_short and victims:
-            await self._audit(victims)
+            await self._correct_sizes(victims)
         before = len(self._sandboxes.released)
         await self.delete(victims)
         if is_short and victims:
@@ -355,7 +354,7 @@ class Collector:
         unfinished = self._list_unfinished(total.plus(free, -1))
         running: Mapping[str, Size] = {}
         if reading := self._read_capacity(free, total):
-            self._capacity.update(reading)
+            self._record_reading(reading)
             running = reading.running
         unmeasured = chain(self._unmeasured, self._sandboxes.released)
         self._finished.shortage.record(SandboxUse(free, self.list_sizes(), running), unmeasured)
@@ -373,15 +372,18 @@ class Collector:
         if reading is None:
             return
         self._capacity.record_rise(reading)
-        self._needs_audit |= self._capacity.is_rising
         if self._capacity.needs_review(reading):
             if not await self._review_shares(True):
                 return
             reading = self._read_capacity(*self._disk()) or reading
-        self._capacity.update(reading)
+        self._record_reading(reading)
         if not self._sandboxes.released:  # These are in no account, and would later look new.
             use = SandboxUse(reading.free, self.list_sizes(), reading.running)
             self._finished.shortage.record_room(use)
+
+    def _record_reading(self, reading: Reading) -> None:
+        self._capacity.update(reading)
+        self._audits.record_capacity(self._capacity.size)
 
     def _read_capacity(self, free: Size, total: Size) -> Reading | None:
         held = self._sum_accounts()
@@ -410,41 +412,43 @@ class Collector:
             self._throttle(_find_backlog_owners(self._sandboxes.released, tolerated=BATCH_MAX))
         return any(self._finished.find_shortage(self._disk()[0]))
 
+    def _may_blame_wrong_user(self) -> bool:
+        """Return whether somebody can have added much to finished sandboxes since their audit."""
+        hidden = self._audits.unchecked_fall.minus(self._finished.slack)
+        return any(hidden) and len(self.list_sizes()) > 1
+
     async def _continue_audit(self) -> None:
-        """Measure all sandboxes again in batches, if the disk is full or its capacity has risen.
-
-        Later tasks of the same user, or an operator, can change the files of a finished task.
-        """
         is_full = self._is_full()
-        began_ms = self._now_ms()
-        if began_ms < self._audit_due_ms:
-            return
-        if not self._unaudited and (is_full or self._needs_audit):
-            self._needs_audit = False
-            self._unaudited = list(self._finished.group_of)
-        if not self._unaudited:
-            return
-        count = min(len(self._unaudited), BATCH_MAX if is_full else MEASURED_AHEAD_MAX)
-        await self._audit([self._unaudited.pop() for _ in range(count)])
-        self._audit_due_ms = began_ms + LOAD_MAX * (self._now_ms() - began_ms)
-        if not self._unaudited:
-            self._audit_due_ms += AUDIT_INTERVAL_MS
+        count = BATCH_MAX if is_full else MEASURED_AHEAD_MAX
+        if batch := self._audits.take_batch(count, self._now_ms(), is_full=is_full):
+            await self._run_audit(batch)
 
-    async def _audit(self, sandboxes: Iterable[SandboxRecord]) -> None:
-        """Correct the sizes of sandboxes. No user and no other program is blamed for a change."""
+    async def _run_audit(self, batch: Iterable[SandboxRecord]) -> None:
+        began_ms = self._now_ms()
+        await self._correct_sizes(batch)
+        self._audits.finish_batch(began_ms, self._now_ms())
+
+    async def _correct_sizes(self, sandboxes: Iterable[SandboxRecord]) -> None:
+        """Measure sandboxes again. No user and no other program is blamed for a change."""
         finished = self._finished
         batch = list(filter(self._is_measured, sandboxes))
         held_before = finished.size.plus(self._shared.measure_excess(), -1)
         finished.shortage.exempt(batch)
         await self._measure(batch)
         held = finished.size.plus(self._shared.measure_excess(), -1)
-        self._capacity.lower(held_before.minus(held))
+        self._capacity.lower(held_before.minus(held).at_most(self._audits.unchecked_rise))
+        self._audits.record_capacity(self._capacity.size)
 
     def _is_measured(self, sandbox: SandboxRecord) -> bool:
         lacks_size = sandbox in self._unmeasured or sandbox in self._unmeasurable
         return sandbox in self._finished.group_of and not lacks_size
 
-    async def _measure(self, batch: Sequence[SandboxRecord]) -> None:
+    async def _measure(self, sandboxes: Sequence[SandboxRecord]) -> None:
+        # Small batches bound the memory of footprints, and the time for adding them.
+        for begin in range(0, len(sandboxes), MEASURED_AHEAD_MAX):
+            await self._measure_batch(sandboxes[begin : begin + MEASURED_AHEAD_MAX])
+
+    async def _measure_batch(self, batch: Sequence[SandboxRecord]) -> None:
         results = await self._run(lambda: [_measure(sandbox.path, self._grid) for sandbox in batch])
         for sandbox, measured in zip(batch, results, strict=True):
             self._unmeasured.pop(sandbox, None)
