@@ -90,8 +90,7 @@ def _load_seed(path: Path) -> int:
 class PackedPoints:
     """A sorted list of points. It is compressed, since every tree can hold a clone of the disk."""
 
-    _length: int = 0
-    _gaps: bytes = b""
+    gaps: bytes = b""
 
     @classmethod
     def pack(cls, points: Iterable[int]) -> "PackedPoints":
@@ -99,15 +98,12 @@ class PackedPoints:
         if not ordered:
             return cls()
         gaps = array("Q", map(operator.sub, ordered, [0, *ordered]))
-        return cls(len(ordered), zlib.compress(gaps))
-
-    def __len__(self) -> int:
-        return self._length
+        return cls(zlib.compress(gaps))
 
     def __iter__(self) -> Iterator[int]:
-        if not self._length:
+        if not self.gaps:
             return iter(())
-        return accumulate(array("Q", zlib.decompress(self._gaps)))
+        return accumulate(array("Q", zlib.decompress(self.gaps)))
 
 
 class Sample(NamedTuple):
@@ -145,8 +141,10 @@ class Footprint:
     unsampled_bytes: int = 0
     is_assumed: bool = False
 
-    def count_shared(self) -> int:
-        return len(self.blocks.shared) + len(self.contents.shared) + len(self.inodes.shared)
+    @property
+    def packed_bytes(self) -> int:
+        """The memory that the shared points take."""
+        return sum(len(sample.shared.gaps) for sample in (self.blocks, self.contents, self.inodes))
 
 
 NO_FOOTPRINT: Final = Footprint()

@@ -5,15 +5,18 @@ from collections import Counter
 from collections.abc import Hashable, Iterable, Mapping
 from dataclasses import replace
 from itertools import islice
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeVar
 
 from trimast.agent.sandbox.contents import Size
 from trimast.agent.sandbox.footprints import NO_FOOTPRINT, Footprint, Grid, PackedPoints, Sample
+from trimast.model.units import MIB
 
-SHARED_POINTS_MAX: Final = 500_000
-"""This is 15 times the disk. Further trees omit the points that already occur twice."""
+PACKED_BYTES_MAX: Final = 12 * MIB
+"""Beyond this much memory, further trees omit the shared points that already occur twice."""
 RETRIMMED_PER_READING: Final = 2
 """This many of those are added again at each reading, since their partners may be gone."""
+
+T = TypeVar("T")
 
 
 class Clones(NamedTuple):
@@ -29,11 +32,16 @@ class Clones(NamedTuple):
 
 
 class _Space:
-    """How often each point of one address space occurs in all trees."""
+    """How often each point of one address space occurs in all trees.
+
+    Attributes:
+        shared: Counts above 2 can be too low, since they make no difference.
+    """
 
     def __init__(self, stride: int) -> None:
         self.private: Final = Counter[int]()
         self.shared: Final = Counter[int]()
+        self._tree_counts = Counter[PackedPoints]()
         self._stride = stride
         self._counted = 0
         self._private_count = 0
@@ -41,9 +49,8 @@ class _Space:
     def replace(self, old: Sample, new: Sample) -> None:
         if old != new:
             _subtract(self.private, old.private)
-            _subtract(self.shared, old.shared)
             self.private.update(new.private)
-            self.shared.update(new.shared)
+            self._replace_shared(old.shared, new.shared)
             self._counted += new.counted - old.counted
             self._private_count += len(new.private) - len(old.private)
 
@@ -75,6 +82,17 @@ class _Space:
         points += self._private_count - len(self.private)
         return int(3 * math.sqrt(points) * self._stride)
 
+    def _replace_shared(self, old: PackedPoints, new: PackedPoints) -> None:
+        # The instances of an array have the same clones, so only two of them are unpacked.
+        if new.gaps:
+            if self._tree_counts[new] <= 1:
+                self.shared.update(new)
+            self._tree_counts[new] += 1
+        if old.gaps:
+            _subtract(self._tree_counts, [old])
+            if self._tree_counts[old] <= 1:
+                _subtract(self.shared, old)
+
 
 class SharedBlocks:
     """The footprints of all trees in the accounts. Amounts are estimates from their points."""
@@ -90,12 +108,12 @@ class SharedBlocks:
         self._footprints: dict[Hashable, Footprint] = {}
         self._unfinished: dict[Hashable, Footprint] = {}
         """The footprints before trimming, in the order in which they were added."""
-        self._shared_count = 0
+        self._packed_bytes = 0
 
     def put(self, tree: Hashable, footprint: Footprint) -> None:
         """Replace the footprint of a tree. `NO_FOOTPRINT` removes it."""
-        others_count = self._shared_count - self._footprints.get(tree, NO_FOOTPRINT).count_shared()
-        if footprint.count_shared() > max(0, SHARED_POINTS_MAX - others_count):
+        others_bytes = self._packed_bytes - self._footprints.get(tree, NO_FOOTPRINT).packed_bytes
+        if footprint.packed_bytes > max(0, PACKED_BYTES_MAX - others_bytes):
             self._store(tree, NO_FOOTPRINT)
             footprint = replace(
                 footprint,
@@ -162,7 +180,7 @@ class SharedBlocks:
     def _store(self, tree: Hashable, footprint: Footprint) -> None:
         old = self._footprints.pop(tree, NO_FOOTPRINT)
         self._unsampled_bytes += footprint.unsampled_bytes - old.unsampled_bytes
-        self._shared_count += footprint.count_shared() - old.count_shared()
+        self._packed_bytes += footprint.packed_bytes - old.packed_bytes
         self._blocks.replace(old.blocks, footprint.blocks)
         self._contents.replace(old.contents, footprint.contents)
         self._inodes.replace(old.inodes, footprint.inodes)
@@ -170,8 +188,8 @@ class SharedBlocks:
             self._footprints[tree] = footprint
 
 
-def _subtract(counts: Counter[int], points: Iterable[int]) -> None:
-    for point in points:
-        count = counts.pop(point)
+def _subtract(counts: Counter[T], keys: Iterable[T]) -> None:
+    for key in keys:
+        count = counts.pop(key)
         if count > 1:
-            counts[point] = count - 1
+            counts[key] = count - 1

@@ -71,12 +71,15 @@ def test_shared_blocks_count_once(disk: Path, seed: int, monkeypatch: pytest.Mon
         files.append(path)
     taken = free_before.minus(read_disk(disk)[0])
     assert measure_occupied(disk).bytes == pytest.approx(taken.bytes, abs=MIB)
-    monkeypatch.setattr(shared_blocks, "SHARED_POINTS_MAX", 10)
+    monkeypatch.setattr(shared_blocks, "PACKED_BYTES_MAX", 10)
     assert measure_occupied(disk).bytes == pytest.approx(taken.bytes, abs=MIB)
 
 
-def test_trimmed_trees_regain_the_points_of_deleted_ones(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(shared_blocks, "SHARED_POINTS_MAX", 10)
+@pytest.mark.parametrize("packed_bytes_max", [10, MIB])
+def test_clones_count_once_while_their_trees_are_deleted(
+    monkeypatch: pytest.MonkeyPatch, packed_bytes_max: int
+) -> None:
+    monkeypatch.setattr(shared_blocks, "PACKED_BYTES_MAX", packed_bytes_max)
     clone = Footprint(Sample(shared=PackedPoints.pack(range(100)), counted=100))
     shared = SharedBlocks(footprints.NO_GRID)
     for first in range(0, 20, 3):
