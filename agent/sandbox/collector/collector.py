@@ -50,6 +50,7 @@ INPUTS_WAITING_MAX: Final = 32
 MEASURED_AHEAD_MAX: Final = 20
 """The sandboxes that are measured in each interval while the disk has room."""
 UNLIMITED: Final = 2**62
+_FOR_SPACE: Final = (Reason.DISK, Reason.DISK_FULL)
 
 T = TypeVar("T")
 FindRunning = Callable[[Sequence[tuple[JobName, int]]], Awaitable[Sequence[bool] | None]]
@@ -253,28 +254,19 @@ class Collector:
         elif await self._review_accounts():
             if await self._prune():
                 return True
-            victims = await self._choose(self._choose_for_disk)
-            if victims and self._may_blame_wrong_user():
-                await self._run_audit(self._audits.take_all())
-                victims = await self._choose(self._choose_for_disk)
-            if await self._shrink_caches(spares_results=bool(victims)) and victims:
-                await self._review_accounts()
-                victims = await self._choose(self._choose_for_disk)
-            self._capacity.accept_loss(_sum_results(victims))
+            victims = await self._choose_for_shortage()
         if not victims and finished.has_expired(self._now_ms()):
             victims = await self._choose(lambda: finished.choose_expired(self._now_ms()))
         if not victims and len(finished.group_of) > finished.limits.kept_max:
             victims = await self._choose(lambda: finished.choose_surplus(self._now_ms()))
-        if is_short and victims:
-            await self._correct_sizes(victims)
         before = len(self._sandboxes.released)
-        await self.delete(victims)
-        if is_short and victims:
-            await self._record_freed(victims)
-        else:
-            await self._continue_audit()
         has_more = len(victims) == BATCH_MAX
-        if has_more:
+        if is_short and victims:
+            has_more |= not await self._make_room(victims)
+        else:
+            await self.delete(victims)
+            await self._continue_audit()
+        if len(victims) == BATCH_MAX:
             # A backlog that shrinks, as after a large job, is no reason to delay other work.
             added = self._sandboxes.released[before:]
             backlog_owners |= _find_backlog_owners(added, tolerated=len(victims))
@@ -312,6 +304,29 @@ class Collector:
             removals[owner] = partial(empty_trash, self._sandboxes.root, prefix)
         await self._backlog.run(removals)
         await self._run(self.deletions.save)
+
+    async def _choose_for_shortage(self) -> Victims:
+        """Return the victims that remain after an audit and after shrinking the caches."""
+        victims = await self._choose(self._choose_for_disk)
+        if victims and self._may_blame_wrong_user():
+            await self._run_audit(self._audits.take_all())
+            victims = await self._choose(self._choose_for_disk)
+        if await self._shrink_caches(spares_results=bool(victims)) and victims:
+            await self._review_accounts()
+            victims = await self._choose(self._choose_for_disk)
+        return victims
+
+    async def _make_room(self, victims: Victims) -> bool:
+        """Delete sandboxes. Return False if most of their blocks remain in use by other files."""
+        await self._correct_sizes(victims)
+        results = _sum_results(victims)
+        counted_bytes = sum(sandbox.size.bytes for sandbox in victims)
+        excess_before = self._shared.measure_excess()
+        await self.delete(victims)
+        unfreed = excess_before.minus(self._shared.measure_excess())
+        self._capacity.accept_loss(results.minus(unfreed))
+        await self._record_freed(victims)
+        return 2 * unfreed.bytes <= counted_bytes
 
     async def _shrink_caches(self, *, spares_results: bool) -> bool:
         """Free caches if that spares results or the disk is full. Return whether any were freed."""
@@ -388,12 +403,15 @@ class Collector:
     def _read_capacity(self, free: Size, total: Size) -> Reading | None:
         held = self._sum_accounts()
         if held is None or not total.bytes:
+            self._finished.record_excess(self._shared.measure_excess(), self._finished.size)
             return None
+        self._shared.replace_unfinished(held.footprints)
+        excess = self._shared.measure_excess()
+        self._finished.record_excess(excess, held.total)
         has_room = self._finished.has_room(free, contents.sum_sizes(held.running.values()))
         has_room &= not held.may_be_too_low  # Such a reading must not become the usual one.
         now_ms = self._now_ms()
-        self._shared.replace_unfinished(held.footprints)
-        capacity = free.plus(held.total).minus(self._shared.measure_excess())
+        capacity = free.plus(held.total).minus(excess)
         accounts_ms = now_ms - held.age_ms
         return Reading(capacity, free, has_room, self._is_full(), held.running, now_ms, accounts_ms)
 
@@ -508,8 +526,7 @@ class Collector:
         return {
             sandbox: reason
             for sandbox, reason in victims.items()
-            if reason in (Reason.DISK, Reason.DISK_FULL)
-            or finished.group_of[sandbox] not in unconfirmed
+            if reason in _FOR_SPACE or finished.group_of[sandbox] not in unconfirmed
         }
 
     async def _ask_leader(self, groups: Iterable[Group]) -> bool:
@@ -555,12 +572,12 @@ def _find_backlog_owners(waiting: Sequence[SandboxRecord], *, tolerated: int) ->
     return {owner for owner, count in counts.items() if count >= equal_share}
 
 
-def _sum_results(sandboxes: Iterable[SandboxRecord]) -> Size:
+def _sum_results(victims: Victims) -> Size:
     """Return the size of the sandboxes that are deleted only to make room for new data."""
     return contents.sum_sizes(
         sandbox.size
-        for sandbox in sandboxes
-        if not sandbox.is_stored and not sandbox.has_partial_files
+        for sandbox, reason in victims.items()
+        if reason in _FOR_SPACE and not sandbox.is_stored and not sandbox.has_partial_files
     )
 
 

@@ -112,6 +112,8 @@ class FinishedSandboxes:
         self.size = Size()
         self._sizes_by_owner: dict[str, Size] | None = None
         """The result of `list_sizes`, until a sandbox changes."""
+        self._excess = Size()
+        self._unfinished = Size()
         self._partial: dict[SandboxRecord, None] = {}
         self.slack: Final = Size(*(reserve // GROWTH_SHARE for reserve in limits.reserve))
         self._is_full_alone = False
@@ -157,6 +159,11 @@ class FinishedSandboxes:
             sizes = ((key.owner, group.size) for key, group in self.groups.items())
             self._sizes_by_owner = sum_by_user(sizes)
         return dict(self._sizes_by_owner)
+
+    def record_excess(self, excess: Size, total: Size) -> None:
+        """Record by how much shared blocks inflate a total that includes these sandboxes."""
+        self._excess = excess
+        self._unfinished = total.minus(self.size)
 
     def end_shortage(self) -> None:
         self.shortage.end()
@@ -204,15 +211,16 @@ class FinishedSandboxes:
         The headroom is a fraction of what sandboxes can use, so it does not matter how much of the
         disk other programs fill.
         """
+        amounts = zip(free, self._estimate_occupied(Size()), self.limits.reserve, strict=True)
         wanted = (
             max(int(self.limits.headroom * (left + held)), _target(left, held, reserve)) - left
-            for left, held, reserve in zip(free, self.size, self.limits.reserve, strict=True)
+            for left, held, reserve in amounts
         )
         return Size(*(max(0, amount) for amount in wanted))
 
     def has_room(self, free: Size, running: Size) -> bool:
         """Return whether nothing is short, and the files of running tasks could stay as results."""
-        amounts = zip(free, self.size.plus(running), self.limits.reserve, strict=True)
+        amounts = zip(free, self._estimate_occupied(running), self.limits.reserve, strict=True)
         return all(
             left >= max(self.limits.headroom * (left + held), 2 * reserve)
             for left, held, reserve in amounts
@@ -248,6 +256,11 @@ class FinishedSandboxes:
                 return victims
         return self._choose_partial(free) if is_full else {}
 
+    def _estimate_occupied(self, running: Size) -> Size:
+        """Return the most that deleting these sandboxes and those of running tasks could free."""
+        elsewhere = self._unfinished.minus(running)
+        return self.size.plus(running).minus(self._excess.minus(elsewhere))
+
     def _choose_partial(self, free: Size) -> Victims:
         """Return the largest sandbox with partial files, if that helps a full agent.
 
@@ -264,7 +277,8 @@ class FinishedSandboxes:
     def _find_need(self, unit: int, free: Size, *, is_full: bool) -> _Need:
         urgent = 0
         if is_full:
-            urgent = _target(free[unit], self.size[unit], self.limits.reserve[unit]) - free[unit]
+            held = self._estimate_occupied(Size())[unit]
+            urgent = _target(free[unit], held, self.limits.reserve[unit]) - free[unit]
         return _Need(unit, self.find_shortage(free)[unit], urgent)
 
     def _list_stored(self, need: _Need) -> Iterator[SandboxRecord]:
