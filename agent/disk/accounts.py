@@ -50,6 +50,7 @@ class Sources:
         measure_images: Returns the size of each user's images, if they are on a given device.
         list_pulls: Returns the size of each user's images that are incomplete.
         list_finished, list_fetched: Return each user's finished sandboxes and cached downloads.
+        sum_shared_finished: Returns how much of the finished sandboxes may be shared blocks.
         list_checkpoints: Returns the size of each user's checkpoints.
         fetched_directory: Holds the cached downloads, from which input may be cloned.
     """
@@ -63,6 +64,7 @@ class Sources:
     measure_images: Callable[[int], Awaitable[Mapping[str, Size]]]
     list_pulls: Callable[[], Mapping[str, Size]]
     list_finished: Callable[[], Mapping[str, Size]]
+    sum_shared_finished: Callable[[], Size]
     list_fetched: Callable[[], Mapping[str, Size]]
     list_checkpoints: Callable[[], Mapping[str, Size]]
     list_checkpoint_footprints: Callable[[], Mapping[Hashable, Footprint]]
@@ -122,6 +124,25 @@ class _Holdings:
         return [*self.volumes, *self.caches, *self.environments, *self.sampled]
 
 
+class _RecentMinimum:
+    def __init__(self) -> None:
+        self._history = deque[tuple[int, Size]]()
+        """The least size in each recent minute, with the time of its start."""
+
+    def update(self, latest: Size) -> Size:
+        """Record a size, and return the minimum over `UNEXPLAINED_MS`."""
+        now_ms = monotonic_ms()
+        history = self._history
+        if history and now_ms - history[-1][0] < 60_000:
+            began_ms, least = history.pop()
+            history.append((began_ms, least.at_most(latest)))
+        else:
+            history.append((now_ms, latest))
+        while now_ms - history[0][0] > UNEXPLAINED_MS:
+            history.popleft()
+        return Size(min(size.bytes for _, size in history), min(size.files for _, size in history))
+
+
 class DiskAccounts:
     """The account of each user. A user whose files take long to measure delays no other.
 
@@ -148,8 +169,8 @@ class DiskAccounts:
         self._is_measuring_images = False
         self._lacks_images = False
         self._kernel_counts: dict[str, Size] = {}
-        self._remainders = deque[tuple[int, Size]]()
-        """The least use outside all accounts in each recent minute, with the time of its start."""
+        self._remainders = _RecentMinimum()
+        self._remainders_with_shared = _RecentMinimum()
         self._foreign = Size()
         """What other programs used when all accounts could last be measured."""
 
@@ -281,12 +302,17 @@ class DiskAccounts:
 
     def _charge_remainder(self, accounts: defaultdict[str, Account], disk_used: Size) -> None:
         """Charge the use that no measurement explains."""
-        remainder = disk_used
-        for account in accounts.values():
-            remainder = remainder.minus(account.total)
+        total = sum_sizes(account.total for account in accounts.values())
+        remainder = disk_used.minus(total)
         # The size of a pull is an estimate, and one that is too high would count for an hour.
         pulled = sum_sizes(self._sources.list_pulls().values())
-        usual = self._find_usual_remainder(remainder.plus(pulled))
+        usual = self._remainders.update(remainder.plus(pulled))
+        # Clones hide a part of the remainder, which must not look new when they are deleted.
+        with_shared = disk_used.plus(self._sum_shared()).minus(total)
+        growth_max = with_shared.minus(
+            self._remainders_with_shared.update(with_shared.plus(pulled))
+        )
+        usual = usual.at_least(remainder.minus(growth_max))
         growth = remainder.minus(usual)
         unmeasured = [account for account in accounts.values() if not account.is_measured]
         if self._holdings and self.is_complete and not unmeasured:
@@ -303,18 +329,10 @@ class DiskAccounts:
         else:
             accounts[NOBODY].deferred = growth
 
-    def _find_usual_remainder(self, remainder: Size) -> Size:
-        """Record the use outside all accounts, and return its minimum over `UNEXPLAINED_MS`."""
-        now_ms = monotonic_ms()
-        history = self._remainders
-        if history and now_ms - history[-1][0] < 60_000:
-            began_ms, least = history.pop()
-            history.append((began_ms, least.at_most(remainder)))
-        else:
-            history.append((now_ms, remainder))
-        while now_ms - history[0][0] > UNEXPLAINED_MS:
-            history.popleft()
-        return Size(min(size.bytes for _, size in history), min(size.files for _, size in history))
+    def _sum_shared(self) -> Size:
+        footprints = self._list_footprints(self._sources.sandboxes.live())
+        unfinished = sum_sizes(footprint.shared_size for footprint in footprints.values())
+        return unfinished.plus(self._sources.sum_shared_finished())
 
     def _list_pids(self) -> dict[LaunchId, int]:
         """Return the main process of each launch that can write, or 0 while it is starting."""

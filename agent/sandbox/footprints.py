@@ -142,6 +142,12 @@ class Footprint:
     is_assumed: bool = False
 
     @property
+    def shared_size(self) -> Size:
+        """The most that the size of the tree has in common with any other files."""
+        shared_bytes = self.blocks.counted + self.contents.counted + self.unsampled_bytes
+        return Size(shared_bytes, self.inodes.counted)
+
+    @property
     def packed_bytes(self) -> int:
         """The memory that the shared points take."""
         return sum(len(sample.shared.gaps) for sample in (self.blocks, self.contents, self.inodes))

@@ -3,6 +3,7 @@
 import json
 from collections.abc import Iterator
 from contextlib import nullcontext
+from itertools import repeat
 from random import Random
 from typing import Final
 
@@ -20,6 +21,7 @@ LEFT_BYTES: Final = 12 * MIB
 _CLONE: Final = "cp --reflink=always"
 _WRITE: Final = "head -c $size /dev/zero >"
 _PAIR: Final = f"{_WRITE} a; {_CLONE} a b"
+_FILL: Final = f"fallocate -l $(($(df --output=avail -B1 . | tail -1) - {LEFT_BYTES})) filler"
 CHANGES: Final = {
     "deleted": (_PAIR, "rm b"),
     "kept": (_PAIR, "true"),
@@ -30,6 +32,7 @@ CHANGES: Final = {
     "in-cache": (f"{_WRITE} a; {_CLONE} a $XDG_CACHE_HOME/b", "rm $XDG_CACHE_HOME/b"),
     "linked": (f"{_WRITE} a; ln a data/b", "rm data/b"),
     "of-foreign-file": (f"{_CLONE} $dataset a; {_CLONE} a b", "rm a b"),
+    "link-to-foreign-file": ("ln $dataset a; ln a b", "rm a b"),
     "of-old-result": (f"{_CLONE} $old/result a", "rm a"),
     "old-result-deleted": ("rm $old/result", "true"),
     "old-result-grows": ("true", "cd $old"),
@@ -51,20 +54,32 @@ def start_change(scene: Scene, change: str, last_step: str) -> str:
     size_bytes = Random(change).randint(110, 140) * MIB
     dataset = scene.work_dir / "dataset"
     dataset.write_bytes(bytes(size_bytes))
+    dataset.chmod(0o666)  # Linux permits hard links only to writable files.
     markers = scene.markers
     for _ in range(3):
         script = f"size={size_bytes}; {_WRITE} result; pwd > {markers}/old"
         scene.wait(GREEDY, scene.submit(GREEDY, script))
     before, after = CHANGES[change]
+    variables = f"size={size_bytes}; dataset={dataset}; old=$(cat {markers}/old)"
+    return start_steps(scene, f"{variables}; {before}", f"{after}; {last_step}")
+
+
+def start_steps(scene: Scene, before: str, after: str) -> str:
+    """Return the name of a job that has run one script, and waits for `finish_change`."""
+    markers = scene.markers
     steps = [
-        f"set -e; size={size_bytes}; dataset={dataset}; old=$(cat {markers}/old)",
+        "set -e",
         f"sleep 2; {before}; sleep 5; touch {markers}/ready",  # The agent gets used to each state.
         f"until [ -e {markers}/go ]; do sleep 0.02; done",
-        f"{after}; {last_step}; rm {markers}/ready",
+        f"{after}; rm {markers}/ready",
     ]
     name = scene.submit(GREEDY, "; ".join(steps), "--volume", "v:data:1M")
     assert eventually((markers / "ready").exists), scene.show(GREEDY, name)["failures"]
     return name
+
+
+def is_neighbor_blamed(scene: Scene) -> bool:
+    return "unknown user or program has" in scene.cluster.run("agents")
 
 
 def finish_change(scene: Scene, name: str) -> None:
@@ -79,8 +94,7 @@ def test_a_greedy_user_with_shared_blocks_blocks_no_other_user(
     scene: Scene, change: str, is_agent_down: bool
 ) -> None:
     scene.add_result(8 * MIB)
-    fill = f"fallocate -l $(($(df --output=avail -B1 . | tail -1) - {LEFT_BYTES})) filler"
-    name = start_change(scene, change, fill)
+    name = start_change(scene, change, _FILL)
     with restart_agent(scene) if is_agent_down else nullcontext():
         finish_change(scene, name)
     scene.wait(GREEDY, name)
@@ -96,7 +110,7 @@ def test_results_with_shared_blocks_outlast_a_neighbor(scene: Scene, change: str
         finish_change(scene, name)
         scene.leave_free(LEFT_BYTES)
     scene.wait(GREEDY, name)
-    assert eventually(lambda: "unknown user or program has" in scene.cluster.run("agents"))
+    assert eventually(lambda: is_neighbor_blamed(scene))
     [agent] = json.loads(scene.cluster.run("agents", "--json"))
     assert all(use["used_inodes"] < 1000 for use in agent["disk_users"])
     (scene.work_dir / "foreign").unlink()
@@ -106,20 +120,69 @@ def test_results_with_shared_blocks_outlast_a_neighbor(scene: Scene, change: str
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    "step", ["mv $old/result .", f"{_CLONE} $dataset copy"], ids=["move", "clone"]
+    "step",
+    ["mv $old/result .", f"{_CLONE} $dataset copy", "ln $dataset link; sleep 8; rm link"],
+    ids=["move", "clone", "link"],
 )
 def test_a_step_that_takes_no_space_costs_no_result_beside_a_neighbor(
     scene: Scene, step: str
 ) -> None:
-    def is_neighbor_blamed() -> bool:
-        return "unknown user or program has" in scene.cluster.run("agents")
-
     scene.add_result(80 * MIB)  # If the step counted as new data, it would cause a deletion.
     name = start_change(scene, "kept", f"{step}; sleep 8")
     result_count = len(list(scene.work_dir.rglob("result")))
     scene.leave_free(LEFT_BYTES)
-    assert eventually(is_neighbor_blamed)
+    assert eventually(lambda: is_neighbor_blamed(scene))
     finish_change(scene, name)
     scene.wait(GREEDY, name)
     assert not scene.show(GREEDY, name)["failures"]
     assert len(list(scene.work_dir.rglob("result"))) == result_count
+
+
+@pytest.mark.long
+def test_a_greedy_user_pays_for_what_they_add_to_an_old_result(scene: Scene) -> None:
+    unit_bytes = (scene.read_free() - 80 * MIB) // 10
+    scene.add_result(4 * unit_bytes)
+    old = scene.markers / "old"
+    scene.wait(GREEDY, scene.submit(GREEDY, f"pwd > {old}"))
+    write = f"fallocate -l {3 * unit_bytes}"
+    scene.wait(GREEDY, scene.submit(GREEDY, f"sleep 8; {write} $(cat {old})/late; sleep 5"))
+    scene.wait(GREEDY, scene.submit(GREEDY, f"{write} result"))
+    assert eventually(lambda: scene.read_free() > 3 * unit_bytes)
+    scene.check_results()
+
+
+@pytest.mark.long
+def test_a_greedy_user_pays_for_a_new_file_with_two_names(scene: Scene) -> None:
+    name = start_change(scene, "kept", f"{_FILL}; ln filler link")
+    with restart_agent(scene):
+        finish_change(scene, name)
+    scene.wait(GREEDY, name)
+    scene.add_result(1)
+
+
+@pytest.mark.long
+def test_a_greedy_user_with_many_clones_takes_little_memory_and_blocks_nobody(scene: Scene) -> None:
+    scene.add_result(8 * MIB)
+    usual_kib = scene.read_peak_memory_kib()
+    dataset = scene.work_dir / "dataset"
+    with dataset.open("wb") as file:  # XFS would not clone blocks that are only preallocated.
+        file.writelines(repeat(bytes(MIB), scene.read_free() // MIB - 250))
+    script = f"{_CLONE} {dataset} a && {_CLONE} a b && sleep 30"
+    name = scene.submit(GREEDY, script, "--count", "200", "--cpus", "0.01", "--mem", "16M")
+    scene.wait(GREEDY, name)
+    assert scene.show(GREEDY, name)["job"]["state"] == "done"
+    assert scene.read_peak_memory_kib() < 1.5 * usual_kib
+    with restart_agent(scene):
+        scene.leave_free(LEFT_BYTES)
+    assert eventually(lambda: is_neighbor_blamed(scene))
+    (scene.work_dir / "foreign").unlink()
+    scene.add_result(1)
+    assert len(list(scene.work_dir.rglob("b"))) == 200
+    # Deleting the clones frees nothing, but they are older than the file that fills the disk.
+    name = start_steps(scene, "true", _FILL)
+    with restart_agent(scene):
+        finish_change(scene, name)
+    assert eventually(lambda: scene.read_free() > 100 * MIB)
+    scene.add_result(1)
+    scene.check_results()
+    assert scene.read_peak_memory_kib() < 1.5 * usual_kib

@@ -193,6 +193,10 @@ class Collector:
         """Return the size of each user's released sandboxes, as far as they were measured."""
         return self._finished.list_sizes()
 
+    def sum_shared(self) -> Size:
+        """Return how much of these sizes may be in clones and hard links."""
+        return self._shared.sum_finished()
+
     def measure_again(self, sandbox: Path) -> None:
         """Update the size of a released sandbox that has changed."""
         record = self._sandboxes.find_record(sandbox)

@@ -7,7 +7,7 @@ from dataclasses import replace
 from itertools import islice
 from typing import Final, NamedTuple, TypeVar
 
-from trimast.agent.sandbox.contents import Size
+from trimast.agent.sandbox.contents import Size, sum_sizes
 from trimast.agent.sandbox.footprints import NO_FOOTPRINT, Footprint, Grid, PackedPoints, Sample
 from trimast.model.units import MIB
 
@@ -109,6 +109,7 @@ class SharedBlocks:
         self._unfinished: dict[Hashable, Footprint] = {}
         """The footprints before trimming, in the order in which they were added."""
         self._packed_bytes = 0
+        self._shared_size = Size()
 
     def put(self, tree: Hashable, footprint: Footprint) -> None:
         """Replace the footprint of a tree. `NO_FOOTPRINT` removes it."""
@@ -147,6 +148,11 @@ class SharedBlocks:
         error_bytes = self._blocks.estimate_error() + self._contents.estimate_error()
         return Size(error_bytes, self._inodes.estimate_error())
 
+    def sum_finished(self) -> Size:
+        """Return the `Footprint.shared_size` of all finished sandboxes."""
+        unfinished = sum_sizes(footprint.shared_size for footprint in self._unfinished.values())
+        return self._shared_size.minus(unfinished)
+
     def list_clones(self) -> Clones:
         # The points of contents are large random numbers, and so differ from those of blocks.
         points = frozenset(self._blocks.shared).union(self._contents.shared)
@@ -181,6 +187,7 @@ class SharedBlocks:
         old = self._footprints.pop(tree, NO_FOOTPRINT)
         self._unsampled_bytes += footprint.unsampled_bytes - old.unsampled_bytes
         self._packed_bytes += footprint.packed_bytes - old.packed_bytes
+        self._shared_size = self._shared_size.plus(footprint.shared_size).minus(old.shared_size)
         self._blocks.replace(old.blocks, footprint.blocks)
         self._contents.replace(old.contents, footprint.contents)
         self._inodes.replace(old.inodes, footprint.inodes)

@@ -61,6 +61,7 @@ class Rig:
             fetched_directory=root / "fetch",
             grid=read_grid(root),
             list_finished=lambda: {"bob": Size(MIB, 1)},
+            sum_shared_finished=Size,
             list_checkpoints=lambda: {"bob": Size(MIB, 1)},
             list_fetched=lambda: {"bob": Size(MIB, 1)},
         )
