@@ -14,6 +14,8 @@ from trimast.agent.sandbox.sandboxes import SandboxRecord
 
 INTERVAL_MS: Final = 3_000
 """The shortest time between two audits in the background."""
+URGENT_FALL: Final = 0.05
+"""Deletions wait for an audit only after the capacity has lost this fraction, since it is slow."""
 
 
 class AuditSchedule:
@@ -37,10 +39,13 @@ class AuditSchedule:
         """The most by which deleted files that still count can have raised the usual capacity."""
         return self._capacity.minus(self._lowest)
 
-    @property
-    def unchecked_fall(self) -> Size:
-        """The most by which files that do not count yet can have lowered the usual capacity."""
-        return self._highest.minus(self._capacity)
+    def is_urgent(self, shortage: Size) -> bool:
+        """Return whether much of what is short may be in files that do not count yet."""
+        amounts = zip(shortage, self._capacity, self._highest, strict=True)
+        return any(
+            lacking and capacity < (1 - URGENT_FALL) * highest
+            for lacking, capacity, highest in amounts
+        )
 
     def record_capacity(self, usual: Size) -> None:
         if not any(self._lowest):

@@ -436,8 +436,8 @@ class Collector:
 
     def _may_blame_wrong_user(self) -> bool:
         """Return whether somebody can have added much to finished sandboxes since their audit."""
-        hidden = self._audits.unchecked_fall.minus(self._finished.slack)
-        return any(hidden) and len(self.list_sizes()) > 1
+        shortage = self._finished.find_shortage(self._disk()[0])
+        return self._audits.is_urgent(shortage) and len(self.list_sizes()) > 1
 
     async def _continue_audit(self) -> None:
         is_full = self._is_full()

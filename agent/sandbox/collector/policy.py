@@ -115,9 +115,9 @@ class FinishedSandboxes:
         self._excess = Size()
         self._unfinished = Size()
         self._partial: dict[SandboxRecord, None] = {}
-        self.slack: Final = Size(*(reserve // GROWTH_SHARE for reserve in limits.reserve))
+        self._slack = Size(*(reserve // GROWTH_SHARE for reserve in limits.reserve))
         self._is_full_alone = False
-        self.shortage: Final = ShortageTracker(self.slack, self.find_shortage)
+        self.shortage: Final = ShortageTracker(self._slack, self.find_shortage)
 
     def add(self, sandbox: SandboxRecord) -> None:
         is_job = sandbox.key.framework_id == JOBS
@@ -239,7 +239,7 @@ class FinishedSandboxes:
         # The largest users give up only what would also be missing without the other programs.
         free_alone = free.plus(foreign)
         # The agent's own logs are foreign data too, and must not keep it just below its reserve.
-        lacks_reserve = any(self.limits.reserve.minus(free.plus(foreign.minus(self.slack))))
+        lacks_reserve = any(self.limits.reserve.minus(free.plus(foreign.minus(self._slack))))
         self._is_full_alone = is_full and (self._is_full_alone or lacks_reserve)
         for unit, shortage in enumerate(self.find_shortage(free)):
             if not shortage:
@@ -267,7 +267,7 @@ class FinishedSandboxes:
         Its attempt has not succeeded. Without this step, two agents whose tasks have filled a
         shared disk would each wait for the other to free space.
         """
-        for unit, slack in enumerate(self.slack):
+        for unit, slack in enumerate(self._slack):
             need = self._find_need(unit, free, is_full=True)
             largest = max(self._partial, key=need.measure, default=None)
             if largest and need.urgent > 0 and need.measure(largest) > slack:
