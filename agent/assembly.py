@@ -376,7 +376,7 @@ class RunningAgent:
             measure_images=lambda device: self._containerizer.images.collector.measure(device),
             list_pulls=lambda: self._containerizer.images.puller.list_sizes(),
             list_finished=self._collector.list_sizes,
-            sum_shared_finished=self._collector.sum_shared,
+            shared=self._collector.shared,
             list_fetched=self._fetcher.list_cached,
             list_checkpoints=self._checkpoints.retention.list_sizes,
             list_checkpoint_footprints=self._checkpoints.retention.list_footprints,

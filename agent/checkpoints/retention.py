@@ -1,7 +1,7 @@
 """Keeps each checkpoint for as long as the leader needs it, and on a stopping agent serves it."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Hashable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -13,7 +13,7 @@ from trimast.agent.checkpoints.storage import CheckpointStorage, HeldCheckpoint
 from trimast.agent.core.state import AgentState
 from trimast.agent.sandbox.checksums import Checksums
 from trimast.agent.sandbox.contents import Size, delete_directory, measure, sum_by_user
-from trimast.agent.sandbox.footprints import NO_GRID, Footprint, Grid, Sample, Sampler
+from trimast.agent.sandbox.footprints import NO_GRID, Footprint, Grid, Sample, Sampler, TreeId
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.auth.principal import working_for
 from trimast.model.ids import JOBS, AgentId, TaskKey
@@ -70,19 +70,20 @@ class CheckpointRetention:
         sizes: list[tuple[str, Size]] = []
         for held in self._storage.list_held():
             size = self._sizes.get(held, Size(held.size_bytes, held.segment_count))
-            owner = self._sandboxes.find_recipient(held.id.job, held.id.fence) or held.owner
-            sizes.append((owner, size))
+            sizes.append((self._find_owner(held), size))
         return sum_by_user(sizes)
 
-    def list_footprints(self) -> dict[Hashable, Footprint]:
+    def list_footprints(self) -> dict[TreeId, Footprint]:
         """Return the footprint of each checkpoint. A new one is assumed to be all hard links."""
-        footprints: dict[Hashable, Footprint] = {}
+        footprints: dict[TreeId, Footprint] = {}
         for held in self._storage.list_held():
             assumed = Footprint(contents=Sample(counted=held.size_bytes), is_assumed=True)
-            footprints[held] = self._footprints.get(held, assumed)
+            footprints[TreeId(self._find_owner(held), held)] = self._footprints.get(held, assumed)
         return footprints
 
     async def keep_collecting(self) -> None:
+        for held in self._storage.list_held():
+            await self.measure(held)
         await self._sandboxes.is_complete.wait()
         while True:
             await asyncio.sleep(INTERVAL_S)
@@ -97,8 +98,7 @@ class CheckpointRetention:
                     await self._delete(held, is_superseded=need == CheckpointNeed.SUPERSEDED)
         unmeasured = [held for held in self._storage.list_held() if held not in self._sizes]
         for held in [*unmeasured, *self._sizes][:MEASURED_PER_ROUND]:
-            with working_for(held.owner):
-                await self._measure(held)
+            await self.measure(held)
 
     async def wait_for_handoff(self) -> None:
         """Return when no other agent is about to copy a checkpoint, or no leader responds."""
@@ -115,12 +115,13 @@ class CheckpointRetention:
                 responded_ms = monotonic_ms()
             await asyncio.sleep(HANDOFF_POLL_S)
 
-    async def _measure(self, held: HeldCheckpoint) -> None:
+    async def measure(self, held: HeldCheckpoint) -> None:
+        """Update the size and the footprint of a checkpoint."""
         sampler = Sampler(self._grid)
         try:
-            size, _ = await asyncio.to_thread(
-                measure, self._storage.path_of(held), sampler.add_entry
-            )
+            with working_for(held.owner):
+                path = self._storage.path_of(held)
+                size, _ = await asyncio.to_thread(measure, path, sampler.add_entry)
             footprint = sampler.build()
         except OSError:
             if held not in self._storage.list_held():
@@ -132,6 +133,9 @@ class CheckpointRetention:
             self._forget(held)
         self._sizes[held] = size
         self._footprints[held] = footprint
+
+    def _find_owner(self, held: HeldCheckpoint) -> str:
+        return self._sandboxes.find_recipient(held.id.job, held.id.fence) or held.owner
 
     def _forget(self, held: HeldCheckpoint) -> None:
         self._sizes.pop(held, None)

@@ -127,6 +127,8 @@ class CheckpointService:
             # The error may name a file. Only the message of the attempt has it.
             log.warning("checkpoint_not_taken", **order.key._asdict(), errno=error.errno)
             return TakenCheckpoint(error=printable(error.strerror or str(error)))
+        # Without a footprint, its user would pay nothing for it once the sandbox is deleted.
+        self._start(self.retention.measure(held))
         is_stored = False
         if order.results is not None and order.results.store:
             is_stored = await self._uploader.upload(held, order.results, sandbox)

@@ -4,7 +4,7 @@ import asyncio
 import os
 import threading
 from collections import Counter, defaultdict, deque
-from collections.abc import Awaitable, Callable, Container, Hashable, Mapping
+from collections.abc import Awaitable, Callable, Container, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -20,9 +20,10 @@ from trimast.agent.disk.shares import NOBODY, Account, TaskUse
 from trimast.agent.environments.caches import UserCaches
 from trimast.agent.runtime.uids import has_account
 from trimast.agent.sandbox.collector.capacity import AccountSum
+from trimast.agent.sandbox.collector.shared_blocks import SharedBlocks
 from trimast.agent.sandbox.contents import Size, sum_by_user, sum_sizes
 from trimast.agent.sandbox.disk_usage import LOAD_MAX, find_requested_bytes, measure_tree
-from trimast.agent.sandbox.footprints import NO_FOOTPRINT, Footprint, Grid, Sampler
+from trimast.agent.sandbox.footprints import NO_FOOTPRINT, Footprint, Grid, Sampler, TreeId
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.agent.sandbox.volumes import Volumes
 from trimast.auth.principal import current_user, working_for
@@ -50,7 +51,7 @@ class Sources:
         measure_images: Returns the size of each user's images, if they are on a given device.
         list_pulls: Returns the size of each user's images that are incomplete.
         list_finished, list_fetched: Return each user's finished sandboxes and cached downloads.
-        sum_shared_finished: Returns how much of the finished sandboxes may be shared blocks.
+        shared: The footprints of all trees, which the garbage collector keeps up to date.
         list_checkpoints: Returns the size of each user's checkpoints.
         fetched_directory: Holds the cached downloads, from which input may be cloned.
     """
@@ -64,10 +65,10 @@ class Sources:
     measure_images: Callable[[int], Awaitable[Mapping[str, Size]]]
     list_pulls: Callable[[], Mapping[str, Size]]
     list_finished: Callable[[], Mapping[str, Size]]
-    sum_shared_finished: Callable[[], Size]
+    shared: SharedBlocks
     list_fetched: Callable[[], Mapping[str, Size]]
     list_checkpoints: Callable[[], Mapping[str, Size]]
-    list_checkpoint_footprints: Callable[[], Mapping[Hashable, Footprint]]
+    list_checkpoint_footprints: Callable[[], Mapping[TreeId, Footprint]]
     fetched_directory: Path
     grid: Grid
 
@@ -231,6 +232,9 @@ class DiskAccounts:
         """Return the accounts, given how much of the whole disk is in use."""
         accounts = self._list_measured()
         self._charge_remainder(accounts, disk_used)
+        for user, excess in self._sources.shared.list_excess().items():
+            if user in accounts and user != NOBODY:
+                accounts[user].duplicated = excess
         return dict(accounts)
 
     def sum_measured(self) -> AccountSum:
@@ -271,15 +275,15 @@ class DiskAccounts:
             if path.parent.name == VOLUME_ROLE and holdings.items[path].is_measured
         ]
 
-    def _list_footprints(self, live: Container[tuple[TaskKey, int]]) -> dict[Hashable, Footprint]:
+    def _list_footprints(self, live: Container[tuple[TaskKey, int]]) -> dict[TreeId, Footprint]:
         """Return the footprints of all that is in the accounts, except finished sandboxes."""
         footprints = dict(self._sources.list_checkpoint_footprints())
-        for holdings in self._holdings.values():
+        for user, holdings in self._holdings.items():
             keys: list[Path | LaunchId] = [*holdings.list_lasting()]
             for launch, paths in holdings.private.items():
                 if launch in live:
                     keys += [launch, *paths]
-            footprints.update((key, holdings.items[key].footprint) for key in keys)
+            footprints.update((TreeId(user, key), holdings.items[key].footprint) for key in keys)
         return footprints
 
     def _list_measured(self) -> defaultdict[str, Account]:
@@ -295,8 +299,12 @@ class DiskAccounts:
         for sizes in (self._images, self._sources.list_pulls(), self._sources.list_checkpoints()):
             for user, size in sizes.items():
                 accounts[user].pinned = accounts[user].pinned.plus(size)
+        excess = self._sources.shared.list_excess()
         for user, size in self._kernel_counts.items():
-            unseen = size.minus(accounts[user].total)
+            total = accounts[user].total
+            # A negative excess is data that only the footprints show.
+            seen = total.at_least(total.minus(excess.get(user, Size())))
+            unseen = size.minus(seen)
             accounts[user].pinned = accounts[user].pinned.plus(unseen)
         return accounts
 
@@ -332,7 +340,7 @@ class DiskAccounts:
     def _sum_shared(self) -> Size:
         footprints = self._list_footprints(self._sources.sandboxes.live())
         unfinished = sum_sizes(footprint.shared_size for footprint in footprints.values())
-        return unfinished.plus(self._sources.sum_shared_finished())
+        return unfinished.plus(self._sources.shared.sum_finished())
 
     def _list_pids(self) -> dict[LaunchId, int]:
         """Return the main process of each launch that can write, or 0 while it is starting."""

@@ -273,7 +273,7 @@ class DiskGuard:
             disk_used: The caller's reading. A new one could miss a burst that the caller has seen.
         """
         return {
-            user: account.pinned.plus(account.cached).plus(account.deferred)
+            user: account.total.plus(account.deferred).plus(account.finished, -1)
             for user, account in self._accounts.summarize(disk_used).items()
         }
 

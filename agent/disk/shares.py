@@ -59,6 +59,7 @@ class Account:
         finished: The sandboxes of terminated tasks.
         is_measured: False if a part is unknown. `pinned` then includes the most that it can be.
         deferred: What is not charged to `NOBODY` now, but may be later, as for a second user.
+        duplicated: By how much links, clones and moved files inflate the sum. It can be negative.
     """
 
     pinned: Size = field(default_factory=Size)
@@ -67,10 +68,11 @@ class Account:
     tasks: dict[LaunchId, TaskUse] = field(default_factory=dict)
     is_measured: bool = True
     deferred: Size = field(default_factory=Size)
+    duplicated: Size = field(default_factory=Size)
 
     @property
     def total(self) -> Size:
-        return self.pinned.plus(self.cached).plus(self.finished)
+        return self.pinned.plus(self.cached).plus(self.finished).minus(self.duplicated)
 
 
 class Stage(Enum):

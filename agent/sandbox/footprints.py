@@ -11,7 +11,7 @@ import secrets
 import stat
 import zlib
 from array import array
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -154,6 +154,13 @@ class Footprint:
 
 
 NO_FOOTPRINT: Final = Footprint()
+
+
+class TreeId(NamedTuple):
+    """A directory tree, and the user in whose account it is."""
+
+    owner: str
+    key: Hashable
 
 
 class _SampleBuilder:

@@ -3,13 +3,14 @@
 import json
 from collections.abc import Iterator
 from contextlib import nullcontext
-from itertools import repeat
+from itertools import pairwise, repeat
+from pathlib import Path
 from random import Random
 from typing import Final
 
 import pytest
 
-from tests.harness.cluster.small_disk_scene import GREEDY, Scene, restart_agent, start_scene
+from tests.harness.cluster.small_disk_scene import GREEDY, MODEST, Scene, restart_agent, start_scene
 from tests.harness.conditions import eventually
 from tests.harness.faults.loop_disk import needs_file_system
 from trimast.model.units import MIB
@@ -186,3 +187,55 @@ def test_a_greedy_user_with_many_clones_takes_little_memory_and_blocks_nobody(sc
     scene.add_result(1)
     scene.check_results()
     assert scene.read_peak_memory_kib() < 1.5 * usual_kib
+
+
+_LINK_CACHE: Final = "ln $XDG_CACHE_HOME/data ."
+_FILL_CACHE: Final = f"{_WRITE} $XDG_CACHE_HOME/data"
+HISTORIES: Final = {
+    "cache-cleaned": [f"{_FILL_CACHE}; {_LINK_CACHE}", "rm $XDG_CACHE_HOME/data"],
+    "moved": [f"{_WRITE} data", *["mv $old/data ."] * 3],
+    "linked": [_FILL_CACHE, *[_LINK_CACHE] * 4],
+    "cloned": [f"{_WRITE} data", *[f"{_CLONE} $old/data ."] * 3],
+    "cloned-and-linked": [f"{_WRITE} a; {_CLONE} a b; ln b $XDG_CACHE_HOME/b", "rm $old/a"],
+}
+"""Sequences of jobs that leave `$size` bytes on the disk. `$old` is the previous sandbox."""
+
+
+def run_history(scene: Scene, user: str, history: str, size_bytes: int) -> None:
+    old = scene.markers / user
+    for step in HISTORIES[history]:
+        script = f"old=$(cat {old}); set -e; size={size_bytes}; sleep 2; {step}; pwd > {old}"
+        name = scene.submit(user, script)
+        scene.wait(user, name)
+        assert not scene.show(user, name)["failures"]
+
+
+def check_that_the_greedy_user_pays(scene: Scene) -> None:
+    sandboxes = set(scene.work_dir.rglob(f"{MODEST}-*/runs/*/stdout"))
+    assert sandboxes
+    fill = f"fallocate -l {scene.read_free() - 60 * MIB} filler"
+    scene.wait(GREEDY, scene.submit(GREEDY, fill))
+    assert eventually(lambda: scene.read_free() > 90 * MIB)
+    scene.add_result(1)
+    assert all(map(Path.exists, sandboxes))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("modest", "greedy"), list(pairwise([*HISTORIES, "cache-cleaned"])))
+def test_a_greedy_user_pays_however_files_have_reached_their_sandboxes(
+    scene: Scene, modest: str, greedy: str
+) -> None:
+    run_history(scene, MODEST, modest, 330 * MIB)
+    run_history(scene, GREEDY, greedy, 400 * MIB)
+    check_that_the_greedy_user_pays(scene)
+
+
+@pytest.mark.long
+def test_a_greedy_user_pays_for_a_checkpoint_that_outlasts_its_sandbox(scene: Scene) -> None:
+    scene.add_result(330 * MIB)
+    script = f"trap 'exit 0' TERM; mkdir -p state; size={400 * MIB}; {_WRITE} state/data"
+    ready = scene.markers / "ready"
+    name = scene.submit(GREEDY, f"{script}; touch {ready}; sleep 600 & wait", "--checkpoint=state")
+    assert eventually(ready.exists)
+    scene.stop_consuming(name)
+    check_that_the_greedy_user_pays(scene)

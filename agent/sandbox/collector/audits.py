@@ -14,8 +14,8 @@ from trimast.agent.sandbox.sandboxes import SandboxRecord
 
 INTERVAL_MS: Final = 3_000
 """The shortest time between two audits in the background."""
-URGENT_FALL: Final = 0.05
-"""Deletions wait for an audit only after the capacity has lost this fraction, since it is slow."""
+URGENT_CHANGE: Final = 0.05
+"""Deletions wait for an audit only after the capacity has changed by this fraction."""
 
 
 class AuditSchedule:
@@ -40,11 +40,11 @@ class AuditSchedule:
         return self._capacity.minus(self._lowest)
 
     def is_urgent(self, shortage: Size) -> bool:
-        """Return whether much of what is short may be in files that do not count yet."""
-        amounts = zip(shortage, self._capacity, self._highest, strict=True)
+        """Return whether much of what is short may be counted for the wrong user."""
+        amounts = zip(shortage, self._lowest, self._highest, strict=True)
         return any(
-            lacking and capacity < (1 - URGENT_FALL) * highest
-            for lacking, capacity, highest in amounts
+            lacking and lowest < (1 - URGENT_CHANGE) * highest
+            for lacking, lowest, highest in amounts
         )
 
     def record_capacity(self, usual: Size) -> None:

@@ -5,7 +5,7 @@ write, including the tasks of another agent on the same disk, but not when its o
 """
 
 from collections import deque
-from collections.abc import Hashable, Mapping
+from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import reduce
@@ -16,7 +16,7 @@ from msgspec import DecodeError, json
 
 from trimast.agent.sandbox.collector.shared_blocks import Clones, SharedBlocks
 from trimast.agent.sandbox.contents import Size
-from trimast.agent.sandbox.footprints import Footprint
+from trimast.agent.sandbox.footprints import Footprint, TreeId
 from trimast.process.durable_files import replace_file
 
 READINGS_MAX: Final = 3
@@ -38,7 +38,7 @@ class AccountSum(NamedTuple):
 
     total: Size
     running: Mapping[str, Size]
-    footprints: Mapping[Hashable, Footprint]
+    footprints: Mapping[TreeId, Footprint]
     age_ms: int = 0
     lacks_images: bool = False
 

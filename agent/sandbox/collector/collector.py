@@ -32,7 +32,7 @@ from trimast.agent.sandbox.collector.policy import (
 from trimast.agent.sandbox.collector.shared_blocks import SharedBlocks
 from trimast.agent.sandbox.collector.trash import empty_trash, move_to_trash
 from trimast.agent.sandbox.contents import Note, Size
-from trimast.agent.sandbox.footprints import NO_FOOTPRINT, NO_GRID, Footprint, Grid, Sampler
+from trimast.agent.sandbox.footprints import NO_FOOTPRINT, NO_GRID, Footprint, Grid, Sampler, TreeId
 from trimast.agent.sandbox.sandboxes import Sandboxes, SandboxRecord
 from trimast.model.ids import JobName, TaskKey
 from trimast.model.jobs.info import JOBS
@@ -123,9 +123,9 @@ class Collector:
         self._sum_accounts = sum_accounts
         self._now_ms = now_ms
         self._grid = grid
-        self._shared = SharedBlocks(grid)
-        self._capacity = UsualCapacity(sandboxes.root / ".capacity.json", self._shared)
-        self._finished = FinishedSandboxes(limits)
+        self.shared: Final = SharedBlocks(grid)
+        self._capacity = UsualCapacity(sandboxes.root / ".capacity.json", self.shared)
+        self._finished = FinishedSandboxes(limits, self._measure_shared)
         self._audits = AuditSchedule(self._finished.group_of)
         self._unmeasured: dict[SandboxRecord, None] = {}
         self._unmeasurable: set[SandboxRecord] = set()
@@ -192,10 +192,6 @@ class Collector:
     def list_sizes(self) -> dict[str, Size]:
         """Return the size of each user's released sandboxes, as far as they were measured."""
         return self._finished.list_sizes()
-
-    def sum_shared(self) -> Size:
-        """Return how much of these sizes may be in clones and hard links."""
-        return self._shared.sum_finished()
 
     def measure_again(self, sandbox: Path) -> None:
         """Update the size of a released sandbox that has changed."""
@@ -290,8 +286,8 @@ class Collector:
                 self.deletions.add(job, sandbox.fence, reason)
             if reason is Reason.DISK_FULL:
                 running[owner, job] += 1
+            self.shared.put(self._identify(sandbox), NO_FOOTPRINT)
             self._finished.remove(sandbox)
-            self._shared.put(sandbox, NO_FOOTPRINT)
             self._unmeasured.pop(sandbox, None)
             self._unmeasurable.discard(sandbox)
             self._prunable.pop(sandbox, None)
@@ -325,9 +321,9 @@ class Collector:
         await self._correct_sizes(victims)
         results = _sum_results(victims)
         counted_bytes = sum(sandbox.size.bytes for sandbox in victims)
-        excess_before = self._shared.measure_excess()
+        excess_before = self.shared.measure_excess()
         await self.delete(victims)
-        unfreed = excess_before.minus(self._shared.measure_excess())
+        unfreed = excess_before.minus(self.shared.measure_excess())
         self._capacity.accept_loss(results.minus(unfreed))
         await self._record_freed(victims)
         return 2 * unfreed.bytes <= counted_bytes
@@ -370,14 +366,13 @@ class Collector:
     def _assess_shortage(self) -> tuple[Size, Mapping[str, Size]]:
         """Record a reading. Return the free room, and what users hold besides their results."""
         free, total = self._disk()
-        unfinished = self._list_unfinished(total.plus(free, -1))
         running: Mapping[str, Size] = {}
         if reading := self._read_capacity(free, total):
             self._record_reading(reading)
             running = reading.running
         unmeasured = chain(self._unmeasured, self._sandboxes.released)
         self._finished.shortage.record(SandboxUse(free, self.list_sizes(), running), unmeasured)
-        return free, unfinished
+        return free, self._list_unfinished(total.plus(free, -1))
 
     async def _review_accounts(self) -> bool:
         """Bring the accounts up to date, and return whether they are complete."""
@@ -407,10 +402,10 @@ class Collector:
     def _read_capacity(self, free: Size, total: Size) -> Reading | None:
         held = self._sum_accounts()
         if held is None or not total.bytes:
-            self._finished.record_excess(self._shared.measure_excess(), self._finished.size)
+            self._finished.record_excess(self.shared.measure_excess(), self._finished.size)
             return None
-        self._shared.replace_unfinished(held.footprints)
-        excess = self._shared.measure_excess()
+        self.shared.replace_unfinished(held.footprints)
+        excess = self.shared.measure_excess()
         self._finished.record_excess(excess, held.total)
         has_room = self._finished.has_room(free, contents.sum_sizes(held.running.values()))
         has_room &= not held.may_be_too_low  # Such a reading must not become the usual one.
@@ -435,7 +430,7 @@ class Collector:
         return any(self._finished.find_shortage(self._disk()[0]))
 
     def _may_blame_wrong_user(self) -> bool:
-        """Return whether somebody can have added much to finished sandboxes since their audit."""
+        """Return whether somebody can have changed much in finished sandboxes since their audit."""
         shortage = self._finished.find_shortage(self._disk()[0])
         return self._audits.is_urgent(shortage) and len(self.list_sizes()) > 1
 
@@ -454,12 +449,18 @@ class Collector:
         """Measure sandboxes again. No user and no other program is blamed for a change."""
         finished = self._finished
         batch = list(filter(self._is_measured, sandboxes))
-        held_before = finished.size.plus(self._shared.measure_excess(), -1)
+        held_before = finished.size.plus(self.shared.measure_excess(), -1)
         finished.shortage.exempt(batch)
         await self._measure(batch)
-        held = finished.size.plus(self._shared.measure_excess(), -1)
+        held = finished.size.plus(self.shared.measure_excess(), -1)
         self._capacity.lower(held_before.minus(held).at_most(self._audits.unchecked_rise))
         self._audits.record_capacity(self._capacity.size)
+
+    def _identify(self, sandbox: SandboxRecord) -> TreeId:
+        return TreeId(self._finished.group_of[sandbox].key.owner, sandbox)
+
+    def _measure_shared(self, sandbox: SandboxRecord) -> Size:
+        return self.shared.measure_shared(self._identify(sandbox))
 
     def _is_measured(self, sandbox: SandboxRecord) -> bool:
         lacks_size = sandbox in self._unmeasured or sandbox in self._unmeasurable
@@ -483,7 +484,7 @@ class Collector:
                 self._finished.resize(sandbox, sandbox.size.at_least(Size(0, 1)))
             else:
                 self._finished.resize(sandbox, measured.total)
-                self._shared.put(sandbox, measured.footprint)
+                self.shared.put(self._identify(sandbox), measured.footprint)
                 if measured.prunable.files:
                     self._prunable[sandbox] = measured.prunable
 

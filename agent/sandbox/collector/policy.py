@@ -103,9 +103,16 @@ class _Need(NamedTuple):
 
 
 class FinishedSandboxes:
-    """The sandboxes of terminated tasks. No choice takes longer than the number of groups."""
+    """The sandboxes of terminated tasks. No choice takes longer than the number of groups.
 
-    def __init__(self, limits: Limits) -> None:
+    Args:
+        measure_shared: Returns how much of a sandbox may remain in use after its deletion.
+    """
+
+    def __init__(
+        self, limits: Limits, measure_shared: Callable[[SandboxRecord], Size] = lambda _: Size()
+    ) -> None:
+        self._measure_shared = measure_shared
         self.limits: Final = limits
         self.groups: Final[dict[GroupKey, Group]] = {}
         self.group_of: Final[dict[SandboxRecord, Group]] = {}
@@ -232,7 +239,7 @@ class FinishedSandboxes:
         """Return a batch of the sandboxes to delete for lack of space, after `shortage.record`.
 
         Args:
-            unfinished: All that each user holds besides these sandboxes.
+            unfinished: All that each user holds besides these sandboxes, less what counts twice.
             foreign: What other programs have added since the disk last had room.
             is_full: Whether the agent has stopped accepting tasks.
         """
@@ -288,10 +295,13 @@ class FinishedSandboxes:
     def _list_of_largest(
         self, need: _Need, unfinished: Mapping[str, Size]
     ) -> Iterator[SandboxRecord]:
+        def measure_freed(sandbox: SandboxRecord) -> int:
+            return sandbox.size.minus(self._measure_shared(sandbox))[need.unit]
+
         results, deletable = self._find_results(need)
         totals = results + Counter({user: size[need.unit] for user, size in unfinished.items()})
         spared = self.limits.reserve[need.unit] // SPARED_SHARE
-        return _in_fair_order(deletable, totals, need.measure, spared)
+        return _in_fair_order(deletable, totals, measure_freed, spared)
 
     def _list_replaced(self, need: _Need, own_need: _Need) -> Iterator[SandboxRecord]:
         """Yield the oldest results of those who have added too much during the shortage."""

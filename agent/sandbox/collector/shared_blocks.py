@@ -1,14 +1,22 @@
 """Tells by how much clones and hard links inflate the accounts. It reads no clock and no disk."""
 
 import math
-from collections import Counter
-from collections.abc import Hashable, Iterable, Mapping
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
+from functools import partial
 from itertools import islice
 from typing import Final, NamedTuple, TypeVar
 
 from trimast.agent.sandbox.contents import Size, sum_sizes
-from trimast.agent.sandbox.footprints import NO_FOOTPRINT, Footprint, Grid, PackedPoints, Sample
+from trimast.agent.sandbox.footprints import (
+    NO_FOOTPRINT,
+    Footprint,
+    Grid,
+    PackedPoints,
+    Sample,
+    TreeId,
+)
 from trimast.model.units import MIB
 
 PACKED_BYTES_MAX: Final = 12 * MIB
@@ -67,6 +75,11 @@ class _Space:
     def find_missing(self, points: Iterable[int]) -> list[int]:
         return [point for point in points if point not in self.shared and point not in self.private]
 
+    def measure_reused(self, sample: Sample) -> int:
+        """Return how much of what was private to a tree has appeared in others since."""
+        count = sum(self.private[point] > 1 or point in self.shared for point in sample.private)
+        return count * self._stride
+
     def measure_moved(self) -> int:
         """Return how much is private to several trees, because it has moved between them."""
         return (self._private_count - len(self.private)) * self._stride
@@ -94,6 +107,39 @@ class _Space:
                 _subtract(self.shared, old)
 
 
+class _Spaces:
+    """The three address spaces of some trees."""
+
+    def __init__(self, stride: Size) -> None:
+        self.blocks: Final = _Space(stride.bytes)
+        self.contents: Final = _Space(stride.bytes)
+        self.inodes: Final = _Space(stride.files)
+        self.tree_count = 0
+        self._excess: Size | None = None
+
+    def replace(self, old: Footprint, new: Footprint) -> None:
+        self.blocks.replace(old.blocks, new.blocks)
+        self.contents.replace(old.contents, new.contents)
+        self.inodes.replace(old.inodes, new.inodes)
+        self.tree_count += (new != NO_FOOTPRINT) - (old != NO_FOOTPRINT)
+        self._excess = None
+
+    def trim(self, footprint: Footprint) -> Footprint:
+        return replace(
+            footprint,
+            blocks=self.blocks.trim(footprint.blocks),
+            contents=self.contents.trim(footprint.contents),
+            inodes=self.inodes.trim(footprint.inodes),
+        )
+
+    def measure_excess(self) -> Size:
+        if self._excess is None:
+            excess_bytes = self.blocks.measure_excess() + self.contents.measure_excess()
+            moved = Size(self.contents.measure_moved(), self.inodes.measure_moved())
+            self._excess = Size(excess_bytes, self.inodes.measure_excess()).plus(moved)
+        return self._excess
+
+
 class SharedBlocks:
     """The footprints of all trees in the accounts. Amounts are estimates from their points."""
 
@@ -102,29 +148,23 @@ class SharedBlocks:
         self._stride_bytes = stride.bytes
         self._grid_id = hash((stride.bytes, grid.seed))
         self._unsampled_bytes = 0
-        self._blocks = _Space(stride.bytes)
-        self._contents = _Space(stride.bytes)
-        self._inodes = _Space(stride.files)
-        self._footprints: dict[Hashable, Footprint] = {}
-        self._unfinished: dict[Hashable, Footprint] = {}
+        self._all = _Spaces(stride)
+        self._by_owner = defaultdict[str, _Spaces](partial(_Spaces, stride))
+        self._footprints: dict[TreeId, Footprint] = {}
+        self._unfinished: dict[TreeId, Footprint] = {}
         """The footprints before trimming, in the order in which they were added."""
         self._packed_bytes = 0
         self._shared_size = Size()
 
-    def put(self, tree: Hashable, footprint: Footprint) -> None:
+    def put(self, tree: TreeId, footprint: Footprint) -> None:
         """Replace the footprint of a tree. `NO_FOOTPRINT` removes it."""
         others_bytes = self._packed_bytes - self._footprints.get(tree, NO_FOOTPRINT).packed_bytes
         if footprint.packed_bytes > max(0, PACKED_BYTES_MAX - others_bytes):
             self._store(tree, NO_FOOTPRINT)
-            footprint = replace(
-                footprint,
-                blocks=self._blocks.trim(footprint.blocks),
-                contents=self._contents.trim(footprint.contents),
-                inodes=self._inodes.trim(footprint.inodes),
-            )
+            footprint = self._by_owner[tree.owner].trim(footprint)
         self._store(tree, footprint)
 
-    def replace_unfinished(self, footprints: Mapping[Hashable, Footprint]) -> None:
+    def replace_unfinished(self, footprints: Mapping[TreeId, Footprint]) -> None:
         """Replace the trees of the previous call, which are all but the finished sandboxes."""
         unfinished = self._unfinished
         for tree in unfinished.keys() - footprints.keys():
@@ -139,14 +179,26 @@ class SharedBlocks:
 
     def measure_excess(self) -> Size:
         """Return the sum of the trees' sizes minus what they occupy. It can be negative."""
-        excess_bytes = self._blocks.measure_excess() + self._contents.measure_excess()
-        moved = Size(self._contents.measure_moved(), self._inodes.measure_moved())
-        return Size(excess_bytes, self._inodes.measure_excess()).plus(moved)
+        return self._all.measure_excess()
+
+    def list_excess(self) -> dict[str, Size]:
+        """Return the result of `measure_excess` for the trees of each user alone."""
+        return {owner: spaces.measure_excess() for owner, spaces in self._by_owner.items()}
+
+    def measure_shared(self, tree: TreeId) -> Size:
+        """Return how much of the size of a tree may remain in use without that tree."""
+        footprint = self._footprints.get(tree, NO_FOOTPRINT)
+        reused_bytes = max(
+            self._all.blocks.measure_reused(footprint.blocks),
+            self._all.contents.measure_reused(footprint.contents),
+        )
+        reused = Size(reused_bytes, self._all.inodes.measure_reused(footprint.inodes))
+        return footprint.shared_size.plus(reused)
 
     def estimate_error(self) -> Size:
         """Return by how much `measure_excess` may be wrong. That is 0 if nothing is shared."""
-        error_bytes = self._blocks.estimate_error() + self._contents.estimate_error()
-        return Size(error_bytes, self._inodes.estimate_error())
+        error_bytes = self._all.blocks.estimate_error() + self._all.contents.estimate_error()
+        return Size(error_bytes, self._all.inodes.estimate_error())
 
     def sum_finished(self) -> Size:
         """Return the `Footprint.shared_size` of all finished sandboxes."""
@@ -155,7 +207,7 @@ class SharedBlocks:
 
     def list_clones(self) -> Clones:
         # The points of contents are large random numbers, and so differ from those of blocks.
-        points = frozenset(self._blocks.shared).union(self._contents.shared)
+        points = frozenset(self._all.blocks.shared).union(self._all.contents.shared)
         return Clones(points, self._unsampled_bytes, self._grid_id)
 
     def measure_difference(self, first: Clones, second: Clones) -> int:
@@ -171,26 +223,30 @@ class SharedBlocks:
         """
         if earlier.grid_id != self._grid_id:
             return 0
-        removed = len(self._contents.find_missing(self._blocks.find_missing(earlier.points)))
+        removed = len(
+            self._all.contents.find_missing(self._all.blocks.find_missing(earlier.points))
+        )
         unsampled_growth = self._unsampled_bytes - earlier.unsampled_bytes
         removed_bytes = removed * self._stride_bytes + max(0, -unsampled_growth)
         # A new clone has certainly taken no space, unless its partner can be in a tree.
-        spaces = (self._blocks, self._contents)
+        spaces = (self._all.blocks, self._all.contents)
         added = sum(space.count_unmatched(earlier.points) for space in spaces)
         added_bytes = added * self._stride_bytes - max(0, unsampled_growth)
         return removed_bytes - max(0, added_bytes)
 
-    def _is_trimmed(self, tree: Hashable) -> bool:
+    def _is_trimmed(self, tree: TreeId) -> bool:
         return self._unfinished[tree] != self._footprints.get(tree, NO_FOOTPRINT)
 
-    def _store(self, tree: Hashable, footprint: Footprint) -> None:
+    def _store(self, tree: TreeId, footprint: Footprint) -> None:
         old = self._footprints.pop(tree, NO_FOOTPRINT)
         self._unsampled_bytes += footprint.unsampled_bytes - old.unsampled_bytes
         self._packed_bytes += footprint.packed_bytes - old.packed_bytes
         self._shared_size = self._shared_size.plus(footprint.shared_size).minus(old.shared_size)
-        self._blocks.replace(old.blocks, footprint.blocks)
-        self._contents.replace(old.contents, footprint.contents)
-        self._inodes.replace(old.inodes, footprint.inodes)
+        self._all.replace(old, footprint)
+        owned = self._by_owner[tree.owner]
+        owned.replace(old, footprint)
+        if not owned.tree_count:
+            del self._by_owner[tree.owner]
         if footprint != NO_FOOTPRINT:
             self._footprints[tree] = footprint
 

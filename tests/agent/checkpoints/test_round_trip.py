@@ -357,4 +357,5 @@ def test_a_checkpoint_that_cannot_be_measured_counts_in_full(attempts: Attempts)
     attempts.storage.path_of(held).rename(attempts.root / "moved")
     retention = make_leaderless_retention(attempts, attempts.sandboxes)
     asyncio.run(retention.collect())
-    assert retention.list_footprints() == {held: Footprint(unsampled_bytes=held.size_bytes)}
+    [footprint] = retention.list_footprints().values()
+    assert footprint == Footprint(unsampled_bytes=held.size_bytes)

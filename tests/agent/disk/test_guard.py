@@ -22,9 +22,10 @@ from trimast.agent.disk.failed_writes import FailedWrites
 from trimast.agent.disk.shares import BYTES
 from trimast.agent.environments.caches import UserCaches
 from trimast.agent.launcher.messages import Shortage, ShortageReport
+from trimast.agent.sandbox.collector.shared_blocks import SharedBlocks
 from trimast.agent.sandbox.contents import Size
 from trimast.agent.sandbox.disk_usage import DiskLimits
-from trimast.agent.sandbox.footprints import read_grid
+from trimast.agent.sandbox.footprints import NO_GRID, read_grid
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.agent.sandbox.volumes import Volumes
 from trimast.model.ids import JOBS, LaunchId, TaskId, TaskKey
@@ -61,7 +62,7 @@ class Rig:
             fetched_directory=root / "fetch",
             grid=read_grid(root),
             list_finished=lambda: {"bob": Size(MIB, 1)},
-            sum_shared_finished=Size,
+            shared=SharedBlocks(NO_GRID),
             list_checkpoints=lambda: {"bob": Size(MIB, 1)},
             list_fetched=lambda: {"bob": Size(MIB, 1)},
         )

@@ -16,7 +16,14 @@ from trimast.agent.sandbox.collector.collector import read_disk
 from trimast.agent.sandbox.collector.shared_blocks import SharedBlocks
 from trimast.agent.sandbox.contents import Size
 from trimast.agent.sandbox.disk_usage import measure_tree
-from trimast.agent.sandbox.footprints import Footprint, PackedPoints, Sample, Sampler, read_grid
+from trimast.agent.sandbox.footprints import (
+    Footprint,
+    PackedPoints,
+    Sample,
+    Sampler,
+    TreeId,
+    read_grid,
+)
 from trimast.model.units import MIB
 
 
@@ -39,7 +46,7 @@ def measure_occupied(disk: Path) -> Size:
         else:
             size = measure_tree(tree, sampler=sampler)
         total = total.plus(size)
-        shared.put(tree, sampler.build())
+        shared.put(TreeId("ann", tree), sampler.build())
     return total.minus(shared.measure_excess())
 
 
@@ -83,7 +90,7 @@ def test_clones_count_once_while_their_trees_are_deleted(
     clone = Footprint(Sample(shared=PackedPoints.pack(range(100)), counted=100))
     shared = SharedBlocks(footprints.NO_GRID)
     for first in range(0, 20, 3):
-        trees = range(first, 20)
+        trees = [TreeId("ann", number) for number in range(first, 20)]
         shared.replace_unfinished(dict.fromkeys(trees, clone))
         assert shared.measure_excess().bytes == 100 * (len(trees) - 1)
 
@@ -100,7 +107,7 @@ def test_new_files_with_several_names_are_new_data(
         (disk / str(number)).write_bytes(bytes(MIB))
         os.link(disk / str(number), disk / f"link-{number}")
     measure_tree(disk, sampler=sampler)
-    shared.put(disk, sampler.build())
+    shared.put(TreeId("ann", disk), sampler.build())
     assert shared.measure_unfreed(earlier) == 0
 
 
@@ -138,10 +145,10 @@ def test_files_beyond_the_limits_are_not_sampled_and_may_be_clones(
     sampler = Sampler(grid)
     measure_tree(disk, sampler=sampler)
     shared = SharedBlocks(grid)
-    shared.put(disk, sampler.build())
+    shared.put(TreeId("ann", disk), sampler.build())
     earlier = shared.list_clones()
     assert shared.measure_unfreed(earlier) == 0
-    shared.put(disk, footprints.NO_FOOTPRINT)
+    shared.put(TreeId("ann", disk), footprints.NO_FOOTPRINT)
     assert shared.measure_unfreed(earlier) >= 10 * MIB
 
 
