@@ -3,7 +3,7 @@
 import json
 from collections.abc import Iterator
 from contextlib import nullcontext
-from itertools import pairwise, repeat
+from itertools import repeat
 from pathlib import Path
 from random import Random
 from typing import Final
@@ -192,6 +192,7 @@ def test_a_greedy_user_with_many_clones_takes_little_memory_and_blocks_nobody(sc
 _LINK_CACHE: Final = "ln $XDG_CACHE_HOME/data ."
 _FILL_CACHE: Final = f"{_WRITE} $XDG_CACHE_HOME/data"
 HISTORIES: Final = {
+    "plain": [f"{_WRITE} data"],
     "cache-cleaned": [f"{_FILL_CACHE}; {_LINK_CACHE}", "rm $XDG_CACHE_HOME/data"],
     "moved": [f"{_WRITE} data", *["mv $old/data ."] * 3],
     "linked": [_FILL_CACHE, *[_LINK_CACHE] * 4],
@@ -204,7 +205,7 @@ HISTORIES: Final = {
 def run_history(scene: Scene, user: str, history: str, size_bytes: int) -> None:
     old = scene.markers / user
     for step in HISTORIES[history]:
-        script = f"old=$(cat {old}); set -e; size={size_bytes}; sleep 2; {step}; pwd > {old}"
+        script = f"old=$(cat {old}); set -e; size={size_bytes}; sleep 8; {step}; pwd > {old}"
         name = scene.submit(user, script)
         scene.wait(user, name)
         assert not scene.show(user, name)["failures"]
@@ -221,12 +222,22 @@ def check_that_the_greedy_user_pays(scene: Scene) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("modest", "greedy"), list(pairwise([*HISTORIES, "cache-cleaned"])))
+@pytest.mark.parametrize(
+    ("modest", "greedy"),
+    [
+        *((history, "plain") for history in ("moved", "linked", "cloned")),
+        ("plain", "cache-cleaned"),
+        ("plain", "cloned-and-linked"),
+    ],
+)
 def test_a_greedy_user_pays_however_files_have_reached_their_sandboxes(
     scene: Scene, modest: str, greedy: str
 ) -> None:
-    run_history(scene, MODEST, modest, 330 * MIB)
-    run_history(scene, GREEDY, greedy, 400 * MIB)
+    runs = [(MODEST, modest, 330 * MIB), (GREEDY, greedy, 400 * MIB)]
+    if greedy == "plain":  # A later write could cause an audit, which would hide a wrong total.
+        runs.reverse()
+    for run in runs:
+        run_history(scene, *run)
     check_that_the_greedy_user_pays(scene)
 
 
@@ -238,4 +249,5 @@ def test_a_greedy_user_pays_for_a_checkpoint_that_outlasts_its_sandbox(scene: Sc
     name = scene.submit(GREEDY, f"{script}; touch {ready}; sleep 600 & wait", "--checkpoint=state")
     assert eventually(ready.exists)
     scene.stop_consuming(name)
+    scene.wait(GREEDY, scene.submit(GREEDY, "sleep 12"))  # The agent measures both names.
     check_that_the_greedy_user_pays(scene)
