@@ -71,8 +71,18 @@ class Account:
     duplicated: Size = field(default_factory=Size)
 
     @property
+    def apparent(self) -> Size:
+        """The sum of all measurements."""
+        return self.pinned.plus(self.cached).plus(self.finished)
+
+    @property
     def total(self) -> Size:
-        return self.pinned.plus(self.cached).plus(self.finished).minus(self.duplicated)
+        return self.apparent.minus(self.duplicated)
+
+    @property
+    def pinned_max(self) -> Size:
+        """The most space that the pinned files occupy. Their sum can count a block many times."""
+        return self.pinned.at_most(self.total)
 
 
 class Stage(Enum):
@@ -169,7 +179,7 @@ class SharePolicy:
             share = max(find_share(amounts, shortage), int(_SHARE_MIN * reserve))
             is_short = free[unit] < margin or (is_full and free[unit] < 2 * reserve)
             for user, account in accounts.items():
-                if user == NOBODY or user in restrictions or account.pinned[unit] <= share:
+                if user == NOBODY or user in restrictions or account.pinned_max[unit] <= share:
                     continue
                 # On a small disk, the shortage alone would put nearly everybody over the share.
                 is_among_largest = 2 * account.total[unit] > max(amounts)
@@ -220,7 +230,7 @@ class SharePolicy:
                 return Restriction(Stage.BARRED, reason, frozenset(account.tasks), stopped_at)
         excess = 0
         if is_shared:
-            excess = account.pinned[unit] - share
+            excess = account.pinned_max[unit] - share
         # Stopping the other tasks may be enough. A request says nothing about inodes.
         beyond_request = {
             launch: task

@@ -91,6 +91,15 @@ def test_clones_do_not_make_a_disk_with_room_look_nearly_full() -> None:
     assert not policy.restrictions
 
 
+def test_clones_neither_cause_nor_prolong_a_restriction() -> None:
+    policy = SharePolicy(RESERVE)
+    cloner = Account(pinned=Size(60_000), duplicated=Size(54_000))
+    policy.review({"mal": Account(pinned=Size(9_000)), "bob": cloner}, Size())
+    assert list(policy.restrictions) == ["mal"]
+    policy.review({"mal": cloner, "bob": cloner}, Size(3_000))
+    assert not policy.restrictions
+
+
 def test_nobody_is_stopped_for_what_can_be_deleted_or_is_not_theirs() -> None:
     policy = SharePolicy(RESERVE)
     policy.review({"ann": Account(pinned=Size(9_000), finished=Size(2_000)), "bob": BOB}, Size())
