@@ -51,7 +51,7 @@ class Sources:
         measure_images: Returns the size of each user's images, if they are on a given device.
         list_pulls: Returns the size of each user's images that are incomplete.
         list_finished, list_fetched: Return each user's finished sandboxes and cached downloads.
-        shared: The footprints of all trees, which the garbage collector keeps up to date.
+        shared: The footprints of all trees. The garbage collector adds the finished sandboxes.
         list_checkpoints: Returns the size of each user's checkpoints.
         fetched_directory: Holds the cached downloads, from which input may be cloned.
     """
@@ -232,14 +232,11 @@ class DiskAccounts:
         """Return the accounts, given how much of the whole disk is in use."""
         accounts = self._list_measured()
         self._charge_remainder(accounts, disk_used)
-        for user, excess in self._sources.shared.list_excess().items():
-            if user in accounts and user != NOBODY:
-                accounts[user].duplicated = excess
         return dict(accounts)
 
     def sum_measured(self) -> AccountSum:
         """Return what all users hold, without the use that no measurement explains."""
-        total = sum_sizes(account.total for account in self._list_measured().values())
+        total = sum_sizes(account.apparent for account in self._list_measured().values())
         sandboxes = self._sources.sandboxes
         live = sandboxes.live()
         running = sum_by_user(
@@ -254,8 +251,8 @@ class DiskAccounts:
             for item in holdings.items.values()
             if item.measured_ms is not None and not item.is_elsewhere
         )
-        footprints = self._list_footprints(live)
-        return AccountSum(total, running, footprints, max(ages_ms, default=0), self._lacks_images)
+        may_be_too_low = self._lacks_images or self._sources.shared.has_assumed
+        return AccountSum(total, running, max(ages_ms, default=0), may_be_too_low)
 
     def list_launches(self) -> dict[LaunchId, Size]:
         """Return the size of the private files of each launch that has not been released."""
@@ -299,12 +296,13 @@ class DiskAccounts:
         for sizes in (self._images, self._sources.list_pulls(), self._sources.list_checkpoints()):
             for user, size in sizes.items():
                 accounts[user].pinned = accounts[user].pinned.plus(size)
-        excess = self._sources.shared.list_excess()
+        self._sources.shared.replace_unfinished(self._list_footprints(live))
+        for user, excess in self._sources.shared.list_excess().items():
+            if user in accounts and user != NOBODY:
+                accounts[user].duplicated = excess
         for user, size in self._kernel_counts.items():
-            total = accounts[user].total
-            # A negative excess is data that only the footprints show.
-            seen = total.at_least(total.minus(excess.get(user, Size())))
-            unseen = size.minus(seen)
+            # The kernel counts each clone in full.
+            unseen = size.minus(accounts[user].total.at_least(accounts[user].apparent))
             accounts[user].pinned = accounts[user].pinned.plus(unseen)
         return accounts
 
@@ -315,8 +313,9 @@ class DiskAccounts:
         # The size of a pull is an estimate, and one that is too high would count for an hour.
         pulled = sum_sizes(self._sources.list_pulls().values())
         usual = self._remainders.update(remainder.plus(pulled))
-        # Clones hide a part of the remainder, which must not look new when they are deleted.
-        with_shared = disk_used.plus(self._sum_shared()).minus(total)
+        # A clone of a foreign file hides that file, which must not look new when it reappears.
+        apparent = sum_sizes(account.apparent for account in accounts.values())
+        with_shared = disk_used.plus(self._sources.shared.shared_size).minus(apparent)
         growth_max = with_shared.minus(
             self._remainders_with_shared.update(with_shared.plus(pulled))
         )
@@ -336,11 +335,6 @@ class DiskAccounts:
             accounts[NOBODY].pinned = accounts[NOBODY].pinned.plus(growth)
         else:
             accounts[NOBODY].deferred = growth
-
-    def _sum_shared(self) -> Size:
-        footprints = self._list_footprints(self._sources.sandboxes.live())
-        unfinished = sum_sizes(footprint.shared_size for footprint in footprints.values())
-        return unfinished.plus(self._sources.shared.sum_finished())
 
     def _list_pids(self) -> dict[LaunchId, int]:
         """Return the main process of each launch that can write, or 0 while it is starting."""

@@ -65,7 +65,7 @@ def start_change(scene: Scene, change: str, last_step: str) -> str:
     return start_steps(scene, f"{variables}; {before}", f"{after}; {last_step}")
 
 
-def start_steps(scene: Scene, before: str, after: str) -> str:
+def start_steps(scene: Scene, before: str, after: str, user: str = GREEDY) -> str:
     """Return the name of a job that has run one script, and waits for `finish_change`."""
     markers = scene.markers
     steps = [
@@ -74,8 +74,8 @@ def start_steps(scene: Scene, before: str, after: str) -> str:
         f"until [ -e {markers}/go ]; do sleep 0.02; done",
         f"{after}; rm {markers}/ready",
     ]
-    name = scene.submit(GREEDY, "; ".join(steps), "--volume", "v:data:1M")
-    assert eventually((markers / "ready").exists), scene.show(GREEDY, name)["failures"]
+    name = scene.submit(user, "; ".join(steps), "--volume", "v:data:1M")
+    assert eventually((markers / "ready").exists), scene.show(user, name)["failures"]
     return name
 
 
@@ -251,3 +251,15 @@ def test_a_greedy_user_pays_for_a_checkpoint_that_outlasts_its_sandbox(scene: Sc
     scene.stop_consuming(name)
     scene.wait(GREEDY, scene.submit(GREEDY, "sleep 12"))  # The agent measures both names.
     check_that_the_greedy_user_pays(scene)
+
+
+@pytest.mark.long
+def test_the_clones_of_a_greedy_user_do_not_hide_a_neighbor(scene: Scene) -> None:
+    clones = f"size={20 * MIB}; {_WRITE} a; for i in $(seq 50); do {_CLONE} a $i; done"
+    scene.wait(GREEDY, scene.submit(GREEDY, clones))
+    name = start_steps(scene, f"size={200 * MIB}; {_WRITE} a", "true", user=MODEST)
+    scene.leave_free(LEFT_BYTES)
+    assert eventually(lambda: is_neighbor_blamed(scene))
+    (scene.markers / "go").touch()
+    scene.wait(MODEST, name)
+    assert not scene.show(MODEST, name)["failures"]

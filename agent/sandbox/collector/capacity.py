@@ -16,7 +16,6 @@ from msgspec import DecodeError, json
 
 from trimast.agent.sandbox.collector.shared_blocks import Clones, SharedBlocks
 from trimast.agent.sandbox.contents import Size
-from trimast.agent.sandbox.footprints import Footprint, TreeId
 from trimast.process.durable_files import replace_file
 
 READINGS_MAX: Final = 3
@@ -31,20 +30,15 @@ class AccountSum(NamedTuple):
     """The total disk usage of all users, and the sandbox size of each user's running tasks.
 
     Attributes:
-        footprints: Those of the trees in the total, except finished sandboxes.
+        total: It includes `SharedBlocks.measure_excess`.
         age_ms: The age of the oldest measurement in the total.
-        lacks_images: Whether new images are still being measured, so that the total is too low.
+        may_be_too_low: Whether new images or checkpoints are still being measured.
     """
 
     total: Size
     running: Mapping[str, Size]
-    footprints: Mapping[TreeId, Footprint]
     age_ms: int = 0
-    lacks_images: bool = False
-
-    @property
-    def may_be_too_low(self) -> bool:
-        return self.lacks_images or any(each.is_assumed for each in self.footprints.values())
+    may_be_too_low: bool = False
 
 
 class Reading(NamedTuple):

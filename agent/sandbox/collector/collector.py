@@ -4,8 +4,16 @@ import asyncio
 import heapq
 import os
 from collections import Counter as Tally
-from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import (
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Collection,
+    Iterable,
+    Mapping,
+    Sequence,
+)
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
 from itertools import chain, islice
@@ -49,6 +57,8 @@ INPUTS_WAITING_MAX: Final = 32
 """Starts slow down while more copies of input than this wait to be deleted."""
 MEASURED_AHEAD_MAX: Final = 20
 """The sandboxes that are measured in each interval while the disk has room."""
+AUDITED_WHILE_FULL: Final = 200
+"""The sandboxes that are measured again in each interval while the agent is full."""
 UNLIMITED: Final = 2**62
 _FOR_SPACE: Final = (Reason.DISK, Reason.DISK_FULL)
 
@@ -63,6 +73,15 @@ class _Measurement(NamedTuple):
     total: Size
     prunable: Size
     footprint: Footprint
+
+
+_Results = dict[SandboxRecord, _Measurement | OSError]
+
+
+class _AuditBatch(NamedTuple):
+    sizes_before: dict[SandboxRecord, Size]
+    results: Future[_Results]
+    began_ms: int
 
 
 def read_disk(root: Path) -> tuple[Size, Size]:
@@ -127,6 +146,8 @@ class Collector:
         self._capacity = UsualCapacity(sandboxes.root / ".capacity.json", self.shared)
         self._finished = FinishedSandboxes(limits, self._measure_shared)
         self._audits = AuditSchedule(self._finished.group_of)
+        self._audit: _AuditBatch | None = None
+        self._audit_pool = ThreadPoolExecutor(1, thread_name_prefix="audit")
         self._unmeasured: dict[SandboxRecord, None] = {}
         self._unmeasurable: set[SandboxRecord] = set()
         self._prunable: dict[SandboxRecord, Size] = {}
@@ -207,6 +228,7 @@ class Collector:
     def close(self) -> None:
         self._sandboxes.may_start.set()
         self._backlog.close()
+        self._audit_pool.shutdown(wait=False, cancel_futures=True)
         self._pool.shutdown(wait=False, cancel_futures=True)
 
     async def take_released(self) -> set[str]:
@@ -309,7 +331,7 @@ class Collector:
         """Return the victims that remain after an audit and after shrinking the caches."""
         victims = await self._choose(self._choose_for_disk)
         if victims and self._may_blame_wrong_user():
-            await self._run_audit(self._audits.take_all())
+            await self._audit_all()
             victims = await self._choose(self._choose_for_disk)
         if await self._shrink_caches(spares_results=bool(victims)) and victims:
             await self._review_accounts()
@@ -322,8 +344,10 @@ class Collector:
         results = _sum_results(victims)
         counted_bytes = sum(sandbox.size.bytes for sandbox in victims)
         excess_before = self.shared.measure_excess()
-        await self.delete(victims)
+        for sandbox in victims:  # During the deletion, running tasks could change the excess.
+            self.shared.put(self._identify(sandbox), NO_FOOTPRINT)
         unfreed = excess_before.minus(self.shared.measure_excess())
+        await self.delete(victims)
         self._capacity.accept_loss(results.minus(unfreed))
         await self._record_freed(victims)
         return 2 * unfreed.bytes <= counted_bytes
@@ -404,7 +428,6 @@ class Collector:
         if held is None or not total.bytes:
             self._finished.record_excess(self.shared.measure_excess(), self._finished.size)
             return None
-        self.shared.replace_unfinished(held.footprints)
         excess = self.shared.measure_excess()
         self._finished.record_excess(excess, held.total)
         has_room = self._finished.has_room(free, contents.sum_sizes(held.running.values()))
@@ -435,23 +458,44 @@ class Collector:
         return self._audits.is_urgent(shortage) and len(self.list_sizes()) > 1
 
     async def _continue_audit(self) -> None:
-        is_full = self._is_full()
-        count = BATCH_MAX if is_full else MEASURED_AHEAD_MAX
-        if batch := self._audits.take_batch(count, self._now_ms(), is_full=is_full):
-            await self._run_audit(batch)
+        """Measure a batch in the background, so that a large sandbox delays no deletion."""
+        if self._audit is None:
+            is_full = self._is_full()
+            count = AUDITED_WHILE_FULL if is_full else MEASURED_AHEAD_MAX
+            batch = self._audits.take_batch(count, self._now_ms(), is_full=is_full)
+            if not batch:
+                return
+            sizes = {sandbox: sandbox.size for sandbox in batch if self._is_measured(sandbox)}
+            results = self._audit_pool.submit(_measure_all, sizes, self._grid)
+            self._audit = _AuditBatch(sizes, results, self._now_ms())
+        sizes, results, began_ms = self._audit
+        await asyncio.wait([asyncio.wrap_future(results)], timeout=INTERVAL_S)
+        if results.done():
+            self._audit = None
+            current = {
+                sandbox: measured
+                for sandbox, measured in results.result().items()
+                if self._is_measured(sandbox) and sandbox.size == sizes[sandbox]
+            }
+            self._record_corrections(current)
+            self._audits.finish_batch(began_ms, self._now_ms())
 
-    async def _run_audit(self, batch: Iterable[SandboxRecord]) -> None:
+    async def _audit_all(self) -> None:
+        self._audit = None
         began_ms = self._now_ms()
-        await self._correct_sizes(batch)
+        await self._correct_sizes(self._audits.take_all())
         self._audits.finish_batch(began_ms, self._now_ms())
 
     async def _correct_sizes(self, sandboxes: Iterable[SandboxRecord]) -> None:
-        """Measure sandboxes again. No user and no other program is blamed for a change."""
+        async for results in self._measure_in_batches(list(filter(self._is_measured, sandboxes))):
+            self._record_corrections(results)
+
+    def _record_corrections(self, results: _Results) -> None:
+        """Record repeated measurements. No user and no other program is blamed for a change."""
         finished = self._finished
-        batch = list(filter(self._is_measured, sandboxes))
         held_before = finished.size.plus(self.shared.measure_excess(), -1)
-        finished.shortage.exempt(batch)
-        await self._measure(batch)
+        finished.shortage.exempt(results)
+        self._record_sizes(results)
         held = finished.size.plus(self.shared.measure_excess(), -1)
         self._capacity.lower(held_before.minus(held).at_most(self._audits.unchecked_rise))
         self._audits.record_capacity(self._capacity.size)
@@ -467,13 +511,19 @@ class Collector:
         return sandbox in self._finished.group_of and not lacks_size
 
     async def _measure(self, sandboxes: Sequence[SandboxRecord]) -> None:
+        async for results in self._measure_in_batches(sandboxes):
+            self._record_sizes(results)
+
+    async def _measure_in_batches(
+        self, sandboxes: Sequence[SandboxRecord]
+    ) -> AsyncIterator[_Results]:
         # Small batches bound the memory of footprints, and the time for adding them.
         for begin in range(0, len(sandboxes), MEASURED_AHEAD_MAX):
-            await self._measure_batch(sandboxes[begin : begin + MEASURED_AHEAD_MAX])
+            batch = sandboxes[begin : begin + MEASURED_AHEAD_MAX]
+            yield await self._run(partial(_measure_all, batch, self._grid))
 
-    async def _measure_batch(self, batch: Sequence[SandboxRecord]) -> None:
-        results = await self._run(lambda: [_measure(sandbox.path, self._grid) for sandbox in batch])
-        for sandbox, measured in zip(batch, results, strict=True):
+    def _record_sizes(self, results: _Results) -> None:
+        for sandbox, measured in results.items():
             self._unmeasured.pop(sandbox, None)
             if isinstance(measured, TreeTooLarge):
                 self._unmeasurable.add(sandbox)
@@ -608,6 +658,10 @@ def _mark_stored(stored: Iterable[SandboxRecord]) -> None:
 def _delete_scratch(sandboxes: Iterable[SandboxRecord]) -> None:
     for sandbox in sandboxes:
         _try(contents.delete_scratch, sandbox.path)
+
+
+def _measure_all(sandboxes: Iterable[SandboxRecord], grid: Grid) -> _Results:
+    return {sandbox: _measure(sandbox.path, grid) for sandbox in sandboxes}
 
 
 def _measure(sandbox: Path, grid: Grid) -> _Measurement | OSError:

@@ -8,7 +8,7 @@ from functools import partial
 from itertools import islice
 from typing import Final, NamedTuple, TypeVar
 
-from trimast.agent.sandbox.contents import Size, sum_sizes
+from trimast.agent.sandbox.contents import Size
 from trimast.agent.sandbox.footprints import (
     NO_FOOTPRINT,
     Footprint,
@@ -141,7 +141,11 @@ class _Spaces:
 
 
 class SharedBlocks:
-    """The footprints of all trees in the accounts. Amounts are estimates from their points."""
+    """The footprints of all trees in the accounts. Amounts are estimates from their points.
+
+    Attributes:
+        shared_size: The sum of `Footprint.shared_size`.
+    """
 
     def __init__(self, grid: Grid) -> None:
         stride = grid.stride
@@ -154,7 +158,11 @@ class SharedBlocks:
         self._unfinished: dict[TreeId, Footprint] = {}
         """The footprints before trimming, in the order in which they were added."""
         self._packed_bytes = 0
-        self._shared_size = Size()
+        self.shared_size = Size()
+
+    @property
+    def has_assumed(self) -> bool:
+        return any(footprint.is_assumed for footprint in self._unfinished.values())
 
     def put(self, tree: TreeId, footprint: Footprint) -> None:
         """Replace the footprint of a tree. `NO_FOOTPRINT` removes it."""
@@ -200,11 +208,6 @@ class SharedBlocks:
         error_bytes = self._all.blocks.estimate_error() + self._all.contents.estimate_error()
         return Size(error_bytes, self._all.inodes.estimate_error())
 
-    def sum_finished(self) -> Size:
-        """Return the `Footprint.shared_size` of all finished sandboxes."""
-        unfinished = sum_sizes(footprint.shared_size for footprint in self._unfinished.values())
-        return self._shared_size.minus(unfinished)
-
     def list_clones(self) -> Clones:
         # The points of contents are large random numbers, and so differ from those of blocks.
         points = frozenset(self._all.blocks.shared).union(self._all.contents.shared)
@@ -241,7 +244,7 @@ class SharedBlocks:
         old = self._footprints.pop(tree, NO_FOOTPRINT)
         self._unsampled_bytes += footprint.unsampled_bytes - old.unsampled_bytes
         self._packed_bytes += footprint.packed_bytes - old.packed_bytes
-        self._shared_size = self._shared_size.plus(footprint.shared_size).minus(old.shared_size)
+        self.shared_size = self.shared_size.plus(footprint.shared_size).minus(old.shared_size)
         self._all.replace(old, footprint)
         owned = self._by_owner[tree.owner]
         owned.replace(old, footprint)

@@ -24,6 +24,7 @@ from trimast.agent.sandbox.collector.collector import UNLIMITED, Collector
 from trimast.agent.sandbox.collector.deletions import DeletionRecord
 from trimast.agent.sandbox.collector.policy import READ_GRACE_MS, Limits
 from trimast.agent.sandbox.contents import Size, record_input, record_outputs, sum_by_user
+from trimast.agent.sandbox.footprints import Grid
 from trimast.agent.sandbox.output_files import read_results
 from trimast.agent.sandbox.output_routes import OutputRoutes
 from trimast.agent.sandbox.sandboxes import Sandboxes
@@ -86,7 +87,6 @@ class Rig:
         return AccountSum(
             measure(self.root).plus(others),
             sum_by_user(self._list_running()),
-            {},
             self.accounts_age_ms,
         )
 
@@ -643,3 +643,28 @@ def test_the_caches_of_users_go_before_results_and_from_a_full_disk(
     asyncio.run(rig.collector.collect())
     assert rig.cached == left
     assert (sandbox / "result").exists()
+
+
+def test_a_slow_audit_delays_no_deletion(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+    def measure_slowly(sandbox: Path, grid: Grid) -> object:
+        if sandbox == large:
+            has_begun.set()
+            assert may_finish.wait(30)
+        return measure_now(sandbox, grid)
+
+    has_begun, may_finish = threading.Event(), threading.Event()
+    measure_now = collector_module._measure
+    rig.has_accounts = True
+    oldest = rig.run("oldest", units=40)
+    large = rig.run("large")
+    rig.collect()
+    monkeypatch.setattr(collector_module, "_measure", measure_slowly)
+    rig.foreign = 2
+    for _ in range(READINGS_MAX):
+        rig.collect()
+    assert has_begun.wait(30)
+    rig.run("new", units=45)
+    rig.collect()
+    assert kept(oldest, large) == "-x"
+    may_finish.set()
+    rig.collect()
