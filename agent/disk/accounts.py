@@ -236,7 +236,9 @@ class DiskAccounts:
 
     def sum_measured(self) -> AccountSum:
         """Return what all users hold, without the use that no measurement explains."""
-        total = sum_sizes(account.apparent for account in self._list_measured().values())
+        accounts = self._list_measured()
+        total = sum_sizes(account.apparent for account in accounts.values())
+        occupied = {user: account.total for user, account in accounts.items()}
         sandboxes = self._sources.sandboxes
         live = sandboxes.live()
         running = sum_by_user(
@@ -252,7 +254,7 @@ class DiskAccounts:
             if item.measured_ms is not None and not item.is_elsewhere
         )
         may_be_too_low = self._lacks_images or self._sources.shared.has_assumed
-        return AccountSum(total, running, max(ages_ms, default=0), may_be_too_low)
+        return AccountSum(total, running, occupied, max(ages_ms, default=0), may_be_too_low)
 
     def list_launches(self) -> dict[LaunchId, Size]:
         """Return the size of the private files of each launch that has not been released."""

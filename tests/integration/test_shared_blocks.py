@@ -263,3 +263,14 @@ def test_the_clones_of_a_greedy_user_do_not_hide_a_neighbor(scene: Scene) -> Non
     (scene.markers / "go").touch()
     scene.wait(MODEST, name)
     assert not scene.show(MODEST, name)["failures"]
+
+
+@pytest.mark.long
+def test_moving_and_cloning_a_result_takes_none_of_an_allowance(scene: Scene) -> None:
+    old = scene.markers / "old"
+    script = f"size={100 * MIB}; {_WRITE} data; touch result; pwd > {old}; sleep 3"
+    scene.wait(MODEST, scene.submit(MODEST, script))
+    scene.leave_free(60 * MIB)
+    for step in (f"sleep 3; mv $(cat {old})/data .; {_CLONE} data result", "sleep 6"):
+        scene.wait(MODEST, scene.submit(MODEST, step))
+    assert len(list(scene.work_dir.rglob("result"))) == 2

@@ -31,12 +31,14 @@ class AccountSum(NamedTuple):
 
     Attributes:
         total: It includes `SharedBlocks.measure_excess`.
+        occupied: The total of each user, without their part of that excess.
         age_ms: The age of the oldest measurement in the total.
         may_be_too_low: Whether new images or checkpoints are still being measured.
     """
 
     total: Size
     running: Mapping[str, Size]
+    occupied: Mapping[str, Size]
     age_ms: int = 0
     may_be_too_low: bool = False
 
@@ -54,7 +56,7 @@ class Reading(NamedTuple):
     free: Size
     has_room: bool
     is_full: bool
-    running: Mapping[str, Size]
+    accounts: AccountSum
     time_ms: int
     accounts_ms: int
 

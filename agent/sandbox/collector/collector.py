@@ -390,12 +390,12 @@ class Collector:
     def _assess_shortage(self) -> tuple[Size, Mapping[str, Size]]:
         """Record a reading. Return the free room, and what users hold besides their results."""
         free, total = self._disk()
-        running: Mapping[str, Size] = {}
+        use = SandboxUse(free, self.list_sizes(), {})
         if reading := self._read_capacity(free, total):
             self._record_reading(reading)
-            running = reading.running
+            use = self._summarize_use(reading)
         unmeasured = chain(self._unmeasured, self._sandboxes.released)
-        self._finished.shortage.record(SandboxUse(free, self.list_sizes(), running), unmeasured)
+        self._finished.shortage.record(use, unmeasured)
         return free, self._list_unfinished(total.plus(free, -1))
 
     async def _review_accounts(self) -> bool:
@@ -416,8 +416,11 @@ class Collector:
             reading = self._read_capacity(*self._disk()) or reading
         self._record_reading(reading)
         if not self._sandboxes.released:  # These are in no account, and would later look new.
-            use = SandboxUse(reading.free, self.list_sizes(), reading.running)
-            self._finished.shortage.record_room(use)
+            self._finished.shortage.record_room(self._summarize_use(reading))
+
+    def _summarize_use(self, reading: Reading) -> SandboxUse:
+        accounts = reading.accounts
+        return SandboxUse(reading.free, self.list_sizes(), accounts.running, accounts.occupied)
 
     def _record_reading(self, reading: Reading) -> None:
         self._capacity.update(reading)
@@ -435,7 +438,7 @@ class Collector:
         now_ms = self._now_ms()
         capacity = free.plus(held.total).minus(excess)
         accounts_ms = now_ms - held.age_ms
-        return Reading(capacity, free, has_room, self._is_full(), held.running, now_ms, accounts_ms)
+        return Reading(capacity, free, has_room, self._is_full(), held, now_ms, accounts_ms)
 
     async def _is_short_of_space(self) -> bool:
         """Compare the free space with the limits. If it may be low, measure all sandboxes."""

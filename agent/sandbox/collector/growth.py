@@ -7,6 +7,7 @@ results. An allowance never shrinks, since others would then decide what that us
 
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
+from types import MappingProxyType
 from typing import NamedTuple
 
 from trimast.agent.sandbox.contents import Size, sum_by_user, sum_sizes
@@ -14,11 +15,16 @@ from trimast.agent.sandbox.sandboxes import SandboxRecord
 
 
 class SandboxUse(NamedTuple):
-    """The free room, and the sandboxes of each user's terminated and running tasks."""
+    """The free room, and the sandboxes of each user's terminated and running tasks.
+
+    Attributes:
+        occupied: All that each user holds, with shared and moved files counted once, if known.
+    """
 
     free: Size
     results: Mapping[str, Size]
     running: Mapping[str, Size]
+    occupied: Mapping[str, Size] = MappingProxyType({})
 
     def list_totals(self) -> dict[str, Size]:
         return sum_by_user([*self.results.items(), *self.running.items()])
@@ -55,6 +61,7 @@ class GrowthLimits:
 
     def __init__(self, before: SandboxUse, slack: Size) -> None:
         self._free = before.free
+        self._occupied_before = before.occupied
         self._slack = slack
         self._users = {
             name: _User(before.free, before.results.get(name, Size()), total)
@@ -81,6 +88,9 @@ class GrowthLimits:
             user.allowance = user.allowance.at_least(granted).at_least(self._slack)
             user.room = room
             user.growth = use.results.get(name, Size()).minus(user.results_before).at_most(added)
+            if name in use.occupied:  # Moving or cloning one's own files adds nothing.
+                taken = use.occupied[name].minus(self._occupied_before.get(name, Size()))
+                user.growth = user.growth.at_most(taken)
         self._free = use.free
 
     def list_excess(self, unit: int, urgent: int) -> dict[str, int]:

@@ -87,6 +87,7 @@ class Rig:
         return AccountSum(
             measure(self.root).plus(others),
             sum_by_user(self._list_running()),
+            {},
             self.accounts_age_ms,
         )
 
