@@ -141,8 +141,11 @@ image_id=${image_id%"@$digest"}
 case "$* " in
     "run "* | "monitor "* | "ps "*) exec "$python" -I -S "$module" "$@" ;;
     "version "*) echo fake ;;
-    # Syncing /proc takes no time.
-    "info "*json*) printf '{"graphRoot": "/proc", "imageCopyTmpDir": "%s"}' "$HOME" ;;
+    "info "*json*)
+        store=/proc # Syncing it takes no time.
+        if [ -d "$HOME/overlay-layers" ]; then store=$HOME; fi
+        printf '{"graphRoot": "%s", "imageCopyTmpDir": "%s"}' "$store" "$HOME"
+        ;;
     "info "*) echo "$HOME/fake" ;; # The path of the runtime.
     "image inspect "*"{{.Digest}}"*) list_digests ;;
     "image inspect "*.Config.Env*) echo null ;;
