@@ -318,9 +318,8 @@ class DiskAccounts:
         # A clone of a foreign file hides that file, which must not look new when it reappears.
         apparent = sum_sizes(account.apparent for account in accounts.values())
         with_shared = disk_used.plus(self._sources.shared.shared_size).minus(apparent)
-        growth_max = with_shared.minus(
-            self._remainders_with_shared.update(with_shared.plus(pulled))
-        )
+        usual_with_shared = self._remainders_with_shared.update(with_shared.plus(pulled))
+        growth_max = with_shared.minus(usual_with_shared)
         usual = usual.at_least(remainder.minus(growth_max))
         growth = remainder.minus(usual)
         unmeasured = [account for account in accounts.values() if not account.is_measured]

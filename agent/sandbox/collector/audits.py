@@ -40,7 +40,7 @@ class AuditSchedule:
         return self._capacity.minus(self._lowest)
 
     def is_urgent(self, shortage: Size) -> bool:
-        """Return whether much of what is short may be counted for the wrong user."""
+        """Return whether the capacity in a scarce unit has changed by `URGENT_CHANGE`."""
         amounts = zip(shortage, self._lowest, self._highest, strict=True)
         return any(
             lacking and lowest < (1 - URGENT_CHANGE) * highest

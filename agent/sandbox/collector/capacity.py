@@ -145,7 +145,10 @@ class UsualCapacity:
         self.record_rise(reading)
         if reading.has_room or not self._recent:
             self._add_baseline(reading)
-        loss = reduce(Size.at_least, (self._compare(each, reading) for each in self._recent))
+        loss = Size()
+        for baseline in self._recent:
+            loss_since_baseline = self._compare(baseline, reading)
+            loss = loss.at_least(loss_since_baseline)
         if self._last is not None:
             # The capacity also falls when outdated accounts are corrected. Other programs can only
             # have taken space that was free.

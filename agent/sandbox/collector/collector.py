@@ -456,7 +456,7 @@ class Collector:
         return any(self._finished.find_shortage(self._disk()[0]))
 
     def _may_blame_wrong_user(self) -> bool:
-        """Return whether somebody can have changed much in finished sandboxes since their audit."""
+        """Return whether stale sandbox sizes could select the wrong user's results."""
         shortage = self._finished.find_shortage(self._disk()[0])
         return self._audits.is_urgent(shortage) and len(self.list_sizes()) > 1
 

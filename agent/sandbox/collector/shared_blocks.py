@@ -226,9 +226,8 @@ class SharedBlocks:
         """
         if earlier.grid_id != self._grid_id:
             return 0
-        removed = len(
-            self._all.contents.find_missing(self._all.blocks.find_missing(earlier.points))
-        )
+        not_in_blocks = self._all.blocks.find_missing(earlier.points)
+        removed = len(self._all.contents.find_missing(not_in_blocks))
         unsampled_growth = self._unsampled_bytes - earlier.unsampled_bytes
         removed_bytes = removed * self._stride_bytes + max(0, -unsampled_growth)
         # A new clone has certainly taken no space, unless its partner can be in a tree.
