@@ -21,7 +21,25 @@ def run_on_new_loop(work: Coroutine[Any, Any, ResultT]) -> ResultT:
 
     with asyncio.Runner() as runner:
         runner.get_loop().set_exception_handler(_report_loop_error)
-        return runner.run(work)
+        return runner.run(_run_and_disconnect(work))
+
+
+async def _run_and_disconnect(work: Coroutine[Any, Any, ResultT]) -> ResultT:
+    """Run a coroutine, and then abort the connections that are still open.
+
+    After a cancelled request, aiohttp forgets a connection that waits for the peer to end TLS.
+    Its socket would outlive the event loop.
+    """
+    import asyncio
+
+    try:
+        return await work
+    finally:
+        # asyncio has no public list of transports, and other event loops close theirs themselves.
+        transports = getattr(asyncio.get_running_loop(), "_transports", {})
+        for transport in list(transports.values()):
+            if not transport.is_closing():
+                transport.abort()
 
 
 def _report_loop_error(loop: "AbstractEventLoop", context: dict[str, Any]) -> None:
