@@ -229,9 +229,8 @@ class RunningAgent:
             on_found=lambda paths: self._checksums.recover(paths, running),
             find_handover=self._access.find_handover,
         )
-        running.update(
-            self._sandbox_of(task) for task in self._state.tasks.values() if task.is_live
-        )
+        live_tasks = (task for task in self._state.tasks.values() if task.is_live)
+        running.update(map(self._sandbox_of, live_tasks))
         self._sampler: TaskSampler = TaskSampler(self._state, self._sandboxes)
         self._logs = LogRotation(
             self._sandboxes,
@@ -518,6 +517,7 @@ class RunningAgent:
                 )
             ),
             start_critical_task(self._collector.keep_collecting(held)),
+            start_critical_task(self._result_checker.record_missing()),
             start_critical_task(self._cache_collector.keep_collecting()),
             start_critical_task(self._checkpoints.retention.keep_collecting()),
             start_critical_task(self._logs.keep_rotating()),

@@ -88,6 +88,9 @@ class Checksums:
         root: The directory of all sandboxes.
         rotation: The lock of the log rotation.
         log_bytes_max: The size above which the rotation may still change a stream, or 0 for none.
+
+    Attributes:
+        missing: The sandboxes that `recover` leaves to be recorded, since that can take any time.
     """
 
     def __init__(
@@ -98,6 +101,7 @@ class Checksums:
         self._rotation = rotation
         self._content_bytes_max = min(CONTENT_BYTES_MAX, log_bytes_max or CONTENT_BYTES_MAX)
         self._verified: set[Path] = set()
+        self.missing: Final[list[Path]] = []
 
     def recover(self, sandboxes: Collection[Path], running: Collection[Path]) -> None:
         """Learn which of the sandboxes from before this start have been through a restart."""
@@ -127,7 +131,7 @@ class Checksums:
         for sandbox in sandboxes:
             is_new = int(sandbox.name) > self._bounds.inherited_fence
             if is_new and sandbox not in running and _read_checksum(sandbox) is None:
-                self.record(sandbox)
+                self.missing.append(sandbox)
 
     def record(self, sandbox: Path, *, is_service: bool = False) -> None:
         """Record the results of a task that has exited. If that fails, a restart loses them."""

@@ -47,6 +47,12 @@ class ResultChecker:
         if owner not in self._recorders:
             self._recorders[owner] = start_critical_task(self._record_all(owner))
 
+    async def record_missing(self) -> None:
+        """Record the checksums that a restart of the agent has interrupted."""
+        await self._sandboxes.is_complete.wait()
+        while self._checksums.missing:
+            self.record_soon(self._checksums.missing.pop(), is_service=False)
+
     def verify_soon(
         self, question: VerifyResults, respond: Callable[[tuple[int, ...]], None]
     ) -> None:

@@ -36,6 +36,8 @@ class Disk:
             self.sandboxes.root, incarnation, threading.Lock(), log_bytes_max=log_bytes_max
         )
         checksums.recover(self.paths, running)
+        for sandbox in checksums.missing:
+            checksums.record(sandbox)
         return checksums
 
     def run(self, name: str = "stdout", contents: bytes = b"result") -> Path:
@@ -208,3 +210,18 @@ def test_no_combination_of_lost_writes_passes_for_a_result(disk: Disk) -> None:
     for incarnation in ("second", "second", "third"):
         verify = disk.start(incarnation).verify
         assert [path for path in disk.paths if verify(path) is Integrity.INTACT] == complete
+
+
+def test_the_recovery_does_not_wait_for_a_missing_checksum(disk: Disk) -> None:
+    async def record_missing() -> None:
+        checker = ResultChecker(disk.sandboxes, checksums, lambda *_: "")
+        await checker.record_missing()
+        await checker.close()
+
+    disk.start("first")
+    sandbox = disk.run()
+    checksums = Checksums(disk.sandboxes.root, "first", threading.Lock())
+    checksums.recover(disk.paths, running=())
+    assert not Path(f"{sandbox}{Note.CHECKSUM}").is_symlink()
+    asyncio.run(record_missing())
+    assert disk.start("second").verify(sandbox) is Integrity.INTACT
