@@ -24,6 +24,8 @@ from trimast.process.fair_threads import FairThreads
 log = structlog.get_logger()
 
 INTERVAL_S: Final = 60.0
+EVICTION_WAIT_S: Final = 5.0
+"""After this time, space is also taken from the next cache, since a user chooses the duration."""
 RECENT_MS: Final = 600_000
 """A cache or environment used within this time is likely to be needed again soon.
 
@@ -139,11 +141,15 @@ class CacheCollector:
         Args:
             is_urgent: Also evict what was used recently, and from the caches of running tasks.
         """
-        left_bytes = amount_bytes
-        for cache in sorted(self._caches, key=lambda cache: -self._accounts[cache].size_bytes):
-            if left_bytes > 0 and (is_urgent or not self._accounts[cache].lock.locked()):
-                left_bytes -= await self._reclaim_from(cache, left_bytes, is_urgent=is_urgent)
-        return left_bytes < amount_bytes
+        evictions: list[asyncio.Task[int]] = []
+        async with asyncio.TaskGroup() as group:
+            for cache in sorted(self._caches, key=lambda cache: -self._accounts[cache].size_bytes):
+                left_bytes = amount_bytes - sum(task.result() for task in evictions if task.done())
+                if left_bytes > 0 and (is_urgent or not self._accounts[cache].lock.locked()):
+                    eviction = self._reclaim_from(cache, left_bytes, is_urgent=is_urgent)
+                    evictions.append(group.create_task(eviction))
+                    await asyncio.wait(evictions[-1:], timeout=EVICTION_WAIT_S)
+        return any(task.result() for task in evictions)
 
     async def make_room(self, user: str) -> None:
         """Free the cache of a user whose input does not fit, and the idle caches of others."""
