@@ -4,7 +4,7 @@ import asyncio
 import os
 import threading
 from collections import Counter, defaultdict, deque
-from collections.abc import Awaitable, Callable, Container, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -16,10 +16,10 @@ from trimast.agent.core.state import AgentState
 from trimast.agent.core.tasks.task import Phase
 from trimast.agent.disk.deleted_files import find_deleted_file_writers, measure_deleted_files
 from trimast.agent.disk.kernel_quotas import limit_growth
-from trimast.agent.disk.shares import NOBODY, Account, TaskUse
+from trimast.agent.disk.shares import Account, TaskUse
 from trimast.agent.environments.caches import UserCaches
 from trimast.agent.runtime.uids import has_account
-from trimast.agent.sandbox.collector.capacity import AccountSum
+from trimast.agent.sandbox.collector.capacity import NOBODY, AccountSum
 from trimast.agent.sandbox.collector.shared_blocks import SharedBlocks
 from trimast.agent.sandbox.contents import Size, sum_by_user, sum_sizes
 from trimast.agent.sandbox.disk_usage import LOAD_MAX, find_requested_bytes, measure_tree
@@ -177,13 +177,19 @@ class DiskAccounts:
 
     @property
     def is_complete(self) -> bool:
-        """Whether every user has been measured at least once."""
+        """Whether all users who had files when the agent started have been measured."""
         return self._in_progress.keys() <= self._holdings.keys()
 
     @property
     def outdated_users(self) -> set[str]:
         """The users who are still being measured."""
         return set(self._in_progress)
+
+    @property
+    def recovering_users(self) -> set[str]:
+        """The users with files from before the agent's start that are in no account yet."""
+        unmeasured = self._in_progress.keys() - self._holdings.keys()
+        return unmeasured | self._sources.sandboxes.list_recovering_owners()
 
     async def measure(self, *, is_urgent: bool, timeout_s: float) -> None:
         """Measure all users. After the timeout, that continues in the background.
@@ -195,10 +201,13 @@ class DiskAccounts:
         holdings = self._list_holdings(volumes)
         for user in self._holdings.keys() - holdings.keys():
             del self._holdings[user]
+        has_started = bool(self._holdings or self._in_progress)
         for user in holdings.keys() - self._in_progress.keys():
+            if has_started:  # All files of a user who appears later are new, and so are growth.
+                self._holdings.setdefault(user, _Holdings())
             with working_for(user):
                 measuring = self._measure_user(
-                    user, holdings[user], is_urgent=is_urgent, is_first=not self._holdings
+                    user, holdings[user], is_urgent=is_urgent, is_first=not has_started
                 )
                 self._in_progress[user] = start_critical_task(measuring)
         await asyncio.wait(self._in_progress.values(), timeout=timeout_s)
@@ -230,12 +239,14 @@ class DiskAccounts:
 
     def summarize(self, disk_used: Size) -> dict[str, Account]:
         """Return the accounts, given how much of the whole disk is in use."""
+        self._publish_footprints()
         accounts = self._list_measured()
         self._charge_remainder(accounts, disk_used)
         return dict(accounts)
 
     def sum_measured(self) -> AccountSum:
         """Return what all users hold, without the use that no measurement explains."""
+        self._publish_footprints()
         accounts = self._list_measured()
         total = sum_sizes(account.apparent for account in accounts.values())
         occupied = {user: account.total for user, account in accounts.items()}
@@ -254,7 +265,12 @@ class DiskAccounts:
             if item.measured_ms is not None and not item.is_elsewhere
         )
         may_be_too_low = self._lacks_images or self._sources.shared.has_assumed
-        return AccountSum(total, running, occupied, max(ages_ms, default=0), may_be_too_low)
+        cached = sum_sizes(
+            holdings.items[path].size
+            for holdings in self._holdings.values()
+            for path in (*holdings.caches, *holdings.environments)
+        )
+        return AccountSum(total, running, occupied, max(ages_ms, default=0), may_be_too_low, cached)
 
     def list_launches(self) -> dict[LaunchId, Size]:
         """Return the size of the private files of each launch that has not been released."""
@@ -274,8 +290,9 @@ class DiskAccounts:
             if path.parent.name == VOLUME_ROLE and holdings.items[path].is_measured
         ]
 
-    def _list_footprints(self, live: Container[tuple[TaskKey, int]]) -> dict[TreeId, Footprint]:
-        """Return the footprints of all that is in the accounts, except finished sandboxes."""
+    def _publish_footprints(self) -> None:
+        """Update `Sources.shared` with all that is in the accounts, except finished sandboxes."""
+        live = self._sources.sandboxes.live()
         footprints = dict(self._sources.list_checkpoint_footprints())
         for user, holdings in self._holdings.items():
             keys: list[Path | LaunchId] = [*holdings.list_lasting()]
@@ -283,7 +300,7 @@ class DiskAccounts:
                 if launch in live:
                     keys += [launch, *paths]
             footprints.update((TreeId(user, key), holdings.items[key].footprint) for key in keys)
-        return footprints
+        self._sources.shared.replace_unfinished(footprints)
 
     def _list_measured(self) -> defaultdict[str, Account]:
         accounts = defaultdict[str, Account](Account)
@@ -298,7 +315,6 @@ class DiskAccounts:
         for sizes in (self._images, self._sources.list_pulls(), self._sources.list_checkpoints()):
             for user, size in sizes.items():
                 accounts[user].pinned = accounts[user].pinned.plus(size)
-        self._sources.shared.replace_unfinished(self._list_footprints(live))
         for user, excess in self._sources.shared.list_excess().items():
             if user in accounts and user != NOBODY:
                 accounts[user].duplicated = excess
@@ -336,6 +352,8 @@ class DiskAccounts:
             accounts[NOBODY].pinned = accounts[NOBODY].pinned.plus(growth)
         else:
             accounts[NOBODY].deferred = growth
+        if self.recovering_users:  # Their files are not new, but may be all of the remainder.
+            accounts[NOBODY].deferred = accounts[NOBODY].deferred.plus(usual)
 
     def _list_pids(self) -> dict[LaunchId, int]:
         """Return the main process of each launch that can write, or 0 while it is starting."""
@@ -422,6 +440,7 @@ class DiskAccounts:
         for path in holdings.list_lasting():
             await measure(path)
         self._holdings[user] = holdings
+        self._record_estimates(holdings)
         if is_first:
             # Otherwise all that an idle task wrote before the agent's restart would be growth.
             self.settle(user)
@@ -430,6 +449,17 @@ class DiskAccounts:
             self._images = await sources.measure_images(self._device)
             self._is_measuring_images = False
         del self._in_progress[user]
+
+    def _record_estimates(self, holdings: _Holdings) -> None:
+        """Leave the garbage collector a size for each sandbox, until it has measured that."""
+        sandboxes = self._sources.sandboxes
+        live = sandboxes.live()
+        for launch in holdings.private:
+            if launch in live and (record := sandboxes.find_record(live[launch])):
+                item = holdings.items[record.path]
+                sandboxes.mark_measured(
+                    record, estimate=item.size.minus(item.footprint.shared_size)
+                )
 
 
 def _sum_holdings(

@@ -18,11 +18,11 @@ from trimast.agent.disk.accounts import DiskAccounts, Sources
 from trimast.agent.disk.ballast import PIECES, Ballast
 from trimast.agent.disk.failed_writes import FailedWrites, find_finished_launch
 from trimast.agent.disk.kernel_quotas import can_limit_growth
-from trimast.agent.disk.shares import BYTES, FILES, NOBODY, Account, SharePolicy, Stage
+from trimast.agent.disk.shares import BYTES, FILES, Account, SharePolicy, Stage
 from trimast.agent.launcher.disk.block_counters import find_in_sysfs
 from trimast.agent.launcher.messages import Shortage, ShortageReport
 from trimast.agent.runtime.launcher_link import LauncherLink
-from trimast.agent.sandbox.collector.capacity import AccountSum
+from trimast.agent.sandbox.collector.capacity import NOBODY, AccountSum
 from trimast.agent.sandbox.collector.collector import read_disk
 from trimast.agent.sandbox.contents import Size, sum_sizes
 from trimast.agent.sandbox.disk_usage import DiskLimits
@@ -289,9 +289,10 @@ class DiskGuard:
             if self._reserve.bytes:
                 await self._accounts.limit_growth(self._find_room())
                 await self._check_quotas()
-            accounts, free = self._summarize()
-            if self._accounts.is_complete:
-                self._enforce_shares(accounts, free)
+            free, total = self.read_disk(self._work_dir)
+            used = total.plus(free, -1)
+            accounts = self._accounts.summarize(used)
+            self._enforce_shares(accounts, free, used)
             if (unit := self._find_exhausted_unit()) is not None:
                 self._assign_blame(accounts, unit)
                 await self._failed_writes.check_deleted_files()
@@ -367,10 +368,12 @@ class DiskGuard:
             if self._launcher is not None and self._launcher.watches_disk:
                 self._launcher.send(order)
 
-    def _enforce_shares(self, accounts: dict[str, Account], free: Size) -> None:
+    def _enforce_shares(self, accounts: dict[str, Account], free: Size, used: Size) -> None:
         previous = self._policy.restrictions
-        _free, total = self.read_disk(self._work_dir)
-        self._policy.review(accounts, free, is_full=self._is_full(), used=total.minus(free))
+        recovering = self._accounts.recovering_users
+        self._policy.review(
+            accounts, free, is_full=self._is_full(), used=used, recovering=recovering
+        )
         for user in accounts:
             restriction = self._policy.restrictions.get(user)
             if restriction is None:
@@ -440,10 +443,6 @@ class DiskGuard:
 
     def _read_free(self) -> Size:
         return self.read_disk(self._work_dir)[0]
-
-    def _summarize(self) -> tuple[dict[str, Account], Size]:
-        free, total = self.read_disk(self._work_dir)
-        return self._accounts.summarize(total.plus(free, -1)), free
 
     def _make_report(self, accounts: dict[str, Account]) -> DiskUse:
         totals = {user: account.total for user, account in accounts.items()}

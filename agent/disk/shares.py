@@ -9,12 +9,11 @@ from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Final
 
+from trimast.agent.sandbox.collector.capacity import NOBODY
 from trimast.agent.sandbox.contents import Size, sum_sizes
 from trimast.model.ids import LaunchId
 from trimast.model.units import format_mib
 
-NOBODY: Final = ""
-"""The account of all that has no known user. It is never restricted."""
 BYTES: Final = 0
 FILES: Final = 1
 """`BYTES` and `FILES` are indexes into a `Size`."""
@@ -152,6 +151,7 @@ class SharePolicy:
         *,
         is_full: bool = False,
         used: Size | None = None,
+        recovering: Collection[str] = (),
     ) -> None:
         """Update `restrictions` from new measurements.
 
@@ -159,16 +159,20 @@ class SharePolicy:
             is_full: Whether the agent has stopped accepting tasks. It needs twice the reserve to
                 resume without a delay, so shares apply up to there.
             used: How much of the whole disk is in use. With clones, the accounts can exceed that.
+            recovering: The users who may also hold all that is deferred for `NOBODY`.
         """
         held = sum_sizes(account.total for account in accounts.values())
         if used is not None:
             held = held.at_most(used)
-        is_shared = len(accounts.keys() - {NOBODY}) > 1
+        highest = {user: account.total for user, account in accounts.items()}
+        for user in recovering:
+            highest[user] = highest.get(user, Size()).plus(accounts[NOBODY].deferred)
+        is_shared = len(highest.keys() - {NOBODY}) > 1
         restrictions: dict[str, Restriction] = {}
         margins: list[int] = []
         for unit in (BYTES, FILES):
             reserve = self._reserve[unit]
-            amounts = [account.total[unit] for account in accounts.values()]
+            amounts = [size[unit] for size in highest.values()]
             margin = reserve
             if is_shared:
                 wanted = int(MARGIN_FRACTION * (free[unit] + held[unit]))

@@ -41,6 +41,7 @@ class SandboxRecord:
         is_stored: Whether its results are in a result store.
         is_recovered: Whether it was released before the agent started.
         size: Its size, or nothing if it has not been measured.
+        estimate: Until then, what it alone held when it was last measured with a running task.
         has_partial_files: Whether its attempt has written on a full disk, and so is not done.
     """
 
@@ -54,6 +55,7 @@ class SandboxRecord:
     is_recovered: bool = False
     has_partial_files: bool = False
     size: Size = field(default_factory=Size)
+    estimate: Size = field(default_factory=Size)
 
 
 class Sandboxes:
@@ -103,6 +105,8 @@ class Sandboxes:
         """Whether each sandbox is stored that was released before `recover` had found it."""
         self._newly_released: list[Path] = []
         self._live: dict[tuple[TaskKey, int], Path] = {}
+        self._never_measured: dict[str, set[SandboxRecord]] = {}
+        """The sandboxes from before a restart that are in no account yet, by owner."""
         self.is_complete: Final = asyncio.Event()
         self.has_work: Final = asyncio.Event()
         self.may_start: Final = threading.Event()
@@ -255,6 +259,15 @@ class Sandboxes:
     def find_record(self, sandbox: Path) -> SandboxRecord | None:
         return self._records.get(sandbox)
 
+    def mark_measured(self, record: SandboxRecord, *, estimate: Size) -> None:
+        """Remember that a sandbox has been in an account since the agent started."""
+        record.estimate = estimate
+        self._never_measured.get(record.owner, set()).discard(record)
+
+    def list_recovering_owners(self) -> set[str]:
+        """Return the users with sandboxes from before a restart that have yet to be measured."""
+        return {owner for owner, records in self._never_measured.items() if records}
+
     def mark_input(self, path: Path) -> None:
         """Remember that a sandbox has copies of input."""
         self._records[path].has_input = True
@@ -303,6 +316,7 @@ class Sandboxes:
             if (record.key, record.fence) in self._creating or record.path in self._records:
                 continue  # It was created meanwhile.
             self._register(record)
+            self._never_measured.setdefault(record.owner, set()).add(record)
             if record.path in self._released_early:
                 record.since_ms = monotonic_ms()
                 record.is_stored = self._released_early[record.path]
@@ -322,6 +336,7 @@ class Sandboxes:
 
     def forget(self, record: SandboxRecord) -> None:
         """Stop serving a sandbox, before it is deleted."""
+        self._never_measured.get(record.owner, set()).discard(record)
         with self._lock:
             del self._records[record.path]
             found = self._launches.get(record.key, {})

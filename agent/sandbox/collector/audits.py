@@ -5,7 +5,7 @@ audit finds that, it looks like a change of the disk's capacity.
 """
 
 from collections.abc import Collection
-from typing import Final
+from typing import Final, NamedTuple
 
 from trimast.agent.sandbox.collector.capacity import is_close
 from trimast.agent.sandbox.contents import Size
@@ -15,7 +15,19 @@ from trimast.agent.sandbox.sandboxes import SandboxRecord
 INTERVAL_MS: Final = 3_000
 """The shortest time between two audits in the background."""
 URGENT_CHANGE: Final = 0.05
-"""Deletions wait for an audit only after the capacity has changed by this fraction."""
+"""An audit precedes deletions only after the capacity has changed by this fraction."""
+
+
+class _Range(NamedTuple):
+    """The lowest and the highest capacity during some time."""
+
+    lowest: Size = Size()
+    highest: Size = Size()
+
+    def extend(self, capacity: Size) -> "_Range":
+        if not any(self.lowest):
+            return _Range(capacity, capacity)
+        return _Range(self.lowest.at_most(capacity), self.highest.at_least(capacity))
 
 
 class AuditSchedule:
@@ -31,43 +43,58 @@ class AuditSchedule:
         self._due_ms = 0
         self._capacity = Size()
         self._at_start = Size()
-        self._lowest = Size()
-        self._highest = Size()
+        self._unchecked = _Range()
+        self._since_urgent: _Range | None = None
+        """The capacities since `take_urgent`, until that audit ends."""
 
     @property
     def unchecked_rise(self) -> Size:
         """The most by which deleted files that still count can have raised the usual capacity."""
-        return self._capacity.minus(self._lowest)
+        return self._capacity.minus(self._unchecked.lowest)
+
+    @property
+    def urgent_change(self) -> Size:
+        """The change of the capacity that an unfinished urgent audit is checking, if any."""
+        if self._since_urgent is None:
+            return Size()
+        return self._unchecked.highest.minus(self._unchecked.lowest)
 
     def is_urgent(self, shortage: Size) -> bool:
         """Return whether the capacity in a scarce unit has changed by `URGENT_CHANGE`."""
-        amounts = zip(shortage, self._lowest, self._highest, strict=True)
+        capacities = self._since_urgent or self._unchecked
+        amounts = zip(shortage, capacities.lowest, capacities.highest, strict=True)
         return any(
             lacking and lowest < (1 - URGENT_CHANGE) * highest
             for lacking, lowest, highest in amounts
         )
 
     def record_capacity(self, usual: Size) -> None:
-        if not any(self._lowest):
-            self._lowest = usual
         self._capacity = usual
-        self._lowest = self._lowest.at_most(usual)
-        self._highest = self._highest.at_least(usual)
+        self._unchecked = self._unchecked.extend(usual)
+        if self._since_urgent is not None:
+            self._since_urgent = self._since_urgent.extend(usual)
 
     def take_batch(self, count: int, now_ms: int, *, is_full: bool) -> list[SandboxRecord]:
         """Return up to `count` sandboxes that are due. Call `finish_batch` after measuring any."""
         if now_ms < self._due_ms:
             return []
-        if not self._remaining and (is_full or not is_close(self._lowest, self._highest)):
-            self._remaining = self.take_all()
+        if not self._remaining and (is_full or not is_close(*self._unchecked)):
+            self._remaining = list(self._sandboxes)
+            self._at_start = self._capacity
         batch = self._remaining[-count:]
         del self._remaining[-count:]
         return batch
 
-    def take_all(self) -> list[SandboxRecord]:
-        """Begin a new audit that consists of one batch."""
+    def take_urgent(self, *, has_open_batch: bool) -> list[SandboxRecord]:
+        """Begin a new audit that consists of one batch.
+
+        Args:
+            has_open_batch: Whether it includes earlier walks, which may miss the latest changes.
+        """
         self._remaining = []
-        self._at_start = self._capacity
+        if not has_open_batch:
+            self._at_start = self._capacity
+        self._since_urgent = _Range().extend(self._capacity)
         return list(self._sandboxes)
 
     def finish_batch(self, began_ms: int, now_ms: int) -> None:
@@ -75,5 +102,5 @@ class AuditSchedule:
         if not self._remaining:
             self._due_ms += INTERVAL_MS
             # A change since the start may be in a sandbox that was measured before it.
-            self._lowest = self._at_start.at_most(self._capacity)
-            self._highest = self._at_start.at_least(self._capacity)
+            self._unchecked = _Range().extend(self._at_start).extend(self._capacity)
+            self._since_urgent = None

@@ -18,6 +18,8 @@ from trimast.agent.sandbox.collector.shared_blocks import Clones, SharedBlocks
 from trimast.agent.sandbox.contents import Size
 from trimast.process.durable_files import replace_file
 
+NOBODY: Final = ""
+"""The account of all that has no known user. It is never restricted."""
 READINGS_MAX: Final = 3
 """The highest of these counts, since a reading can miss a task that writes or has just exited."""
 TOLERANCE: Final = 0.001
@@ -34,6 +36,7 @@ class AccountSum(NamedTuple):
         occupied: The total of each user, without their part of that excess.
         age_ms: The age of the oldest measurement in the total.
         may_be_too_low: Whether new images or checkpoints are still being measured.
+        cached: The part of the total that is in the caches and environments of users.
     """
 
     total: Size
@@ -41,6 +44,7 @@ class AccountSum(NamedTuple):
     occupied: Mapping[str, Size]
     age_ms: int = 0
     may_be_too_low: bool = False
+    cached: Size = Size()
 
 
 class Reading(NamedTuple):
@@ -119,10 +123,16 @@ class UsualCapacity:
 
     def estimate_highest_loss(self) -> Size:
         """Return the loss plus its sampling error, so that no result is deleted for that error."""
-        error = self._summarize().error
-        # Without a loss, the error must not keep the agent full.
-        error_max = Size(*(int(FOREIGN_SHARE_MAX * lost) for lost in self.loss))
-        return self.loss.plus(error.at_most(error_max))
+        return self._add_error(self.loss)
+
+    def preview_loss(self, reading: Reading) -> Size:
+        """Return the most that is missing in a reading of incomplete accounts. Record nothing."""
+        loss = Size()
+        for baseline in self._recent:
+            # The clones of an unmeasured tree are missing too, although they were not deleted.
+            missing = self._compare(replace(baseline), reading._replace(is_full=False))
+            loss = loss.at_least(missing)
+        return self._add_error(loss)
 
     def record_rise(self, reading: Reading) -> None:
         """Remember the first reading above the usual capacity, until new accounts confirm it."""
@@ -191,6 +201,12 @@ class UsualCapacity:
             draft = self._path.with_suffix(".new")
             replace_file(self._path, json.encode(usual), draft=draft, sync=True)
             self._saved = usual
+
+    def _add_error(self, loss: Size) -> Size:
+        error = self._summarize().error
+        # Without a loss, the error must not keep the agent full.
+        error_max = Size(*(int(FOREIGN_SHARE_MAX * lost) for lost in loss))
+        return loss.plus(error.at_most(error_max))
 
     def _add_baseline(self, reading: Reading) -> None:
         capacity = self._confirm(reading)

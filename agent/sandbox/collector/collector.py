@@ -1,19 +1,10 @@
 """The garbage collector: see "Cleanup" in docs/agents-reference.md for what it deletes first."""
 
 import asyncio
-import heapq
 import os
 from collections import Counter as Tally
-from collections.abc import (
-    AsyncIterator,
-    Awaitable,
-    Callable,
-    Collection,
-    Iterable,
-    Mapping,
-    Sequence,
-)
-from concurrent.futures import Future, ThreadPoolExecutor
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
 from itertools import chain, islice
@@ -24,11 +15,12 @@ import structlog
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
 from trimast.agent.sandbox import contents
-from trimast.agent.sandbox.collector.audits import AuditSchedule
-from trimast.agent.sandbox.collector.backlog import DeletionBacklog
-from trimast.agent.sandbox.collector.capacity import AccountSum, Reading, UsualCapacity
+from trimast.agent.sandbox.collector import backlog
+from trimast.agent.sandbox.collector.backlog import Deletion, DeletionBacklog
+from trimast.agent.sandbox.collector.capacity import NOBODY, AccountSum, Reading, UsualCapacity
 from trimast.agent.sandbox.collector.deletions import DeletionRecord
 from trimast.agent.sandbox.collector.growth import SandboxUse
+from trimast.agent.sandbox.collector.measurements import Measurements, identify_tree
 from trimast.agent.sandbox.collector.policy import (
     BATCH_MAX,
     FinishedSandboxes,
@@ -39,13 +31,15 @@ from trimast.agent.sandbox.collector.policy import (
 )
 from trimast.agent.sandbox.collector.shared_blocks import SharedBlocks
 from trimast.agent.sandbox.collector.trash import empty_trash, move_to_trash
+from trimast.agent.sandbox.collector.uncertainty import Uncertainty
+from trimast.agent.sandbox.collector.walks import Lane, choose_lane
 from trimast.agent.sandbox.contents import Note, Size
-from trimast.agent.sandbox.footprints import NO_FOOTPRINT, NO_GRID, Footprint, Grid, Sampler, TreeId
+from trimast.agent.sandbox.footprints import NO_GRID, Grid
 from trimast.agent.sandbox.sandboxes import Sandboxes, SandboxRecord
 from trimast.model.ids import JobName, TaskKey
 from trimast.model.jobs.info import JOBS
 from trimast.process.clock import monotonic_ms
-from trimast.process.tree_walk import TreeTooLarge
+from trimast.process.fatal import start_critical_task
 
 log = structlog.get_logger()
 
@@ -55,33 +49,21 @@ ASK_AGAIN_MS: Final = 2_000
 """How long the leader's statement about a job is used."""
 INPUTS_WAITING_MAX: Final = 32
 """Starts slow down while more copies of input than this wait to be deleted."""
-MEASURED_AHEAD_MAX: Final = 20
-"""The sandboxes that are measured in each interval while the disk has room."""
-AUDITED_WHILE_FULL: Final = 200
-"""The sandboxes that are measured again in each interval while the agent is full."""
 UNLIMITED: Final = 2**62
 _FOR_SPACE: Final = (Reason.DISK, Reason.DISK_FULL)
 
 T = TypeVar("T")
 FindRunning = Callable[[Sequence[tuple[JobName, int]]], Awaitable[Sequence[bool] | None]]
 """Asks the leader if the jobs with these names and fences are unfinished; None if it is away."""
-Reclaim = Callable[[int, bool], Awaitable[bool]]
+Reclaim = Callable[[int, bool], Coroutine[None, None, bool]]
 """Frees about this many bytes, with True also of what is in use. Returns whether it freed any."""
 
 
-class _Measurement(NamedTuple):
-    total: Size
-    prunable: Size
-    footprint: Footprint
+class _Eviction(NamedTuple):
+    """A call of `Reclaim`, and the most that it can free."""
 
-
-_Results = dict[SandboxRecord, _Measurement | OSError]
-
-
-class _AuditBatch(NamedTuple):
-    sizes_before: dict[SandboxRecord, Size]
-    results: Future[_Results]
-    began_ms: int
+    task: asyncio.Task[bool]
+    size: Size
 
 
 def read_disk(root: Path) -> tuple[Size, Size]:
@@ -141,17 +123,15 @@ class Collector:
         self._list_unfinished = list_unfinished
         self._sum_accounts = sum_accounts
         self._now_ms = now_ms
-        self._grid = grid
         self.shared: Final = SharedBlocks(grid)
         self._capacity = UsualCapacity(sandboxes.root / ".capacity.json", self.shared)
         self._finished = FinishedSandboxes(limits, self._measure_shared)
-        self._audits = AuditSchedule(self._finished.group_of)
-        self._audit: _AuditBatch | None = None
-        self._audit_pool = ThreadPoolExecutor(1, thread_name_prefix="audit")
-        self._unmeasured: dict[SandboxRecord, None] = {}
-        self._unmeasurable: set[SandboxRecord] = set()
-        self._prunable: dict[SandboxRecord, Size] = {}
-        """The sandboxes with input or scratch, and the size of that."""
+        self._measurements = Measurements(
+            sandboxes, self._finished, self.shared, self._capacity, grid=grid, now_ms=now_ms
+        )
+        self._eviction: _Eviction | None = None
+        self._has_all_accounts = True
+        self._awaited_users: Collection[str] = ()
         self._due_s = 0.0
         self._pool = ThreadPoolExecutor(1, thread_name_prefix="collector")
         self._backlog = DeletionBacklog(sandboxes.slowed_owners)
@@ -188,7 +168,9 @@ class Collector:
     async def keep_collecting(self, held: Collection[tuple[TaskKey, int]]) -> None:
         """Call `recover`, and then collect until cancelled."""
         await self.recover(held)
-        await self._backlog.run({"": partial(empty_trash, self._sandboxes.root)})
+        _, total = self._disk()  # No account has ever included what is in the trash now.
+        empty = partial(empty_trash, self._sandboxes.root)
+        await self._backlog.run([Deletion(Lane(NOBODY, is_large=True), total, empty)])
         loop = asyncio.get_running_loop()
         save_at_s = loop.time()
         while True:
@@ -216,9 +198,8 @@ class Collector:
 
     def measure_again(self, sandbox: Path) -> None:
         """Update the size of a released sandbox that has changed."""
-        record = self._sandboxes.find_record(sandbox)
-        if record is not None and record in self._finished.group_of:
-            self._unmeasured[record] = None
+        if record := self._sandboxes.find_record(sandbox):
+            self._measurements.schedule([record])
 
     def wake(self) -> None:
         """Collect at once, because the disk has become full."""
@@ -228,7 +209,9 @@ class Collector:
     def close(self) -> None:
         self._sandboxes.may_start.set()
         self._backlog.close()
-        self._audit_pool.shutdown(wait=False, cancel_futures=True)
+        self._measurements.close()
+        if self._eviction is not None:
+            self._eviction.task.cancel()
         self._pool.shutdown(wait=False, cancel_futures=True)
 
     async def take_released(self) -> set[str]:
@@ -238,27 +221,24 @@ class Collector:
             The users to slow down, because too much input was waiting to be deleted.
         """
         released = self._sandboxes.take_released()
+        copies: list[SandboxRecord] = []
         for number, sandbox in enumerate(released, 1):
             self._finished.add(sandbox)
-            self._unmeasured[sandbox] = None
+            # Frameworks expect to find fetched files, so theirs stay while there is room.
+            if sandbox.has_input and sandbox.key.framework_id == JOBS:
+                self._measurements.invalidate(sandbox)
+                copies.append(sandbox)
+            else:
+                self._measurements.schedule([sandbox])
             if number % BATCH_MAX == 0:
                 await asyncio.sleep(0)
-        # Frameworks expect to find fetched files afterwards, so theirs stay while there is room.
-        copies = [
-            sandbox
-            for sandbox in released
-            if sandbox.has_input and sandbox.key.framework_id == JOBS
-        ]
         backlog_owners = _find_backlog_owners(copies, tolerated=INPUTS_WAITING_MAX)
         if backlog_owners:
             self._throttle(backlog_owners)
         stored = [sandbox for sandbox in released if sandbox.is_stored and not sandbox.is_recovered]
         if stored:
             await self._run(partial(_mark_stored, stored))
-        by_owner = _group_by_owner(copies)
-        await self._backlog.run(
-            {owner: partial(_delete_input, owned) for owner, owned in by_owner.items()}
-        )
+        await self._delete_parts(dict.fromkeys(copies, Size()))
         return backlog_owners
 
     async def collect(self) -> bool:
@@ -267,16 +247,15 @@ class Collector:
         finished = self._finished
         victims = Victims()
         is_short = await self._is_short_of_space() or self._is_full()
-        if not is_short:
-            finished.end_shortage()
-            if self._unmeasured:
-                finished.shortage.forget_room()
-            else:
-                await self._record_room()
-        elif await self._review_accounts():
+        if is_short:
+            counts = finished.unmeasured.counts
+            backlog_owners |= {owner for owner, count in counts.items() if count > BATCH_MAX}
+            await self._review_accounts()
             if await self._prune():
                 return True
             victims = await self._choose_for_shortage()
+        else:
+            await self._end_shortage()
         if not victims and finished.has_expired(self._now_ms()):
             victims = await self._choose(lambda: finished.choose_expired(self._now_ms()))
         if not victims and len(finished.group_of) > finished.limits.kept_max:
@@ -287,7 +266,7 @@ class Collector:
             has_more |= not await self._make_room(victims)
         else:
             await self.delete(victims)
-            await self._continue_audit()
+            await self._measurements.continue_audit(is_full=self._is_full())
         if len(victims) == BATCH_MAX:
             # A backlog that shrinks, as after a large job, is no reason to delay other work.
             added = self._sandboxes.released[before:]
@@ -297,10 +276,17 @@ class Collector:
             await self._run(self._capacity.save)
         return has_more
 
-    async def delete(self, victims: Mapping[SandboxRecord, Reason]) -> None:
-        """Delete sandboxes. Readers cannot find them from before their first file is deleted."""
+    async def delete(self, victims: Mapping[SandboxRecord, Reason]) -> Size:
+        """Delete sandboxes. Readers cannot find them from before their first file is deleted.
+
+        Returns:
+            The part of their size that other files keep in use.
+        """
         if not victims:
-            return
+            return Size()
+        lanes = _group_by_lane(victims, self._choose_lane)
+        sizes = {sandbox: sandbox.size for sandbox in victims}
+        excess_before = self.shared.measure_excess()
         running = Tally[tuple[str, JobName]]()
         for sandbox, reason in victims.items():
             owner, job, _ = self._finished.group_of[sandbox].key
@@ -308,30 +294,56 @@ class Collector:
                 self.deletions.add(job, sandbox.fence, reason)
             if reason is Reason.DISK_FULL:
                 running[owner, job] += 1
-            self.shared.put(self._identify(sandbox), NO_FOOTPRINT)
-            self._finished.remove(sandbox)
-            self._unmeasured.pop(sandbox, None)
-            self._unmeasurable.discard(sandbox)
-            self._prunable.pop(sandbox, None)
+            self._measurements.remove(sandbox)
             self._sandboxes.forget(sandbox)
+        unfreed = excess_before.minus(self.shared.measure_excess())
         for (owner, job), count in running.items():
             remedy = "free some space, or give the job a result store with --results"
             log.error("running_job_lost_results", job=job, owner=owner, count=count, remedy=remedy)
         for reason, count in Tally(victims.values()).items():
             self._deleted.labels(reason).inc(count)
             log.info("sandboxes_deleted", count=count, reason=str(reason))
-        removals: dict[str, Callable[[], None]] = {}
-        for owner, owned in _group_by_owner(victims).items():
+        removals: list[Deletion] = []
+        for lane, owned in lanes.items():
             prefix = await self._run(partial(move_to_trash, self._sandboxes, owned))
-            removals[owner] = partial(empty_trash, self._sandboxes.root, prefix)
+            size = contents.sum_sizes(sizes[sandbox] for sandbox in owned)
+            empty = partial(empty_trash, self._sandboxes.root, prefix)
+            removals.append(Deletion(lane, size, empty))
         await self._backlog.run(removals)
         await self._run(self.deletions.save)
+        return unfreed
+
+    def _choose_lane(self, sandbox: SandboxRecord) -> Lane:
+        if sandbox in self._finished.unmeasured or sandbox in self._measurements.unmeasurable:
+            return Lane(sandbox.owner, is_large=True)
+        return choose_lane(sandbox)
+
+    async def _delete_parts(self, sizes: Mapping[SandboxRecord, Size]) -> None:
+        """Delete the input of each sandbox, or else its scratch, and then have it measured."""
+        deletions: list[Deletion] = []
+        for lane, owned in _group_by_lane(sizes, self._choose_lane).items():
+            size = contents.sum_sizes(sizes[sandbox] for sandbox in owned)
+            measure = partial(self._measurements.schedule, owned)
+            deletions.append(
+                Deletion(lane, size, partial(_delete_input_or_scratch, owned), measure)
+            )
+        await self._backlog.run(deletions)
+
+    async def _end_shortage(self) -> None:
+        self._finished.end_shortage()
+        self._awaited_users = ()
+        if self._eviction is not None and self._eviction.task.done():
+            self._eviction = None
+        if self._measurements.has_backlog:
+            self._finished.shortage.forget_room()
+        elif not (self._finished.unmeasured or self._backlog.list_sizes() or self._eviction):
+            await self._record_room()
 
     async def _choose_for_shortage(self) -> Victims:
         """Return the victims that remain after an audit and after shrinking the caches."""
         victims = await self._choose(self._choose_for_disk)
         if victims and self._may_blame_wrong_user():
-            await self._audit_all()
+            await self._measurements.audit_all()
             victims = await self._choose(self._choose_for_disk)
         if await self._shrink_caches(spares_results=bool(victims)) and victims:
             await self._review_accounts()
@@ -340,20 +352,17 @@ class Collector:
 
     async def _make_room(self, victims: Victims) -> bool:
         """Delete sandboxes. Return False if most of their blocks remain in use by other files."""
-        await self._correct_sizes(victims)
+        await self._measurements.audit(victims)
         results = _sum_results(victims)
         counted_bytes = sum(sandbox.size.bytes for sandbox in victims)
-        excess_before = self.shared.measure_excess()
-        for sandbox in victims:  # During the deletion, running tasks could change the excess.
-            self.shared.put(self._identify(sandbox), NO_FOOTPRINT)
-        unfreed = excess_before.minus(self.shared.measure_excess())
-        await self.delete(victims)
+        unfreed = await self.delete(victims)
         self._capacity.accept_loss(results.minus(unfreed))
-        await self._record_freed(victims)
+        if self._find_uncertainty({}) is None:
+            self._record_freed(victims)
         return 2 * unfreed.bytes <= counted_bytes
 
     async def _shrink_caches(self, *, spares_results: bool) -> bool:
-        """Free caches if that spares results or the disk is full. Return whether any were freed."""
+        """Free caches if that spares results or the disk is full. Return False if none shrink."""
         is_full = self._is_full()
         if not is_full and not spares_results:
             return False
@@ -365,44 +374,125 @@ class Collector:
         has_freed = self._shrink_cache(wanted_bytes)
         if has_freed:
             wanted_bytes -= self._disk()[0].bytes - free.bytes
-        if self._reclaim_user_caches is not None and wanted_bytes > 0:
-            has_freed |= await self._reclaim_user_caches(wanted_bytes, is_full)
+        if wanted_bytes > 0:
+            has_freed |= await self._evict(wanted_bytes, is_full=is_full)
         return has_freed
 
+    async def _evict(self, wanted_bytes: int, *, is_full: bool) -> bool:
+        """Shrink the caches of users. Return whether that has freed space, or still may."""
+        if self._reclaim_user_caches is None:
+            return False
+        if self._eviction is None:
+            held = self._sum_accounts()
+            size_max = self._disk()[1] if held is None else held.cached
+            task = start_critical_task(self._reclaim_user_caches(wanted_bytes, is_full))
+            self._eviction = _Eviction(task, size_max)
+            await asyncio.wait([task], timeout=backlog.WAIT_MAX_S)
+        task = self._eviction.task
+        if not task.done():
+            return True
+        self._eviction = None
+        return task.result()
+
     def _choose_for_disk(self) -> Victims:
-        if self._unmeasurable:  # They count as over any limit, and their results cannot be listed.
-            return dict.fromkeys(islice(self._unmeasurable, BATCH_MAX), Reason.DISK)
-        free, unfinished = self._assess_shortage()
+        # They count as over any limit, and their results cannot be listed.
+        if unmeasurable := self._measurements.unmeasurable:
+            return dict.fromkeys(islice(unmeasurable, BATCH_MAX), Reason.DISK)
+        free, total = self._disk()
+        reading = self._read_capacity(free, total)
+        unfinished = self._list_unfinished(total.plus(free, -1))
+        if uncertainty := self._find_uncertainty(unfinished):
+            return self._choose_in_doubt(uncertainty, free, reading, unfinished)
+        self._record_shortage(free, reading)
         foreign = self._capacity.estimate_highest_loss()
         return self._finished.choose_for_disk(free, unfinished, foreign, is_full=self._is_full())
 
-    async def _record_freed(self, deleted: Iterable[SandboxRecord]) -> None:
+    def _find_uncertainty(self, unfinished: Mapping[str, Size]) -> Uncertainty | None:
+        """Return the bounds for unfinished walks and deletions, or None if there are none."""
+        deleting = self._backlog.list_sizes()
+        overstated = dict.fromkeys(deleting, Size()) | self._measurements.list_overstated()
+        if not self._has_all_accounts:
+            overstated = dict.fromkeys([NOBODY, *unfinished], Size()) | overstated
+        evicting = Size()
+        if self._eviction is not None and not self._eviction.task.done():
+            evicting = self._eviction.size
+        if not overstated and not any(evicting):
+            return None
+        return Uncertainty(
+            overstated,
+            unexplained=unfinished.get(NOBODY, Size()),
+            deleting=contents.sum_sizes(deleting.values()),
+            evicting=evicting,
+            estimated=self._measurements.estimate_unmeasured(),
+        )
+
+    def _choose_in_doubt(
+        self,
+        uncertainty: Uncertainty,
+        free: Size,
+        reading: Reading | None,
+        unfinished: Mapping[str, Size],
+    ) -> Victims:
+        """Choose from incomplete accounts, which must not change the usual capacity."""
+        finished = self._finished
+        missing = Size() if reading is None else self._capacity.preview_loss(reading)
+        lowest = uncertainty.subtract_overstated(unfinished)
+        free_max = free.plus(uncertainty.total)
+        if any(finished.find_shortage(free_max)):
+            if self._has_all_accounts:
+                self._record_growth(free, reading, in_doubt=uncertainty.overstated)
+            foreign = missing.minus(uncertainty.unaccounted)
+            is_full = self._is_full() and any(finished.limits.reserve.minus(free_max))
+            if victims := finished.choose_for_disk(free_max, lowest, foreign, is_full=is_full):
+                return victims
+        # Waiting may reveal scratch or stored results, and so is better while there is time.
+        if not finished.is_pressing(free) and not self._is_full():
+            return {}
+        expected = free.plus(uncertainty.deleting).plus(uncertainty.evicting)
+        totals = contents.sum_by_user([*unfinished.items(), *self.list_sizes().items()])
+        contested = uncertainty.measure_contested(totals, finished.find_shortage(expected))
+        foreign = missing.minus(uncertainty.deleting.plus(uncertainty.estimated))
+        victims = finished.choose_of_largest(expected, lowest, foreign.plus(contested))
+        if not victims:
+            self._report_wait(sorted(uncertainty.overstated.keys() - {NOBODY}))
+        return victims
+
+    def _report_wait(self, users: Collection[str]) -> None:
+        if self._is_full() and users != self._awaited_users:
+            self._awaited_users = users
+            remedy = "wait until their files are measured or deleted, or raise --gc-disk-headroom"
+            log.warning("cleanup_waits_for_large_trees", users=users, remedy=remedy)
+
+    def _record_freed(self, deleted: Iterable[SandboxRecord]) -> None:
         """Take a reading before another program takes the space, so that the next one shows it."""
-        await self._backlog.drain()
+        free, total = self._disk()
+        reading = self._read_capacity(free, total)
         if any(sandbox.has_partial_files for sandbox in deleted):
             # The next attempt may fill the disk again at once, and must then count as the cause.
             self._finished.end_shortage()
-            reading = self._read_capacity(*self._disk())
             if reading is not None and reading.has_room:
                 self._capacity.reset()
-        self._assess_shortage()
+        self._record_shortage(free, reading)
 
-    def _assess_shortage(self) -> tuple[Size, Mapping[str, Size]]:
-        """Record a reading. Return the free room, and what users hold besides their results."""
-        free, total = self._disk()
-        use = SandboxUse(free, self.list_sizes(), {})
-        if reading := self._read_capacity(free, total):
+    def _record_shortage(self, free: Size, reading: Reading | None) -> None:
+        if reading is not None:
             self._record_reading(reading)
-            use = self._summarize_use(reading)
-        unmeasured = chain(self._unmeasured, self._sandboxes.released)
-        self._finished.shortage.record(use, unmeasured)
-        return free, self._list_unfinished(total.plus(free, -1))
+        self._record_growth(free, reading)
 
-    async def _review_accounts(self) -> bool:
-        """Bring the accounts up to date, and return whether they are complete."""
+    def _record_growth(
+        self, free: Size, reading: Reading | None, in_doubt: Collection[str] = ()
+    ) -> None:
+        use = SandboxUse(free, self.list_sizes(), {})
+        if reading is not None:
+            use = self._summarize_use(reading)
+        unmeasured = chain(self._finished.unmeasured, self._sandboxes.released)
+        self._finished.shortage.record(use._replace(in_doubt=in_doubt), unmeasured)
+
+    async def _review_accounts(self) -> None:
+        """Bring the accounts up to date."""
         reading = self._read_capacity(*self._disk())
         is_outdated = reading is not None and self._capacity.needs_review(reading)
-        return await self._review_shares(is_outdated)
+        self._has_all_accounts = await self._review_shares(is_outdated)
 
     async def _record_room(self) -> None:
         """Record a reading of a disk that is not short of space."""
@@ -424,7 +514,7 @@ class Collector:
 
     def _record_reading(self, reading: Reading) -> None:
         self._capacity.update(reading)
-        self._audits.record_capacity(self._capacity.size)
+        self._measurements.audits.record_capacity(self._capacity.size)
 
     def _read_capacity(self, free: Size, total: Size) -> Reading | None:
         held = self._sum_accounts()
@@ -441,130 +531,33 @@ class Collector:
         return Reading(capacity, free, has_room, self._is_full(), held, now_ms, accounts_ms)
 
     async def _is_short_of_space(self) -> bool:
-        """Compare the free space with the limits. If it may be low, measure all sandboxes."""
+        """Compare the free space with the limits. If it may be low, measure without pauses."""
         limits = self._finished.limits
         amounts = zip(*self._disk(), limits.reserve, strict=True)
-        if all(free >= max(limits.headroom * total, 2 * low) for free, total, low in amounts):
-            if batch := list(islice(self._unmeasured, MEASURED_AHEAD_MAX)):
-                await self._measure(batch)
-            return False
-        # Otherwise results would be deleted for space that is about to become free anyway.
-        await self._backlog.drain()
-        while batch := list(islice(self._unmeasured, BATCH_MAX)):
-            await self._measure(batch)
-            self._throttle(_find_backlog_owners(self._sandboxes.released, tolerated=BATCH_MAX))
-        return any(self._finished.find_shortage(self._disk()[0]))
+        may_be_low = any(
+            free < max(limits.headroom * total, 2 * low) for free, total, low in amounts
+        )
+        await self._measurements.advance(is_urgent=may_be_low)
+        return may_be_low and any(self._finished.find_shortage(self._disk()[0]))
 
     def _may_blame_wrong_user(self) -> bool:
         """Return whether stale sandbox sizes could select the wrong user's results."""
         shortage = self._finished.find_shortage(self._disk()[0])
-        return self._audits.is_urgent(shortage) and len(self.list_sizes()) > 1
-
-    async def _continue_audit(self) -> None:
-        """Measure a batch in the background, so that a large sandbox delays no deletion."""
-        if self._audit is None:
-            is_full = self._is_full()
-            count = AUDITED_WHILE_FULL if is_full else MEASURED_AHEAD_MAX
-            batch = self._audits.take_batch(count, self._now_ms(), is_full=is_full)
-            if not batch:
-                return
-            sizes = {sandbox: sandbox.size for sandbox in batch if self._is_measured(sandbox)}
-            results = self._audit_pool.submit(_measure_all, sizes, self._grid)
-            self._audit = _AuditBatch(sizes, results, self._now_ms())
-        sizes, results, began_ms = self._audit
-        await asyncio.wait([asyncio.wrap_future(results)], timeout=INTERVAL_S)
-        if results.done():
-            self._audit = None
-            current = {
-                sandbox: measured
-                for sandbox, measured in results.result().items()
-                if self._is_measured(sandbox) and sandbox.size == sizes[sandbox]
-            }
-            self._record_corrections(current)
-            self._audits.finish_batch(began_ms, self._now_ms())
-
-    async def _audit_all(self) -> None:
-        self._audit = None
-        began_ms = self._now_ms()
-        await self._correct_sizes(self._audits.take_all())
-        self._audits.finish_batch(began_ms, self._now_ms())
-
-    async def _correct_sizes(self, sandboxes: Iterable[SandboxRecord]) -> None:
-        async for results in self._measure_in_batches(list(filter(self._is_measured, sandboxes))):
-            self._record_corrections(results)
-
-    def _record_corrections(self, results: _Results) -> None:
-        """Record repeated measurements. No user and no other program is blamed for a change."""
-        finished = self._finished
-        held_before = finished.size.plus(self.shared.measure_excess(), -1)
-        finished.shortage.exempt(results)
-        self._record_sizes(results)
-        held = finished.size.plus(self.shared.measure_excess(), -1)
-        self._capacity.lower(held_before.minus(held).at_most(self._audits.unchecked_rise))
-        self._audits.record_capacity(self._capacity.size)
-
-    def _identify(self, sandbox: SandboxRecord) -> TreeId:
-        return TreeId(self._finished.group_of[sandbox].key.owner, sandbox)
+        return self._measurements.audits.is_urgent(shortage) and len(self.list_sizes()) > 1
 
     def _measure_shared(self, sandbox: SandboxRecord) -> Size:
-        return self.shared.measure_shared(self._identify(sandbox))
-
-    def _is_measured(self, sandbox: SandboxRecord) -> bool:
-        lacks_size = sandbox in self._unmeasured or sandbox in self._unmeasurable
-        return sandbox in self._finished.group_of and not lacks_size
-
-    async def _measure(self, sandboxes: Sequence[SandboxRecord]) -> None:
-        async for results in self._measure_in_batches(sandboxes):
-            self._record_sizes(results)
-
-    async def _measure_in_batches(
-        self, sandboxes: Sequence[SandboxRecord]
-    ) -> AsyncIterator[_Results]:
-        # Small batches bound the memory of footprints, and the time for adding them.
-        for begin in range(0, len(sandboxes), MEASURED_AHEAD_MAX):
-            batch = sandboxes[begin : begin + MEASURED_AHEAD_MAX]
-            yield await self._run(partial(_measure_all, batch, self._grid))
-
-    def _record_sizes(self, results: _Results) -> None:
-        for sandbox, measured in results.items():
-            self._unmeasured.pop(sandbox, None)
-            if isinstance(measured, TreeTooLarge):
-                self._unmeasurable.add(sandbox)
-            elif isinstance(measured, OSError):  # An earlier size is the best estimate.
-                log.warning(
-                    "sandbox_not_collected", path=str(sandbox.path), error=measured.strerror
-                )
-                self._finished.resize(sandbox, sandbox.size.at_least(Size(0, 1)))
-            else:
-                self._finished.resize(sandbox, measured.total)
-                self.shared.put(self._identify(sandbox), measured.footprint)
-                if measured.prunable.files:
-                    self._prunable[sandbox] = measured.prunable
+        return self.shared.measure_shared(identify_tree(sandbox))
 
     async def _prune(self) -> bool:
         """Delete as much input, or else scratch, as is needed. Return False if there is none."""
-        shortage = self._finished.find_shortage(self._disk()[0])
-        unit = 0 if shortage.bytes else 1  # An index into `Size`: bytes, or else files.
-        prunable = self._prunable
-        copies = [sandbox for sandbox in prunable if sandbox.has_input]
-        chosen: list[SandboxRecord] = []
-        left = shortage[unit]
-        for sandbox in heapq.nlargest(BATCH_MAX, copies or prunable, lambda s: prunable[s][unit]):
-            if left > 0:
-                left -= prunable.pop(sandbox)[unit]
-                chosen.append(sandbox)
-        if not chosen:
+        free, _ = self._disk()
+        deleting = contents.sum_sizes(self._backlog.list_sizes().values())
+        sizes = self._measurements.take_prunable(self._finished.find_shortage(free.plus(deleting)))
+        if not sizes:
             return False
-        if copies:
-            await self._run(partial(_delete_input, chosen))
-            log.info("sandboxes_pruned", count=len(chosen), of="input")
-        else:
-            await self._run(partial(_delete_scratch, chosen))
-            log.info("sandboxes_pruned", count=len(chosen), of="scratch")
-        await self._measure(chosen)
-        if not copies:
-            for sandbox in chosen:
-                prunable.pop(sandbox, None)  # What is left cannot be deleted.
+        kind = "input" if any(sandbox.has_input for sandbox in sizes) else "scratch"
+        await self._delete_parts(sizes)
+        log.info("sandboxes_pruned", count=len(sizes), of=kind)
         return True
 
     async def _choose(self, choose: Callable[[], Victims]) -> Victims:
@@ -639,48 +632,26 @@ def _sum_results(victims: Victims) -> Size:
     )
 
 
-def _group_by_owner(sandboxes: Iterable[SandboxRecord]) -> dict[str, list[SandboxRecord]]:
-    groups: dict[str, list[SandboxRecord]] = {}
+def _group_by_lane(
+    sandboxes: Iterable[SandboxRecord], choose: Callable[[SandboxRecord], Lane]
+) -> dict[Lane, list[SandboxRecord]]:
+    groups: dict[Lane, list[SandboxRecord]] = {}
     for sandbox in sandboxes:
-        groups.setdefault(sandbox.owner, []).append(sandbox)
+        groups.setdefault(choose(sandbox), []).append(sandbox)
     return groups
 
 
-def _delete_input(with_input: Iterable[SandboxRecord]) -> None:
-    for sandbox in with_input:
+def _delete_input_or_scratch(sandboxes: Iterable[SandboxRecord]) -> None:
+    for sandbox in sandboxes:
+        delete = contents.delete_input if sandbox.has_input else contents.delete_scratch
         sandbox.has_input = False
-        _try(contents.delete_input, sandbox.path)
+        try:
+            delete(sandbox.path)
+        except OSError as error:
+            log.warning("sandbox_not_collected", path=str(sandbox.path), error=error.strerror)
 
 
 def _mark_stored(stored: Iterable[SandboxRecord]) -> None:
     for sandbox in stored:
         with suppress(OSError):  # After a restart, its results are then merely kept for longer.
             contents.write_note(sandbox.path, Note.STORED, b"")
-
-
-def _delete_scratch(sandboxes: Iterable[SandboxRecord]) -> None:
-    for sandbox in sandboxes:
-        _try(contents.delete_scratch, sandbox.path)
-
-
-def _measure_all(sandboxes: Iterable[SandboxRecord], grid: Grid) -> _Results:
-    return {sandbox: _measure(sandbox.path, grid) for sandbox in sandboxes}
-
-
-def _measure(sandbox: Path, grid: Grid) -> _Measurement | OSError:
-    sampler = Sampler(grid)
-    try:
-        total, prunable = contents.measure(sandbox, sampler.add_entry)
-    except FileNotFoundError:
-        return _Measurement(Size(0, 1), Size(), NO_FOOTPRINT)
-    except OSError as error:
-        return error
-    return _Measurement(total, prunable, sampler.build())
-
-
-def _try(work: Callable[[Path], T], sandbox: Path) -> T | None:
-    try:
-        return work(sandbox)
-    except OSError as error:
-        log.warning("sandbox_not_collected", path=str(sandbox), error=error.strerror)
-        return None

@@ -5,7 +5,7 @@ it would stay full. So a user may take half of the room that they find, and then
 results. An allowance never shrinks, since others would then decide what that user loses.
 """
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Container, Iterable, Mapping
 from dataclasses import dataclass, field
 from types import MappingProxyType
 from typing import NamedTuple
@@ -19,12 +19,14 @@ class SandboxUse(NamedTuple):
 
     Attributes:
         occupied: All that each user holds, with shared and moved files counted once, if known.
+        in_doubt: The users whose sizes may be wrong, so that they say nothing about growth.
     """
 
     free: Size
     results: Mapping[str, Size]
     running: Mapping[str, Size]
     occupied: Mapping[str, Size] = MappingProxyType({})
+    in_doubt: Container[str] = ()
 
     def list_totals(self) -> dict[str, Size]:
         return sum_by_user([*self.results.items(), *self.running.items()])
@@ -80,6 +82,9 @@ class GrowthLimits:
         for name in totals:
             self._users.setdefault(name, _User(self._free))
         for name, user in self._users.items():
+            if name in use.in_doubt:
+                user.growth = Size()
+                continue
             added = totals.get(name, Size()).minus(user.total_before)
             room = use.free.plus(added)
             # Since the last reading, the user may have written before others took the space.

@@ -2,13 +2,14 @@
 
 import heapq
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 from itertools import islice
 from typing import Final, NamedTuple
 
 from trimast.agent.sandbox.collector.growth import ShortageTracker
+from trimast.agent.sandbox.collector.sandbox_set import SandboxSet
 from trimast.agent.sandbox.contents import Size, sum_by_user
 from trimast.agent.sandbox.sandboxes import SandboxRecord
 from trimast.model.ids import JobName
@@ -107,6 +108,9 @@ class FinishedSandboxes:
 
     Args:
         measure_shared: Returns how much of a sandbox may remain in use after its deletion.
+
+    Attributes:
+        unmeasured: Like those of running tasks, these sandboxes are not deleted for space.
     """
 
     def __init__(
@@ -116,6 +120,7 @@ class FinishedSandboxes:
         self.limits: Final = limits
         self.groups: Final[dict[GroupKey, Group]] = {}
         self.group_of: Final[dict[SandboxRecord, Group]] = {}
+        self.unmeasured: Final = SandboxSet()
         self.size = Size()
         self._sizes_by_owner: dict[str, Size] | None = None
         """The result of `list_sizes`, until a sandbox changes."""
@@ -155,6 +160,7 @@ class FinishedSandboxes:
     def remove(self, sandbox: SandboxRecord) -> None:
         self.resize(sandbox, Size())
         self._partial.pop(sandbox, None)
+        self.unmeasured.discard(sandbox)
         group = self.group_of.pop(sandbox)
         del group.sandboxes[sandbox]
         if not group.sandboxes:
@@ -213,7 +219,7 @@ class FinishedSandboxes:
         return victims
 
     def find_shortage(self, free: Size) -> Size:
-        """Return how much should be deleted; all sandboxes must have been measured.
+        """Return how much should be deleted. It can be more once all sandboxes are measured.
 
         The headroom is a fraction of what sandboxes can use, so it does not matter how much of the
         disk other programs fill.
@@ -224,6 +230,10 @@ class FinishedSandboxes:
             for left, held, reserve in amounts
         )
         return Size(*(max(0, amount) for amount in wanted))
+
+    def is_pressing(self, free: Size) -> bool:
+        """Return whether a shortage has gone more than half of the way to a full agent."""
+        return any(self.find_shortage(free).minus(free.minus(self.limits.reserve)))
 
     def has_room(self, free: Size, running: Size) -> bool:
         """Return whether nothing is short, and the files of running tasks could stay as results."""
@@ -263,6 +273,20 @@ class FinishedSandboxes:
                 return victims
         return self._choose_partial(free) if is_full else {}
 
+    def choose_of_largest(
+        self, free: Size, unfinished: Mapping[str, Size], foreign: Size
+    ) -> Victims:
+        """Like `choose_for_disk`, but without allowances, and without loss for unfinished jobs."""
+        for unit, shortage in enumerate(self.find_shortage(free)):
+            need = _Need(unit, shortage, urgent=0)
+            own_need = self._find_need(unit, free.plus(foreign), is_full=False).at_most(need)
+            victims: Victims = {}
+            self._take(victims, self._list_stored(need), need)
+            self._take(victims, self._list_of_largest(own_need, unfinished), own_need)
+            if victims:
+                return victims
+        return {}
+
     def _estimate_occupied(self, running: Size) -> Size:
         """Return the most that deleting these sandboxes and those of running tasks could free."""
         elsewhere = self._unfinished.minus(running)
@@ -290,7 +314,8 @@ class FinishedSandboxes:
 
     def _list_stored(self, need: _Need) -> Iterator[SandboxRecord]:
         stored = [group for group in self.groups.values() if group.key.is_stored]
-        return _in_fair_order(stored, _sum_by_owner(stored, need.unit), need.measure)
+        held = _sum_by_owner(stored, need.unit)
+        return _in_fair_order(stored, held, need.measure, skipped=self.unmeasured)
 
     def _list_of_largest(
         self, need: _Need, unfinished: Mapping[str, Size]
@@ -301,11 +326,12 @@ class FinishedSandboxes:
         results, deletable = self._find_results(need)
         totals = results + Counter({user: size[need.unit] for user, size in unfinished.items()})
         spared = self.limits.reserve[need.unit] // SPARED_SHARE
-        return _in_fair_order(deletable, totals, measure_freed, spared)
+        return _in_fair_order(deletable, totals, measure_freed, spared, skipped=self.unmeasured)
 
     def _list_replaced(self, need: _Need, own_need: _Need) -> Iterator[SandboxRecord]:
         """Yield the oldest results of those who have added too much during the shortage."""
-        assert self.shortage.limits is not None
+        if self.shortage.limits is None:
+            return
         _, deletable = self._find_results(own_need)
         for user, excess in self.shortage.limits.list_excess(need.unit, need.urgent).items():
             yield from _in_fair_order(deletable, {user: excess}, need.measure)
@@ -362,6 +388,8 @@ def _in_fair_order(
     held: Mapping[str, int],
     cost: Callable[[SandboxRecord], int],
     floor: int = 0,
+    *,
+    skipped: Container[SandboxRecord] = (),
 ) -> Iterator[SandboxRecord]:
     """Yield the least valuable sandbox of the user who holds the most, until that is `floor`.
 
@@ -375,7 +403,7 @@ def _in_fair_order(
     heapq.heapify(heap)
     while heap and -heap[0][0] > floor:
         negative, owner = heapq.heappop(heap)
-        sandbox = next(queues[owner], None)
+        sandbox = next((sandbox for sandbox in queues[owner] if sandbox not in skipped), None)
         if sandbox is None:
             return
         yield sandbox

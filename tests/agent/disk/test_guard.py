@@ -150,7 +150,8 @@ def test_earlier_data_of_another_program_does_not_excuse_a_new_user(
         rig.state.tasks[OTHER] = dataclasses.replace(rig.state.tasks[KEY], key=OTHER)
         fill_up(rig.boxes.create(AGENT, OTHER, 7))
         rig.review()
-        totals, _free = rig.guard._summarize()
+        free, total = rig.guard.read_disk(tmp_path)
+        totals = rig.guard._accounts.summarize(total.minus(free))
         assert "bob" in rig.guard._policy.find_victims(totals, BYTES, outdated=())
 
 

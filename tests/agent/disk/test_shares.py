@@ -6,15 +6,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.harness.agent.one_agent import KEY
-from trimast.agent.disk.shares import (
-    BYTES,
-    NOBODY,
-    Account,
-    SharePolicy,
-    Stage,
-    TaskUse,
-    find_share,
-)
+from trimast.agent.disk.shares import BYTES, Account, SharePolicy, Stage, TaskUse, find_share
+from trimast.agent.sandbox.collector.capacity import NOBODY
 from trimast.agent.sandbox.collector.growth import SandboxUse
 from trimast.agent.sandbox.collector.policy import FinishedSandboxes, Limits
 from trimast.agent.sandbox.contents import Size

@@ -1,0 +1,209 @@
+"""Keeps the sizes and footprints of finished sandboxes up to date."""
+
+import asyncio
+import heapq
+import math
+from collections.abc import Callable, Iterable
+from itertools import islice
+from typing import Final
+
+import structlog
+
+from trimast.agent.sandbox.collector.audits import AuditSchedule
+from trimast.agent.sandbox.collector.capacity import UsualCapacity
+from trimast.agent.sandbox.collector.policy import BATCH_MAX, FinishedSandboxes
+from trimast.agent.sandbox.collector.shared_blocks import SharedBlocks
+from trimast.agent.sandbox.collector.walks import Results, WalkQueue
+from trimast.agent.sandbox.contents import Size, sum_by_user, sum_sizes
+from trimast.agent.sandbox.footprints import NO_FOOTPRINT, Grid, TreeId
+from trimast.agent.sandbox.sandboxes import Sandboxes, SandboxRecord
+from trimast.process.tree_walk import TreeTooLarge
+
+log = structlog.get_logger()
+
+MEASURED_AHEAD_MAX: Final = 20
+"""The sandboxes that are measured in each interval while the disk has room."""
+AUDITED_WHILE_FULL: Final = 200
+"""The sandboxes that are measured again in each interval while the agent is full."""
+
+
+def identify_tree(sandbox: SandboxRecord) -> TreeId:
+    return TreeId(sandbox.owner, sandbox)
+
+
+class Measurements:
+    """The first measurement and the audits of each sandbox. No call waits long for a large one.
+
+    Attributes:
+        unmeasurable: The sandboxes that have too many files or levels.
+    """
+
+    def __init__(
+        self,
+        sandboxes: Sandboxes,
+        finished: FinishedSandboxes,
+        shared: SharedBlocks,
+        capacity: UsualCapacity,
+        *,
+        grid: Grid,
+        now_ms: Callable[[], int],
+    ) -> None:
+        self._sandboxes = sandboxes
+        self._finished = finished
+        self._shared = shared
+        self._capacity = capacity
+        self._now_ms = now_ms
+        self._walks = WalkQueue("measure", grid, self._record_sizes)
+        self._audit_walks = WalkQueue("audit", grid, self._record_corrections)
+        self._audit_began_ms: int | None = None
+        self._prunable: dict[SandboxRecord, Size] = {}
+        """The sandboxes with input or scratch, and the size of that."""
+        self._pruned: set[SandboxRecord] = set()
+        """The sandboxes whose remaining scratch cannot be deleted, until they are measured."""
+        self.audits: Final = AuditSchedule(finished.group_of)
+        self.unmeasurable: Final[set[SandboxRecord]] = set()
+
+    @property
+    def has_backlog(self) -> bool:
+        """Whether small sandboxes wait for their first measurement."""
+        return self._walks.has_small
+
+    def invalidate(self, sandbox: SandboxRecord) -> None:
+        """Count a sandbox as unmeasured, and leave it alone until it is passed to `schedule`."""
+        self._walks.discard(sandbox)
+        self._audit_walks.discard(sandbox)
+        self._prunable.pop(sandbox, None)
+        self._finished.unmeasured.add(sandbox)
+
+    def schedule(self, sandboxes: Iterable[SandboxRecord]) -> None:
+        """Have new or changed sandboxes measured, unless they were deleted."""
+        for sandbox in sandboxes:
+            if sandbox in self._finished.group_of:
+                self.invalidate(sandbox)
+                self._walks.add(sandbox)
+
+    def remove(self, sandbox: SandboxRecord) -> None:
+        """Take a sandbox out of the accounts, before it is deleted."""
+        if sandbox in self._audit_walks.sandboxes:
+            # Nobody will learn whether files that were deleted from it have raised the capacity.
+            self._lower_capacity(sandbox.size)
+        self.invalidate(sandbox)
+        self.unmeasurable.discard(sandbox)
+        self._pruned.discard(sandbox)
+        self._shared.put(identify_tree(sandbox), NO_FOOTPRINT)
+        self._finished.remove(sandbox)
+
+    async def advance(self, *, is_urgent: bool) -> None:
+        """Measure the scheduled sandboxes, or only a few if that is not urgent."""
+        await self._walks.advance(math.inf if is_urgent else MEASURED_AHEAD_MAX)
+        if is_urgent:
+            await self._advance_audit()
+
+    async def continue_audit(self, *, is_full: bool) -> None:
+        """Measure the sandboxes again that are due."""
+        batch: list[SandboxRecord] = []
+        if self._audit_began_ms is None:
+            count = AUDITED_WHILE_FULL if is_full else MEASURED_AHEAD_MAX
+            if batch := self.audits.take_batch(count, self._now_ms(), is_full=is_full):
+                self._audit_began_ms = self._now_ms()
+        await self.audit(batch)
+
+    async def audit_all(self) -> None:
+        """Measure all sandboxes again. Those that take long are in doubt until then."""
+        has_open_batch = self._audit_began_ms is not None
+        if not has_open_batch:
+            self._audit_began_ms = self._now_ms()
+        await self.audit(self.audits.take_urgent(has_open_batch=has_open_batch))
+
+    async def audit(self, sandboxes: Iterable[SandboxRecord]) -> None:
+        """Measure some sandboxes again, as far as that is quick."""
+        for number, sandbox in enumerate(sandboxes, 1):
+            lacks_size = sandbox in self._finished.unmeasured or sandbox in self.unmeasurable
+            if sandbox in self._finished.group_of and not lacks_size:
+                self._audit_walks.add(sandbox)
+            if number % BATCH_MAX == 0:
+                await asyncio.sleep(0)
+        await self._advance_audit()
+
+    def list_overstated(self) -> dict[str, Size]:
+        """Return the users with sandboxes in doubt, and the most by which those have shrunk."""
+        changed = dict(self._finished.unmeasured.sizes)
+        change_max = self.audits.urgent_change
+        if not any(change_max):
+            return changed
+        audited = self._audit_walks.sandboxes.sizes
+        shrunk = [(user, size.at_most(change_max)) for user, size in audited.items()]
+        return sum_by_user([*changed.items(), *shrunk])
+
+    def estimate_unmeasured(self) -> Size:
+        """Return what unmeasured sandboxes held while their tasks ran.
+
+        Only the largest of each user counts, since their tasks may have used the same room in turn.
+        """
+        largest: dict[str, Size] = {}
+        for sandbox in islice(self._finished.unmeasured, BATCH_MAX):
+            largest[sandbox.owner] = sandbox.estimate.at_least(largest.get(sandbox.owner, Size()))
+        return sum_sizes(largest.values())
+
+    def take_prunable(self, shortage: Size) -> dict[SandboxRecord, Size]:
+        """Return sandboxes with enough input, or else scratch, and take that out of the accounts.
+
+        The caller deletes it, and then calls `schedule`.
+        """
+        unit = 0 if shortage.bytes else 1  # An index into `Size`: bytes, or else files.
+        prunable = self._prunable
+        copies = [sandbox for sandbox in prunable if sandbox.has_input]
+        chosen: dict[SandboxRecord, Size] = {}
+        left = shortage[unit]
+        for sandbox in heapq.nlargest(BATCH_MAX, copies or prunable, lambda s: prunable[s][unit]):
+            if left <= 0:
+                break
+            chosen[sandbox] = prunable[sandbox]
+            left -= chosen[sandbox][unit]
+            self._finished.resize(sandbox, sandbox.size.minus(chosen[sandbox]))
+            self.invalidate(sandbox)
+        if not copies:
+            self._pruned.update(chosen)
+        return chosen
+
+    def close(self) -> None:
+        self._walks.close()
+        self._audit_walks.close()
+
+    async def _advance_audit(self) -> None:
+        await self._audit_walks.advance()
+        if self._audit_began_ms is not None and not self._audit_walks.sandboxes:
+            self.audits.finish_batch(self._audit_began_ms, self._now_ms())
+            self._audit_began_ms = None
+
+    def _record_corrections(self, results: Results) -> None:
+        """Record repeated measurements. No user and no other program is blamed for a change."""
+        finished = self._finished
+        held_before = finished.size.plus(self._shared.measure_excess(), -1)
+        finished.shortage.exempt(results)
+        self._record_sizes(results)
+        held = finished.size.plus(self._shared.measure_excess(), -1)
+        self._lower_capacity(held_before.minus(held))
+
+    def _lower_capacity(self, vanished: Size) -> None:
+        self._capacity.lower(vanished.at_most(self.audits.unchecked_rise))
+        self.audits.record_capacity(self._capacity.size)
+
+    def _record_sizes(self, results: Results) -> None:
+        for sandbox, measured in results.items():
+            self._finished.unmeasured.discard(sandbox)
+            self._sandboxes.mark_measured(sandbox, estimate=Size())
+            if isinstance(measured, TreeTooLarge):
+                self.unmeasurable.add(sandbox)
+            elif isinstance(measured, OSError):  # An earlier size is the best estimate.
+                log.warning(
+                    "sandbox_not_collected", path=str(sandbox.path), error=measured.strerror
+                )
+                self._finished.resize(sandbox, sandbox.size.at_least(Size(0, 1)))
+            else:
+                self._finished.resize(sandbox, measured.total)
+                self._shared.put(identify_tree(sandbox), measured.footprint)
+                self._prunable.pop(sandbox, None)
+                if measured.prunable.files and sandbox not in self._pruned:
+                    self._prunable[sandbox] = measured.prunable
+            self._pruned.discard(sandbox)

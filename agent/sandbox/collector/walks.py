@@ -1,0 +1,208 @@
+"""Walks finished sandboxes in threads, so that a large one delays no small one and no other user.
+
+This is a multilevel feedback queue with two levels (Arpaci-Dusseau, "Operating Systems: Three Easy
+Pieces", chapter 8): a walk that exceeds `SMALL_ENTRIES_MAX` begins again among the large ones.
+"""
+
+import asyncio
+import math
+from collections.abc import Callable, Container, Mapping, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
+from itertools import islice
+from typing import Final, NamedTuple
+
+from trimast.agent.sandbox import contents
+from trimast.agent.sandbox.collector.sandbox_set import SandboxSet
+from trimast.agent.sandbox.contents import Size
+from trimast.agent.sandbox.footprints import NO_FOOTPRINT, Footprint, Grid, Sampler
+from trimast.agent.sandbox.sandboxes import SandboxRecord
+from trimast.process.tree_walk import TreeEntry
+
+WAIT_MAX_S: Final = 1.0
+"""The time after which walks continue in the background."""
+SMALL_ENTRIES_MAX: Final = 2_000
+"""A sandbox with more files and directories is large. On XFS, these take about 0.1 s."""
+WALKED_TOGETHER_MAX: Final = 20
+"""This bounds the memory of footprints, and the time for adding them on the event loop."""
+_LARGE_THREADS: Final = 4
+
+
+class Measurement(NamedTuple):
+    """The size of a sandbox, and the part of it that is input or scratch."""
+
+    total: Size
+    prunable: Size
+    footprint: Footprint
+
+
+Results = Mapping[SandboxRecord, Measurement | OSError]
+_Outcomes = dict[SandboxRecord, Measurement | OSError | None]
+"""None stands for a walk that was given up."""
+
+
+class Lane(NamedTuple):
+    """The sandboxes that may have to wait for each other."""
+
+    owner: str
+    is_large: bool
+
+
+class _Batch(NamedTuple):
+    """The walks of one thread. It gives up a sandbox that is removed from `wanted`."""
+
+    wanted: set[SandboxRecord]
+    outcomes: Future[_Outcomes]
+
+
+class _WalkAbandoned(Exception):
+    pass
+
+
+def choose_lane(sandbox: SandboxRecord) -> Lane:
+    """Return the lane for the last known size of a sandbox."""
+    return Lane(sandbox.owner, sandbox.size.files > SMALL_ENTRIES_MAX)
+
+
+class WalkQueue:
+    """The sandboxes that wait for a measurement. Lanes take turns, with one batch at a time.
+
+    Args:
+        record: Receives results. Only `advance` calls it, so no size changes during a decision.
+    """
+
+    def __init__(self, name: str, grid: Grid, record: Callable[[Results], None]) -> None:
+        self._grid = grid
+        self._record = record
+        self._small_pool = ThreadPoolExecutor(1, thread_name_prefix=name)
+        self._large_pool = ThreadPoolExecutor(_LARGE_THREADS, thread_name_prefix=f"{name}-large")
+        self._lane_of: dict[SandboxRecord, Lane] = {}
+        self._queues: dict[Lane, dict[SandboxRecord, None]] = {}
+        self._batches: dict[Lane, _Batch] = {}
+        self.sandboxes: Final = SandboxSet()
+
+    @property
+    def has_small(self) -> bool:
+        return any(not lane.is_large for lane in self._queues)
+
+    def add(self, sandbox: SandboxRecord) -> None:
+        """Add a sandbox, unless it is waiting or being walked."""
+        if sandbox not in self._lane_of:
+            self._enqueue(sandbox, choose_lane(sandbox))
+
+    def discard(self, sandbox: SandboxRecord) -> None:
+        """Remove a sandbox if it is present, and end its walk."""
+        lane = self._lane_of.pop(sandbox, None)
+        if lane is None:
+            return
+        self.sandboxes.discard(sandbox)
+        del self._queues[lane][sandbox]
+        if not self._queues[lane]:
+            del self._queues[lane]
+        if lane in self._batches:
+            self._batches[lane].wanted.discard(sandbox)
+
+    async def advance(self, count_max: float = math.inf) -> None:
+        """Measure about `count_max` sandboxes, but return after `WAIT_MAX_S`.
+
+        This does not wait again for a walk that has outlasted an earlier call.
+        """
+        loop = asyncio.get_running_loop()
+        deadline_s = loop.time() + WAIT_MAX_S
+        count = 0
+        awaited: set[asyncio.Future[_Outcomes]] = set()
+        while True:
+            count += await self._finish_batches()
+            if count < count_max:
+                idle = [lane for lane in self._queues if lane not in self._batches]
+                awaited.update(map(self._start_batch, idle))
+            left_s = deadline_s - loop.time()
+            if not awaited or left_s <= 0:
+                return
+            _, awaited = await asyncio.wait(
+                awaited, timeout=left_s, return_when=asyncio.FIRST_COMPLETED
+            )
+
+    def close(self) -> None:
+        for batch in self._batches.values():
+            batch.wanted.clear()
+        self._small_pool.shutdown(wait=False)
+        self._large_pool.shutdown(wait=False)
+
+    def _enqueue(self, sandbox: SandboxRecord, lane: Lane) -> None:
+        self.sandboxes.add(sandbox)
+        self._lane_of[sandbox] = lane
+        self._queues.setdefault(lane, {})[sandbox] = None
+
+    def _start_batch(self, lane: Lane) -> asyncio.Future[_Outcomes]:
+        if lane.is_large:
+            pool, count, entries_max = self._large_pool, 1, math.inf
+        else:
+            pool, count, entries_max = self._small_pool, WALKED_TOGETHER_MAX, SMALL_ENTRIES_MAX
+        sandboxes = list(islice(self._queues[lane], count))
+        wanted = set(sandboxes)
+        outcomes = pool.submit(_measure_batch, sandboxes, wanted, self._grid, entries_max)
+        self._batches[lane] = _Batch(wanted, outcomes)
+        return asyncio.wrap_future(outcomes)
+
+    async def _finish_batches(self) -> int:
+        """Record the batches that are done, and return the number of their results."""
+        count = 0
+        for lane in [lane for lane, batch in self._batches.items() if batch.outcomes.done()]:
+            batch = self._batches.pop(lane)
+            results: dict[SandboxRecord, Measurement | OSError] = {}
+            for sandbox, outcome in batch.outcomes.result().items():
+                if sandbox not in batch.wanted:
+                    continue
+                self.discard(sandbox)
+                if outcome is None:
+                    self._enqueue(sandbox, Lane(lane.owner, is_large=True))
+                else:
+                    results[sandbox] = outcome
+            self._record(results)
+            count += len(results)
+            await asyncio.sleep(0)
+        return count
+
+
+def _measure_batch(
+    sandboxes: Sequence[SandboxRecord],
+    wanted: Container[SandboxRecord],
+    grid: Grid,
+    entries_max: float,
+) -> _Outcomes:
+    """Measure sandboxes in a worker thread, and leave the rest once `entries_max` is used up."""
+    outcomes: _Outcomes = {}
+    entry_count = 0
+    for sandbox in sandboxes:
+        outcome = _measure(sandbox, wanted, grid, entries_max)
+        outcomes[sandbox] = outcome
+        if not isinstance(outcome, Measurement):
+            break
+        entry_count += outcome.total.files
+        if entry_count >= entries_max:
+            break
+    return outcomes
+
+
+def _measure(
+    sandbox: SandboxRecord, wanted: Container[SandboxRecord], grid: Grid, entries_max: float
+) -> Measurement | OSError | None:
+    sampler = Sampler(grid)
+    entry_count = 0
+
+    def add_entry(entry: TreeEntry, size: Size) -> None:
+        nonlocal entry_count
+        entry_count += 1
+        if entry_count > entries_max or sandbox not in wanted:
+            raise _WalkAbandoned
+        sampler.add_entry(entry, size)
+
+    try:
+        total, prunable = contents.measure(sandbox.path, add_entry)
+    except _WalkAbandoned:
+        return None
+    except FileNotFoundError:
+        return Measurement(Size(0, 1), Size(), NO_FOOTPRINT)
+    except OSError as error:
+        return error
+    return Measurement(total, prunable, sampler.build())

@@ -1,0 +1,150 @@
+"""However long the agent needs for one user's files, jobs keep running and others keep results.
+
+Each tree has some thousand files, and then a directory at which every walk and deletion stalls.
+"""
+
+import json
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, nullcontext
+from pathlib import Path
+from typing import Final
+
+import pytest
+
+from tests.harness.cluster.small_disk_scene import GREEDY, MODEST, Scene, restart_agent, start_scene
+from tests.harness.conditions import eventually
+from tests.harness.faults.loop_disk import needs_file_system
+from tests.harness.faults.stalled_directory import stall_directory
+from trimast.model.units import MIB
+
+pytestmark = needs_file_system("xfs")
+
+RESERVE_MIB: Final = 64
+RESULT_MIB: Final = 40
+LEFT_BYTES: Final = 12 * MIB
+"""With this much free, the agent is full, although no write fails."""
+PLACES: Final = {"result": ".", "scratch": ".cache", "cache": "$XDG_CACHE_HOME", "volume": "data"}
+
+
+@pytest.fixture
+def scene() -> Iterator[Scene]:
+    with start_scene("xfs", reserve_mib=RESERVE_MIB) as scene:
+        scene.add_result(8 * MIB)
+        yield scene
+
+
+def make_tree_script(scene: Scene, place: str) -> str:
+    """Return commands that write a tree, and link to the directory that a walk reaches last."""
+    return (
+        f"(mkdir -p {PLACES[place]}/tree && cd {PLACES[place]}/tree && mkdir a b"
+        " && seq -f $(ls -U | head -1)/%g 2500 | xargs touch"
+        f" && ln -s $(pwd -P)/$(ls -U | tail -1) {scene.markers}/last)"
+    )
+
+
+def leave_tree(scene: Scene, user: str, place: str, size_mib: int = 1) -> Path:
+    script = f"fallocate -l {size_mib}M large; {make_tree_script(scene, place)}"
+    scene.wait(user, scene.submit(user, script, "--volume", "v:data:1M"))
+    assert eventually(lambda: read_account(scene, user)["used_inodes"] > 2500)
+    return scene.markers / "last"
+
+
+def read_account(scene: Scene, user: str) -> dict[str, int]:
+    [agent] = json.loads(scene.cluster.run("agents", "--json"))
+    accounts = (use for use in agent["disk_users"] if use["user"] == user)
+    return next(accounts, {"used_inodes": 0, "used_bytes": 0})
+
+
+@contextmanager
+def finish_stalled(
+    scene: Scene, user: str, first_step: str = "true", last_step: str = "true"
+) -> Iterator[Callable[[], bool]]:
+    """Let a job finish whose sandbox cannot be measured until the block ends."""
+    markers = scene.markers
+    steps = [
+        f"{first_step}; sleep 2",  # The agent measures a running task in this time.
+        make_tree_script(scene, "scratch"),
+        f"until [ -e {markers}/go ]; do sleep 0.02; done",
+        last_step,
+    ]
+    name = scene.submit(user, "; ".join(steps))
+    assert eventually((markers / "last").exists)
+    with stall_directory(markers / "last") as is_reached:
+        (markers / "go").touch()
+        scene.wait(user, name)
+        yield is_reached
+
+
+def write_results(scene: Scene, size_mib: int) -> None:
+    """Run jobs of the greedy user in turn, which all must succeed."""
+    for _ in range(size_mib // RESULT_MIB):
+        assert eventually(lambda: scene.read_free() > RESULT_MIB * MIB + LEFT_BYTES)
+        name = scene.submit(GREEDY, f"fallocate -l {RESULT_MIB}M filler")
+        scene.wait(GREEDY, name)
+        assert scene.show(GREEDY, name)["job"]["state"] == "done"
+
+
+def overflow(scene: Scene) -> None:
+    """Write more results than the disk can hold, and check that the other user is unaffected."""
+    write_results(scene, scene.read_free() // MIB + 2 * RESULT_MIB)
+    scene.add_result(1)
+    scene.check_results()
+
+
+@pytest.mark.parametrize("size_mib", [pytest.param(1, marks=pytest.mark.long), 150])
+@pytest.mark.parametrize("user", [MODEST, pytest.param(GREEDY, marks=pytest.mark.long)])
+def test_the_cleanup_continues_beside_a_new_tree(scene: Scene, user: str, size_mib: int) -> None:
+    with finish_stalled(scene, user, f"fallocate -l {size_mib}M large") as is_reached:
+        overflow(scene)
+        assert is_reached()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_restarted", [False, True])
+@pytest.mark.parametrize("user", [MODEST, GREEDY])
+@pytest.mark.parametrize("place", PLACES)
+def test_the_cleanup_continues_beside_an_old_tree(
+    scene: Scene, place: str, user: str, is_restarted: bool
+) -> None:
+    scene.leave_free(scene.read_free() - 100 * MIB)
+    with stall_directory(leave_tree(scene, user, place)) as is_reached:
+        with restart_agent(scene) if is_restarted else nullcontext():
+            (scene.work_dir / "foreign").unlink()  # This makes the agent doubt all sizes.
+        overflow(scene)
+        assert is_reached()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_restarted", [False, True])
+def test_nobody_pays_for_what_a_tree_hides(scene: Scene, is_restarted: bool) -> None:
+    scene.add_result(250 * MIB)
+    holder = scene.submit(MODEST, f"fallocate -l 60M held; touch {scene.markers}/held; sleep 600")
+    assert eventually((scene.markers / "held").exists)
+    write_results(scene, 200)
+    fill = f"fallocate -l $(($(df --output=avail -B1 . | tail -1) - {LEFT_BYTES})) large"
+    with finish_stalled(scene, GREEDY, last_step=fill):
+        if is_restarted:
+            scene.cluster.restart(scene.cluster.machines[1], "agent")
+        assert eventually(lambda: has_reported_wait(scene))
+    scene.add_result(1)
+    scene.check_results()
+    assert not scene.has_finished(MODEST, holder)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("last_step", ["true", "rm large", "fallocate -l 400M large"])
+def test_results_outlast_a_neighbor_beside_a_tree(scene: Scene, last_step: str) -> None:
+    scene.add_result(300 * MIB)
+    with finish_stalled(scene, GREEDY, "fallocate -l 200M large", last_step):
+        scene.add_result(1)
+        scene.leave_free(LEFT_BYTES)
+        assert eventually(lambda: has_reported_wait(scene))
+    assert eventually(lambda: not (scene.markers / "last").exists())  # Scratch is pruned first.
+    (scene.work_dir / "foreign").unlink()
+    scene.add_result(1)
+    scene.check_results()
+
+
+def has_reported_wait(scene: Scene) -> bool:
+    logs = (scene.cluster.machines[1] / "agent").glob("*log")
+    return any("cleanup_waits_for_large_trees" in path.read_text() for path in logs)
