@@ -12,7 +12,7 @@ import grpc
 import pytest
 
 from tests.harness.agent.fetcher_rig import Rig, fetching
-from tests.harness.conditions import WAIT_MAX_S, until
+from tests.harness.conditions import until
 from tests.harness.master.content_masters import ContentMasters, content_masters, uris_of
 from trimast.master.content.quorum import FileLost, TooFewCopies
 from trimast.master.content.service import ContentService
@@ -22,6 +22,8 @@ from trimast.net.leader_finder import LeaderFinder
 from trimast.replication.membership import Configuration
 
 UNKNOWN = "0" * 64
+STORY_MAX_S = 90.0
+"""This allows for a busy disk. Waiting for a vanished master once per file takes twice as long."""
 
 
 @pytest.fixture(autouse=True)
@@ -34,7 +36,7 @@ def _short_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def tell(directory: Path, story: Callable[[ContentMasters], Awaitable[None]]) -> None:
     async def main() -> None:
-        async with asyncio.timeout(WAIT_MAX_S), content_masters(directory) as masters:
+        async with asyncio.timeout(STORY_MAX_S), content_masters(directory) as masters:
             await story(masters)
 
     asyncio.run(main())
