@@ -1,7 +1,7 @@
 """Keeps each checkpoint for as long as the leader needs it, and on a stopping agent serves it."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -20,6 +20,7 @@ from trimast.model.ids import JOBS, AgentId, TaskKey
 from trimast.model.jobs.checkpoints import CheckpointId, CheckpointNeed
 from trimast.model.jobs.info import task_id_of
 from trimast.process.clock import monotonic_ms
+from trimast.process.fatal import start_critical_task
 
 log = structlog.get_logger()
 
@@ -31,6 +32,7 @@ STOP_COMMIT_MS: Final = 1_000
 """The time that a leader gets to act on an announced stop. Before that, nothing is leaving."""
 LEADER_WAIT_MS: Final = 10_000
 """This outlasts a failover. If the whole cluster is shutting down, a longer wait gains nothing."""
+_UNNEEDED: Final = (CheckpointNeed.OBSOLETE, CheckpointNeed.SUPERSEDED)
 
 FindNeeds = Callable[[AgentId, Sequence[CheckpointId]], Awaitable[Sequence[str] | None]]
 """See `MasterLink.find_checkpoints`."""
@@ -64,6 +66,8 @@ class CheckpointRetention:
         self._sizes: dict[HeldCheckpoint, Size] = {}
         """The measured sizes, oldest measurement first."""
         self._footprints: dict[HeldCheckpoint, Footprint] = {}
+        self._deletions: dict[str, asyncio.Task[None]] = {}
+        """Each user has one batch in progress at a time, since they choose how long it takes."""
 
     def list_sizes(self) -> dict[str, Size]:
         """Return the size of each user's checkpoints. Hard links share a size with a sandbox."""
@@ -85,17 +89,27 @@ class CheckpointRetention:
         for held in self._storage.list_held():
             await self.measure(held)
         await self._sandboxes.is_complete.wait()
-        while True:
-            await asyncio.sleep(INTERVAL_S)
-            await self.collect()
+        try:
+            while True:
+                await asyncio.sleep(INTERVAL_S)
+                await self.collect()
+        finally:
+            for deletion in self._deletions.values():
+                deletion.cancel()
 
     async def collect(self) -> None:
         """Delete the checkpoints that are no longer needed, and measure some of the others."""
+        busy_owners = set(self._deletions)  # The response may name what they delete meanwhile.
         needs = await self._ask_leader() or {}
+        unneeded: dict[str, dict[HeldCheckpoint, str]] = {}
         for held, need in needs.items():
-            if need in (CheckpointNeed.OBSOLETE, CheckpointNeed.SUPERSEDED):
-                with working_for(held.owner):
-                    await self._delete(held, is_superseded=need == CheckpointNeed.SUPERSEDED)
+            if need in _UNNEEDED and held.owner not in busy_owners:
+                unneeded.setdefault(held.owner, {})[held] = need
+        for owner, batch in unneeded.items():
+            with working_for(owner):
+                self._deletions[owner] = start_critical_task(self._delete_batch(owner, batch))
+        if unneeded:
+            await asyncio.wait([self._deletions[owner] for owner in unneeded], timeout=INTERVAL_S)
         unmeasured = [held for held in self._storage.list_held() if held not in self._sizes]
         for held in [*unmeasured, *self._sizes][:MEASURED_PER_ROUND]:
             await self.measure(held)
@@ -154,6 +168,11 @@ class CheckpointRetention:
                 return None
             needs.update(zip(batch, response, strict=True))
         return needs
+
+    async def _delete_batch(self, owner: str, needs: Mapping[HeldCheckpoint, str]) -> None:
+        for held, need in needs.items():
+            await self._delete(held, is_superseded=need == CheckpointNeed.SUPERSEDED)
+        del self._deletions[owner]
 
     async def _delete(self, held: HeldCheckpoint, *, is_superseded: bool) -> None:
         key = TaskKey(JOBS, task_id_of(held.id.job, held.id.number, held.id.attempt))

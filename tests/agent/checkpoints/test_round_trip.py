@@ -3,6 +3,7 @@
 import asyncio
 import errno
 import os
+import shutil
 import stat
 import threading
 from collections.abc import Sequence
@@ -16,12 +17,14 @@ from msgspec.structs import replace
 from tests.harness.agent.job_tasks import KEY
 from tests.harness.agent.one_agent import AGENT, welcomed_agent
 from tests.harness.certificates import NOW, Known, identity_of
+from tests.harness.conditions import until
 from trimast.agent.auth.guard import AGENT_ROUTES
 from trimast.agent.auth.peers import PeerRoute
 from trimast.agent.checkpoints import archive, uploads
+from trimast.agent.checkpoints import retention as retention_module
 from trimast.agent.checkpoints.archive import CheckpointLost
 from trimast.agent.checkpoints.downloads import CheckpointDownloader
-from trimast.agent.checkpoints.retention import CheckpointRetention
+from trimast.agent.checkpoints.retention import CheckpointRetention, FindNeeds
 from trimast.agent.checkpoints.storage import CheckpointStorage
 from trimast.agent.sandbox.checksums import Checksums, Integrity
 from trimast.agent.sandbox.fetcher.settings import NoSpace, Unavailable
@@ -326,10 +329,38 @@ def test_only_the_leader_ends_a_checkpoint(attempts: Attempts, need: str | None)
     assert boot("second", [attempts.sandbox]).verify(attempts.sandbox) is Integrity.INTACT
 
 
-def make_leaderless_retention(attempts: Attempts, sandboxes: Sandboxes) -> CheckpointRetention:
-    async def find_needs(_agent: str, _ids: Sequence[CheckpointId]) -> None:
-        return None
+def test_a_slow_deletion_keeps_no_checkpoint_of_another_user(
+    attempts: Attempts, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def find_needs(_agent: str, ids: Sequence[CheckpointId]) -> list[str]:
+        return [CheckpointNeed.SUPERSEDED] * len(ids)
 
+    async def story() -> None:
+        collecting = asyncio.create_task(retention.keep_collecting())
+        try:
+            await until(lambda: retention.list_sizes().keys() == {"ann"})
+        finally:
+            may_finish.set()
+        await until(lambda: not retention.list_sizes())
+        collecting.cancel()
+
+    may_finish = threading.Event()
+    monkeypatch.setattr(retention_module, "INTERVAL_S", 0.01)
+    monkeypatch.setattr(retention_module, "delete_directory", lambda *_: may_finish.wait())
+    attempts.take()
+    sandbox = Sandboxes(attempts.root / "other", owner_of=lambda *_: "bob").create(AGENT, KEY, 8)
+    shutil.copytree(attempts.left, sandbox / PLAN.directory)
+    plan = replace(PLAN, id=replace(PLAN.id, number=1, fence=8))
+    attempts.storage.take(sandbox, plan, StopFlag(), bytes_max=10**7)
+    retention = make_retention(attempts, attempts.sandboxes, find_needs)
+    assert retention.list_sizes().keys() == {"ann", "bob"}
+    asyncio.run(story())
+
+
+def make_retention(
+    attempts: Attempts, sandboxes: Sandboxes, find_needs: FindNeeds = lambda *_: asyncio.sleep(0)
+) -> CheckpointRetention:
+    """By default, no leader responds."""
     return CheckpointRetention(
         welcomed_agent().state,
         attempts.storage,
@@ -347,7 +378,7 @@ def test_a_handover_moves_only_the_checkpoints_of_its_job_to_the_new_account(
     attempts.take()
     handover = Handover(PLAN.id.job, job_index, 9, "bob")
     sandboxes = Sandboxes(attempts.root / "empty", find_handover={"j": handover}.get)
-    retention = make_leaderless_retention(attempts, sandboxes)
+    retention = make_retention(attempts, sandboxes)
     assert list(retention.list_sizes()) == [payer]
 
 
@@ -355,7 +386,7 @@ def test_a_checkpoint_that_cannot_be_measured_counts_in_full(attempts: Attempts)
     attempts.take()
     [held] = attempts.storage.list_held()
     attempts.storage.path_of(held).rename(attempts.root / "moved")
-    retention = make_leaderless_retention(attempts, attempts.sandboxes)
+    retention = make_retention(attempts, attempts.sandboxes)
     asyncio.run(retention.collect())
     [footprint] = retention.list_footprints().values()
     assert footprint == Footprint(unsampled_bytes=held.size_bytes)
