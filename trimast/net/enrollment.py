@@ -487,7 +487,8 @@ def _describe(error: Exception) -> str:
             return f"its certificate or its authority has expired; {EXPIRED_AUTHORITY_REMEDY}"
         return str(error.certificate_error)
     if isinstance(error, aiohttp.ClientConnectorError):
-        problem = f"cannot connect ({error.os_error})"
+        cause = str(error.os_error) or "the connection was closed during the TLS handshake"
+        problem = f"cannot connect ({cause})"
         is_address = address_in(error.host) is not None
         if is_address and not is_loopback(error.host) and not is_foreign_address(error.host):
             problem += (

@@ -214,15 +214,15 @@ class FounderElection:
                 return
             self._store_ballot(ballot)
             self._ballot = ballot
-        reason = f"no cluster responds; {len(seen)} empty masters do, and {quorum} can found it"
+        reason = f"no cluster responds; empty masters: {len(seen)}, and {quorum} can found it"
         if absent:
             reason += f" (missing: {', '.join(absent)})"
         if len(seen) >= quorum:
             reason = "the masters elect a founder"
         if is_candidate_missing(seen):
             reason = (
-                "the machine that was chosen to found the cluster does not respond. It may be "
-                "starting or partitioned, so no other takes its place. If it is down, boot it "
+                "the founder is chosen, and does not respond while its master starts. No other "
+                "takes its place. If this lasts for minutes, check its network, or boot it "
                 f"again; if it is destroyed, {_START_OVER}"
             )
         self._notices.report(reason)
