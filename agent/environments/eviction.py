@@ -25,7 +25,7 @@ log = structlog.get_logger()
 
 INTERVAL_S: Final = 60.0
 EVICTION_WAIT_S: Final = 5.0
-"""After this time, space is also taken from the next cache, since a user chooses the duration."""
+"""After this time, idle caches are evicted too, since a user chooses how long theirs takes."""
 RECENT_MS: Final = 600_000
 """A cache or environment used within this time is likely to be needed again soon.
 
@@ -145,8 +145,10 @@ class CacheCollector:
         async with asyncio.TaskGroup() as group:
             for cache in sorted(self._caches, key=lambda cache: -self._accounts[cache].size_bytes):
                 left_bytes = amount_bytes - sum(task.result() for task in evictions if task.done())
-                if left_bytes > 0 and (is_urgent or not self._accounts[cache].lock.locked()):
-                    eviction = self._reclaim_from(cache, left_bytes, is_urgent=is_urgent)
+                # An unfinished eviction may be enough, so no running task loses files meanwhile.
+                is_forced = is_urgent and all(task.done() for task in evictions)
+                if left_bytes > 0 and (is_forced or not self._accounts[cache].lock.locked()):
+                    eviction = self._reclaim_from(cache, left_bytes, is_urgent=is_forced)
                     evictions.append(group.create_task(eviction))
                     await asyncio.wait(evictions[-1:], timeout=EVICTION_WAIT_S)
         return any(task.result() for task in evictions)

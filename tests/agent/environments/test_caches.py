@@ -11,6 +11,7 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from tests.harness.agent.job_tasks import KEY
+from tests.harness.conditions import eventually
 from trimast.agent.environments import caches as caches_module
 from trimast.agent.environments import fingerprints
 from trimast.agent.environments.caches import UserCache, UserCaches
@@ -198,6 +199,21 @@ def test_only_a_full_disk_takes_what_was_used_recently(rig: Rig) -> None:
     assert asyncio.run(collector.reclaim(100 * UNIT, is_urgent=True))
     assert not asyncio.run(collector.reclaim(100 * UNIT, is_urgent=True))
     assert rig.list_kept() == {"used"}
+
+
+def test_a_slow_eviction_takes_only_idle_files_of_another_user(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    rig.fill()
+    slow = rig.caches.acquire(LAUNCH._replace(fence=LAUNCH.fence + 1), "mal", OWNER)
+    (slow.home / "large").write_bytes(os.urandom(20 * UNIT))
+    collector = rig.create_collector(100)
+    asyncio.run(collector.review(slow))
+    monkeypatch.setattr("trimast.agent.environments.eviction.EVICTION_WAIT_S", 0)
+    old = rig.cache.environments / "old"
+    monkeypatch.setattr(slow, "sweep", lambda: eventually(lambda: not old.exists()))
+    assert asyncio.run(collector.reclaim(10 * UNIT, is_urgent=True))
+    assert rig.list_kept() == {"used", "recent", "model", "downloads"}
 
 
 def test_an_idle_cache_gives_up_only_as_much_as_the_headroom_needs(rig: Rig) -> None:
