@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 import structlog
 
@@ -73,7 +73,7 @@ class Sources:
     grid: Grid
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False)
 class _Item:
     """A directory tree, or the deleted files of a task.
 
@@ -83,6 +83,7 @@ class _Item:
         due_ms: When to measure it again while the disk has room.
         is_too_large: Whether the reason why it is not measured is its number of files or levels.
         is_elsewhere: Whether it is on another disk than the work directory.
+        is_slow: Whether its last walk has had to continue in the background.
     """
 
     size: Size = field(default_factory=Size)
@@ -93,6 +94,7 @@ class _Item:
     is_measured: bool = True
     is_too_large: bool = False
     is_elsewhere: bool = False
+    is_slow: bool = False
 
     @property
     def growth(self) -> Size:
@@ -125,6 +127,20 @@ class _Holdings:
         return [*self.volumes, *self.caches, *self.environments, *self.sampled]
 
 
+class _Round(NamedTuple):
+    """The arguments of `DiskAccounts.measure`, and whether that is its first call."""
+
+    is_urgent: bool
+    timeout_s: float
+    is_first: bool
+
+
+class _Walk(NamedTuple):
+    user: str
+    is_first: bool
+    task: asyncio.Task[None]
+
+
 class _RecentMinimum:
     def __init__(self) -> None:
         self._history = deque[tuple[int, Size]]()
@@ -145,7 +161,7 @@ class _RecentMinimum:
 
 
 class DiskAccounts:
-    """The account of each user. A user whose files take long to measure delays no other.
+    """The account of each user. A tree that takes long to measure delays no other.
 
     Args:
         on_task_measured: Receives the bytes that count toward a task's own limit, or None if its
@@ -163,6 +179,8 @@ class DiskAccounts:
         self._sources = sources
         self._on_task_measured = on_task_measured
         self._threads = FairThreads("disk", 2, current_user=current_user)
+        self._slow_threads = FairThreads("disk-slow", 2, current_user=current_user)
+        self._walks: dict[_Item, _Walk] = {}
         self._holdings: dict[str, _Holdings] = {}
         self._in_progress: dict[str, asyncio.Task[None]] = {}
         self._volume_users: dict[Path, str] = {}
@@ -178,18 +196,17 @@ class DiskAccounts:
     @property
     def is_complete(self) -> bool:
         """Whether all users who had files when the agent started have been measured."""
-        return self._in_progress.keys() <= self._holdings.keys()
+        return not self._list_incomplete()
 
     @property
     def outdated_users(self) -> set[str]:
         """The users who are still being measured."""
-        return set(self._in_progress)
+        return self._in_progress.keys() | {walk.user for walk in self._walks.values()}
 
     @property
     def recovering_users(self) -> set[str]:
         """The users with files from before the agent's start that are in no account yet."""
-        unmeasured = self._in_progress.keys() - self._holdings.keys()
-        return unmeasured | self._sources.sandboxes.list_recovering_owners()
+        return self._list_incomplete() | self._sources.sandboxes.list_recovering_owners()
 
     async def measure(self, *, is_urgent: bool, timeout_s: float) -> None:
         """Measure all users. After the timeout, that continues in the background.
@@ -202,13 +219,12 @@ class DiskAccounts:
         for user in self._holdings.keys() - holdings.keys():
             del self._holdings[user]
         has_started = bool(self._holdings or self._in_progress)
+        this_round = _Round(is_urgent, timeout_s, is_first=not has_started)
         for user in holdings.keys() - self._in_progress.keys():
             if has_started:  # All files of a user who appears later are new, and so are growth.
                 self._holdings.setdefault(user, _Holdings())
             with working_for(user):
-                measuring = self._measure_user(
-                    user, holdings[user], is_urgent=is_urgent, is_first=not has_started
-                )
+                measuring = self._measure_user(user, holdings[user], this_round)
                 self._in_progress[user] = start_critical_task(measuring)
         await asyncio.wait(self._in_progress.values(), timeout=timeout_s)
         self._lacks_images = self._is_measuring_images
@@ -231,6 +247,8 @@ class DiskAccounts:
     def close(self) -> None:
         for task in self._in_progress.values():
             task.cancel()
+        for walk in self._walks.values():
+            walk.task.cancel()
 
     def settle(self, user: str) -> None:
         """Count the growth of a user's files from their present size."""
@@ -288,7 +306,12 @@ class DiskAccounts:
             for holdings in self._holdings.values()
             for path in holdings.volumes
             if path.parent.name == VOLUME_ROLE and holdings.items[path].is_measured
+            if holdings.items[path].measured_ms is not None
         ]
+
+    def _list_incomplete(self) -> set[str]:
+        unlisted = self._in_progress.keys() - self._holdings.keys()
+        return unlisted | {walk.user for walk in self._walks.values() if walk.is_first}
 
     def _publish_footprints(self) -> None:
         """Update `Sources.shared` with all that is in the accounts, except finished sandboxes."""
@@ -406,9 +429,7 @@ class DiskAccounts:
                 attached.setdefault(sandbox, []).extend(paths)
         return attached
 
-    async def _measure_user(
-        self, user: str, holdings: _Holdings, *, is_urgent: bool, is_first: bool
-    ) -> None:
+    async def _measure_user(self, user: str, holdings: _Holdings, this_round: _Round) -> None:
         sources = self._sources
         previous = self._holdings.get(user, _Holdings()).items
         pids = {
@@ -423,8 +444,12 @@ class DiskAccounts:
 
         async def measure(path: Path) -> _Item:
             item = holdings.items[path] = previous.get(path, _Item())
-            if is_urgent or monotonic_ms() >= item.due_ms:
-                await self._threads.run(_update_item, item, path, self._device, sources.grid)
+            is_due = this_round.is_urgent or monotonic_ms() >= item.due_ms
+            if is_due and item not in self._walks:
+                task = start_critical_task(self._walk(item, path))
+                self._walks[item] = _Walk(user, this_round.is_first, task)
+                await asyncio.wait([task], timeout=this_round.timeout_s)
+                item.is_slow = not task.done()
             return item
 
         for launch, paths in holdings.private.items():
@@ -441,7 +466,7 @@ class DiskAccounts:
             await measure(path)
         self._holdings[user] = holdings
         self._record_estimates(holdings)
-        if is_first:
+        if this_round.is_first:
             # Otherwise all that an idle task wrote before the agent's restart would be growth.
             self.settle(user)
         if user == NOBODY:  # One listing serves all users, and a busy podman delays none of them.
@@ -450,6 +475,12 @@ class DiskAccounts:
             self._is_measuring_images = False
         del self._in_progress[user]
 
+    async def _walk(self, item: _Item, path: Path) -> None:
+        threads = self._slow_threads if item.is_slow else self._threads
+        await threads.run(_update_item, item, path, self._device, self._sources.grid)
+        if self._walks.pop(item).is_first:
+            item.settled = item.size
+
     def _record_estimates(self, holdings: _Holdings) -> None:
         """Leave the garbage collector a size for each sandbox, until it has measured that."""
         sandboxes = self._sources.sandboxes
@@ -457,9 +488,9 @@ class DiskAccounts:
         for launch in holdings.private:
             if launch in live and (record := sandboxes.find_record(live[launch])):
                 item = holdings.items[record.path]
-                sandboxes.mark_measured(
-                    record, estimate=item.size.minus(item.footprint.shared_size)
-                )
+                if item.measured_ms is not None:
+                    private = item.size.minus(item.footprint.shared_size)
+                    sandboxes.mark_measured(record, estimate=private)
 
 
 def _sum_holdings(
