@@ -23,6 +23,7 @@ RESERVE_MIB: Final = 64
 RESULT_MIB: Final = 40
 LEFT_BYTES: Final = 12 * MIB
 """With this much free, the agent is full, although no write fails."""
+FILL: Final = f"fallocate -l $(($(df --output=avail -B1 . | tail -1) - {LEFT_BYTES})) large"
 PLACES: Final = {"result": ".", "scratch": ".cache", "cache": "$XDG_CACHE_HOME", "volume": "data"}
 
 
@@ -51,7 +52,7 @@ def leave_tree(scene: Scene, user: str, place: str, size_mib: int = 1) -> Path:
 
 def read_account(scene: Scene, user: str) -> dict[str, int]:
     [agent] = json.loads(scene.cluster.run("agents", "--json"))
-    accounts = (use for use in agent["disk_users"] if use["user"] == user)
+    accounts = (use for use in agent["disk_users"] or () if use["user"] == user)
     return next(accounts, {"used_inodes": 0, "used_bytes": 0})
 
 
@@ -121,8 +122,7 @@ def test_nobody_pays_for_what_a_tree_hides(scene: Scene, is_restarted: bool) -> 
     holder = scene.submit(MODEST, f"fallocate -l 60M held; touch {scene.markers}/held; sleep 600")
     assert eventually((scene.markers / "held").exists)
     write_results(scene, 200)
-    fill = f"fallocate -l $(($(df --output=avail -B1 . | tail -1) - {LEFT_BYTES})) large"
-    with finish_stalled(scene, GREEDY, last_step=fill):
+    with finish_stalled(scene, GREEDY, last_step=FILL):
         if is_restarted:
             scene.cluster.restart(scene.cluster.machines[1], "agent")
         assert eventually(lambda: has_reported_wait(scene))
@@ -139,7 +139,54 @@ def test_results_outlast_a_neighbor_beside_a_tree(scene: Scene, last_step: str) 
         scene.add_result(1)
         scene.leave_free(LEFT_BYTES)
         assert eventually(lambda: has_reported_wait(scene))
+    check_results_after_neighbor(scene)
+
+
+@pytest.mark.long
+def test_a_neighbor_that_leaves_room_during_a_walk_excuses_nobody(scene: Scene) -> None:
+    with finish_stalled(scene, MODEST):
+        scene.leave_free(scene.read_free() - 200 * MIB)
+        overflow(scene)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("freed_by", ["task", "neighbor"])
+def test_results_in_freed_space_outlast_a_neighbor(scene: Scene, freed_by: str) -> None:
+    steps = ["fallocate -l 400M large", "rm large"]
+    if freed_by == "neighbor":
+        steps = []
+        scene.leave_free(scene.read_free() - 400 * MIB)
+    with finish_stalled(scene, GREEDY, *steps):
+        (scene.work_dir / "foreign").unlink(missing_ok=True)
+        for _ in range(12):
+            scene.add_result(50 * MIB)
+        scene.leave_free(LEFT_BYTES)
+        assert eventually(lambda: has_reported_wait(scene))
+    check_results_after_neighbor(scene)
+
+
+@pytest.mark.long
+def test_a_slow_volume_does_not_exempt_its_user_from_shares(scene: Scene) -> None:
+    with stall_directory(leave_tree(scene, GREEDY, "volume")) as is_reached:
+        assert eventually(is_reached)
+        scene.wait(GREEDY, scene.consume(FILL))
+        scene.add_result(1)
+    scene.check_results()
+
+
+@pytest.mark.long
+def test_the_cleanup_continues_after_a_restart_during_a_deletion(scene: Scene) -> None:
+    last = leave_tree(scene, GREEDY, "result", RESULT_MIB)
+    with stall_directory(last):
+        overflow(scene)
+        assert not last.exists()
+        scene.cluster.restart(scene.cluster.machines[1], "agent")
+        overflow(scene)
+
+
+def check_results_after_neighbor(scene: Scene) -> None:
     assert eventually(lambda: not (scene.markers / "last").exists())  # Scratch is pruned first.
+    scene.check_results()
     (scene.work_dir / "foreign").unlink()
     scene.add_result(1)
     scene.check_results()

@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Final, NamedTuple
 
-from trimast.agent.sandbox.collector.walks import Lane
+from trimast.agent.sandbox.collector.walks import Lane, Level
 from trimast.agent.sandbox.contents import Size, sum_by_user
 from trimast.auth.principal import current_user, working_for
 from trimast.process.fair_threads import FairThreads
@@ -33,7 +33,7 @@ class Deletion(NamedTuple):
 
 
 class DeletionBacklog:
-    """The unfinished deletions of each user. Those of small sandboxes have their own threads.
+    """The unfinished deletions of each user.
 
     Args:
         slowed_owners: The set in which to keep the users who exceed `PENDING_MAX`.
@@ -41,18 +41,18 @@ class DeletionBacklog:
 
     def __init__(self, slowed_owners: set[str]) -> None:
         self._slowed_owners = slowed_owners
-        self._small_threads = FairThreads("delete", 2, current_user=current_user)
-        self._large_threads = FairThreads("delete-large", 2, current_user=current_user)
+        self._threads = {
+            level: FairThreads("delete", 2, current_user=current_user) for level in Level
+        }
         self._pending: dict[str, dict[asyncio.Task[None], Deletion]] = {}
 
     async def run(self, deletions: Iterable[Deletion]) -> None:
         """Start deletions, and wait a while for those whose lane was not behind."""
         awaited: list[asyncio.Task[None]] = []
         for deletion in deletions:
-            user, is_large = deletion.lane
-            threads = self._large_threads if is_large else self._small_threads
+            user, level = deletion.lane
             with working_for(user):
-                task = start_critical_task(threads.run(deletion.delete))
+                task = start_critical_task(self._threads[level].run(deletion.delete))
             task.add_done_callback(partial(self._on_done, user))
             pending = self._pending.setdefault(user, {})
             if all(earlier.lane != deletion.lane for earlier in pending.values()):

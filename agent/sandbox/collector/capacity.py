@@ -5,8 +5,8 @@ write, including the tasks of another agent on the same disk, but not when its o
 """
 
 from collections import deque
-from collections.abc import Mapping
-from contextlib import suppress
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from functools import reduce
 from pathlib import Path
@@ -72,6 +72,7 @@ class _Baseline:
     Attributes:
         error: The highest sampling error of the capacity since then.
         explained_bytes: The part of `SharedBlocks.measure_unfreed` that causes no loss.
+        number: Its position among the baselines since the agent started, or 0 for an older one.
     """
 
     capacity: Size = field(default_factory=Size)
@@ -79,6 +80,7 @@ class _Baseline:
     free_bytes: int = 0
     clones: Clones = field(default_factory=Clones)
     explained_bytes: int = 0
+    number: int = 0
 
     def discount_clones(self, reading: Reading, unfreed_bytes: int) -> None:
         """Lower the capacity of a full disk if deleted clones can explain most of its loss."""
@@ -90,11 +92,19 @@ class _Baseline:
             self.explained_bytes += doubtful_bytes
 
 
+class _Assumption(NamedTuple):
+    """The size of an unmeasured tree in all readings after the baseline with this number."""
+
+    size: Size
+    after_number: int
+
+
 class UsualCapacity:
     """The capacity that the disk had when it last had room. It outlasts restarts.
 
     Attributes:
         loss: How much of it other programs had taken at the last reading.
+        assumed: What a reading must add for the trees that were passed to `assume`.
     """
 
     def __init__(self, path: Path, shared: SharedBlocks) -> None:
@@ -105,10 +115,15 @@ class UsualCapacity:
         self._last: Reading | None = None
         self._rise: Reading | None = None
         self._peak_loss = Size()
+        self._baseline_count = 0
+        self._assumptions: dict[Hashable, _Assumption] = {}
+        self.assumed = Size()
         self.loss = Size()
 
     @property
     def is_saved(self) -> bool:
+        if self._assumptions:
+            return True  # After a restart, nobody would correct them.
         usual = self._summarize()
         changed_bytes = self._shared.measure_difference(usual.clones, self._saved.clones)
         if usual.clones.points:
@@ -133,6 +148,43 @@ class UsualCapacity:
             missing = self._compare(replace(baseline), reading._replace(is_full=False))
             loss = loss.at_least(missing)
         return self._add_error(loss)
+
+    def assume(self, estimates: Iterable[tuple[Hashable, Size]], reading: Reading) -> Reading:
+        """Give new unmeasured trees a size until `correcting`, and return the reading with those.
+
+        An estimate counts only as far as it is missing, since a task may end by deleting files.
+        """
+        capacity = reading.capacity
+        expected = self.size.minus(self.loss)
+        for tree, estimate in estimates:
+            if tree not in self._assumptions:
+                size = estimate.at_most(expected.minus(capacity))
+                self._assumptions[tree] = _Assumption(size, self._baseline_count)
+                self.assumed = self.assumed.plus(size)
+                capacity = capacity.plus(size)
+        return reading._replace(capacity=capacity)
+
+    @contextmanager
+    def correcting(self, tree: Hashable, measure_held: Callable[[], Size]) -> Iterator[None]:
+        """Replace the assumed size of a tree, if any, with what the block adds to the accounts.
+
+        The tree has not changed, so all baselines since the assumption have the same error.
+        """
+        assumption = self._assumptions.pop(tree, None)
+        if assumption is None:
+            yield
+            return
+        affected = [each for each in self._recent if each.number > assumption.after_number]
+        clones_before = [self._measure_added_clones(baseline) for baseline in affected]
+        held_before = measure_held().plus(assumption.size)
+        yield
+        error = measure_held().plus(held_before, -1)
+        for baseline, before in zip(affected, clones_before, strict=True):
+            # Each comparison adds these by itself.
+            added_clones = self._measure_added_clones(baseline).plus(before, -1)
+            baseline.capacity = baseline.capacity.plus(error).minus(added_clones)
+        self.assumed = self.assumed.minus(assumption.size)
+        self._rise = None
 
     def record_rise(self, reading: Reading) -> None:
         """Remember the first reading above the usual capacity, until new accounts confirm it."""
@@ -192,7 +244,7 @@ class UsualCapacity:
         """Read the file, if there is a valid one. This blocks."""
         with suppress(OSError, DecodeError):
             self._saved = json.decode(self._path.read_bytes(), type=_Baseline)
-            self._recent.append(replace(self._saved))
+            self._recent.append(replace(self._saved, number=0))
 
     def save(self) -> None:
         """Write the file, if the disk permits. This blocks, and must not overlap with a change."""
@@ -214,7 +266,15 @@ class UsualCapacity:
         usual = self._summarize()
         if capacity.bytes == usual.capacity.bytes < reading.capacity.bytes:
             clones = usual.clones  # New clones may be the rise that is not confirmed yet.
-        self._recent.append(_Baseline(capacity, free_bytes=reading.free.bytes, clones=clones))
+        self._baseline_count += 1
+        self._recent.append(
+            _Baseline(
+                capacity, free_bytes=reading.free.bytes, clones=clones, number=self._baseline_count
+            )
+        )
+
+    def _measure_added_clones(self, baseline: _Baseline) -> Size:
+        return Size(max(0, -self._shared.measure_unfreed(baseline.clones)))
 
     def _compare(self, baseline: _Baseline, reading: Reading) -> Size:
         """Update a baseline from a reading, and return what other programs have taken since."""

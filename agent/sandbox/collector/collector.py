@@ -32,7 +32,7 @@ from trimast.agent.sandbox.collector.policy import (
 from trimast.agent.sandbox.collector.shared_blocks import SharedBlocks
 from trimast.agent.sandbox.collector.trash import empty_trash, move_to_trash
 from trimast.agent.sandbox.collector.uncertainty import Uncertainty
-from trimast.agent.sandbox.collector.walks import Lane, choose_lane
+from trimast.agent.sandbox.collector.walks import Lane, Level, choose_lane
 from trimast.agent.sandbox.contents import Note, Size
 from trimast.agent.sandbox.footprints import NO_GRID, Grid
 from trimast.agent.sandbox.sandboxes import Sandboxes, SandboxRecord
@@ -131,6 +131,7 @@ class Collector:
         )
         self._eviction: _Eviction | None = None
         self._has_all_accounts = True
+        self._has_old_trash = False
         self._awaited_users: Collection[str] = ()
         self._due_s = 0.0
         self._pool = ThreadPoolExecutor(1, thread_name_prefix="collector")
@@ -168,9 +169,7 @@ class Collector:
     async def keep_collecting(self, held: Collection[tuple[TaskKey, int]]) -> None:
         """Call `recover`, and then collect until cancelled."""
         await self.recover(held)
-        _, total = self._disk()  # No account has ever included what is in the trash now.
-        empty = partial(empty_trash, self._sandboxes.root)
-        await self._backlog.run([Deletion(Lane(NOBODY, is_large=True), total, empty)])
+        await self._empty_old_trash()
         loop = asyncio.get_running_loop()
         save_at_s = loop.time()
         while True:
@@ -313,9 +312,17 @@ class Collector:
         await self._run(self.deletions.save)
         return unfreed
 
+    async def _empty_old_trash(self) -> None:
+        def finish() -> None:
+            self._has_old_trash = False
+
+        self._has_old_trash = True
+        empty = partial(empty_trash, self._sandboxes.root)
+        await self._backlog.run([Deletion(Lane(NOBODY, Level.LARGE), Size(), empty, finish)])
+
     def _choose_lane(self, sandbox: SandboxRecord) -> Lane:
         if sandbox in self._finished.unmeasured or sandbox in self._measurements.unmeasurable:
-            return Lane(sandbox.owner, is_large=True)
+            return Lane(sandbox.owner, Level.LARGE)
         return choose_lane(sandbox)
 
     async def _delete_parts(self, sizes: Mapping[SandboxRecord, Size]) -> None:
@@ -336,7 +343,7 @@ class Collector:
             self._eviction = None
         if self._measurements.has_backlog:
             self._finished.shortage.forget_room()
-        elif not (self._finished.unmeasured or self._backlog.list_sizes() or self._eviction):
+        else:
             await self._record_room()
 
     async def _choose_for_shortage(self) -> Victims:
@@ -359,6 +366,10 @@ class Collector:
         self._capacity.accept_loss(results.minus(unfreed))
         if self._find_uncertainty({}) is None:
             self._record_freed(victims)
+        elif self._has_all_accounts and not self._measurements.has_backlog:
+            reading = self._take_reading(*self._disk())
+            if reading is not None and reading.has_room:
+                self._record_reading(reading)
         return 2 * unfreed.bytes <= counted_bytes
 
     async def _shrink_caches(self, *, spares_results: bool) -> bool:
@@ -399,7 +410,7 @@ class Collector:
         if unmeasurable := self._measurements.unmeasurable:
             return dict.fromkeys(islice(unmeasurable, BATCH_MAX), Reason.DISK)
         free, total = self._disk()
-        reading = self._read_capacity(free, total)
+        reading = self._take_reading(free, total)
         unfinished = self._list_unfinished(total.plus(free, -1))
         if uncertainty := self._find_uncertainty(unfinished):
             return self._choose_in_doubt(uncertainty, free, reading, unfinished)
@@ -410,6 +421,10 @@ class Collector:
     def _find_uncertainty(self, unfinished: Mapping[str, Size]) -> Uncertainty | None:
         """Return the bounds for unfinished walks and deletions, or None if there are none."""
         deleting = self._backlog.list_sizes()
+        if self._has_old_trash:  # It may hold all that no user holds.
+            free, total = self._disk()
+            of_users = contents.sum_sizes(unfinished[user] for user in unfinished.keys() - {NOBODY})
+            deleting = {NOBODY: total.minus(free).minus(of_users.plus(self._finished.size))}
         overstated = dict.fromkeys(deleting, Size()) | self._measurements.list_overstated()
         if not self._has_all_accounts:
             overstated = dict.fromkeys([NOBODY, *unfinished], Size()) | overstated
@@ -423,7 +438,6 @@ class Collector:
             unexplained=unfinished.get(NOBODY, Size()),
             deleting=contents.sum_sizes(deleting.values()),
             evicting=evicting,
-            estimated=self._measurements.estimate_unmeasured(),
         )
 
     def _choose_in_doubt(
@@ -433,7 +447,7 @@ class Collector:
         reading: Reading | None,
         unfinished: Mapping[str, Size],
     ) -> Victims:
-        """Choose from incomplete accounts, which must not change the usual capacity."""
+        """Return the victims that no unfinished walk or deletion can spare."""
         finished = self._finished
         missing = Size() if reading is None else self._capacity.preview_loss(reading)
         lowest = uncertainty.subtract_overstated(unfinished)
@@ -451,7 +465,7 @@ class Collector:
         expected = free.plus(uncertainty.deleting).plus(uncertainty.evicting)
         totals = contents.sum_by_user([*unfinished.items(), *self.list_sizes().items()])
         contested = uncertainty.measure_contested(totals, finished.find_shortage(expected))
-        foreign = missing.minus(uncertainty.deleting.plus(uncertainty.estimated))
+        foreign = missing.minus(uncertainty.deleting)
         victims = finished.choose_of_largest(expected, lowest, foreign.plus(contested))
         if not victims:
             self._report_wait(sorted(uncertainty.overstated.keys() - {NOBODY}))
@@ -466,7 +480,7 @@ class Collector:
     def _record_freed(self, deleted: Iterable[SandboxRecord]) -> None:
         """Take a reading before another program takes the space, so that the next one shows it."""
         free, total = self._disk()
-        reading = self._read_capacity(free, total)
+        reading = self._take_reading(free, total)
         if any(sandbox.has_partial_files for sandbox in deleted):
             # The next attempt may fill the disk again at once, and must then count as the cause.
             self._finished.end_shortage()
@@ -496,17 +510,19 @@ class Collector:
 
     async def _record_room(self) -> None:
         """Record a reading of a disk that is not short of space."""
-        reading = self._read_capacity(*self._disk())
+        reading = self._take_reading(*self._disk())
         if reading is None:
             return
         self._capacity.record_rise(reading)
         if self._capacity.needs_review(reading):
             if not await self._review_shares(True):
                 return
-            reading = self._read_capacity(*self._disk()) or reading
+            reading = self._take_reading(*self._disk()) or reading
         self._record_reading(reading)
         if not self._sandboxes.released:  # These are in no account, and would later look new.
-            self._finished.shortage.record_room(self._summarize_use(reading))
+            self._finished.shortage.record_room(
+                self._summarize_use(reading), self._finished.unmeasured
+            )
 
     def _summarize_use(self, reading: Reading) -> SandboxUse:
         accounts = reading.accounts
@@ -515,6 +531,14 @@ class Collector:
     def _record_reading(self, reading: Reading) -> None:
         self._capacity.update(reading)
         self._measurements.audits.record_capacity(self._capacity.size)
+
+    def _take_reading(self, free: Size, total: Size) -> Reading | None:
+        """Return a reading in which the sandboxes that take long have an assumed size."""
+        reading = self._read_capacity(free, total)
+        if reading is None or self._measurements.has_backlog:
+            return reading
+        estimates = ((sandbox, sandbox.estimate) for sandbox in self._finished.unmeasured)
+        return self._capacity.assume(estimates, reading)
 
     def _read_capacity(self, free: Size, total: Size) -> Reading | None:
         held = self._sum_accounts()
@@ -526,7 +550,7 @@ class Collector:
         has_room = self._finished.has_room(free, contents.sum_sizes(held.running.values()))
         has_room &= not held.may_be_too_low  # Such a reading must not become the usual one.
         now_ms = self._now_ms()
-        capacity = free.plus(held.total).minus(excess)
+        capacity = free.plus(held.total).plus(self._capacity.assumed).minus(excess)
         accounts_ms = now_ms - held.age_ms
         return Reading(capacity, free, has_room, self._is_full(), held, now_ms, accounts_ms)
 

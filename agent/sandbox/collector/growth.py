@@ -31,6 +31,10 @@ class SandboxUse(NamedTuple):
     def list_totals(self) -> dict[str, Size]:
         return sum_by_user([*self.results.items(), *self.running.items()])
 
+    def add_result(self, owner: str, size: Size) -> "SandboxUse":
+        """Return this reading with a sandbox that it has lacked."""
+        return self._replace(results=sum_by_user([*self.results.items(), (owner, size)]))
+
     def predict_free(self, earlier: "SandboxUse") -> Size:
         """Return what would be free if only sandboxes had changed since an earlier reading."""
         room = earlier.free.plus(sum_sizes(earlier.list_totals().values()))
@@ -129,18 +133,21 @@ class ShortageTracker:
         self._slack = slack
         self._find_shortage = find_shortage
         self._last_room: SandboxUse | None = None
+        self._missing_in_room: set[SandboxRecord] = set()
         self._is_provisional = False
         self._exempt: set[SandboxRecord] = set()
         self.limits: GrowthLimits | None = None
 
-    def record_room(self, use: SandboxUse) -> None:
-        """Record a reading for which all sandboxes were measured, unless it shows a shortage."""
+    def record_room(self, use: SandboxUse, unmeasured: Iterable[SandboxRecord] = ()) -> None:
+        """Record a reading and the sandboxes that it lacks, unless it shows a shortage."""
         if not any(self._find_shortage(use.free)):
             self._last_room = use
+            self._missing_in_room = set(unmeasured)
 
     def forget_room(self) -> None:
         """Discard the reading of `record_room`, because it cannot be kept up to date."""
         self._last_room = None
+        self._missing_in_room.clear()
 
     def record(self, use: SandboxUse, unmeasured: Iterable[SandboxRecord] = ()) -> None:
         """Record a reading of a disk that is short of space.
@@ -149,7 +156,7 @@ class ShortageTracker:
             unmeasured: The sandboxes of tasks that have just terminated, which are in no account.
         """
         if self.limits is None or self._is_provisional:
-            self._exempt.clear()
+            self._exempt = set(self._missing_in_room)
             before = self._last_room
             # The latest writes count only if they would have caused the shortage by themselves.
             if before is None or not any(self._find_shortage(use.predict_free(before))):
@@ -166,6 +173,9 @@ class ShortageTracker:
             self._exempt.update(sandboxes)
 
     def record_resize(self, sandbox: SandboxRecord, change: Size) -> None:
+        if self._last_room is not None and sandbox in self._missing_in_room:
+            self._missing_in_room.remove(sandbox)
+            self._last_room = self._last_room.add_result(sandbox.owner, change)
         if self.limits is not None and sandbox in self._exempt:
             self._exempt.remove(sandbox)
             self.limits.exempt(sandbox.owner, change)

@@ -4,7 +4,6 @@ import asyncio
 import heapq
 import math
 from collections.abc import Callable, Iterable
-from itertools import islice
 from typing import Final
 
 import structlog
@@ -13,8 +12,8 @@ from trimast.agent.sandbox.collector.audits import AuditSchedule
 from trimast.agent.sandbox.collector.capacity import UsualCapacity
 from trimast.agent.sandbox.collector.policy import BATCH_MAX, FinishedSandboxes
 from trimast.agent.sandbox.collector.shared_blocks import SharedBlocks
-from trimast.agent.sandbox.collector.walks import Results, WalkQueue
-from trimast.agent.sandbox.contents import Size, sum_by_user, sum_sizes
+from trimast.agent.sandbox.collector.walks import Measurement, Results, WalkQueue
+from trimast.agent.sandbox.contents import Size, sum_by_user
 from trimast.agent.sandbox.footprints import NO_FOOTPRINT, Grid, TreeId
 from trimast.agent.sandbox.sandboxes import Sandboxes, SandboxRecord
 from trimast.process.tree_walk import TreeTooLarge
@@ -87,7 +86,8 @@ class Measurements:
         if sandbox in self._audit_walks.sandboxes:
             # Nobody will learn whether files that were deleted from it have raised the capacity.
             self._lower_capacity(sandbox.size)
-        self.invalidate(sandbox)
+        with self._capacity.correcting(sandbox, self._measure_held):
+            self.invalidate(sandbox)
         self.unmeasurable.discard(sandbox)
         self._pruned.discard(sandbox)
         self._shared.put(identify_tree(sandbox), NO_FOOTPRINT)
@@ -135,16 +135,6 @@ class Measurements:
         shrunk = [(user, size.at_most(change_max)) for user, size in audited.items()]
         return sum_by_user([*changed.items(), *shrunk])
 
-    def estimate_unmeasured(self) -> Size:
-        """Return what unmeasured sandboxes held while their tasks ran.
-
-        Only the largest of each user counts, since their tasks may have used the same room in turn.
-        """
-        largest: dict[str, Size] = {}
-        for sandbox in islice(self._finished.unmeasured, BATCH_MAX):
-            largest[sandbox.owner] = sandbox.estimate.at_least(largest.get(sandbox.owner, Size()))
-        return sum_sizes(largest.values())
-
     def take_prunable(self, shortage: Size) -> dict[SandboxRecord, Size]:
         """Return sandboxes with enough input, or else scratch, and take that out of the accounts.
 
@@ -178,12 +168,13 @@ class Measurements:
 
     def _record_corrections(self, results: Results) -> None:
         """Record repeated measurements. No user and no other program is blamed for a change."""
-        finished = self._finished
-        held_before = finished.size.plus(self._shared.measure_excess(), -1)
-        finished.shortage.exempt(results)
+        held_before = self._measure_held()
+        self._finished.shortage.exempt(results)
         self._record_sizes(results)
-        held = finished.size.plus(self._shared.measure_excess(), -1)
-        self._lower_capacity(held_before.minus(held))
+        self._lower_capacity(held_before.minus(self._measure_held()))
+
+    def _measure_held(self) -> Size:
+        return self._finished.size.plus(self._shared.measure_excess(), -1)
 
     def _lower_capacity(self, vanished: Size) -> None:
         self._capacity.lower(vanished.at_most(self.audits.unchecked_rise))
@@ -191,19 +182,21 @@ class Measurements:
 
     def _record_sizes(self, results: Results) -> None:
         for sandbox, measured in results.items():
-            self._finished.unmeasured.discard(sandbox)
-            self._sandboxes.mark_measured(sandbox, estimate=Size())
-            if isinstance(measured, TreeTooLarge):
-                self.unmeasurable.add(sandbox)
-            elif isinstance(measured, OSError):  # An earlier size is the best estimate.
-                log.warning(
-                    "sandbox_not_collected", path=str(sandbox.path), error=measured.strerror
-                )
-                self._finished.resize(sandbox, sandbox.size.at_least(Size(0, 1)))
-            else:
-                self._finished.resize(sandbox, measured.total)
-                self._shared.put(identify_tree(sandbox), measured.footprint)
-                self._prunable.pop(sandbox, None)
-                if measured.prunable.files and sandbox not in self._pruned:
-                    self._prunable[sandbox] = measured.prunable
-            self._pruned.discard(sandbox)
+            with self._capacity.correcting(sandbox, self._measure_held):
+                self._record_size(sandbox, measured)
+
+    def _record_size(self, sandbox: SandboxRecord, measured: Measurement | OSError) -> None:
+        self._finished.unmeasured.discard(sandbox)
+        self._sandboxes.mark_measured(sandbox, estimate=Size())
+        if isinstance(measured, TreeTooLarge):
+            self.unmeasurable.add(sandbox)
+        elif isinstance(measured, OSError):  # An earlier size is the best estimate.
+            log.warning("sandbox_not_collected", path=str(sandbox.path), error=measured.strerror)
+            self._finished.resize(sandbox, sandbox.size.at_least(Size(0, 1)))
+        else:
+            self._finished.resize(sandbox, measured.total)
+            self._shared.put(identify_tree(sandbox), measured.footprint)
+            self._prunable.pop(sandbox, None)
+            if measured.prunable.files and sandbox not in self._pruned:
+                self._prunable[sandbox] = measured.prunable
+        self._pruned.discard(sandbox)

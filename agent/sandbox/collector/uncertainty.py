@@ -19,14 +19,12 @@ class Uncertainty:
         unexplained: The new data that is in no account. Any of these users may hold all of it.
         deleting: The part of that which is known to become free.
         evicting: The size of the caches, while an eviction is unfinished.
-        estimated: What unmeasured sandboxes held while their tasks ran. It is not foreign data.
     """
 
     overstated: Mapping[str, Size] = field(default_factory=dict)
     unexplained: Size = field(default_factory=Size)
     deleting: Size = field(default_factory=Size)
     evicting: Size = field(default_factory=Size)
-    estimated: Size = field(default_factory=Size)
 
     @property
     def unaccounted(self) -> Size:

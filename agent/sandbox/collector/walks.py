@@ -1,13 +1,15 @@
 """Walks finished sandboxes in threads, so that a large one delays no small one and no other user.
 
-This is a multilevel feedback queue with two levels (Arpaci-Dusseau, "Operating Systems: Three Easy
-Pieces", chapter 8): a walk that exceeds `SMALL_ENTRIES_MAX` begins again among the large ones.
+This is a multilevel feedback queue (Arpaci-Dusseau, "Operating Systems: Three Easy Pieces",
+chapter 8): a walk that exceeds the limit of its level begins again on the next one.
 """
 
 import asyncio
 import math
+import sys
 from collections.abc import Callable, Container, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
+from enum import IntEnum
 from itertools import islice
 from typing import Final, NamedTuple
 
@@ -20,11 +22,21 @@ from trimast.process.tree_walk import TreeEntry
 
 WAIT_MAX_S: Final = 1.0
 """The time after which walks continue in the background."""
-SMALL_ENTRIES_MAX: Final = 2_000
-"""A sandbox with more files and directories is large. On XFS, these take about 0.1 s."""
 WALKED_TOGETHER_MAX: Final = 20
 """This bounds the memory of footprints, and the time for adding them on the event loop."""
-_LARGE_THREADS: Final = 4
+
+
+class Level(IntEnum):
+    """The size class of a sandbox. Each has its own threads."""
+
+    SMALL = 0
+    MEDIUM = 1
+    LARGE = 2
+
+
+ENTRIES_MAX: Final = {Level.SMALL: 2_000, Level.MEDIUM: 40_000, Level.LARGE: sys.maxsize}
+"""The files and directories of a sandbox on each level. On XFS, 2,000 take about 0.1 s."""
+_THREADS: Final = {Level.SMALL: 1, Level.MEDIUM: 2, Level.LARGE: 2}
 
 
 class Measurement(NamedTuple):
@@ -44,7 +56,7 @@ class Lane(NamedTuple):
     """The sandboxes that may have to wait for each other."""
 
     owner: str
-    is_large: bool
+    level: Level
 
 
 class _Batch(NamedTuple):
@@ -60,7 +72,8 @@ class _WalkAbandoned(Exception):
 
 def choose_lane(sandbox: SandboxRecord) -> Lane:
     """Return the lane for the last known size of a sandbox."""
-    return Lane(sandbox.owner, sandbox.size.files > SMALL_ENTRIES_MAX)
+    level = min(level for level in Level if sandbox.size.files <= ENTRIES_MAX[level])
+    return Lane(sandbox.owner, level)
 
 
 class WalkQueue:
@@ -73,8 +86,7 @@ class WalkQueue:
     def __init__(self, name: str, grid: Grid, record: Callable[[Results], None]) -> None:
         self._grid = grid
         self._record = record
-        self._small_pool = ThreadPoolExecutor(1, thread_name_prefix=name)
-        self._large_pool = ThreadPoolExecutor(_LARGE_THREADS, thread_name_prefix=f"{name}-large")
+        self._pools = {level: ThreadPoolExecutor(_THREADS[level], name) for level in Level}
         self._lane_of: dict[SandboxRecord, Lane] = {}
         self._queues: dict[Lane, dict[SandboxRecord, None]] = {}
         self._batches: dict[Lane, _Batch] = {}
@@ -82,7 +94,7 @@ class WalkQueue:
 
     @property
     def has_small(self) -> bool:
-        return any(not lane.is_large for lane in self._queues)
+        return any(lane.level is Level.SMALL for lane in self._queues)
 
     def add(self, sandbox: SandboxRecord) -> None:
         """Add a sandbox, unless it is waiting or being walked."""
@@ -125,8 +137,8 @@ class WalkQueue:
     def close(self) -> None:
         for batch in self._batches.values():
             batch.wanted.clear()
-        self._small_pool.shutdown(wait=False)
-        self._large_pool.shutdown(wait=False)
+        for pool in self._pools.values():
+            pool.shutdown(wait=False)
 
     def _enqueue(self, sandbox: SandboxRecord, lane: Lane) -> None:
         self.sandboxes.add(sandbox)
@@ -134,13 +146,13 @@ class WalkQueue:
         self._queues.setdefault(lane, {})[sandbox] = None
 
     def _start_batch(self, lane: Lane) -> asyncio.Future[_Outcomes]:
-        if lane.is_large:
-            pool, count, entries_max = self._large_pool, 1, math.inf
-        else:
-            pool, count, entries_max = self._small_pool, WALKED_TOGETHER_MAX, SMALL_ENTRIES_MAX
+        pool = self._pools[lane.level]
+        count = WALKED_TOGETHER_MAX if lane.level is Level.SMALL else 1
         sandboxes = list(islice(self._queues[lane], count))
         wanted = set(sandboxes)
-        outcomes = pool.submit(_measure_batch, sandboxes, wanted, self._grid, entries_max)
+        outcomes = pool.submit(
+            _measure_batch, sandboxes, wanted, self._grid, ENTRIES_MAX[lane.level]
+        )
         self._batches[lane] = _Batch(wanted, outcomes)
         return asyncio.wrap_future(outcomes)
 
@@ -155,7 +167,7 @@ class WalkQueue:
                     continue
                 self.discard(sandbox)
                 if outcome is None:
-                    self._enqueue(sandbox, Lane(lane.owner, is_large=True))
+                    self._enqueue(sandbox, Lane(lane.owner, Level(lane.level + 1)))
                 else:
                     results[sandbox] = outcome
             self._record(results)
@@ -168,7 +180,7 @@ def _measure_batch(
     sandboxes: Sequence[SandboxRecord],
     wanted: Container[SandboxRecord],
     grid: Grid,
-    entries_max: float,
+    entries_max: int,
 ) -> _Outcomes:
     """Measure sandboxes in a worker thread, and leave the rest once `entries_max` is used up."""
     outcomes: _Outcomes = {}
@@ -185,7 +197,7 @@ def _measure_batch(
 
 
 def _measure(
-    sandbox: SandboxRecord, wanted: Container[SandboxRecord], grid: Grid, entries_max: float
+    sandbox: SandboxRecord, wanted: Container[SandboxRecord], grid: Grid, entries_max: int
 ) -> Measurement | OSError | None:
     sampler = Sampler(grid)
     entry_count = 0

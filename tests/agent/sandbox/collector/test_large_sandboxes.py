@@ -33,7 +33,7 @@ def make_endless(*sandboxes: Path) -> Iterator[set[Path]]:
             walked.add(path)
             try:
                 while not has_ended.wait(0.01):
-                    for _ in range(walks.SMALL_ENTRIES_MAX // 10):
+                    for _ in range(walks.ENTRIES_MAX[walks.Level.SMALL] // 10):
                         on_entry(entry, Size())
             finally:
                 walked.discard(path)
