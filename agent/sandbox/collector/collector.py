@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
-from itertools import chain, islice
+from itertools import islice
 from pathlib import Path
 from typing import Final, NamedTuple, TypeVar
 
@@ -19,7 +19,6 @@ from trimast.agent.sandbox.collector import backlog
 from trimast.agent.sandbox.collector.backlog import Deletion, DeletionBacklog
 from trimast.agent.sandbox.collector.capacity import NOBODY, AccountSum, Reading, UsualCapacity
 from trimast.agent.sandbox.collector.deletions import DeletionRecord
-from trimast.agent.sandbox.collector.growth import SandboxUse
 from trimast.agent.sandbox.collector.measurements import Measurements, identify_tree
 from trimast.agent.sandbox.collector.policy import (
     BATCH_MAX,
@@ -29,6 +28,7 @@ from trimast.agent.sandbox.collector.policy import (
     Reason,
     Victims,
 )
+from trimast.agent.sandbox.collector.readings import DiskReadings
 from trimast.agent.sandbox.collector.shared_blocks import SharedBlocks
 from trimast.agent.sandbox.collector.trash import empty_trash, move_to_trash
 from trimast.agent.sandbox.collector.uncertainty import Uncertainty
@@ -119,7 +119,6 @@ class Collector:
         self._shrink_cache = shrink_cache
         self._reclaim_user_caches = reclaim_user_caches
         self._disk = partial(disk, sandboxes.root)
-        self._review_shares = review_shares
         self._list_unfinished = list_unfinished
         self._sum_accounts = sum_accounts
         self._now_ms = now_ms
@@ -129,8 +128,19 @@ class Collector:
         self._measurements = Measurements(
             sandboxes, self._finished, self.shared, self._capacity, grid=grid, now_ms=now_ms
         )
+        self._readings = DiskReadings(
+            sandboxes,
+            self._finished,
+            self.shared,
+            self._capacity,
+            measurements=self._measurements,
+            is_full=is_full,
+            review_shares=review_shares,
+            sum_accounts=sum_accounts,
+            disk=self._disk,
+            now_ms=now_ms,
+        )
         self._eviction: _Eviction | None = None
-        self._has_all_accounts = True
         self._has_old_trash = False
         self._awaited_users: Collection[str] = ()
         self._due_s = 0.0
@@ -249,7 +259,7 @@ class Collector:
         if is_short:
             counts = finished.unmeasured.counts
             backlog_owners |= {owner for owner, count in counts.items() if count > BATCH_MAX}
-            await self._review_accounts()
+            await self._readings.review_accounts()
             if await self._prune():
                 return True
             victims = await self._choose_for_shortage()
@@ -331,9 +341,8 @@ class Collector:
         for lane, owned in _group_by_lane(sizes, self._choose_lane).items():
             size = contents.sum_sizes(sizes[sandbox] for sandbox in owned)
             measure = partial(self._measurements.schedule, owned)
-            deletions.append(
-                Deletion(lane, size, partial(_delete_input_or_scratch, owned), measure)
-            )
+            delete = partial(_delete_input_or_scratch, owned)
+            deletions.append(Deletion(lane, size, delete, measure))
         await self._backlog.run(deletions)
 
     async def _end_shortage(self) -> None:
@@ -344,7 +353,7 @@ class Collector:
         if self._measurements.has_backlog:
             self._finished.shortage.forget_room()
         else:
-            await self._record_room()
+            await self._readings.record_room()
 
     async def _choose_for_shortage(self) -> Victims:
         """Return the victims that remain after an audit and after shrinking the caches."""
@@ -353,7 +362,7 @@ class Collector:
             await self._measurements.audit_all()
             victims = await self._choose(self._choose_for_disk)
         if await self._shrink_caches(spares_results=bool(victims)) and victims:
-            await self._review_accounts()
+            await self._readings.review_accounts()
             victims = await self._choose(self._choose_for_disk)
         return victims
 
@@ -365,11 +374,9 @@ class Collector:
         unfreed = await self.delete(victims)
         self._capacity.accept_loss(results.minus(unfreed))
         if self._find_uncertainty({}) is None:
-            self._record_freed(victims)
-        elif self._has_all_accounts and not self._measurements.has_backlog:
-            reading = self._take_reading(*self._disk())
-            if reading is not None and reading.has_room:
-                self._record_reading(reading)
+            self._readings.record_freed(victims)
+        else:
+            self._readings.record_partly_freed()
         return 2 * unfreed.bytes <= counted_bytes
 
     async def _shrink_caches(self, *, spares_results: bool) -> bool:
@@ -410,11 +417,11 @@ class Collector:
         if unmeasurable := self._measurements.unmeasurable:
             return dict.fromkeys(islice(unmeasurable, BATCH_MAX), Reason.DISK)
         free, total = self._disk()
-        reading = self._take_reading(free, total)
+        reading = self._readings.take(free, total)
         unfinished = self._list_unfinished(total.plus(free, -1))
         if uncertainty := self._find_uncertainty(unfinished):
             return self._choose_in_doubt(uncertainty, free, reading, unfinished)
-        self._record_shortage(free, reading)
+        self._readings.record_shortage(free, reading)
         foreign = self._capacity.estimate_highest_loss()
         return self._finished.choose_for_disk(free, unfinished, foreign, is_full=self._is_full())
 
@@ -426,7 +433,7 @@ class Collector:
             of_users = contents.sum_sizes(unfinished[user] for user in unfinished.keys() - {NOBODY})
             deleting = {NOBODY: total.minus(free).minus(of_users.plus(self._finished.size))}
         overstated = dict.fromkeys(deleting, Size()) | self._measurements.list_overstated()
-        if not self._has_all_accounts:
+        if not self._readings.has_all_accounts:
             overstated = dict.fromkeys([NOBODY, *unfinished], Size()) | overstated
         evicting = Size()
         if self._eviction is not None and not self._eviction.task.done():
@@ -453,8 +460,8 @@ class Collector:
         lowest = uncertainty.subtract_overstated(unfinished)
         free_max = free.plus(uncertainty.total)
         if any(finished.find_shortage(free_max)):
-            if self._has_all_accounts:
-                self._record_growth(free, reading, in_doubt=uncertainty.overstated)
+            if self._readings.has_all_accounts:
+                self._readings.record_growth(free, reading, in_doubt=uncertainty.overstated)
             foreign = missing.minus(uncertainty.unaccounted)
             is_full = self._is_full() and any(finished.limits.reserve.minus(free_max))
             if victims := finished.choose_for_disk(free_max, lowest, foreign, is_full=is_full):
@@ -476,83 +483,6 @@ class Collector:
             self._awaited_users = users
             remedy = "wait until their files are measured or deleted, or raise --gc-disk-headroom"
             log.warning("cleanup_waits_for_large_trees", users=users, remedy=remedy)
-
-    def _record_freed(self, deleted: Iterable[SandboxRecord]) -> None:
-        """Take a reading before another program takes the space, so that the next one shows it."""
-        free, total = self._disk()
-        reading = self._take_reading(free, total)
-        if any(sandbox.has_partial_files for sandbox in deleted):
-            # The next attempt may fill the disk again at once, and must then count as the cause.
-            self._finished.end_shortage()
-            if reading is not None and reading.has_room:
-                self._capacity.reset()
-        self._record_shortage(free, reading)
-
-    def _record_shortage(self, free: Size, reading: Reading | None) -> None:
-        if reading is not None:
-            self._record_reading(reading)
-        self._record_growth(free, reading)
-
-    def _record_growth(
-        self, free: Size, reading: Reading | None, in_doubt: Collection[str] = ()
-    ) -> None:
-        use = SandboxUse(free, self.list_sizes(), {})
-        if reading is not None:
-            use = self._summarize_use(reading)
-        unmeasured = chain(self._finished.unmeasured, self._sandboxes.released)
-        self._finished.shortage.record(use._replace(in_doubt=in_doubt), unmeasured)
-
-    async def _review_accounts(self) -> None:
-        """Bring the accounts up to date."""
-        reading = self._read_capacity(*self._disk())
-        is_outdated = reading is not None and self._capacity.needs_review(reading)
-        self._has_all_accounts = await self._review_shares(is_outdated)
-
-    async def _record_room(self) -> None:
-        """Record a reading of a disk that is not short of space."""
-        reading = self._take_reading(*self._disk())
-        if reading is None:
-            return
-        self._capacity.record_rise(reading)
-        if self._capacity.needs_review(reading):
-            if not await self._review_shares(True):
-                return
-            reading = self._take_reading(*self._disk()) or reading
-        self._record_reading(reading)
-        if not self._sandboxes.released:  # These are in no account, and would later look new.
-            self._finished.shortage.record_room(
-                self._summarize_use(reading), self._finished.unmeasured
-            )
-
-    def _summarize_use(self, reading: Reading) -> SandboxUse:
-        accounts = reading.accounts
-        return SandboxUse(reading.free, self.list_sizes(), accounts.running, accounts.occupied)
-
-    def _record_reading(self, reading: Reading) -> None:
-        self._capacity.update(reading)
-        self._measurements.audits.record_capacity(self._capacity.size)
-
-    def _take_reading(self, free: Size, total: Size) -> Reading | None:
-        """Return a reading in which the sandboxes that take long have an assumed size."""
-        reading = self._read_capacity(free, total)
-        if reading is None or self._measurements.has_backlog:
-            return reading
-        estimates = ((sandbox, sandbox.estimate) for sandbox in self._finished.unmeasured)
-        return self._capacity.assume(estimates, reading)
-
-    def _read_capacity(self, free: Size, total: Size) -> Reading | None:
-        held = self._sum_accounts()
-        if held is None or not total.bytes:
-            self._finished.record_excess(self.shared.measure_excess(), self._finished.size)
-            return None
-        excess = self.shared.measure_excess()
-        self._finished.record_excess(excess, held.total)
-        has_room = self._finished.has_room(free, contents.sum_sizes(held.running.values()))
-        has_room &= not held.may_be_too_low  # Such a reading must not become the usual one.
-        now_ms = self._now_ms()
-        capacity = free.plus(held.total).plus(self._capacity.assumed).minus(excess)
-        accounts_ms = now_ms - held.age_ms
-        return Reading(capacity, free, has_room, self._is_full(), held, now_ms, accounts_ms)
 
     async def _is_short_of_space(self) -> bool:
         """Compare the free space with the limits. If it may be low, measure without pauses."""

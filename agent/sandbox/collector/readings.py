@@ -1,0 +1,136 @@
+"""Compares the free room with the accounts, to tell who has caused a shortage."""
+
+from collections.abc import Awaitable, Callable, Collection, Iterable
+from itertools import chain
+
+from trimast.agent.sandbox import contents
+from trimast.agent.sandbox.collector.capacity import AccountSum, Reading, UsualCapacity
+from trimast.agent.sandbox.collector.growth import SandboxUse
+from trimast.agent.sandbox.collector.measurements import Measurements
+from trimast.agent.sandbox.collector.policy import FinishedSandboxes
+from trimast.agent.sandbox.collector.shared_blocks import SharedBlocks
+from trimast.agent.sandbox.contents import Size
+from trimast.agent.sandbox.sandboxes import Sandboxes, SandboxRecord
+
+
+class DiskReadings:
+    """Takes readings for the usual capacity and the allowances. See `Collector` for the arguments.
+
+    Attributes:
+        has_all_accounts: Whether the accounts were complete at the last `review_accounts`.
+    """
+
+    def __init__(
+        self,
+        sandboxes: Sandboxes,
+        finished: FinishedSandboxes,
+        shared: SharedBlocks,
+        capacity: UsualCapacity,
+        *,
+        measurements: Measurements,
+        is_full: Callable[[], bool],
+        review_shares: Callable[[bool], Awaitable[bool]],
+        sum_accounts: Callable[[], AccountSum | None],
+        disk: Callable[[], tuple[Size, Size]],
+        now_ms: Callable[[], int],
+    ) -> None:
+        self._sandboxes = sandboxes
+        self._finished = finished
+        self._shared = shared
+        self._capacity = capacity
+        self._measurements = measurements
+        self._is_full = is_full
+        self._review_shares = review_shares
+        self._sum_accounts = sum_accounts
+        self._disk = disk
+        self._now_ms = now_ms
+        self.has_all_accounts = True
+
+    def take(self, free: Size, total: Size) -> Reading | None:
+        """Return a reading in which the sandboxes that take long have an assumed size."""
+        reading = self._read_capacity(free, total)
+        if reading is None or self._measurements.has_backlog:
+            return reading
+        estimates = ((sandbox, sandbox.estimate) for sandbox in self._finished.unmeasured)
+        return self._capacity.assume(estimates, reading)
+
+    def record_freed(self, deleted: Iterable[SandboxRecord]) -> None:
+        """Take a reading before another program takes the space, so that the next one shows it."""
+        free, total = self._disk()
+        reading = self.take(free, total)
+        if any(sandbox.has_partial_files for sandbox in deleted):
+            # The next attempt may fill the disk again at once, and must then count as the cause.
+            self._finished.end_shortage()
+            if reading is not None and reading.has_room:
+                self._capacity.reset()
+        self.record_shortage(free, reading)
+
+    def record_partly_freed(self) -> None:
+        """Like `record_freed`, but while walks or deletions are unfinished."""
+        if self.has_all_accounts and not self._measurements.has_backlog:
+            reading = self.take(*self._disk())
+            # Without room, the missing sizes would count as the growth of other programs.
+            if reading is not None and reading.has_room:
+                self._record_reading(reading)
+
+    def record_shortage(self, free: Size, reading: Reading | None) -> None:
+        """Record a reading of a disk that is short of space, for which all sizes are known."""
+        if reading is not None:
+            self._record_reading(reading)
+        self.record_growth(free, reading)
+
+    def record_growth(
+        self, free: Size, reading: Reading | None, in_doubt: Collection[str] = ()
+    ) -> None:
+        """Update the allowances of all users but those in doubt."""
+        use = SandboxUse(free, self._finished.list_sizes(), {})
+        if reading is not None:
+            use = self._summarize_use(reading)
+        unmeasured = chain(self._finished.unmeasured, self._sandboxes.released)
+        self._finished.shortage.record(use._replace(in_doubt=in_doubt), unmeasured)
+
+    async def review_accounts(self) -> None:
+        """Bring the accounts up to date."""
+        reading = self._read_capacity(*self._disk())
+        is_outdated = reading is not None and self._capacity.needs_review(reading)
+        self.has_all_accounts = await self._review_shares(is_outdated)
+
+    async def record_room(self) -> None:
+        """Record a reading of a disk that is not short of space."""
+        reading = self.take(*self._disk())
+        if reading is None:
+            return
+        self._capacity.record_rise(reading)
+        if self._capacity.needs_review(reading):
+            if not await self._review_shares(True):
+                return
+            reading = self.take(*self._disk()) or reading
+        self._record_reading(reading)
+        if not self._sandboxes.released:  # These are in no account, and would later look new.
+            self._finished.shortage.record_room(
+                self._summarize_use(reading), self._finished.unmeasured
+            )
+
+    def _summarize_use(self, reading: Reading) -> SandboxUse:
+        accounts = reading.accounts
+        return SandboxUse(
+            reading.free, self._finished.list_sizes(), accounts.running, accounts.occupied
+        )
+
+    def _record_reading(self, reading: Reading) -> None:
+        self._capacity.update(reading)
+        self._measurements.audits.record_capacity(self._capacity.size)
+
+    def _read_capacity(self, free: Size, total: Size) -> Reading | None:
+        held = self._sum_accounts()
+        if held is None or not total.bytes:
+            self._finished.record_excess(self._shared.measure_excess(), self._finished.size)
+            return None
+        excess = self._shared.measure_excess()
+        self._finished.record_excess(excess, held.total)
+        has_room = self._finished.has_room(free, contents.sum_sizes(held.running.values()))
+        has_room &= not held.may_be_too_low  # Such a reading must not become the usual one.
+        now_ms = self._now_ms()
+        capacity = free.plus(held.total).plus(self._capacity.assumed).minus(excess)
+        accounts_ms = now_ms - held.age_ms
+        return Reading(capacity, free, has_room, self._is_full(), held, now_ms, accounts_ms)
