@@ -58,13 +58,17 @@ def read_account(scene: Scene, user: str) -> dict[str, int]:
 
 @contextmanager
 def finish_stalled(
-    scene: Scene, user: str, first_step: str = "true", last_step: str = "true"
+    scene: Scene,
+    user: str,
+    first_step: str = "true",
+    last_step: str = "true",
+    place: str = "scratch",
 ) -> Iterator[Callable[[], bool]]:
     """Let a job finish whose sandbox cannot be measured until the block ends."""
     markers = scene.markers
     steps = [
         f"{first_step}; sleep 2",  # The agent measures a running task in this time.
-        make_tree_script(scene, "scratch"),
+        make_tree_script(scene, place),
         f"until [ -e {markers}/go ]; do sleep 0.02; done",
         last_step,
     ]
@@ -150,8 +154,11 @@ def test_a_neighbor_that_leaves_room_during_a_walk_excuses_nobody(scene: Scene) 
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("is_restarted", [False, True])
 @pytest.mark.parametrize("freed_by", ["task", "neighbor"])
-def test_results_in_freed_space_outlast_a_neighbor(scene: Scene, freed_by: str) -> None:
+def test_results_in_freed_space_outlast_a_neighbor(
+    scene: Scene, freed_by: str, is_restarted: bool
+) -> None:
     steps = ["fallocate -l 400M large", "rm large"]
     if freed_by == "neighbor":
         steps = []
@@ -160,7 +167,8 @@ def test_results_in_freed_space_outlast_a_neighbor(scene: Scene, freed_by: str) 
         (scene.work_dir / "foreign").unlink(missing_ok=True)
         for _ in range(12):
             scene.add_result(50 * MIB)
-        scene.leave_free(LEFT_BYTES)
+        with restart_agent(scene) if is_restarted else nullcontext():
+            scene.leave_free(LEFT_BYTES)
         assert eventually(lambda: has_reported_wait(scene))
     check_results_after_neighbor(scene)
 
@@ -182,6 +190,31 @@ def test_the_cleanup_continues_after_a_restart_during_a_deletion(scene: Scene) -
         assert not last.exists()
         scene.cluster.restart(scene.cluster.machines[1], "agent")
         overflow(scene)
+
+
+@pytest.mark.long
+def test_a_tree_that_grows_during_its_walk_is_no_neighbor(scene: Scene) -> None:
+    with finish_stalled(scene, GREEDY, place="result"):
+        script = f"sleep 5; {FILL}; mv -T large {scene.markers}/last/large"
+        scene.wait(GREEDY, scene.submit(GREEDY, script))
+        assert eventually(lambda: has_reported_wait(scene))
+    scene.add_result(1)
+    scene.check_results()
+
+
+@pytest.mark.long
+def test_a_neighbor_that_frees_space_does_not_hide_a_tree(scene: Scene) -> None:
+    with restart_agent(scene):
+        scene.leave_free(scene.read_free() - 350 * MIB)
+    with finish_stalled(scene, GREEDY, "fallocate -l 400M large"):
+        scene.wait(MODEST, scene.submit(MODEST, "sleep 3"))
+        (scene.work_dir / "foreign").unlink()
+        for _ in range(6):
+            scene.add_result(50 * MIB)
+        scene.wait(GREEDY, scene.submit(GREEDY, FILL))
+        assert eventually(lambda: has_reported_wait(scene))
+    scene.add_result(1)
+    scene.check_results()
 
 
 def check_results_after_neighbor(scene: Scene) -> None:

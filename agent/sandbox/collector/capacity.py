@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 from msgspec import DecodeError, json
 
 from trimast.agent.sandbox.collector.shared_blocks import Clones, SharedBlocks
-from trimast.agent.sandbox.contents import Size
+from trimast.agent.sandbox.contents import Size, sum_sizes
 from trimast.process.durable_files import replace_file
 
 NOBODY: Final = ""
@@ -93,10 +93,17 @@ class _Baseline:
 
 
 class _Assumption(NamedTuple):
-    """The size of an unmeasured tree in all readings after the baseline with this number."""
+    """The size of an unmeasured tree in all readings after the baseline with a number.
+
+    Attributes:
+        margin: How much more was missing from the capacity at that moment.
+        made_s: That moment, on the wall clock that stamps files.
+    """
 
     size: Size
+    margin: Size
     after_number: int
+    made_s: float
 
 
 class UsualCapacity:
@@ -122,9 +129,7 @@ class UsualCapacity:
 
     @property
     def is_saved(self) -> bool:
-        if self._assumptions:
-            return True  # After a restart, nobody would correct them.
-        usual = self._summarize()
+        usual = self._summarize_for_restart()
         changed_bytes = self._shared.measure_difference(usual.clones, self._saved.clones)
         if usual.clones.points:
             changed_bytes += abs(usual.explained_bytes - self._saved.explained_bytes)
@@ -149,26 +154,36 @@ class UsualCapacity:
             loss = loss.at_least(missing)
         return self._add_error(loss)
 
-    def assume(self, estimates: Iterable[tuple[Hashable, Size]], reading: Reading) -> Reading:
-        """Give new unmeasured trees a size until `correcting`, and return the reading with those.
+    def is_assumed(self, tree: Hashable) -> bool:
+        return tree in self._assumptions
+
+    def assume(
+        self, estimates: Iterable[tuple[Hashable, Size]], reading: Reading, now_s: float
+    ) -> None:
+        """Give trees a size until `correcting`. The reading is the first that lacks them.
 
         An estimate counts only as far as it is missing, since a task may end by deleting files.
         """
-        capacity = reading.capacity
-        expected = self.size.minus(self.loss)
+        missing = self.size.minus(self.loss).minus(reading.capacity)
+        sizes: dict[Hashable, Size] = {}
         for tree, estimate in estimates:
-            if tree not in self._assumptions:
-                size = estimate.at_most(expected.minus(capacity))
-                self._assumptions[tree] = _Assumption(size, self._baseline_count)
-                self.assumed = self.assumed.plus(size)
-                capacity = capacity.plus(size)
-        return reading._replace(capacity=capacity)
+            sizes[tree] = estimate.at_most(missing)
+            missing = missing.minus(estimate)
+        margin = missing.minus(sum_sizes(each.margin for each in self._assumptions.values()))
+        for tree, size in sizes.items():
+            self._assumptions[tree] = _Assumption(size, margin, self._baseline_count, now_s)
+            self.assumed = self.assumed.plus(size)
+            margin = Size()  # A capacity that is too high could keep the agent full for good.
 
     @contextmanager
-    def correcting(self, tree: Hashable, measure_held: Callable[[], Size]) -> Iterator[None]:
+    def correcting(
+        self, tree: Hashable, measure_held: Callable[[], Size], changed_s: float = 0.0
+    ) -> Iterator[None]:
         """Replace the assumed size of a tree, if any, with what the block adds to the accounts.
 
-        The tree has not changed, so all baselines since the assumption have the same error.
+        Args:
+            changed_s: The time of its last change. If that precedes the assumption, all baselines
+                since then have the same error.
         """
         assumption = self._assumptions.pop(tree, None)
         if assumption is None:
@@ -179,6 +194,8 @@ class UsualCapacity:
         held_before = measure_held().plus(assumption.size)
         yield
         error = measure_held().plus(held_before, -1)
+        if changed_s >= assumption.made_s:  # It may have taken space that the baselines saw free.
+            error = error.at_most(assumption.margin)
         for baseline, before in zip(affected, clones_before, strict=True):
             # Each comparison adds these by itself.
             added_clones = self._measure_added_clones(baseline).plus(before, -1)
@@ -248,7 +265,7 @@ class UsualCapacity:
 
     def save(self) -> None:
         """Write the file, if the disk permits. This blocks, and must not overlap with a change."""
-        usual = self._summarize()
+        usual = self._summarize_for_restart()
         with suppress(OSError):
             draft = self._path.with_suffix(".new")
             replace_file(self._path, json.encode(usual), draft=draft, sync=True)
@@ -288,6 +305,18 @@ class UsualCapacity:
         """Return one baseline that stands for the recent ones."""
         highest = max(self._recent, key=lambda baseline: baseline.capacity, default=_Baseline())
         return replace(highest, capacity=self.size)
+
+    def _summarize_for_restart(self) -> _Baseline:
+        """Return `_summarize` with the likely corrections, which a new process could not make."""
+        usual = self._summarize()
+        for baseline in self._recent:
+            margins = (
+                each.margin
+                for each in self._assumptions.values()
+                if baseline.number > each.after_number
+            )
+            usual.capacity = usual.capacity.at_least(baseline.capacity.plus(sum_sizes(margins)))
+        return usual
 
     def _confirm(self, reading: Reading) -> Size:
         """Return the capacity without a rise that may be from deleted files which still count."""

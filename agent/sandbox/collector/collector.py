@@ -136,6 +136,7 @@ class Collector:
             measurements=self._measurements,
             is_full=is_full,
             review_shares=review_shares,
+            list_unfinished=list_unfinished,
             sum_accounts=sum_accounts,
             disk=self._disk,
             now_ms=now_ms,
@@ -442,7 +443,7 @@ class Collector:
             return None
         return Uncertainty(
             overstated,
-            unexplained=unfinished.get(NOBODY, Size()),
+            unexplained=unfinished.get(NOBODY, Size()).at_least(self._readings.hidden_max),
             deleting=contents.sum_sizes(deleting.values()),
             evicting=evicting,
         )
@@ -459,9 +460,9 @@ class Collector:
         missing = Size() if reading is None else self._capacity.preview_loss(reading)
         lowest = uncertainty.subtract_overstated(unfinished)
         free_max = free.plus(uncertainty.total)
+        if self._readings.has_all_accounts:
+            self._readings.record_growth(free, reading, in_doubt=uncertainty.overstated)
         if any(finished.find_shortage(free_max)):
-            if self._readings.has_all_accounts:
-                self._readings.record_growth(free, reading, in_doubt=uncertainty.overstated)
             foreign = missing.minus(uncertainty.unaccounted)
             is_full = self._is_full() and any(finished.limits.reserve.minus(free_max))
             if victims := finished.choose_for_disk(free_max, lowest, foreign, is_full=is_full):

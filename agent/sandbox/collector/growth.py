@@ -134,7 +134,9 @@ class ShortageTracker:
         self._find_shortage = find_shortage
         self._last_room: SandboxUse | None = None
         self._missing_in_room: set[SandboxRecord] = set()
-        self._is_provisional = False
+        self._start: SandboxUse | None = None
+        """The reading from which growth is counted, unless that is the last one with room."""
+        self._missing_at_start: set[SandboxRecord] = set()
         self._exempt: set[SandboxRecord] = set()
         self.limits: GrowthLimits | None = None
 
@@ -155,16 +157,12 @@ class ShortageTracker:
         Args:
             unmeasured: The sandboxes of tasks that have just terminated, which are in no account.
         """
-        if self.limits is None or self._is_provisional:
-            self._exempt = set(self._missing_in_room)
-            before = self._last_room
-            # The latest writes count only if they would have caused the shortage by themselves.
-            if before is None or not any(self._find_shortage(use.predict_free(before))):
-                before = use
-                self._exempt = set(unmeasured)
-            # The next reading has the sizes of those sandboxes, which may be the cause.
-            self._is_provisional = self.limits is None and bool(self._exempt)
-            self.limits = GrowthLimits(before, self._slack)
+        if self.limits is None and not self._try_counting_from_room(use):
+            self._start = use
+            self._missing_at_start = set(unmeasured)  # They may yet turn out to be the cause.
+            self._exempt = set(self._missing_at_start)
+            self.limits = GrowthLimits(use, self._slack)
+        assert self.limits is not None
         self.limits.update(use)
 
     def exempt(self, sandboxes: Iterable[SandboxRecord]) -> None:
@@ -179,7 +177,23 @@ class ShortageTracker:
         if self.limits is not None and sandbox in self._exempt:
             self._exempt.remove(sandbox)
             self.limits.exempt(sandbox.owner, change)
+        if self._start is not None and sandbox in self._missing_at_start:
+            self._missing_at_start.remove(sandbox)
+            self._start = self._start.add_result(sandbox.owner, change)
+            self._try_counting_from_room(self._start)
 
     def end(self) -> None:
         self.limits = None
+        self._start = None
+        self._missing_at_start.clear()
         self._exempt.clear()
+
+    def _try_counting_from_room(self, start: SandboxUse) -> bool:
+        """Count the latest writes too, if they would have caused the shortage by themselves."""
+        before = self._last_room
+        if before is None or not any(self._find_shortage(start.predict_free(before))):
+            return False
+        self._start = None
+        self._exempt = set(self._missing_in_room)
+        self.limits = GrowthLimits(before, self._slack)
+        return True

@@ -182,7 +182,8 @@ class Measurements:
 
     def _record_sizes(self, results: Results) -> None:
         for sandbox, measured in results.items():
-            with self._capacity.correcting(sandbox, self._measure_held):
+            changed_s = measured.changed_s if isinstance(measured, Measurement) else 0.0
+            with self._capacity.correcting(sandbox, self._measure_held, changed_s):
                 self._record_size(sandbox, measured)
 
     def _record_size(self, sandbox: SandboxRecord, measured: Measurement | OSError) -> None:

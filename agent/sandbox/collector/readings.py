@@ -1,10 +1,12 @@
 """Compares the free room with the accounts, to tell who has caused a shortage."""
 
-from collections.abc import Awaitable, Callable, Collection, Iterable
+import time
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from itertools import chain
+from typing import Final
 
 from trimast.agent.sandbox import contents
-from trimast.agent.sandbox.collector.capacity import AccountSum, Reading, UsualCapacity
+from trimast.agent.sandbox.collector.capacity import NOBODY, AccountSum, Reading, UsualCapacity
 from trimast.agent.sandbox.collector.growth import SandboxUse
 from trimast.agent.sandbox.collector.measurements import Measurements
 from trimast.agent.sandbox.collector.policy import FinishedSandboxes
@@ -12,12 +14,17 @@ from trimast.agent.sandbox.collector.shared_blocks import SharedBlocks
 from trimast.agent.sandbox.contents import Size
 from trimast.agent.sandbox.sandboxes import Sandboxes, SandboxRecord
 
+_TICK_S_MAX: Final = 0.01
+"""The times of files lag behind the wall clock by up to one tick of the kernel."""
+
 
 class DiskReadings:
     """Takes readings for the usual capacity and the allowances. See `Collector` for the arguments.
 
     Attributes:
         has_all_accounts: Whether the accounts were complete at the last `review_accounts`.
+        hidden_max: The most that unmeasured sandboxes held when they were released. The accounts
+            lose track of that when other programs free space.
     """
 
     def __init__(
@@ -30,6 +37,7 @@ class DiskReadings:
         measurements: Measurements,
         is_full: Callable[[], bool],
         review_shares: Callable[[bool], Awaitable[bool]],
+        list_unfinished: Callable[[Size], Mapping[str, Size]],
         sum_accounts: Callable[[], AccountSum | None],
         disk: Callable[[], tuple[Size, Size]],
         now_ms: Callable[[], int],
@@ -41,18 +49,29 @@ class DiskReadings:
         self._measurements = measurements
         self._is_full = is_full
         self._review_shares = review_shares
+        self._list_unfinished = list_unfinished
         self._sum_accounts = sum_accounts
         self._disk = disk
         self._now_ms = now_ms
         self.has_all_accounts = True
+        self.hidden_max = Size()
 
     def take(self, free: Size, total: Size) -> Reading | None:
         """Return a reading in which the sandboxes that take long have an assumed size."""
         reading = self._read_capacity(free, total)
+        unmeasured = self._finished.unmeasured
+        if not unmeasured:
+            self.hidden_max = Size()
         if reading is None or self._measurements.has_backlog:
             return reading
-        estimates = ((sandbox, sandbox.estimate) for sandbox in self._finished.unmeasured)
-        return self._capacity.assume(estimates, reading)
+        new = [sandbox for sandbox in unmeasured if not self._capacity.is_assumed(sandbox)]
+        if not new:
+            return reading
+        estimates = ((sandbox, sandbox.estimate) for sandbox in new)
+        self._capacity.assume(estimates, reading, time.time() - _TICK_S_MAX)
+        unexplained = self._list_unfinished(total.minus(free)).get(NOBODY, Size())
+        self.hidden_max = self.hidden_max.at_least(unexplained).at_least(self._capacity.assumed)
+        return self._read_capacity(free, total)
 
     def record_freed(self, deleted: Iterable[SandboxRecord]) -> None:
         """Take a reading before another program takes the space, so that the next one shows it."""

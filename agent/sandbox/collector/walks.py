@@ -40,11 +40,12 @@ _THREADS: Final = {Level.SMALL: 1, Level.MEDIUM: 2, Level.LARGE: 2}
 
 
 class Measurement(NamedTuple):
-    """The size of a sandbox, and the part of it that is input or scratch."""
+    """The size of a sandbox, the part that is input or scratch, and the newest ctime in it."""
 
     total: Size
     prunable: Size
     footprint: Footprint
+    changed_s: float = 0.0
 
 
 Results = Mapping[SandboxRecord, Measurement | OSError]
@@ -201,9 +202,11 @@ def _measure(
 ) -> Measurement | OSError | None:
     sampler = Sampler(grid)
     entry_count = 0
+    changed_s = 0.0
 
     def add_entry(entry: TreeEntry, size: Size) -> None:
-        nonlocal entry_count
+        nonlocal entry_count, changed_s
+        changed_s = max(changed_s, entry.info.st_ctime)
         entry_count += 1
         if entry_count > entries_max or sandbox not in wanted:
             raise _WalkAbandoned
@@ -217,4 +220,4 @@ def _measure(
         return Measurement(Size(0, 1), Size(), NO_FOOTPRINT)
     except OSError as error:
         return error
-    return Measurement(total, prunable, sampler.build())
+    return Measurement(total, prunable, sampler.build(), changed_s)

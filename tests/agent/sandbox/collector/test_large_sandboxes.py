@@ -79,6 +79,24 @@ def test_a_slow_audit_delays_no_deletion_and_ends_with_the_agent(rig: Rig) -> No
         assert eventually(lambda: not walked)
 
 
+@pytest.mark.parametrize("is_tree_the_cause", [False, True])
+def test_allowances_cover_what_was_added_during_a_walk(rig: Rig, is_tree_the_cause: bool) -> None:
+    rig.has_accounts = True
+    rig.volume = 55
+    old = rig.run("old", units=20)
+    rig.collect()
+    large = rig.run("large", units=20 if is_tree_the_cause else 0)
+    with make_endless(large):
+        if not is_tree_the_cause:
+            rig.volume += 11
+        for _ in range(5):
+            rig.collect()
+        if not is_tree_the_cause:
+            rig.run("new", units=10)
+        assert kept(old) == "x"
+    collect_until(rig, lambda: kept(old) == "-")
+
+
 def test_nobody_gives_up_more_than_they_would_with_all_sizes_known() -> None:
     def list_losses(totals: dict[str, int], shortage: int) -> dict[str, int]:
         share = find_share(totals.values(), max(0, shortage))
