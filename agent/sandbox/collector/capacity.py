@@ -92,16 +92,39 @@ class _Baseline:
             self.explained_bytes += doubtful_bytes
 
 
+@dataclass(slots=True, eq=False)
+class _Margin:
+    """The fall of the capacity beyond the estimates of trees that were released together.
+
+    Attributes:
+        lent: The part that changed trees have taken, although it may be in an unchanged one.
+    """
+
+    left: Size
+    lent: Size = field(default_factory=Size)
+
+    def take(self, error: Size, *, has_changed: bool) -> Size:
+        """Return how much of the error in the assumed size of a tree corrects the baselines."""
+        uncovered = error.minus(self.left)
+        covered = error.at_least(Size()).minus(uncovered)
+        self.left = self.left.minus(covered)
+        if has_changed:  # The tree may have taken space that the baselines saw free.
+            self.lent = self.lent.plus(covered)
+            return error.plus(uncovered, -1)
+        repaid = uncovered.at_most(self.lent)
+        self.lent = self.lent.minus(repaid)
+        return error.plus(repaid, -1)
+
+
 class _Assumption(NamedTuple):
     """The size of an unmeasured tree in all readings after the baseline with a number.
 
     Attributes:
-        margin: How much more was missing from the capacity at that moment.
-        made_s: That moment, on the wall clock that stamps files.
+        made_s: The time of the assumption, on the wall clock that stamps files.
     """
 
     size: Size
-    margin: Size
+    margin: _Margin
     after_number: int
     made_s: float
 
@@ -169,11 +192,10 @@ class UsualCapacity:
         for tree, estimate in estimates:
             sizes[tree] = estimate.at_most(missing)
             missing = missing.minus(estimate)
-        margin = missing.minus(sum_sizes(each.margin for each in self._assumptions.values()))
+        margin = _Margin(missing.minus(_sum_margins(self._assumptions.values())))
         for tree, size in sizes.items():
             self._assumptions[tree] = _Assumption(size, margin, self._baseline_count, now_s)
             self.assumed = self.assumed.plus(size)
-            margin = Size()  # A capacity that is too high could keep the agent full for good.
 
     @contextmanager
     def correcting(
@@ -194,8 +216,7 @@ class UsualCapacity:
         held_before = measure_held().plus(assumption.size)
         yield
         error = measure_held().plus(held_before, -1)
-        if changed_s >= assumption.made_s:  # It may have taken space that the baselines saw free.
-            error = error.at_most(assumption.margin)
+        error = assumption.margin.take(error, has_changed=changed_s >= assumption.made_s)
         for baseline, before in zip(affected, clones_before, strict=True):
             # Each comparison adds these by itself.
             added_clones = self._measure_added_clones(baseline).plus(before, -1)
@@ -309,14 +330,13 @@ class UsualCapacity:
     def _summarize_for_restart(self) -> _Baseline:
         """Return `_summarize` with the likely corrections, which a new process could not make."""
         usual = self._summarize()
+        # Files that are deleted from an assumed tree count twice, so only a larger rise is certain.
+        ceiling = usual.capacity.minus(self.assumed).at_least(self._saved.capacity)
+        assumptions = self._assumptions.values()
         for baseline in self._recent:
-            margins = (
-                each.margin
-                for each in self._assumptions.values()
-                if baseline.number > each.after_number
-            )
-            usual.capacity = usual.capacity.at_least(baseline.capacity.plus(sum_sizes(margins)))
-        return usual
+            earlier = (each for each in assumptions if baseline.number > each.after_number)
+            usual.capacity = usual.capacity.at_least(baseline.capacity.plus(_sum_margins(earlier)))
+        return replace(usual, capacity=usual.capacity.at_most(ceiling))
 
     def _confirm(self, reading: Reading) -> Size:
         """Return the capacity without a rise that may be from deleted files which still count."""
@@ -329,6 +349,11 @@ class UsualCapacity:
             ceiling = ceiling.at_least(rise.capacity.at_most(reading.capacity.minus(freed_since)))
             self._rise = None
         return reading.capacity.at_most(ceiling)
+
+
+def _sum_margins(assumptions: Iterable[_Assumption]) -> Size:
+    margins = {assumption.margin for assumption in assumptions}
+    return sum_sizes(margin.left for margin in margins)
 
 
 def is_close(size: Size, reference: Size) -> bool:
