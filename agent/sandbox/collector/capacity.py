@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 from msgspec import DecodeError, json
 
 from trimast.agent.sandbox.collector.shared_blocks import Clones, SharedBlocks
-from trimast.agent.sandbox.contents import Size, sum_sizes
+from trimast.agent.sandbox.contents import Size
 from trimast.process.durable_files import replace_file
 
 NOBODY: Final = ""
@@ -92,9 +92,9 @@ class _Baseline:
             self.explained_bytes += doubtful_bytes
 
 
-@dataclass(slots=True, eq=False)
+@dataclass(slots=True)
 class _Margin:
-    """The fall of the capacity beyond the estimates of trees that were released together.
+    """The fall of the capacity beyond the estimates of trees whose walks overlap.
 
     Attributes:
         lent: The part that changed trees have taken, although it may be in an unchanged one.
@@ -124,7 +124,6 @@ class _Assumption(NamedTuple):
     """
 
     size: Size
-    margin: _Margin
     after_number: int
     made_s: float
 
@@ -147,6 +146,7 @@ class UsualCapacity:
         self._peak_loss = Size()
         self._baseline_count = 0
         self._assumptions: dict[Hashable, _Assumption] = {}
+        self._margin = _Margin(Size())
         self.assumed = Size()
         self.loss = Size()
 
@@ -188,14 +188,16 @@ class UsualCapacity:
         An estimate counts only as far as it is missing, since a task may end by deleting files.
         """
         missing = self.size.minus(self.loss).minus(reading.capacity)
-        sizes: dict[Hashable, Size] = {}
+        if not self._assumptions:
+            self._margin = _Margin(Size())
         for tree, estimate in estimates:
-            sizes[tree] = estimate.at_most(missing)
-            missing = missing.minus(estimate)
-        margin = _Margin(missing.minus(_sum_margins(self._assumptions.values())))
-        for tree, size in sizes.items():
-            self._assumptions[tree] = _Assumption(size, margin, self._baseline_count, now_s)
+            size = estimate.at_most(missing)
+            missing = missing.minus(size)
+            self._assumptions[tree] = _Assumption(size, self._baseline_count, now_s)
             self.assumed = self.assumed.plus(size)
+            # An earlier reading may have lacked this tree already.
+            self._margin.left = self._margin.left.minus(size)
+        self._margin.left = self._margin.left.at_least(missing)
 
     @contextmanager
     def correcting(
@@ -216,7 +218,7 @@ class UsualCapacity:
         held_before = measure_held().plus(assumption.size)
         yield
         error = measure_held().plus(held_before, -1)
-        error = assumption.margin.take(error, has_changed=changed_s >= assumption.made_s)
+        error = self._margin.take(error, has_changed=changed_s >= assumption.made_s)
         for baseline, before in zip(affected, clones_before, strict=True):
             # Each comparison adds these by itself.
             added_clones = self._measure_added_clones(baseline).plus(before, -1)
@@ -330,13 +332,12 @@ class UsualCapacity:
     def _summarize_for_restart(self) -> _Baseline:
         """Return `_summarize` with the likely corrections, which a new process could not make."""
         usual = self._summarize()
+        if not self._assumptions:
+            return usual
         # Files that are deleted from an assumed tree count twice, so only a larger rise is certain.
         ceiling = usual.capacity.minus(self.assumed).at_least(self._saved.capacity)
-        assumptions = self._assumptions.values()
-        for baseline in self._recent:
-            earlier = (each for each in assumptions if baseline.number > each.after_number)
-            usual.capacity = usual.capacity.at_least(baseline.capacity.plus(_sum_margins(earlier)))
-        return replace(usual, capacity=usual.capacity.at_most(ceiling))
+        likely = usual.capacity.plus(self._margin.left)
+        return replace(usual, capacity=likely.at_most(ceiling))
 
     def _confirm(self, reading: Reading) -> Size:
         """Return the capacity without a rise that may be from deleted files which still count."""
@@ -349,11 +350,6 @@ class UsualCapacity:
             ceiling = ceiling.at_least(rise.capacity.at_most(reading.capacity.minus(freed_since)))
             self._rise = None
         return reading.capacity.at_most(ceiling)
-
-
-def _sum_margins(assumptions: Iterable[_Assumption]) -> Size:
-    margins = {assumption.margin for assumption in assumptions}
-    return sum_sizes(margin.left for margin in margins)
 
 
 def is_close(size: Size, reference: Size) -> bool:

@@ -41,7 +41,8 @@ def release_trees(path: Path, estimates: list[int]) -> UsualCapacity:
     """Return the capacity of a disk of 900 bytes, of which unmeasured trees hold 400."""
     capacity = UsualCapacity(path, SharedBlocks(NO_GRID))
     record_room(capacity, 900)
-    capacity.assume(enumerate(map(Size, estimates)), make_reading(500), RELEASED_S)
+    for tree, estimate in enumerate(estimates):
+        capacity.assume([(tree, Size(estimate))], make_reading(500), RELEASED_S)
     record_room(capacity, 500)
     return capacity
 
