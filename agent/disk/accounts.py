@@ -195,7 +195,7 @@ class DiskAccounts:
 
     @property
     def is_complete(self) -> bool:
-        """Whether all users who had files when the agent started have been measured."""
+        """Whether the initial measurement after startup has finished for all users."""
         return not self._list_incomplete()
 
     @property

@@ -53,7 +53,8 @@ _CHECKS_RESULT_FILE: Final = "/checks-result-file"
 """Marks the `OUTPUTS` notes since release 1.2. As a pattern, it matches no path of a sandbox."""
 _STAMP_BYTES: Final = 256
 _CLOCK_REALTIME_COARSE: Final = 5
-_TICK_NS_MAX: Final = 10_000_000
+TICK_NS_MAX: Final = 10_000_000
+"""The times of files lag behind the wall clock by up to one tick of the kernel."""
 
 T = TypeVar("T")
 _Stamp = tuple[int, int, float, float]
@@ -249,7 +250,7 @@ def record_input(sandbox: Path, checkpoint: str = "") -> None:
         note, newest_ns = _encode_digests(sandbox, checkpoint)
     write_note(sandbox, Note.INPUT, note)
     # File times advance in ticks. A change within the tick of the copy would go unnoticed.
-    while 0 <= newest_ns - time.clock_gettime_ns(_CLOCK_REALTIME_COARSE) <= _TICK_NS_MAX:
+    while 0 <= newest_ns - time.clock_gettime_ns(_CLOCK_REALTIME_COARSE) <= TICK_NS_MAX:
         time.sleep(0.001)
 
 

@@ -213,7 +213,8 @@ class UsualCapacity:
         if assumption is None:
             yield
             return
-        affected = [each for each in self._recent if each.number > assumption.after_number]
+        last_unaffected = assumption.after_number
+        affected = [baseline for baseline in self._recent if baseline.number > last_unaffected]
         clones_before = [self._measure_added_clones(baseline) for baseline in affected]
         held_before = measure_held().plus(assumption.size)
         yield

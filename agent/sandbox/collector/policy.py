@@ -264,9 +264,7 @@ class FinishedSandboxes:
             need = self._find_need(unit, free, is_full=is_full)
             own_need = self._find_need(unit, free_alone, is_full=self._is_full_alone)
             own_need = own_need.at_most(need)  # More would not end the shortage.
-            victims: Victims = {}
-            self._take(victims, self._list_stored(need), need)
-            self._take(victims, self._list_of_largest(own_need, unfinished), own_need)
+            victims = self._choose_stored_and_largest(need, own_need, unfinished)
             if not victims:
                 self._take(victims, self._list_replaced(need, own_need), need)
             if victims:
@@ -280,12 +278,18 @@ class FinishedSandboxes:
         for unit, shortage in enumerate(self.find_shortage(free)):
             need = _Need(unit, shortage, urgent=0)
             own_need = self._find_need(unit, free.plus(foreign), is_full=False).at_most(need)
-            victims: Victims = {}
-            self._take(victims, self._list_stored(need), need)
-            self._take(victims, self._list_of_largest(own_need, unfinished), own_need)
+            victims = self._choose_stored_and_largest(need, own_need, unfinished)
             if victims:
                 return victims
         return {}
+
+    def _choose_stored_and_largest(
+        self, need: _Need, own_need: _Need, unfinished: Mapping[str, Size]
+    ) -> Victims:
+        victims: Victims = {}
+        self._take(victims, self._list_stored(need), need)
+        self._take(victims, self._list_of_largest(own_need, unfinished), own_need)
+        return victims
 
     def _estimate_occupied(self, running: Size) -> Size:
         """Return the most that deleting these sandboxes and those of running tasks could free."""

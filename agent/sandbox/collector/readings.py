@@ -3,7 +3,6 @@
 import time
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from itertools import chain
-from typing import Final
 
 from trimast.agent.sandbox import contents
 from trimast.agent.sandbox.collector.capacity import NOBODY, AccountSum, Reading, UsualCapacity
@@ -13,9 +12,6 @@ from trimast.agent.sandbox.collector.policy import FinishedSandboxes
 from trimast.agent.sandbox.collector.shared_blocks import SharedBlocks
 from trimast.agent.sandbox.contents import Size
 from trimast.agent.sandbox.sandboxes import Sandboxes, SandboxRecord
-
-_TICK_S_MAX: Final = 0.01
-"""The times of files lag behind the wall clock by up to one tick of the kernel."""
 
 
 class DiskReadings:
@@ -68,7 +64,8 @@ class DiskReadings:
         if not new:
             return reading
         estimates = ((sandbox, sandbox.estimate) for sandbox in new)
-        self._capacity.assume(estimates, reading, time.time() - _TICK_S_MAX)
+        earliest_stamp_s = time.time() - contents.TICK_NS_MAX / 1e9
+        self._capacity.assume(estimates, reading, earliest_stamp_s)
         unexplained = self._list_unfinished(total.minus(free)).get(NOBODY, Size())
         self.hidden_max = self.hidden_max.at_least(unexplained).at_least(self._capacity.assumed)
         return self._read_capacity(free, total)
