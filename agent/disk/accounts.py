@@ -40,6 +40,8 @@ log = structlog.get_logger()
 
 UNEXPLAINED_MS: Final = 3_600_000
 """How long growth that is in no account may be a user's, before it counts as another program's."""
+OUTDATED_MS: Final = 1_000
+"""A review leaves a tree outdated whose last complete walk began this much earlier."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,6 +86,7 @@ class _Item:
         is_too_large: Whether the reason why it is not measured is its number of files or levels.
         is_elsewhere: Whether it is on another disk than the work directory.
         is_slow: Whether its last walk has had to continue in the background.
+        is_wanted: False once it has left the accounts, which ends its walk.
     """
 
     size: Size = field(default_factory=Size)
@@ -95,6 +98,7 @@ class _Item:
     is_too_large: bool = False
     is_elsewhere: bool = False
     is_slow: bool = False
+    is_wanted: bool = True
 
     @property
     def growth(self) -> Size:
@@ -190,6 +194,8 @@ class DiskAccounts:
         self._kernel_counts: dict[str, Size] = {}
         self._remainders = _RecentMinimum()
         self._remainders_with_shared = _RecentMinimum()
+        self._outdated: set[_Item] = set()
+        self._late_growth = Size()
         self._foreign = Size()
         """What other programs used when all accounts could last be measured."""
 
@@ -214,6 +220,7 @@ class DiskAccounts:
         Args:
             is_urgent: Also measure the large trees that are not due.
         """
+        began_ms = monotonic_ms()
         volumes = await asyncio.to_thread(self._sources.volumes.list_users)
         holdings = self._list_holdings(volumes)
         for user in self._holdings.keys() - holdings.keys():
@@ -228,6 +235,7 @@ class DiskAccounts:
                 self._in_progress[user] = start_critical_task(measuring)
         await asyncio.wait(self._in_progress.values(), timeout=timeout_s)
         self._lacks_images = self._is_measuring_images
+        self._review_trees(began_ms)
 
     async def limit_growth(self, room: Size) -> None:
         """Let the kernel hold each user to this much more, if the file system has quotas."""
@@ -288,7 +296,16 @@ class DiskAccounts:
             for holdings in self._holdings.values()
             for path in (*holdings.caches, *holdings.environments)
         )
-        return AccountSum(total, running, occupied, max(ages_ms, default=0), may_be_too_low, cached)
+        return AccountSum(
+            total,
+            running,
+            occupied,
+            age_ms=max(ages_ms, default=0),
+            may_be_too_low=may_be_too_low,
+            cached=cached,
+            outdated_since_ms=min((item.measured_ms or 0 for item in self._outdated), default=None),
+            late_growth=self._late_growth,
+        )
 
     def list_launches(self) -> dict[LaunchId, Size]:
         """Return the size of the private files of each launch that has not been released."""
@@ -308,6 +325,24 @@ class DiskAccounts:
             if path.parent.name == VOLUME_ROLE and holdings.items[path].is_measured
             if holdings.items[path].measured_ms is not None
         ]
+
+    def _review_trees(self, began_ms: int) -> None:
+        """Find the trees that a review has left outdated, and end the walks that nobody needs."""
+        trees = {
+            item
+            for holdings in self._holdings.values()
+            for key, item in holdings.items.items()
+            if isinstance(key, Path)
+        }
+        for item, walk in self._walks.items():
+            if walk.user in self._in_progress and item.is_wanted:
+                trees.add(item)
+            item.is_wanted = item in trees
+        self._outdated = {
+            item
+            for item in trees
+            if not item.is_elsewhere and (item.measured_ms or 0) < began_ms - OUTDATED_MS
+        }
 
     def _list_incomplete(self) -> set[str]:
         unlisted = self._in_progress.keys() - self._holdings.keys()
@@ -477,7 +512,15 @@ class DiskAccounts:
 
     async def _walk(self, item: _Item, path: Path) -> None:
         threads = self._slow_threads if item.is_slow else self._threads
-        await threads.run(_update_item, item, path, self._device, self._sources.grid)
+        began_ms, size, footprint = await threads.run(
+            _walk_item, item, path, self._device, self._sources.grid
+        )
+        # A reading must see these changes together, so the worker thread does not make them.
+        if item in self._outdated:
+            self._late_growth = self._late_growth.plus(size.minus(item.size))
+        item.measured_ms = began_ms
+        item.size = size
+        item.footprint = footprint
         if self._walks.pop(item).is_first:
             item.settled = item.size
 
@@ -529,17 +572,19 @@ def _sum_holdings(
     return account
 
 
-def _update_item(item: _Item, path: Path, device: int, grid: Grid) -> None:
-    """Measure a tree, in a worker thread."""
+def _walk_item(item: _Item, path: Path, device: int, grid: Grid) -> tuple[int, Size, Footprint]:
+    """Measure a tree in a worker thread. Return when that began, its size and its footprint."""
     began_ms = monotonic_ms()
     has_forbidden = threading.Event()
     sampler = Sampler(grid)
+    size = item.size
+    footprint = item.footprint
     try:
         item.is_elsewhere = path.lstat().st_dev != device
-        size = measure_tree(path, has_forbidden.set, sampler)
+        size = measure_tree(path, has_forbidden.set, sampler, lambda: item.is_wanted)
     except FileNotFoundError:
-        item.size = Size()
-        item.footprint = NO_FOOTPRINT
+        size = Size()
+        footprint = NO_FOOTPRINT
         item.is_measured = True
     except OSError as error:
         if item.is_measured:
@@ -547,12 +592,11 @@ def _update_item(item: _Item, path: Path, device: int, grid: Grid) -> None:
         item.is_measured = False
         item.is_too_large = isinstance(error, TreeTooLarge)
     else:
-        item.footprint = sampler.build()
-        item.size = size
+        footprint = sampler.build()
         item.is_measured = not has_forbidden.is_set()
         item.is_too_large = False
-    item.measured_ms = began_ms
     item.due_ms = began_ms + LOAD_MAX * (monotonic_ms() - began_ms)
+    return began_ms, size, footprint
 
 
 def _limit_uids(work_dir: Path, owners: list[tuple[str, int]], room: Size) -> dict[str, Size]:

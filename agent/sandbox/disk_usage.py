@@ -58,13 +58,17 @@ def find_requested_bytes(task: Task) -> int:
 
 
 def measure_tree(
-    root: Path, on_forbidden: Callable[[], None] = lambda: None, sampler: Sampler | None = None
+    root: Path,
+    on_forbidden: Callable[[], None] = lambda: None,
+    sampler: Sampler | None = None,
+    is_wanted: Callable[[], bool] = lambda: True,
 ) -> Size:
     """Return the size of all that is in a directory. Holes take no space, nor do further links.
 
     Args:
         on_forbidden: Called for each part that is closed to the agent, and so is not counted.
         sampler: Receives each entry.
+        is_wanted: Once it returns False, the walk ends with the size so far.
 
     Raises OSError, which is a `TreeTooLarge` if the user has made the tree unmeasurable.
     """
@@ -78,6 +82,8 @@ def measure_tree(
     files = 0
     linked = FileSet()
     for entry in walk_tree(root, on_error=on_error):
+        if not is_wanted():
+            break
         info = entry.info
         has_links = info.st_nlink > 1 and not entry.is_directory
         if not has_links or linked.add(f"{info.st_dev}/{info.st_ino}"):

@@ -72,7 +72,8 @@ def finish_stalled(
         f"until [ -e {markers}/go ]; do sleep 0.02; done",
         last_step,
     ]
-    name = scene.submit(user, "; ".join(steps))
+    options = ["--volume", "v:data:1M"] if place == "volume" else []
+    name = scene.submit(user, "; ".join(steps), *options)
     assert eventually((markers / "last").exists)
     with stall_directory(markers / "last") as is_reached:
         (markers / "go").touch()
@@ -213,6 +214,41 @@ def test_a_neighbor_that_frees_space_does_not_hide_a_tree(scene: Scene) -> None:
             scene.add_result(50 * MIB)
         scene.wait(GREEDY, scene.submit(GREEDY, FILL))
         assert eventually(lambda: has_reported_wait(scene))
+    scene.add_result(1)
+    scene.check_results()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_restarted", [False, True])
+@pytest.mark.parametrize("place", ["volume", "result"])
+def test_results_outlast_a_neighbor_after_writes_that_no_walk_has_seen(
+    scene: Scene, place: str, is_restarted: bool
+) -> None:
+    for _ in range(8):
+        scene.add_result(50 * MIB)
+    last = scene.markers / "last"
+    last_step = f"fallocate -l 320M {last}/large; sleep 10"
+    with finish_stalled(scene, GREEDY, last_step=last_step, place=place):
+        script = f"sleep 5; touch {last}/large; ln -s $XDG_CACHE_HOME {scene.markers}/cache"
+        scene.wait(GREEDY, scene.submit(GREEDY, script))
+        with restart_agent(scene) if is_restarted else nullcontext():
+            scene.leave_free(LEFT_BYTES)
+    assert eventually(lambda: read_account(scene, GREEDY)["used_bytes"] > 300 * MIB)
+    # The cleanup chooses its victims before it empties caches.
+    cached = scene.markers / "cache/sentinel"
+    cached.write_bytes(bytes(MIB))
+    assert eventually(lambda: not cached.exists())
+    (scene.work_dir / "foreign").unlink()
+    scene.add_result(1)
+    scene.check_results()
+
+
+@pytest.mark.long
+def test_a_restart_does_not_mistake_an_old_neighbor_for_a_tree(scene: Scene) -> None:
+    with finish_stalled(scene, GREEDY):
+        scene.leave_free(scene.read_free() - 200 * MIB)
+        scene.wait(GREEDY, scene.submit(GREEDY, f"sleep 10; {FILL}"))
+        scene.cluster.restart(scene.cluster.machines[1], "agent")
     scene.add_result(1)
     scene.check_results()
 

@@ -174,8 +174,9 @@ class Collector:
             held: The tasks and executors that the agent still knows after a restart.
         """
         await self._run(self.deletions.load)
-        await self._run(self._capacity.load)
         await self._sandboxes.recover(held)
+        trees = (str(sandbox.path) for sandbox in list(self._sandboxes.released))
+        await self._run(lambda: self._capacity.load(set(trees)))
 
     async def keep_collecting(self, held: Collection[tuple[TaskKey, int]]) -> None:
         """Call `recover`, and then collect until cancelled."""

@@ -52,7 +52,7 @@ class Measurements:
         self._shared = shared
         self._capacity = capacity
         self._now_ms = now_ms
-        self._walks = WalkQueue("measure", grid, self._record_sizes)
+        self._walks = WalkQueue("measure", grid, self._record_sizes, capacity.find_assumed_s)
         self._audit_walks = WalkQueue("audit", grid, self._record_corrections)
         self._audit_began_ms: int | None = None
         self._prunable: dict[SandboxRecord, Size] = {}
@@ -86,7 +86,7 @@ class Measurements:
         if sandbox in self._audit_walks.sandboxes:
             # Nobody will learn whether files that were deleted from it have raised the capacity.
             self._lower_capacity(sandbox.size)
-        with self._capacity.correcting(sandbox, self._measure_held):
+        with self._capacity.correcting(str(sandbox.path), self._measure_held, Size()):
             self.invalidate(sandbox)
         self.unmeasurable.discard(sandbox)
         self._pruned.discard(sandbox)
@@ -182,8 +182,8 @@ class Measurements:
 
     def _record_sizes(self, results: Results) -> None:
         for sandbox, measured in results.items():
-            changed_s = measured.changed_s if isinstance(measured, Measurement) else 0.0
-            with self._capacity.correcting(sandbox, self._measure_held, changed_s):
+            changed = measured.changed if isinstance(measured, Measurement) else Size()
+            with self._capacity.correcting(str(sandbox.path), self._measure_held, changed):
                 self._record_size(sandbox, measured)
 
     def _record_size(self, sandbox: SandboxRecord, measured: Measurement | OSError) -> None:

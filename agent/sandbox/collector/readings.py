@@ -55,20 +55,14 @@ class DiskReadings:
     def take(self, free: Size, total: Size) -> Reading | None:
         """Return a reading in which the sandboxes that take long have an assumed size."""
         reading = self._read_capacity(free, total)
-        unmeasured = self._finished.unmeasured
-        if not unmeasured:
+        if not self._finished.unmeasured:
             self.hidden_max = Size()
-        if reading is None or self._measurements.has_backlog:
-            return reading
-        new = [sandbox for sandbox in unmeasured if not self._capacity.is_assumed(sandbox)]
-        if not new:
-            return reading
-        estimates = ((sandbox, sandbox.estimate) for sandbox in new)
-        earliest_stamp_s = time.time() - contents.TICK_NS_MAX / 1e9
-        self._capacity.assume(estimates, reading, earliest_stamp_s)
-        unexplained = self._list_unfinished(total.minus(free)).get(NOBODY, Size())
-        self.hidden_max = self.hidden_max.at_least(unexplained).at_least(self._capacity.assumed)
-        return self._read_capacity(free, total)
+        if reading is None:
+            return None
+        if not self._measurements.has_backlog:
+            reading = self._assume_sizes(reading, total.minus(free))
+        self._capacity.record_late_growth(reading)
+        return reading
 
     def record_freed(self, deleted: Iterable[SandboxRecord]) -> None:
         """Take a reading before another program takes the space, so that the next one shows it."""
@@ -127,6 +121,21 @@ class DiskReadings:
                 self._summarize_use(reading), self._finished.unmeasured
             )
 
+    def _assume_sizes(self, reading: Reading, used: Size) -> Reading:
+        """Return the reading with a size for the unmeasured sandboxes that it lacks."""
+        capacity = self._capacity
+        unmeasured = self._finished.unmeasured
+        # The assumptions of an earlier process come without `hidden_max`.
+        if not unmeasured or (len(unmeasured) == capacity.assumed_count and any(self.hidden_max)):
+            return reading
+        estimates = ((str(sandbox.path), sandbox.estimate) for sandbox in unmeasured)
+        assumed_before = capacity.assumed
+        capacity.assume(estimates, reading, time.time() - contents.TICK_NS_MAX / 1e9)
+        unexplained = self._list_unfinished(used).get(NOBODY, Size())
+        self.hidden_max = self.hidden_max.at_least(unexplained).at_least(capacity.assumed)
+        added = capacity.assumed.minus(assumed_before)
+        return reading._replace(capacity=reading.capacity.plus(added))
+
     def _summarize_use(self, reading: Reading) -> SandboxUse:
         accounts = reading.accounts
         return SandboxUse(
@@ -149,4 +158,7 @@ class DiskReadings:
         now_ms = self._now_ms()
         capacity = free.plus(held.total).plus(self._capacity.assumed).minus(excess)
         accounts_ms = now_ms - held.age_ms
-        return Reading(capacity, free, has_room, self._is_full(), held, now_ms, accounts_ms)
+        lacks_sandboxes = bool(self._sandboxes.released) or self._measurements.has_backlog
+        return Reading(
+            capacity, free, has_room, self._is_full(), held, now_ms, accounts_ms, lacks_sandboxes
+        )

@@ -7,7 +7,8 @@ chapter 8): a walk that exceeds the limit of its level begins again on the next 
 import asyncio
 import math
 import sys
-from collections.abc import Callable, Container, Mapping, Sequence
+import time
+from collections.abc import Callable, Container, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
 from enum import IntEnum
 from itertools import islice
@@ -40,12 +41,12 @@ _THREADS: Final = {Level.SMALL: 1, Level.MEDIUM: 2, Level.LARGE: 2}
 
 
 class Measurement(NamedTuple):
-    """The size of a sandbox, the part that is input or scratch, and the newest ctime in it."""
+    """The size of a sandbox, the part that is input or scratch, and the part that is new."""
 
     total: Size
     prunable: Size
     footprint: Footprint
-    changed_s: float = 0.0
+    changed: Size = Size()
 
 
 Results = Mapping[SandboxRecord, Measurement | OSError]
@@ -71,6 +72,28 @@ class _WalkAbandoned(Exception):
     pass
 
 
+class _ChangeCounter:
+    """Adds up the entries of a walk that may have arrived in their tree since a Unix time.
+
+    That includes all below a changed directory, since moving it keeps the ctime of its files.
+    """
+
+    def __init__(self, since_s: float) -> None:
+        self._since_s = since_s
+        self._unchanged_by_depth: dict[int, Size] = {}
+        self.changed = Size()
+
+    def add_entry(self, entry: TreeEntry, size: Size) -> None:
+        unchanged = self._unchanged_by_depth
+        depth = entry.path.count("/")
+        if depth + 1 in unchanged:  # A directory directly follows its contents.
+            size = size.plus(unchanged.pop(depth + 1))
+        if entry.info.st_ctime >= self._since_s:
+            self.changed = self.changed.plus(size)
+        else:
+            unchanged[depth] = size.plus(unchanged.get(depth, Size()))
+
+
 def choose_lane(sandbox: SandboxRecord) -> Lane:
     """Return the lane for the last known size of a sandbox."""
     level = min(level for level in Level if sandbox.size.files <= ENTRIES_MAX[level])
@@ -82,9 +105,18 @@ class WalkQueue:
 
     Args:
         record: Receives results. Only `advance` calls it, so no size changes during a decision.
+        find_since_s: Returns the Unix time from which the files at a path count as new. With None,
+            that is the start of the walk.
     """
 
-    def __init__(self, name: str, grid: Grid, record: Callable[[Results], None]) -> None:
+    def __init__(
+        self,
+        name: str,
+        grid: Grid,
+        record: Callable[[Results], None],
+        find_since_s: Callable[[str], float | None] = lambda _path: None,
+    ) -> None:
+        self._find_since_s = find_since_s
         self._grid = grid
         self._record = record
         self._pools = {level: ThreadPoolExecutor(_THREADS[level], name) for level in Level}
@@ -149,11 +181,12 @@ class WalkQueue:
     def _start_batch(self, lane: Lane) -> asyncio.Future[_Outcomes]:
         pool = self._pools[lane.level]
         count = WALKED_TOGETHER_MAX if lane.level is Level.SMALL else 1
-        sandboxes = list(islice(self._queues[lane], count))
-        wanted = set(sandboxes)
-        outcomes = pool.submit(
-            _measure_batch, sandboxes, wanted, self._grid, ENTRIES_MAX[lane.level]
-        )
+        since_s = {
+            sandbox: self._find_since_s(str(sandbox.path)) or time.time()
+            for sandbox in islice(self._queues[lane], count)
+        }
+        wanted = set(since_s)
+        outcomes = pool.submit(_measure_batch, since_s, wanted, self._grid, ENTRIES_MAX[lane.level])
         self._batches[lane] = _Batch(wanted, outcomes)
         return asyncio.wrap_future(outcomes)
 
@@ -178,7 +211,7 @@ class WalkQueue:
 
 
 def _measure_batch(
-    sandboxes: Sequence[SandboxRecord],
+    since_s: Mapping[SandboxRecord, float],
     wanted: Container[SandboxRecord],
     grid: Grid,
     entries_max: int,
@@ -186,8 +219,8 @@ def _measure_batch(
     """Measure sandboxes in a worker thread, and leave the rest once `entries_max` is used up."""
     outcomes: _Outcomes = {}
     entry_count = 0
-    for sandbox in sandboxes:
-        outcome = _measure(sandbox, wanted, grid, entries_max)
+    for sandbox, new_from_s in since_s.items():
+        outcome = _measure(sandbox, new_from_s, wanted, grid, entries_max)
         outcomes[sandbox] = outcome
         if not isinstance(outcome, Measurement):
             break
@@ -198,19 +231,23 @@ def _measure_batch(
 
 
 def _measure(
-    sandbox: SandboxRecord, wanted: Container[SandboxRecord], grid: Grid, entries_max: int
+    sandbox: SandboxRecord,
+    since_s: float,
+    wanted: Container[SandboxRecord],
+    grid: Grid,
+    entries_max: int,
 ) -> Measurement | OSError | None:
     sampler = Sampler(grid)
     entry_count = 0
-    changed_s = 0.0
+    changes = _ChangeCounter(since_s)
 
     def add_entry(entry: TreeEntry, size: Size) -> None:
-        nonlocal entry_count, changed_s
-        changed_s = max(changed_s, entry.info.st_ctime)
+        nonlocal entry_count
         entry_count += 1
         if entry_count > entries_max or sandbox not in wanted:
             raise _WalkAbandoned
         sampler.add_entry(entry, size)
+        changes.add_entry(entry, size)
 
     try:
         total, prunable = contents.measure(sandbox.path, add_entry)
@@ -220,4 +257,4 @@ def _measure(
         return Measurement(Size(0, 1), Size(), NO_FOOTPRINT)
     except OSError as error:
         return error
-    return Measurement(total, prunable, sampler.build(), changed_s)
+    return Measurement(total, prunable, sampler.build(), changes.changed)

@@ -1,5 +1,7 @@
-"""The usual capacity ends up as it was, whatever users do to trees during their walks."""
+"""Other programs are blamed for their own data alone, whatever users do to trees between walks."""
 
+import random
+from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
@@ -10,60 +12,185 @@ from trimast.agent.sandbox.collector.capacity import (
     Reading,
     UsualCapacity,
 )
+from trimast.agent.sandbox.collector.ceiling import PERIOD_MAX_MS
 from trimast.agent.sandbox.collector.shared_blocks import SharedBlocks
 from trimast.agent.sandbox.contents import Size
 from trimast.agent.sandbox.footprints import NO_GRID
 
-RELEASED_S = 100.0
+DISK_BYTES = 900
+"""This is so little that `TOLERANCE` hides no change."""
+STEP_BYTES_MAX = 20
 
 
-def make_reading(free_bytes: int, assumed_bytes: int = 0) -> Reading:
-    capacity = Size(free_bytes + assumed_bytes)
-    accounts = AccountSum(Size(), {}, {})
-    return Reading(
-        capacity,
-        Size(free_bytes),
-        has_room=True,
-        is_full=False,
-        accounts=accounts,
-        time_ms=0,
-        accounts_ms=0,
-    )
+@dataclass
+class Tree:
+    """A slow tree. `counted` is its size in the accounts."""
+
+    name: str
+    size: int = 0
+    counted: int = 0
+    changed: int = 0
+    measured_ms: int = 0
 
 
-def record_room(capacity: UsualCapacity, free_bytes: int) -> None:
-    for _ in range(READINGS_MAX):
-        capacity.update(make_reading(free_bytes, capacity.assumed.bytes))
-    capacity.save()
+class Disk:
+    """Plays the accounts and the collector, with trees that are measured only on request."""
+
+    def __init__(self, directory: Path) -> None:
+        self._path = directory / "capacity"
+        self.capacity = UsualCapacity(self._path, SharedBlocks(NO_GRID))
+        self.trees: list[Tree] = []
+        self.running: list[Tree] = []
+        self.released: list[Tree] = []
+        self.foreign = 0
+        self.now_ms = 0
+        self._late_growth = 0
+        self.record_room()
+
+    @property
+    def free(self) -> int:
+        return DISK_BYTES - self.foreign - sum(tree.size for tree in self.trees)
+
+    def start(self) -> Tree:
+        tree = Tree(str(len(self.trees)))
+        self.trees.append(tree)
+        self.running.append(tree)
+        return tree
+
+    def write(self, tree: Tree, size: int) -> None:
+        tree.size += size
+        tree.changed += size
+
+    def release(self, tree: Tree) -> None:
+        self.running.remove(tree)
+        self.released.append(tree)
+        estimate = Size(tree.counted)
+        tree.counted = tree.changed = 0
+        self.capacity.assume([(tree.name, estimate)], self._read(has_room=True), self.now_ms)
+
+    def measure(self, tree: Tree) -> None:
+        if tree in self.released:
+            self.released.remove(tree)
+        else:
+            self._late_growth += tree.size - tree.counted
+        with self.capacity.correcting(tree.name, self._sum_counted, Size(tree.changed)):
+            tree.counted = tree.size
+        tree.measured_ms = self.now_ms
+
+    def record_room(self, count: int = READINGS_MAX) -> None:
+        for _ in range(count):
+            self._record(has_room=True)
+
+    def restart(self) -> None:
+        self._save()
+        self._late_growth = 0
+        self.capacity = UsualCapacity(self._path, SharedBlocks(NO_GRID))
+        self.capacity.load({tree.name for tree in self.released})
+
+    def find_loss(self) -> int:
+        """Finish all walks on a disk without room, and return the blame of other programs."""
+        for tree in [*self.released, *self.running]:
+            self.measure(tree)
+        self._record(has_room=False)
+        return self.capacity.loss.bytes
+
+    def _record(self, *, has_room: bool) -> None:
+        self.now_ms += 1000
+        reading = self._read(has_room=has_room)
+        self.capacity.record_late_growth(reading)
+        self.capacity.update(reading)
+        self._save()
+
+    def _save(self) -> None:
+        if not self.capacity.is_saved:
+            self.capacity.save()
+        assert self.capacity.is_saved
+
+    def _sum_counted(self) -> Size:
+        return Size(sum(tree.counted for tree in self.trees))
+
+    def _read(self, *, has_room: bool) -> Reading:
+        since_ms = min((tree.measured_ms for tree in self.running), default=None)
+        accounts = AccountSum(
+            Size(), {}, {}, outdated_since_ms=since_ms, late_growth=Size(self._late_growth)
+        )
+        free = Size(self.free)
+        return Reading(
+            free.plus(self._sum_counted()).plus(self.capacity.assumed),
+            free,
+            has_room=has_room,
+            is_full=not has_room,
+            accounts=accounts,
+            time_ms=self.now_ms,
+            accounts_ms=self.now_ms if since_ms is None else since_ms,
+        )
 
 
-def release_trees(path: Path, estimates: list[int]) -> UsualCapacity:
-    """Return the capacity of a disk of 900 bytes, of which unmeasured trees hold 400."""
-    capacity = UsualCapacity(path, SharedBlocks(NO_GRID))
-    record_room(capacity, 900)
-    for tree, estimate in enumerate(estimates):
-        capacity.assume([(tree, Size(estimate))], make_reading(500), RELEASED_S)
-    record_room(capacity, 500)
-    return capacity
+def play_users(disk: Disk, rng: random.Random) -> None:
+    """Write, touch, empty, release and measure trees in any order, with restarts in between."""
+    for _ in range(rng.randrange(40)):
+        tree = rng.choice([*disk.running, *disk.released, None]) or disk.start()
+        match rng.choice(["write", "write", "touch", "end", "measure", "restart"]):
+            case "write":
+                disk.write(tree, rng.randrange(STEP_BYTES_MAX))
+            case "touch":
+                tree.changed = tree.size
+            case "end" if tree in disk.running:
+                disk.release(tree)
+            case "end":
+                tree.size = tree.changed = 0
+            case "measure":
+                disk.measure(tree)
+            case _:
+                disk.restart()
+        disk.record_room(rng.randint(1, READINGS_MAX))
 
 
-@pytest.mark.parametrize("order", [(0, 1), (1, 0)])
-@pytest.mark.parametrize(("sizes", "changed"), [((450, 400), {0}), ((200, 200), {0, 1})])
-def test_trees_that_end_together_share_what_was_missing(
-    tmp_path: Path, sizes: tuple[int, int], changed: set[int], order: tuple[int, int]
-) -> None:
-    capacity = release_trees(tmp_path / "capacity", [0, 0])
-    measured: list[int] = []
-    for tree in order:
-        changed_s = RELEASED_S + 1 if tree in changed else 0
-        with capacity.correcting(tree, lambda: Size(sum(measured)), changed_s):
-            measured.append(sizes[tree])
-    assert capacity.size == Size(900)
+@pytest.mark.parametrize("count", [100, pytest.param(3000, marks=pytest.mark.long)])
+@pytest.mark.parametrize("filled_by", ["user", "neighbor"])
+def test_whoever_fills_the_disk_gets_the_blame(tmp_path: Path, filled_by: str, count: int) -> None:
+    for seed in range(count):
+        rng = random.Random(seed)
+        disk = Disk(tmp_path)
+        play_users(disk, rng)
+        if filled_by == "user":
+            disk.write(rng.choice([disk.start(), *disk.released]), disk.free)
+        else:
+            disk.foreign = disk.free
+        if rng.random() < 0.5:
+            disk.restart()
+        assert disk.find_loss() == disk.foreign, f"seed {seed}"
 
 
-@pytest.mark.parametrize("estimate", [0, 400])
-def test_a_tree_that_shrinks_before_a_restart_counts_once(tmp_path: Path, estimate: int) -> None:
-    record_room(release_trees(tmp_path / "capacity", [estimate]), 900)
-    restarted = UsualCapacity(tmp_path / "capacity", SharedBlocks(NO_GRID))
-    restarted.load()
-    assert restarted.size == Size(900)
+def test_a_tree_that_is_emptied_and_filled_again_counts_once(tmp_path: Path) -> None:
+    disk = Disk(tmp_path)
+    tree = disk.start()
+    disk.write(tree, 400)
+    disk.measure(tree)
+    disk.release(tree)
+    tree.size = 0
+    disk.record_room()
+    disk.write(tree, disk.free)
+    assert disk.find_loss() == 0
+
+
+def test_a_neighbor_beside_a_small_tree_is_no_excuse_after_a_restart(tmp_path: Path) -> None:
+    disk = Disk(tmp_path)
+    disk.foreign = 200
+    disk.release(disk.start())
+    disk.record_room()
+    disk.write(disk.start(), disk.free)
+    disk.restart()
+    assert disk.find_loss() == 0
+
+
+def test_an_endless_walk_does_not_preserve_an_excuse(tmp_path: Path) -> None:
+    disk = Disk(tmp_path)
+    tree = disk.start()
+    disk.release(tree)
+    disk.foreign = 200
+    for _ in range(3):
+        disk.record_room()
+        disk.now_ms += PERIOD_MAX_MS
+    disk.write(tree, disk.free)
+    assert disk.find_loss() == 0
