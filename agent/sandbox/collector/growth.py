@@ -31,14 +31,27 @@ class SandboxUse(NamedTuple):
     def list_totals(self) -> dict[str, Size]:
         return sum_by_user([*self.results.items(), *self.running.items()])
 
-    def add_result(self, owner: str, size: Size) -> "SandboxUse":
-        """Return this reading with a sandbox that it has lacked."""
-        return self._replace(results=sum_by_user([*self.results.items(), (owner, size)]))
-
     def predict_free(self, earlier: "SandboxUse") -> Size:
         """Return what would be free if only sandboxes had changed since an earlier reading."""
         room = earlier.free.plus(sum_sizes(earlier.list_totals().values()))
         return room.minus(sum_sizes(self.list_totals().values()))
+
+
+@dataclass(slots=True)
+class _PartialUse:
+    """A reading, and the unmeasured sandboxes that it lacks."""
+
+    use: SandboxUse
+    missing: set[SandboxRecord]
+
+    def complete(self, sandbox: SandboxRecord, size: Size) -> bool:
+        """Add the size of a sandbox, and return True, if the reading has lacked it."""
+        if sandbox not in self.missing:
+            return False
+        self.missing.remove(sandbox)
+        results = sum_by_user([*self.use.results.items(), (sandbox.owner, size)])
+        self.use = self.use._replace(results=results)
+        return True
 
 
 @dataclass(slots=True)
@@ -132,24 +145,20 @@ class ShortageTracker:
     def __init__(self, slack: Size, find_shortage: Callable[[Size], Size]) -> None:
         self._slack = slack
         self._find_shortage = find_shortage
-        self._last_room: SandboxUse | None = None
-        self._missing_in_room: set[SandboxRecord] = set()
-        self._start: SandboxUse | None = None
+        self._last_room: _PartialUse | None = None
+        self._start: _PartialUse | None = None
         """The reading from which growth is counted, unless that is the last one with room."""
-        self._missing_at_start: set[SandboxRecord] = set()
         self._exempt: set[SandboxRecord] = set()
         self.limits: GrowthLimits | None = None
 
     def record_room(self, use: SandboxUse, unmeasured: Iterable[SandboxRecord] = ()) -> None:
         """Record a reading and the sandboxes that it lacks, unless it shows a shortage."""
         if not any(self._find_shortage(use.free)):
-            self._last_room = use
-            self._missing_in_room = set(unmeasured)
+            self._last_room = _PartialUse(use, set(unmeasured))
 
     def forget_room(self) -> None:
         """Discard the reading of `record_room`, because it cannot be kept up to date."""
         self._last_room = None
-        self._missing_in_room.clear()
 
     def record(self, use: SandboxUse, unmeasured: Iterable[SandboxRecord] = ()) -> None:
         """Record a reading of a disk that is short of space.
@@ -158,9 +167,9 @@ class ShortageTracker:
             unmeasured: The sandboxes of tasks that have just terminated, which are in no account.
         """
         if self.limits is None and not self._try_counting_from_room(use):
-            self._start = use
-            self._missing_at_start = set(unmeasured)  # They may yet turn out to be the cause.
-            self._exempt = set(self._missing_at_start)
+            # They may yet turn out to be the cause.
+            self._start = _PartialUse(use, set(unmeasured))
+            self._exempt = set(self._start.missing)
             self.limits = GrowthLimits(use, self._slack)
         assert self.limits is not None
         self.limits.update(use)
@@ -171,29 +180,25 @@ class ShortageTracker:
             self._exempt.update(sandboxes)
 
     def record_resize(self, sandbox: SandboxRecord, change: Size) -> None:
-        if self._last_room is not None and sandbox in self._missing_in_room:
-            self._missing_in_room.remove(sandbox)
-            self._last_room = self._last_room.add_result(sandbox.owner, change)
+        if self._last_room is not None:
+            self._last_room.complete(sandbox, change)
         if self.limits is not None and sandbox in self._exempt:
             self._exempt.remove(sandbox)
             self.limits.exempt(sandbox.owner, change)
-        if self._start is not None and sandbox in self._missing_at_start:
-            self._missing_at_start.remove(sandbox)
-            self._start = self._start.add_result(sandbox.owner, change)
-            self._try_counting_from_room(self._start)
+        if self._start is not None and self._start.complete(sandbox, change):
+            self._try_counting_from_room(self._start.use)
 
     def end(self) -> None:
         self.limits = None
         self._start = None
-        self._missing_at_start.clear()
         self._exempt.clear()
 
     def _try_counting_from_room(self, start: SandboxUse) -> bool:
         """Count the latest writes too, if they would have caused the shortage by themselves."""
         before = self._last_room
-        if before is None or not any(self._find_shortage(start.predict_free(before))):
+        if before is None or not any(self._find_shortage(start.predict_free(before.use))):
             return False
         self._start = None
-        self._exempt = set(self._missing_in_room)
-        self.limits = GrowthLimits(before, self._slack)
+        self._exempt = set(before.missing)
+        self.limits = GrowthLimits(before.use, self._slack)
         return True
