@@ -41,6 +41,7 @@ class AuditSchedule:
         self._sandboxes = sandboxes
         self._remaining: list[SandboxRecord] = []
         self._due_ms = 0
+        self._batch_began_ms: int | None = None
         self._capacity = Size()
         self._at_start = Size()
         self._unchecked = _Range()
@@ -76,28 +77,32 @@ class AuditSchedule:
 
     def take_batch(self, count: int, now_ms: int, *, is_full: bool) -> list[SandboxRecord]:
         """Return up to `count` sandboxes that are due. Call `finish_batch` after measuring any."""
-        if now_ms < self._due_ms:
+        if self._batch_began_ms is not None or now_ms < self._due_ms:
             return []
         if not self._remaining and (is_full or not is_close(*self._unchecked)):
             self._remaining = list(self._sandboxes)
             self._at_start = self._capacity
         batch = self._remaining[-count:]
         del self._remaining[-count:]
+        if batch:
+            self._batch_began_ms = now_ms
         return batch
 
-    def take_urgent(self, *, has_open_batch: bool) -> list[SandboxRecord]:
-        """Begin a new audit that consists of one batch.
-
-        Args:
-            has_open_batch: Whether it includes earlier walks, which may miss the latest changes.
-        """
+    def take_urgent(self, now_ms: int) -> list[SandboxRecord]:
+        """Begin a new audit that consists of one batch."""
         self._remaining = []
-        if not has_open_batch:
+        if self._batch_began_ms is None:  # The walks of an open batch may miss the latest changes.
+            self._batch_began_ms = now_ms
             self._at_start = self._capacity
         self._since_urgent = _Range().extend(self._capacity)
         return list(self._sandboxes)
 
-    def finish_batch(self, began_ms: int, now_ms: int) -> None:
+    def finish_batch(self, now_ms: int) -> None:
+        """Record that the open batch, if any, has been measured."""
+        began_ms = self._batch_began_ms
+        if began_ms is None:
+            return
+        self._batch_began_ms = None
         self._due_ms = began_ms + LOAD_MAX * (now_ms - began_ms)
         if not self._remaining:
             self._due_ms += INTERVAL_MS

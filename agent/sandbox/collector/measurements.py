@@ -54,7 +54,6 @@ class Measurements:
         self._now_ms = now_ms
         self._walks = WalkQueue("measure", grid, self._record_sizes, capacity.find_assumed_s)
         self._audit_walks = WalkQueue("audit", grid, self._record_corrections)
-        self._audit_began_ms: int | None = None
         self._prunable: dict[SandboxRecord, Size] = {}
         """The sandboxes with input or scratch, and the size of that."""
         self._pruned: set[SandboxRecord] = set()
@@ -101,19 +100,12 @@ class Measurements:
 
     async def continue_audit(self, *, is_full: bool) -> None:
         """Measure the sandboxes again that are due."""
-        batch: list[SandboxRecord] = []
-        if self._audit_began_ms is None:
-            count = AUDITED_WHILE_FULL if is_full else MEASURED_AHEAD_MAX
-            if batch := self.audits.take_batch(count, self._now_ms(), is_full=is_full):
-                self._audit_began_ms = self._now_ms()
-        await self.audit(batch)
+        count = AUDITED_WHILE_FULL if is_full else MEASURED_AHEAD_MAX
+        await self.audit(self.audits.take_batch(count, self._now_ms(), is_full=is_full))
 
     async def audit_all(self) -> None:
         """Measure all sandboxes again. Those that take long are in doubt until then."""
-        has_open_batch = self._audit_began_ms is not None
-        if not has_open_batch:
-            self._audit_began_ms = self._now_ms()
-        await self.audit(self.audits.take_urgent(has_open_batch=has_open_batch))
+        await self.audit(self.audits.take_urgent(self._now_ms()))
 
     async def audit(self, sandboxes: Iterable[SandboxRecord]) -> None:
         """Measure some sandboxes again, as far as that is quick."""
@@ -162,9 +154,8 @@ class Measurements:
 
     async def _advance_audit(self) -> None:
         await self._audit_walks.advance()
-        if self._audit_began_ms is not None and not self._audit_walks.sandboxes:
-            self.audits.finish_batch(self._audit_began_ms, self._now_ms())
-            self._audit_began_ms = None
+        if not self._audit_walks.sandboxes:
+            self.audits.finish_batch(self._now_ms())
 
     def _record_corrections(self, results: Results) -> None:
         """Record repeated measurements. No user and no other program is blamed for a change."""

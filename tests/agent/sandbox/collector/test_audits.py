@@ -29,7 +29,7 @@ def test_a_change_causes_one_audit(change_bytes: int, audit_count: int) -> None:
     for now_ms in range(0, 60_000, 1000):
         if batch := schedule.take_batch(2, now_ms, is_full=False):
             measured.update(batch)
-            schedule.finish_batch(now_ms, now_ms + 1)
+            schedule.finish_batch(now_ms + 1)
     assert measured == Counter(SANDBOXES * audit_count)
     assert not any(schedule.unchecked_rise)
     assert not schedule.is_urgent(Size(1, 1))
