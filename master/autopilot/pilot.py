@@ -36,6 +36,8 @@ _DEMOTIONS_MAX: Final = 8
 _DEMOTIONS_EXPIRE_S: Final = 3600.0
 _FORGET_AFTER_LEADING_S: Final = 60.0
 """A master that a follower could not reach gets this long to reach it as the leader."""
+_SPARE_LOST_AFTER_S: Final = 60.0
+"""A spare gets this long to restart, or to reach a new leader."""
 _ABSENT: Final = (MasterCondition.UNREACHABLE, MasterCondition.STOPPED)
 
 
@@ -83,6 +85,7 @@ class Autopilot:
         self._goal = Goal(size=0, is_on=False)
         self._fleet = Fleet(roster={})
         self._masters: dict[str, MasterView] = {}
+        self._seen_spares: set[str] = set()
         self._now_s = math.inf
         self._leading_s = 0.0
         self._running: Change | None = None
@@ -102,6 +105,7 @@ class Autopilot:
         self._log.set_roster(fleet.roster)
         view = self._observe(elapsed_s)
         self._masters = {master.id: master for master in view.masters}
+        self._remember_spares(view)
         self._leading_s = self._leading_s + elapsed_s if view.can_commit else 0.0
         decision = self._decide(view)
         if isinstance(decision, Change) and decision.action is not Action.FORGET:
@@ -116,7 +120,13 @@ class Autopilot:
             is_on=self._goal.is_on,
             size=self._goal.size,
             masters=[
-                PilotedMaster(master.id, master.is_voter, master.condition, master.zone)
+                PilotedMaster(
+                    master.id,
+                    master.is_voter,
+                    master.condition,
+                    master.zone,
+                    is_lost_spare=self._is_lost_spare(master),
+                )
                 for master in view.masters
                 if master.is_voter or master.id in self._fleet.roster
             ],
@@ -125,6 +135,19 @@ class Autopilot:
             reason=decision.reason if isinstance(decision, Wait) else WaitReason.CHANGING,
             detail=decision.detail,
         )
+
+    def _remember_spares(self, view: QuorumView) -> None:
+        """Track which spares have been healthy, since the roster also keeps dead former voters."""
+        self._seen_spares = {
+            spare.id
+            for spare in view.spares
+            if spare.id in self._fleet.roster
+            if spare.is_healthy or spare.id in self._seen_spares
+        }
+
+    def _is_lost_spare(self, master: MasterView) -> bool:
+        missed_s = min(master.absent_s, self._leading_s)
+        return master.id in self._seen_spares and missed_s >= _SPARE_LOST_AFTER_S
 
     def _decide(self, view: QuorumView) -> Change | Wait:
         if self._running is not None:

@@ -48,12 +48,15 @@ class PilotedMaster:
         is_voter: False for a spare.
         condition: Its health, as the leader sees it.
         zone: Its zone, or "" if it has none or has not reported one.
+        is_lost_spare: Whether the leader has seen it healthy as a spare, and has now missed it for
+            a minute. This is false for a voter that has failed and was replaced.
     """
 
     id: str
     is_voter: bool
     condition: MasterCondition
     zone: str
+    is_lost_spare: bool = False
 
 
 @dataclass(frozen=True, slots=True)

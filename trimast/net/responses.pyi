@@ -758,6 +758,7 @@ class PilotedMaster(TypedDict):
     is_voter: bool
     condition: str
     zone: str
+    is_lost_spare: bool
 
 # trimast.master.api.pool_routes.PoolChange
 class PoolChange(TypedDict):

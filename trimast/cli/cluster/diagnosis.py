@@ -7,7 +7,7 @@ from typing import Final
 
 from trimast.auth.certificate_errors import UNTRUSTED, UNTRUSTED_REMEDY
 from trimast.auth.expiry import EXPIRED_AUTHORITY_REMEDY, EXPIRING
-from trimast.model.autopilot import AutopilotStatus, WaitReason
+from trimast.model.autopilot import AutopilotStatus, MasterCondition, WaitReason
 from trimast.model.disk_use import DISK_USE_REMEDY, format_disk_use
 from trimast.model.identity import IdentityKind
 from trimast.model.impairment import Impairment
@@ -178,6 +178,7 @@ def diagnose(
         *_version_problems(versions),
     ]
     if summary is not None:
+        problems += _lost_spare_problems(summary.autopilot)
         problems += _autopilot_problems(summary.autopilot)
         problems += _master_key_problems(summary, masters, now_ms)
         problems += _lockout_problems(summary)
@@ -354,6 +355,23 @@ def _spare_problems(spares: list[MasterRow]) -> Iterator[Problem]:
     for spare in spares:
         if remedy := _IMPAIRMENT_REMEDIES.get(spare.impairment or ""):
             yield Problem(f"spare {spare.id} ({spare.http}) is impaired: {spare.error}", remedy)
+
+
+def _lost_spare_problems(autopilot: AutopilotStatus | None) -> Iterator[Problem]:
+    """Yield the spares without which the quorum can no longer heal itself."""
+    if autopilot is None or not autopilot.is_on:
+        return
+    spares = [master for master in autopilot.masters if not master.is_voter]
+    usable = (MasterCondition.HEALTHY, MasterCondition.CATCHING_UP)
+    if any(spare.condition in usable for spare in spares):
+        return
+    for spare in spares:
+        if spare.is_lost_spare:
+            yield Problem(
+                f"spare {spare.id} is down, and no other spare can replace a voter that fails",
+                "on its machine: trimast start; if that is lost, on a new one: trimast join; "
+                f"if you no longer need it: trimast revoke master {spare.id}",
+            )
 
 
 def _autopilot_problems(autopilot: AutopilotStatus | None) -> Iterator[Problem]:

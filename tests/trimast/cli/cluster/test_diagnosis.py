@@ -7,7 +7,7 @@ import pytest
 
 from trimast.cli.cluster.diagnosis import NAMED_MAX, Diagnosis, diagnose
 from trimast.cli.cluster.status import diagnosis_to_json, format_diagnosis
-from trimast.model.autopilot import AutopilotStatus, WaitReason
+from trimast.model.autopilot import AutopilotStatus, MasterCondition, PilotedMaster, WaitReason
 from trimast.model.disk_use import UserDiskUse
 from trimast.model.status import (
     AgentSummary,
@@ -109,6 +109,30 @@ def test_a_spare_that_is_impaired_or_not_upgraded_is_a_problem() -> None:
         "spare m6 (m6:5050) is impaired: it is slow",
         "the cluster runs 2 versions",
     ]
+
+
+def test_a_lost_spare_is_a_problem_unless_another_can_replace_a_voter() -> None:
+    def list_problems(*spares: PilotedMaster, is_on: bool = True) -> list[str]:
+        autopilot = AutopilotStatus(
+            is_on=is_on,
+            size=5,
+            masters=[PilotedMaster("m1", True, MasterCondition.HEALTHY, ""), *spares],
+            failure_tolerance=2,
+            survives_zone_loss=None,
+            reason=WaitReason.STEADY,
+            detail="",
+        )
+        diagnosis = diagnose(reports(), replace(SUMMARY, autopilot=autopilot), 0)
+        return [found.problem for found in diagnosis.problems]
+
+    former_voter = PilotedMaster("m6", False, MasterCondition.UNREACHABLE, "")
+    lost = replace(former_voter, id="m7", is_lost_spare=True)
+    assert list_problems(former_voter, lost) == [
+        "spare m7 is down, and no other spare can replace a voter that fails"
+    ]
+    assert not list_problems(former_voter)
+    assert not list_problems(lost, is_on=False)
+    assert not list_problems(lost, replace(former_voter, condition=MasterCondition.CATCHING_UP))
 
 
 @pytest.mark.parametrize("reason", WaitReason)
