@@ -104,6 +104,21 @@ class Member:
 
 
 @dataclass(frozen=True, slots=True)
+class Spare:
+    """A master without a vote.
+
+    Attributes:
+        id: Its id.
+        raft, grpc, http: The address that it has last reported, as `host:port`.
+    """
+
+    id: str
+    raft: str
+    grpc: str
+    http: str
+
+
+@dataclass(frozen=True, slots=True)
 class Membership:
     """The set of masters.
 
@@ -112,11 +127,13 @@ class Membership:
         members: The members of the quorum.
         learners: The number of log entries that each master lacks while it catches up, or null if
             the leader has not reached it.
+        spares: The spares, including those that are down.
     """
 
     configuration: int
     members: list[Member]
     learners: dict[str, int | None]
+    spares: list[Spare]
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,7 +143,7 @@ class MasterRoutes:
 
     @route("GET", "/v1/masters", Verb.VIEW)
     async def show_membership(self, _call: Call) -> Membership:
-        """Show the members of the quorum, and the masters that are catching up."""
+        """Show the members of the quorum, the spares, and the masters that are catching up."""
         status = self.leader_check.replicated_log.membership()
         return self._describe(status.configuration, status.learners)
 
@@ -162,7 +179,12 @@ class MasterRoutes:
         for name, member in configuration.members.items():
             at = self.leader_check.directory.address_of(name, member)
             members.append(Member(name, at.raft, at.grpc, at.http, member.disk_id))
-        return Membership(configuration.number, members, dict(learners))
+        spares = []
+        for name, spare in self.leader_check.replicated_log.membership().spares.items():
+            if name not in configuration.members:
+                at = self.leader_check.directory.address_of(name, spare)
+                spares.append(Spare(name, at.raft, at.grpc, at.http))
+        return Membership(configuration.number, members, dict(learners), spares)
 
     @route("POST", "/v1/leader/confirm", Verb.OPERATE, is_repeatable=True)
     async def confirm_quorum(self, call: Call) -> Leader:

@@ -55,6 +55,9 @@ def check_reports(cluster: JoinedCluster, *, spare: Path) -> None:
     swap = "swap m3, which is unreachable, for m1"
     assert eventually(lambda: "healthy: m1, m2, m4" in response_to(cluster, "admin", events)[1])
     assert swap in response_to(cluster, "admin", events)[1]
+    row = json.loads(cluster.run("master", "list", "--json"))[-1]
+    addresses = [f"{cluster.address(spare)}:{port}" for port in (5053, 5052, 5050)]
+    assert [row["state"], row["raft"], row["grpc"], row["http"]] == ["spare", *addresses]
     status = cluster.run("status")
     assert "3 of 3 masters healthy, failure tolerance 1" in status
     assert "Spares        m3 (healthy)" in status

@@ -701,6 +701,7 @@ class Membership(TypedDict):
     configuration: int
     members: list[Member]
     learners: dict[str, int | None]
+    spares: NotRequired[list[Spare]]
 
 # trimast.model.status.MissingAgent
 class MissingAgent(TypedDict):
@@ -874,6 +875,13 @@ class Sizing(TypedDict):
     memory_bytes: int
     peak_memory_bytes: int | None
     hints: list[str]
+
+# trimast.master.api.master_routes.Spare
+class Spare(TypedDict):
+    id: str
+    raft: str
+    grpc: str
+    http: str
 
 # trimast.master.views.job_report.Straggler
 class Straggler(TypedDict):

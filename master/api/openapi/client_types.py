@@ -78,6 +78,7 @@ ADDED_KEYS: Final[Mapping[str, set[str]]] = {
     "Lane": {"agent_name"},
     "MasterStatus": {"can_commit", "files_error", "impairment", "own_error", "spares"},
     "MemberHealth": {"impairment"},
+    "Membership": {"spares"},
     "MissingAgent": {"name", "problem", "remedy", "stall"},
     "OutputLocation": {"agent_key", "is_interrupted"},
     "Straggler": {"agent_name", "item"},

@@ -128,9 +128,11 @@ def _rows(masters: Masters) -> list[Row]:
     lags = membership["learners"]
     states |= dict.fromkeys(lags, "catching up")
     members = {member["id"]: member for member in membership["members"]}
+    spares = {spare["id"]: spare for spare in membership.get("spares", ())}
     rows: list[Row] = []
     for name in dict.fromkeys([*members, *lags]):
         row: dict[str, object] = dict.fromkeys(COLUMNS, "")
+        row.update(spares.get(name, {}))
         if name in members:
             row.update(members[name])
             row["disk_id"] = members[name]["disk_id"][:8]
@@ -148,6 +150,8 @@ def _rows(masters: Masters) -> list[Row]:
     for master in status["masters"]:
         is_running = master["condition"] not in {"unreachable", "stopped"}
         if is_running and master["id"] not in {*members, *lags}:
-            spare = {"id": master["id"], "state": "spare", "votes": False, "lacks": None}
-            rows.append({**dict.fromkeys(COLUMNS, ""), **spare})
+            row = dict.fromkeys(COLUMNS, "")
+            row.update(spares.get(master["id"], {}))
+            row.update(id=master["id"], state="spare", votes=False, lacks=None)
+            rows.append(row)
     return rows
