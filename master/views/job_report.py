@@ -4,7 +4,7 @@ A job may have a million attempts, so the work is a generator that the caller ca
 """
 
 import math
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from collections import Counter
 from collections.abc import Generator, Sequence
 from dataclasses import dataclass, field
@@ -401,20 +401,29 @@ def _estimate_left_ms(
 ) -> float | None:
     """Assume that each remaining instance takes the mean time, with the present parallelism."""
     mean_ms = totals.decided_ms / totals.decided
-    if not waiting and min(ages_ms, default=0) > max(2 * mean_ms, mean_ms + 1_000):
+    ages_ms = sorted(ages_ms)
+    overdue_count = len(ages_ms) - bisect_right(ages_ms, mean_ms)
+    if overdue_count > totals.decided:
+        return None  # Only the quickest instances have finished, so their mean is not typical.
+    straggler_ms = max(2 * mean_ms, mean_ms + 1_000)
+    if not waiting and min(ages_ms, default=0) > straggler_ms:
         return None  # Only stragglers are left.
+    # Stragglers have occupied slots without finishing, and later instances will do the same.
+    mean_ms += sum(ages_ms[bisect_right(ages_ms, straggler_ms) :]) / totals.decided
     if mean_ms < SLOT_MODEL_MS or not ages_ms:
         since_ms = min(mean_ms, max(0, now_ms - totals.last_end_ms))
         return max(0, (waiting + len(ages_ms)) / rate - since_ms)
     # Each running attempt is a slot. All slots run `rounds` more instances, and the `extra` slots
     # that become free first run one more.
-    free_at_ms = sorted(max(0, mean_ms - age_ms) for age_ms in ages_ms)
+    free_at_ms = [max(0, mean_ms - age_ms) for age_ms in reversed(ages_ms)]
     rounds, extra = divmod(waiting, len(ages_ms))
     if extra:
         last_round_ms = free_at_ms[extra - 1] + mean_ms
     else:
         last_round_ms = free_at_ms[-1]
-    return rounds * mean_ms + last_round_ms
+    # If most attempts are overdue, assume that their delay doubles instead of ending right now.
+    median_delay_ms = ages_ms[(len(ages_ms) - 1) // 2] - mean_ms
+    return max(rounds * mean_ms + last_round_ms, median_delay_ms)
 
 
 def _find_starvation(

@@ -76,6 +76,24 @@ def test_the_estimate_is_within_a_fifth_once_a_fifth_is_done(
     assert report(cluster).timing.left_ms is None
 
 
+@pytest.mark.parametrize("count", [6, 60])
+def test_the_quickest_instances_alone_give_no_estimate(count: int) -> None:
+    cluster = start(cpus=6, count=count, at_most_once=True)
+    cluster.wait(2_000)
+    end(cluster, "job.0.0", 2_000)
+    cluster.wait(1_500)
+    assert report(cluster).timing.left_ms is None
+
+
+def test_slots_that_stragglers_occupy_lengthen_the_estimate() -> None:
+    cluster = start(cpus=4, count=60, at_most_once=True)
+    for number in range(3, 10):
+        cluster.wait(2_000)
+        end(cluster, f"job.{number}.0", 2_000)
+    cluster.wait(50)
+    assert report(cluster).timing.left_ms == pytest.approx(50 * 2_000, rel=0.2)
+
+
 def test_stragglers_are_named_and_leave_no_estimate() -> None:
     cluster = start(cpus=5, count=5)
     cluster.wait(9_000)
@@ -201,8 +219,8 @@ def test_only_short_attempts_have_a_recent_rate(run_ms: int, per_second: float) 
     assert report_of(early, an_attempt(1, run_ms=run_ms)).timing.per_second == per_second
 
 
-@pytest.mark.parametrize(("age_ms", "left_ms"), [(400, 600), (2_000, 0), (2_001, None)])
-def test_the_last_attempt_is_expected_to_take_the_mean_time(
+@pytest.mark.parametrize(("age_ms", "left_ms"), [(400, 600), (2_000, 1_000), (2_001, None)])
+def test_the_last_attempt_takes_the_mean_time_or_doubles_its_delay(
     age_ms: int, left_ms: int | None
 ) -> None:
     cluster = start(count=2)
