@@ -27,6 +27,10 @@ DECIDED_S: Final = 60.0
 """How long further instances share the outcome. The file at a URL may change afterwards."""
 GAIN_MIN: Final = 1 / 16
 """The fraction by which the room must grow to be worth another try, which may fill the disk."""
+CLEANUP_WAIT_S: Final = 2.0
+"""How long a first try waits for the caches, since their users choose how long that takes."""
+CLEANUPS_MAX: Final = 64
+"""With more unfinished cleanups, a first try waits for its own, so that they cannot pile up."""
 
 T = TypeVar("T")
 
@@ -50,7 +54,8 @@ class _Shortage:
     Attributes:
         last_fence: It waits for no later launch, since a busy agent always has another one.
         too_little: The room in which it did not fit by itself, or None if that was not tried.
-        rivals: The launches that were writing their input when it last ran out of room.
+        rivals: The launches that were writing their input, or cleaning up after it, when it last
+            ran out of room.
     """
 
     last_fence: int
@@ -72,7 +77,13 @@ class InputRoom:
         self._shortages = Memo[_Shortage](time.monotonic, SHORTAGES_MAX)
         self._turn = asyncio.Lock()
         self._first_tries: set[LaunchId] = set()
+        self._cleanups: dict[asyncio.Future[None], LaunchId] = {}
         self._overflow_count = 0
+
+    def close(self) -> None:
+        """Cancel the cleanups that continue in the background."""
+        for cleanup in self._cleanups:
+            cleanup.cancel()
 
     async def provide(
         self,
@@ -112,13 +123,14 @@ class InputRoom:
         try:
             return await step()
         except NoSpace as error:
-            await self._clean_up(user, error)
+            await self._record_overflow(user, error)
+            await self._begin_cleanup(launch, user)
         finally:
             self._first_tries.remove(launch)
         holders = await self._disk.measure_batch_tasks()
         if self._shortages.get(key) is None:
             last_fence = max(holder.fence for holder in (launch, *holders))
-            shortage = _Shortage(last_fence, rivals=frozenset(self._first_tries))
+            shortage = _Shortage(last_fence, rivals=self._list_rivals())
             self._shortages.put(key, shortage, UNDECIDED_S)
         # The masters prefer other agents now, so the instance can fail only if it comes back.
         raise Unavailable(_describe(self._disk.read_room()))
@@ -129,7 +141,7 @@ class InputRoom:
         """Return if another try may succeed. Raises Unavailable, FetchFailed."""
         sizes = await self._disk.measure_batch_tasks()
         room = self._disk.read_room()
-        if shortage.rivals & self._first_tries:
+        if shortage.rivals & self._list_rivals():
             raise Unavailable(_describe(room))
         if shortage.too_little is None or _may_fit(shortage, room):
             return
@@ -155,18 +167,32 @@ class InputRoom:
             try:
                 return await step()
             except NoSpace as error:
-                await self._clean_up(user, error)
-            shortage.rivals = frozenset(self._first_tries)
+                await self._record_overflow(user, error)
+            # The input may fail for the room that remains, so every eviction must have finished.
+            await self._free_caches(user)
+            shortage.rivals = self._list_rivals()
             # Inputs that have filled the disk together may each fit alone.
             if self._overflow_count == overflows_before + 1:
                 shortage.too_little = room.at_most(self._disk.read_room())
         raise Unavailable(_describe(room))
 
-    async def _clean_up(self, user: str, error: NoSpace) -> None:
+    async def _record_overflow(self, user: str, error: NoSpace) -> None:
         self._overflow_count += 1
         if not isinstance(error, ReserveReached):
             await self._disk.record_overflow(user)
-        await self._free_caches(user)
+
+    async def _begin_cleanup(self, launch: LaunchId, user: str) -> None:
+        """Free the caches, in the background if that is slow. The launch is a rival until then."""
+        cleanup = asyncio.ensure_future(self._free_caches(user))
+        self._cleanups[cleanup] = launch
+        cleanup.add_done_callback(self._cleanups.pop)
+        timeout_s = CLEANUP_WAIT_S if len(self._cleanups) <= CLEANUPS_MAX else None
+        await asyncio.wait([cleanup], timeout=timeout_s)
+        if cleanup.done():
+            cleanup.result()
+
+    def _list_rivals(self) -> frozenset[LaunchId]:
+        return frozenset({*self._first_tries, *self._cleanups.values()})
 
     def _decide(self, key: Hashable, shortage: _Shortage) -> None:
         if not shortage.is_decided:

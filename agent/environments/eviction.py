@@ -154,8 +154,12 @@ class CacheCollector:
         return any(task.result() for task in evictions)
 
     async def make_room(self, user: str) -> None:
-        """Free the cache of a user whose input does not fit, and the idle caches of others."""
-        for cache in self._caches:
+        """Free the cache of a user whose input does not fit, and the idle caches of others.
+
+        This has no timeout, because the caller judges the input by the room that results.
+        """
+        # The user's cache comes first, since the remains of the input may be filling the disk.
+        for cache in sorted(self._caches, key=lambda cache: cache.owner[0] != user):
             owner, _uid = cache.owner
             await self._reclaim_from(cache, UNLIMITED, is_urgent=owner == user)
 

@@ -239,6 +239,8 @@ class LaunchFetcher:
             fetch.cancel()
         if self._waiters:
             await asyncio.wait(self._waiters)
+        if self._room is not None:
+            self._room.close()
 
     async def _wait(
         self, run: LaunchId, fetch: "asyncio.Task[Prepared | StartFailed]", prepared: Prepared

@@ -26,7 +26,13 @@ class FakeDisk:
         self.holders: dict[LaunchId, Size] = {}
         self.has_greedy_user = False
         self.overflow_count = 0
-        self._room = InputRoom(self, lambda _user: asyncio.sleep(0))
+        self.eviction: asyncio.Future[int] | None = None
+        self._room = InputRoom(self, self._free_caches)
+
+    async def _free_caches(self, _user: str) -> None:
+        await asyncio.sleep(0)
+        if self.eviction is not None:
+            self.free_files += await self.eviction
 
     def read_room(self) -> Size:
         return Size(MIB, self.free_files - sum(size.files for size in self.holders.values()))
@@ -91,3 +97,19 @@ def test_input_does_not_fail_for_a_user_who_exceeds_their_share() -> None:
     disk = FakeDisk()
     disk.has_greedy_user = True
     assert asyncio.run(disk.run(21)) == "waiting"
+
+
+@pytest.mark.parametrize(("freed", "outcome"), [(10, "done"), (0, "in 20 files")])
+def test_input_returns_to_the_queue_during_a_slow_eviction_and_is_judged_afterwards(
+    freed: int, outcome: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def main() -> None:
+        disk = FakeDisk()
+        disk.eviction = asyncio.Future()
+        assert await asyncio.wait_for(disk.run(25), 30) == "waiting"
+        assert disk.overflow_count == 1
+        disk.eviction.set_result(freed)
+        assert outcome in await disk.run(25)
+
+    monkeypatch.setattr("trimast.agent.disk.input_room.CLEANUP_WAIT_S", 0)
+    asyncio.run(main())

@@ -216,6 +216,18 @@ def test_a_slow_eviction_takes_only_idle_files_of_another_user(
     assert rig.list_kept() == {"used", "recent", "model", "downloads"}
 
 
+def test_room_for_input_comes_first_from_the_cache_of_its_user(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cache = rig.caches.acquire(LAUNCH._replace(fence=LAUNCH.fence + 1), "bob", OWNER)
+    partial = cache.home / "partial"
+    partial.write_bytes(os.urandom(UNIT))
+    was_kept: list[bool] = []
+    monkeypatch.setattr(rig.cache, "sweep", lambda: was_kept.append(partial.exists()))
+    asyncio.run(rig.create_collector(100).make_room("bob"))
+    assert was_kept == [False]
+
+
 def test_an_idle_cache_gives_up_only_as_much_as_the_headroom_needs(rig: Rig) -> None:
     rig.download("model")
     rig.download("downloads")
