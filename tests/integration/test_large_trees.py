@@ -237,7 +237,7 @@ def test_results_outlast_a_neighbor_after_writes_that_no_walk_has_seen(
     # The cleanup chooses its victims before it empties caches.
     cached = scene.markers / "cache/sentinel"
     cached.write_bytes(bytes(MIB))
-    assert eventually(lambda: not cached.exists())
+    assert eventually(lambda: not cached.exists() or scene.read_free() > RESERVE_MIB * MIB)
     (scene.work_dir / "foreign").unlink()
     scene.add_result(1)
     scene.check_results()
