@@ -7,6 +7,7 @@ import os
 import subprocess
 import tempfile
 import threading
+from collections.abc import Callable
 from pathlib import Path
 from subprocess import PIPE
 
@@ -14,7 +15,8 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from tests.harness.agent.one_agent import AGENT, KEY, OTHER, agent_with_running_task
-from tests.harness.agent.sandbox_files import make_deep
+from tests.harness.agent.sandbox_files import make_deep, wait_for_next_timestamp
+from tests.harness.conditions import eventually
 from tests.harness.faults.small_disks import fill_up, needs_small_disks, small_disk
 from trimast.agent.core.events import AgentEvent, ContainerExited, DiskExceeded, ProcessExited
 from trimast.agent.disk import accounts, failed_writes, guard, kernel_quotas
@@ -136,6 +138,29 @@ def test_a_huge_sandbox_delays_no_other_user(rig: Rig, monkeypatch: pytest.Monke
     assert [stop.key for stop in rig.review()] == [OTHER, KEY]
 
 
+def test_the_walk_of_a_released_sandbox_is_abandoned(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    is_abandoned = threading.Event()
+
+    def measure(
+        path: Path, _forbid: object, _sampler: object, is_wanted: Callable[[], bool]
+    ) -> Size:
+        if path == rig.sandbox and eventually(lambda: not is_wanted()):
+            is_abandoned.set()
+        return Size()
+
+    async def main() -> None:
+        await rig.guard.review()
+        rig.boxes.release(AGENT, KEY, 7)
+        while not is_abandoned.is_set():
+            await rig.guard.review()
+
+    monkeypatch.setattr(guard, "MEASURE_WAIT_S", 0.1)
+    monkeypatch.setattr(accounts, "measure_tree", measure)
+    asyncio.run(asyncio.wait_for(main(), 60))
+
+
 @needs_small_disks
 def test_earlier_data_of_another_program_does_not_excuse_a_new_user(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -202,14 +227,6 @@ def succeed(writes: FailedWrites, launch: LaunchId) -> ProcessExited:
     event = asyncio.run(writes.amend(ProcessExited(*launch, 0, None)))
     assert isinstance(event, ProcessExited)
     return event
-
-
-def wait_for_next_timestamp(probe: Path) -> float:
-    probe.touch()
-    before_s = probe.stat().st_ctime
-    while probe.stat().st_ctime == before_s:
-        probe.touch()
-    return probe.stat().st_ctime
 
 
 @pytest.mark.parametrize("place", ["sandbox", "layer", "cache", "elsewhere"])
