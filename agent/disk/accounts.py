@@ -104,6 +104,9 @@ class _Item:
     def growth(self) -> Size:
         return self.size.minus(self.settled)
 
+    def is_outdated(self, review_ms: int) -> bool:
+        return not self.is_elsewhere and (self.measured_ms or 0) < review_ms - OUTDATED_MS
+
 
 @dataclass(slots=True)
 class _Holdings:
@@ -132,10 +135,11 @@ class _Holdings:
 
 
 class _Round(NamedTuple):
-    """The arguments of `DiskAccounts.measure`, and whether that is its first call."""
+    """The arguments of `DiskAccounts.measure`, its start, and whether that is its first call."""
 
     is_urgent: bool
     timeout_s: float
+    began_ms: int
     is_first: bool
 
 
@@ -226,7 +230,7 @@ class DiskAccounts:
         for user in self._holdings.keys() - holdings.keys():
             del self._holdings[user]
         has_started = bool(self._holdings or self._in_progress)
-        this_round = _Round(is_urgent, timeout_s, is_first=not has_started)
+        this_round = _Round(is_urgent, timeout_s, began_ms, is_first=not has_started)
         for user in holdings.keys() - self._in_progress.keys():
             if has_started:  # All files of a user who appears later are new, and so are growth.
                 self._holdings.setdefault(user, _Holdings())
@@ -338,11 +342,7 @@ class DiskAccounts:
             if walk.user in self._in_progress and item.is_wanted:
                 trees.add(item)
             item.is_wanted = item in trees
-        self._outdated = {
-            item
-            for item in trees
-            if not item.is_elsewhere and (item.measured_ms or 0) < began_ms - OUTDATED_MS
-        }
+        self._outdated = {item for item in trees if item.is_outdated(began_ms)}
 
     def _list_incomplete(self) -> set[str]:
         unlisted = self._in_progress.keys() - self._holdings.keys()
@@ -500,7 +500,7 @@ class DiskAccounts:
         for path in holdings.list_lasting():
             await measure(path)
         self._holdings[user] = holdings
-        self._record_estimates(holdings)
+        self._record_estimates(holdings, this_round.began_ms)
         if this_round.is_first:
             # Otherwise all that an idle task wrote before the agent's restart would be growth.
             self.settle(user)
@@ -524,13 +524,14 @@ class DiskAccounts:
         if self._walks.pop(item).is_first:
             item.settled = item.size
 
-    def _record_estimates(self, holdings: _Holdings) -> None:
+    def _record_estimates(self, holdings: _Holdings, began_ms: int) -> None:
         """Leave the garbage collector a size for each sandbox, until it has measured that."""
         sandboxes = self._sources.sandboxes
         live = sandboxes.live()
         for launch in holdings.private:
             if launch in live and (record := sandboxes.find_record(live[launch])):
                 item = holdings.items[record.path]
+                record.is_outdated = item.is_outdated(began_ms)
                 if item.measured_ms is not None:
                     private = item.size.minus(item.footprint.shared_size)
                     sandboxes.mark_measured(record, estimate=private)

@@ -253,6 +253,24 @@ def test_a_restart_does_not_mistake_an_old_neighbor_for_a_tree(scene: Scene) -> 
     scene.check_results()
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("is_restarted", [False, True])
+@pytest.mark.parametrize("is_replaced", [False, True])
+def test_a_deleted_file_that_still_counts_is_no_neighbor(
+    scene: Scene, is_replaced: bool, is_restarted: bool
+) -> None:
+    last = leave_tree(scene, GREEDY, "result", 400)
+    sandbox = last.resolve().parents[1]
+    with stall_directory(last):
+        target = sandbox if is_replaced else "."
+        script = f"sleep 3; rm {sandbox}/large; sleep 6; {FILL}; mv large {target}/new"
+        scene.wait(GREEDY, scene.submit(GREEDY, script))
+        if is_restarted:
+            scene.cluster.restart(scene.cluster.machines[1], "agent")
+    scene.add_result(1)
+    scene.check_results()
+
+
 def check_results_after_neighbor(scene: Scene) -> None:
     assert eventually(lambda: not (scene.markers / "last").exists())  # Scratch is pruned first.
     scene.check_results()

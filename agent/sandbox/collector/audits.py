@@ -4,7 +4,7 @@ Later tasks of the same user, or an operator, can change the files of a finished
 audit finds that, it looks like a change of the disk's capacity.
 """
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from typing import Final, NamedTuple
 
 from trimast.agent.sandbox.collector.capacity import is_close
@@ -35,9 +35,17 @@ class AuditSchedule:
 
     Args:
         sandboxes: A live view of the finished sandboxes.
+        on_begin, on_finish: Called before the first walk of an audit, and after its last one.
     """
 
-    def __init__(self, sandboxes: Collection[SandboxRecord]) -> None:
+    def __init__(
+        self,
+        sandboxes: Collection[SandboxRecord],
+        on_begin: Callable[[], None] = lambda: None,
+        on_finish: Callable[[], None] = lambda: None,
+    ) -> None:
+        self._on_begin = on_begin
+        self._on_finish = on_finish
         self._sandboxes = sandboxes
         self._remaining: list[SandboxRecord] = []
         self._due_ms = 0
@@ -47,11 +55,6 @@ class AuditSchedule:
         self._unchecked = _Range()
         self._since_urgent: _Range | None = None
         """The capacities since `take_urgent`, until that audit ends."""
-
-    @property
-    def unchecked_rise(self) -> Size:
-        """The most by which deleted files that still count can have raised the usual capacity."""
-        return self._capacity.minus(self._unchecked.lowest)
 
     @property
     def urgent_change(self) -> Size:
@@ -75,17 +78,22 @@ class AuditSchedule:
         if self._since_urgent is not None:
             self._since_urgent = self._since_urgent.extend(usual)
 
-    def take_batch(self, count: int, now_ms: int, *, is_full: bool) -> list[SandboxRecord]:
-        """Return up to `count` sandboxes that are due. Call `finish_batch` after measuring any."""
+    def take_batch(self, count: int, now_ms: int, *, is_wanted: bool) -> list[SandboxRecord]:
+        """Return up to `count` sandboxes that are due. Call `finish_batch` after measuring them.
+
+        Args:
+            is_wanted: Whether to begin an audit even if the capacity has not changed.
+        """
         if self._batch_began_ms is not None or now_ms < self._due_ms:
             return []
-        if not self._remaining and (is_full or not is_close(*self._unchecked)):
+        if not self._remaining:
+            if not is_wanted and is_close(*self._unchecked):
+                return []
             self._remaining = list(self._sandboxes)
-            self._at_start = self._capacity
+            self._begin()
         batch = self._remaining[-count:]
         del self._remaining[-count:]
-        if batch:
-            self._batch_began_ms = now_ms
+        self._batch_began_ms = now_ms
         return batch
 
     def take_urgent(self, now_ms: int) -> list[SandboxRecord]:
@@ -93,7 +101,7 @@ class AuditSchedule:
         self._remaining = []
         if self._batch_began_ms is None:  # The walks of an open batch may miss the latest changes.
             self._batch_began_ms = now_ms
-            self._at_start = self._capacity
+            self._begin()
         self._since_urgent = _Range().extend(self._capacity)
         return list(self._sandboxes)
 
@@ -109,3 +117,8 @@ class AuditSchedule:
             # A change since the start may be in a sandbox that was measured before it.
             self._unchecked = _Range().extend(self._at_start).extend(self._capacity)
             self._since_urgent = None
+            self._on_finish()
+
+    def _begin(self) -> None:
+        self._at_start = self._capacity
+        self._on_begin()

@@ -5,15 +5,16 @@ write, including the tasks of another agent on the same disk, but not when its o
 """
 
 from collections import deque
-from collections.abc import Callable, Collection, Container, Iterable, Iterator, Mapping
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from functools import reduce
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from msgspec import DecodeError, json
 
+from trimast.agent.sandbox.collector.baseline import FOREIGN_SHARE_MAX, Baseline, summarize
 from trimast.agent.sandbox.collector.ceiling import CapacityCeiling
 from trimast.agent.sandbox.collector.shared_blocks import Clones, SharedBlocks
 from trimast.agent.sandbox.contents import Size, sum_sizes
@@ -25,8 +26,6 @@ READINGS_MAX: Final = 3
 """The highest of these counts, since a reading can miss a task that writes or has just exited."""
 TOLERANCE: Final = 0.001
 """A smaller change of the capacity, as a fraction, is worth no measurement and no write."""
-FOREIGN_SHARE_MAX: Final = 0.25
-"""Users have filled a disk if their new data explains all but this part of the room that it had."""
 
 
 class AccountSum(NamedTuple):
@@ -73,75 +72,25 @@ class Reading(NamedTuple):
     lacks_sandboxes: bool = False
 
 
-@dataclass(slots=True)
-class _Baseline:
-    """A reading of a disk that had room. The fields are a storage format.
-
-    Attributes:
-        error: The highest sampling error of the capacity since then.
-        explained_bytes: The part of `SharedBlocks.measure_unfreed` that causes no loss.
-        number: Its position among all baselines.
-        doubt: The data that users may or may not have held at the time of the reading.
-        ceiling: The capacity up to which that data counts; see `CapacityCeiling`.
-        outdated_ms: The time of the reading, for as long as some accounts are older than that.
-    """
-
-    capacity: Size = field(default_factory=Size)
-    error: Size = field(default_factory=Size)
-    free_bytes: int = 0
-    clones: Clones = field(default_factory=Clones)
-    explained_bytes: int = 0
-    number: int = 0
-    doubt: Size = field(default_factory=Size)
-    ceiling: Size = field(default_factory=Size)
-    outdated_ms: int | None = None
-
-    @property
-    def size(self) -> Size:
-        """The capacity with the benefit of the doubt, which spares results."""
-        return self.capacity.plus(self.doubt).at_most(self.ceiling).at_least(self.capacity)
-
-    def add_doubt(self, amount: Size) -> None:
-        self.doubt = self.doubt.plus(amount)
-
-    def lower(self, amount: Size) -> None:
-        self.capacity = self.capacity.minus(amount)
-        self.ceiling = self.ceiling.minus(amount)
-
-    def copy_for_restart(self) -> "_Baseline":
-        """Return a copy for a new process, which cannot tell how outdated trees have grown."""
-        if self.outdated_ms is None:
-            return replace(self)
-        return replace(self, doubt=self.ceiling, outdated_ms=None)
-
-    def discount_clones(self, reading: Reading, unfreed_bytes: int) -> None:
-        """Lower the capacity of a full disk if deleted clones can explain most of its loss."""
-        lost_bytes = self.size.minus(reading.capacity).bytes
-        self.explained_bytes = max(self.explained_bytes, unfreed_bytes - lost_bytes)
-        doubtful_bytes = max(0, unfreed_bytes - self.explained_bytes)
-        if reading.is_full and lost_bytes - doubtful_bytes <= FOREIGN_SHARE_MAX * self.free_bytes:
-            self.lower(Size(doubtful_bytes))
-            self.explained_bytes += doubtful_bytes
-
-
 class _Assumption(NamedTuple):
     """The size of an unmeasured tree in all readings after the baseline with a number.
 
     Attributes:
-        made_s: The time of the assumption, on the wall clock that stamps files.
+        made_s, made_ms: Its time on the wall clock that stamps files, and on that of readings.
         was_outdated: Whether earlier baselines may lack a part of the tree as well.
     """
 
     size: Size
     after_number: int
     made_s: float
+    made_ms: int
     was_outdated: bool
 
 
 class _Snapshot(NamedTuple):
     """The storage format, with which a new process makes the corrections that were still due."""
 
-    baselines: list[_Baseline]
+    baselines: list[Baseline]
     assumptions: dict[str, _Assumption]
 
 
@@ -158,13 +107,12 @@ class UsualCapacity:
     def __init__(self, path: Path, shared: SharedBlocks) -> None:
         self._shared = shared
         self._path = path
-        self._recent = deque[_Baseline](maxlen=READINGS_MAX)
+        self._recent = deque[Baseline](maxlen=READINGS_MAX)
         self._saved = _Snapshot([], {})
         self._last: Reading | None = None
         self._rise: Reading | None = None
         self._peak_loss = Size()
         self._baseline_count = 0
-        self._restored_count = 0
         self._assumptions: dict[str, _Assumption] = {}
         self._ceiling = CapacityCeiling(Size())
         self._late_growth = Size()
@@ -179,11 +127,20 @@ class UsualCapacity:
         saved = self._saved.baselines
         if self._count_earlier(current) != self._count_earlier(saved):
             return False
-        return self._is_similar(_summarize(current), _summarize(saved))
+        if current and saved and not is_close(current[-1].ceiling, saved[-1].ceiling):
+            return False
+        return self._is_similar(summarize(current), summarize(saved))
 
     @property
     def size(self) -> Size:
-        return _summarize(self._recent).capacity
+        return summarize(self._recent).capacity
+
+    @property
+    def needs_audit(self) -> bool:
+        """Whether the capacity has risen above its ceiling."""
+        return not is_close(
+            self._measure_auditable().at_least(self._ceiling.size), self._ceiling.size
+        )
 
     @property
     def assumed_count(self) -> int:
@@ -219,7 +176,9 @@ class UsualCapacity:
                 continue
             size = estimate.at_most(missing)
             missing = missing.minus(size)
-            self._assumptions[tree] = _Assumption(size, self._baseline_count, now_s, was_outdated)
+            self._assumptions[tree] = _Assumption(
+                size, self._baseline_count, now_s, reading.time_ms, was_outdated
+            )
             self.assumed = self.assumed.plus(size)
 
     @contextmanager
@@ -243,8 +202,8 @@ class UsualCapacity:
         for baseline, before in zip(self._recent, clones_before, strict=True):
             if baseline.number > assumption.after_number:
                 proven = unchanged
-                if baseline.number <= self._restored_count:
-                    # An earlier process may have counted a part of the tree, or clones of it.
+                if baseline.accounts_ms is None or baseline.accounts_ms < assumption.made_ms:
+                    # The tree may have taken the space of deleted files that still counted.
                     proven = proven.at_most(assumption.size)
                 # Each comparison adds these by itself.
                 added_clones = self._measure_added_clones(baseline.clones).plus(before, -1)
@@ -259,16 +218,37 @@ class UsualCapacity:
     def record_late_growth(self, reading: Reading) -> None:
         """Correct the baselines whose accounts were outdated, by what walks have found since."""
         accounts = reading.accounts
-        found = accounts.late_growth.minus(self._late_growth)
+        self.backdate(accounts.late_growth.minus(self._late_growth))
         self._late_growth = accounts.late_growth
         since_ms = accounts.outdated_since_ms
         for baseline in self._recent:
             if baseline.outdated_ms is None:
                 continue
-            baseline.add_doubt(found)
             has_caught_up = since_ms is None or since_ms >= baseline.outdated_ms
             if has_caught_up and not reading.lacks_sandboxes:
                 baseline.outdated_ms = None
+
+    def backdate(self, growth: Size) -> None:
+        """Allow that the growth of an outdated tree has preceded the baselines."""
+        for baseline in self._recent:
+            if baseline.outdated_ms is not None:
+                baseline.add_doubt(growth)
+
+    def begin_audit(self) -> None:
+        self._ceiling.begin_audit(self._measure_auditable())
+
+    def distrust(self, amount: Size) -> None:
+        """Record that files of this size may have counted while they did not exist."""
+        for baseline in self._recent:
+            baseline.distrust(amount)
+        self._ceiling.distrust(amount)
+
+    def finish_audit(self) -> None:
+        """Raise the ceiling, now that all sandboxes were measured after `begin_audit`."""
+        self._ceiling.finish_audit(self._measure_auditable())
+        for baseline in self._recent:
+            if not baseline.is_restored:
+                baseline.ceiling = baseline.ceiling.at_least(self._ceiling.size)
 
     def record_rise(self, reading: Reading) -> None:
         """Remember the first reading above the usual capacity, until new accounts confirm it."""
@@ -282,7 +262,8 @@ class UsualCapacity:
         """Return whether outdated accounts could make a reading wrong in a way that matters."""
         if any(self.loss) and not reading.has_room:
             return True  # Deleted files that still count would cause further deletions.
-        if self._rise is not None and reading.has_room:
+        # The first review after a change can miss a tree that was not due.
+        if reading.has_room and (self._rise or not is_close(reading.capacity, self.size)):
             return True
         return self._last is None or not is_close(reading.capacity, self._last.capacity)
 
@@ -324,7 +305,6 @@ class UsualCapacity:
     def reset(self) -> None:
         """Make the next reading the usual capacity."""
         self._recent.clear()
-        self._ceiling = CapacityCeiling(Size())
 
     def load(self, trees: Container[str]) -> None:
         """Read the file, if there is a valid one, given the trees to be measured. This blocks."""
@@ -334,9 +314,13 @@ class UsualCapacity:
         if not baselines:
             return
         self._recent.extend(map(replace, baselines))
-        self._baseline_count = self._restored_count = baselines[-1].number
+        self._baseline_count = baselines[-1].number
         self._ceiling = CapacityCeiling(baselines[-1].ceiling)
-        self._assumptions = {tree: made for tree, made in assumptions.items() if tree in trees}
+        self._assumptions = {
+            tree: assumption._replace(made_ms=0)
+            for tree, assumption in assumptions.items()
+            if tree in trees
+        }
         self.assumed = sum_sizes(assumption.size for assumption in self._assumptions.values())
 
     def save(self) -> None:
@@ -348,14 +332,14 @@ class UsualCapacity:
             replace_file(self._path, json.encode(snapshot), draft=draft, sync=True)
             self._saved = snapshot
 
-    def _count_earlier(self, baselines: Iterable[_Baseline]) -> int:
+    def _count_earlier(self, baselines: Iterable[Baseline]) -> int:
         """Return how many baselines precede the newest assumption, if there is one."""
         newest = next(reversed(self._assumptions.values()), None)
         if newest is None:
             return 0
         return sum(baseline.number <= newest.after_number for baseline in baselines)
 
-    def _is_similar(self, usual: _Baseline, saved: _Baseline) -> bool:
+    def _is_similar(self, usual: Baseline, saved: Baseline) -> bool:
         changed_bytes = self._shared.measure_difference(usual.clones, saved.clones)
         if usual.clones.points:
             changed_bytes += abs(usual.explained_bytes - saved.explained_bytes)
@@ -364,7 +348,7 @@ class UsualCapacity:
         return has_same_clones and is_close(usual.capacity, saved.capacity)
 
     def _add_error(self, loss: Size) -> Size:
-        error = _summarize(self._recent).error
+        error = summarize(self._recent).error
         # Without a loss, the error must not keep the agent full.
         error_max = Size(*(int(FOREIGN_SHARE_MAX * lost) for lost in loss))
         return loss.plus(error.at_most(error_max))
@@ -372,41 +356,55 @@ class UsualCapacity:
     def _add_baseline(self, reading: Reading) -> None:
         capacity = self._confirm(reading)
         clones = self._shared.list_clones()
-        self._update_ceiling(capacity, clones, reading)
-        usual = _summarize(self._recent)
+        foreign_clones = Size(self._shared.measure_foreign())
+        if not any(self._ceiling.size):  # All sandboxes have just been measured.
+            self._ceiling = CapacityCeiling(capacity.minus(foreign_clones))
+        self._update_ceiling(capacity, reading)
+        usual = summarize(self._recent)
         if capacity.bytes == usual.capacity.bytes < reading.capacity.bytes:
             clones = usual.clones  # New clones may be the rise that is not confirmed yet.
         self._baseline_count += 1
-        baseline = _Baseline(
+        baseline = Baseline(
             capacity,
             free_bytes=reading.free.bytes,
             clones=clones,
             number=self._baseline_count,
             doubt=reading.capacity.minus(capacity),
             ceiling=self._ceiling.size,
+            foreign_clones=foreign_clones,
         )
-        if reading.accounts.outdated_since_ms is not None:
+        if reading.accounts.outdated_since_ms is None:
+            baseline.accounts_ms = reading.accounts_ms
+        else:
             baseline.outdated_ms = reading.time_ms
         self._recent.append(baseline)
 
-    def _update_ceiling(self, capacity: Size, clones: Clones, reading: Reading) -> None:
-        # Users can inflate a reading by cloning foreign files, or by emptying an assumed tree.
-        foreign_clones = self._measure_added_clones(clones._replace(points=frozenset()))
-        proven = reading.capacity.minus(foreign_clones).at_most(capacity).minus(self.assumed)
+    def _update_ceiling(self, capacity: Size, reading: Reading) -> None:
         outdated_since_ms = reading.accounts.outdated_since_ms
         if self._assumptions or reading.lacks_sandboxes:
             outdated_since_ms = 0
         recent = reduce(Size.at_least, (baseline.capacity for baseline in self._recent), capacity)
-        retained = recent.at_most(self._ceiling.size)
-        self._ceiling.record(proven.at_least(retained), reading.time_ms, outdated_since_ms)
+        self._ceiling.record(recent, reading.time_ms, outdated_since_ms)
+
+    def _measure_auditable(self) -> Size:
+        """Return the capacity without the parts that users can inflate unnoticed by an audit."""
+        capacities = (
+            baseline.capacity.minus(baseline.foreign_clones)
+            for baseline in self._recent
+            if not baseline.is_restored
+        )
+        return reduce(Size.at_least, capacities, Size()).minus(self.assumed)
 
     def _measure_added_clones(self, earlier: Clones) -> Size:
         return Size(max(0, -self._shared.measure_unfreed(earlier)))
 
-    def _compare(self, baseline: _Baseline, reading: Reading) -> Size:
+    def _compare(self, baseline: Baseline, reading: Reading) -> Size:
         """Update a baseline from a reading, and return what other programs have taken since."""
+        if any(baseline.foreign_clones):  # Their partners may have been in an unmeasured tree.
+            remaining = Size(self._shared.measure_foreign())
+            baseline.foreign_clones = baseline.foreign_clones.at_most(remaining)
         unfreed_bytes = self._shared.measure_unfreed(baseline.clones)
-        baseline.discount_clones(reading, unfreed_bytes)
+        baseline.discount_clones(reading.capacity, unfreed_bytes, is_full=reading.is_full)
         baseline.error = baseline.error.at_least(self._shared.estimate_error())
         added_clones = Size(max(0, -unfreed_bytes))
         return baseline.size.plus(added_clones).minus(reading.capacity)
@@ -423,13 +421,6 @@ class UsualCapacity:
             confirmed = confirmed.at_least(lasting)
             self._rise = None
         return reading.capacity.at_most(confirmed)
-
-
-def _summarize(baselines: Collection[_Baseline]) -> _Baseline:
-    """Return one baseline that stands for several."""
-    highest = max(baselines, key=lambda baseline: baseline.size, default=_Baseline())
-    capacity = reduce(Size.at_least, (baseline.size for baseline in baselines), Size())
-    return replace(highest, capacity=capacity, doubt=Size())
 
 
 def is_close(size: Size, reference: Size) -> bool:

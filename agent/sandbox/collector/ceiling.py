@@ -1,7 +1,7 @@
 """Bounds the capacity that a reading of inexact accounts can stand for. It reads no clock.
 
-Such a reading lacks what users have written since they were measured, and so may be too low. Users
-cannot raise the capacity, so up to its recent peak, other programs are blamed only for real data.
+Such a reading lacks what users have written since they were measured, and includes what they have
+deleted. So the ceiling falls only after all trees were measured again, and rises only by an audit.
 """
 
 from typing import Final
@@ -18,6 +18,7 @@ class CapacityCeiling:
     def __init__(self, initial: Size) -> None:
         self._previous_peak = Size()
         self._peak = initial
+        self._audited = Size()
         self._began_ms: int | None = None
 
     @property
@@ -30,6 +31,7 @@ class CapacityCeiling:
         Args:
             outdated_since_ms: The time from which its accounts may lack data, or None.
         """
+        capacity = capacity.at_most(self.size)
         if self._began_ms is None:
             self._began_ms = now_ms
         if outdated_since_ms is None:
@@ -37,6 +39,16 @@ class CapacityCeiling:
         elif self._began_ms <= max(outdated_since_ms, now_ms - PERIOD_MAX_MS):
             self._begin_period(now_ms, previous_peak=self._peak)
         self._peak = self._peak.at_least(capacity)
+
+    def begin_audit(self, capacity: Size) -> None:
+        self._audited = capacity
+
+    def distrust(self, amount: Size) -> None:
+        self._audited = self._audited.minus(amount)
+
+    def finish_audit(self, capacity: Size) -> None:
+        """Rise to what remains of the capacity from `begin_audit`, unless that has fallen since."""
+        self._peak = self._peak.at_least(self._audited.at_most(capacity))
 
     def lower(self, amount: Size) -> None:
         self._previous_peak = self._previous_peak.minus(amount)

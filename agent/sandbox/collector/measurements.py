@@ -13,7 +13,7 @@ from trimast.agent.sandbox.collector.capacity import UsualCapacity
 from trimast.agent.sandbox.collector.policy import BATCH_MAX, FinishedSandboxes
 from trimast.agent.sandbox.collector.shared_blocks import SharedBlocks
 from trimast.agent.sandbox.collector.walks import Measurement, Results, WalkQueue
-from trimast.agent.sandbox.contents import Size, sum_by_user
+from trimast.agent.sandbox.contents import Size, sum_by_user, sum_sizes
 from trimast.agent.sandbox.footprints import NO_FOOTPRINT, Grid, TreeId
 from trimast.agent.sandbox.sandboxes import Sandboxes, SandboxRecord
 from trimast.process.tree_walk import TreeTooLarge
@@ -52,13 +52,22 @@ class Measurements:
         self._shared = shared
         self._capacity = capacity
         self._now_ms = now_ms
-        self._walks = WalkQueue("measure", grid, self._record_sizes, capacity.find_assumed_s)
-        self._audit_walks = WalkQueue("audit", grid, self._record_corrections)
+        self._walks = WalkQueue(
+            "measure",
+            grid,
+            self._record_sizes,
+            lambda sandbox: capacity.find_assumed_s(str(sandbox.path)),
+        )
+        self._audit_walks = WalkQueue(
+            "audit", grid, self._record_corrections, lambda sandbox: sandbox.measured_s
+        )
         self._prunable: dict[SandboxRecord, Size] = {}
         """The sandboxes with input or scratch, and the size of that."""
         self._pruned: set[SandboxRecord] = set()
         """The sandboxes whose remaining scratch cannot be deleted, until they are measured."""
-        self.audits: Final = AuditSchedule(finished.group_of)
+        self.audits: Final = AuditSchedule(
+            finished.group_of, capacity.begin_audit, capacity.finish_audit
+        )
         self.unmeasurable: Final[set[SandboxRecord]] = set()
 
     @property
@@ -84,7 +93,7 @@ class Measurements:
         """Take a sandbox out of the accounts, before it is deleted."""
         if sandbox in self._audit_walks.sandboxes:
             # Nobody will learn whether files that were deleted from it have raised the capacity.
-            self._lower_capacity(sandbox.size)
+            self._distrust(sandbox.size)
         with self._capacity.correcting(str(sandbox.path), self._measure_held, Size()):
             self.invalidate(sandbox)
         self.unmeasurable.discard(sandbox)
@@ -101,7 +110,8 @@ class Measurements:
     async def continue_audit(self, *, is_full: bool) -> None:
         """Measure the sandboxes again that are due."""
         count = AUDITED_WHILE_FULL if is_full else MEASURED_AHEAD_MAX
-        await self.audit(self.audits.take_batch(count, self._now_ms(), is_full=is_full))
+        is_wanted = is_full or self._capacity.needs_audit
+        await self.audit(self.audits.take_batch(count, self._now_ms(), is_wanted=is_wanted))
 
     async def audit_all(self) -> None:
         """Measure all sandboxes again. Those that take long are in doubt until then."""
@@ -162,19 +172,25 @@ class Measurements:
         held_before = self._measure_held()
         self._finished.shortage.exempt(results)
         self._record_sizes(results)
-        self._lower_capacity(held_before.minus(self._measure_held()))
+        # A file that was deleted and written again has also been missing for some time.
+        changed = sum_sizes(map(_measure_changed, results.values()))
+        self._distrust(held_before.plus(changed).minus(self._measure_held()))
 
     def _measure_held(self) -> Size:
         return self._finished.size.plus(self._shared.measure_excess(), -1)
 
-    def _lower_capacity(self, vanished: Size) -> None:
-        self._capacity.lower(vanished.at_most(self.audits.unchecked_rise))
+    def _distrust(self, amount: Size) -> None:
+        self._capacity.distrust(amount)
         self.audits.record_capacity(self._capacity.size)
 
     def _record_sizes(self, results: Results) -> None:
         for sandbox, measured in results.items():
-            changed = measured.changed if isinstance(measured, Measurement) else Size()
-            with self._capacity.correcting(str(sandbox.path), self._measure_held, changed):
+            tree = str(sandbox.path)
+            is_assumed = self._capacity.find_assumed_s(tree) is not None
+            if sandbox.is_outdated and not is_assumed and isinstance(measured, Measurement):
+                self._capacity.backdate(measured.total.minus(sandbox.estimate))
+            sandbox.is_outdated = False
+            with self._capacity.correcting(tree, self._measure_held, _measure_changed(measured)):
                 self._record_size(sandbox, measured)
 
     def _record_size(self, sandbox: SandboxRecord, measured: Measurement | OSError) -> None:
@@ -186,9 +202,14 @@ class Measurements:
             log.warning("sandbox_not_collected", path=str(sandbox.path), error=measured.strerror)
             self._finished.resize(sandbox, sandbox.size.at_least(Size(0, 1)))
         else:
+            sandbox.measured_s = measured.began_s
             self._finished.resize(sandbox, measured.total)
             self._shared.put(identify_tree(sandbox), measured.footprint)
             self._prunable.pop(sandbox, None)
             if measured.prunable.files and sandbox not in self._pruned:
                 self._prunable[sandbox] = measured.prunable
         self._pruned.discard(sandbox)
+
+
+def _measure_changed(measured: Measurement | OSError) -> Size:
+    return measured.changed if isinstance(measured, Measurement) else Size()

@@ -236,6 +236,11 @@ class SharedBlocks:
         added_bytes = added * self._stride_bytes - max(0, unsampled_growth)
         return removed_bytes - max(0, added_bytes)
 
+    def measure_foreign(self) -> int:
+        """Return the bytes that the trees share only with files outside all of them."""
+        spaces = (self._all.blocks, self._all.contents)
+        return sum(space.count_unmatched(frozenset()) for space in spaces) * self._stride_bytes
+
     def _is_trimmed(self, tree: TreeId) -> bool:
         return self._unfinished[tree] != self._footprints.get(tree, NO_FOOTPRINT)
 

@@ -41,12 +41,17 @@ _THREADS: Final = {Level.SMALL: 1, Level.MEDIUM: 2, Level.LARGE: 2}
 
 
 class Measurement(NamedTuple):
-    """The size of a sandbox, the part that is input or scratch, and the part that is new."""
+    """The size of a sandbox, the part that is input or scratch, and the part that is new.
+
+    Attributes:
+        began_s: The Unix time at which the walk began.
+    """
 
     total: Size
     prunable: Size
     footprint: Footprint
     changed: Size = Size()
+    began_s: float = 0.0
 
 
 Results = Mapping[SandboxRecord, Measurement | OSError]
@@ -105,8 +110,8 @@ class WalkQueue:
 
     Args:
         record: Receives results. Only `advance` calls it, so no size changes during a decision.
-        find_since_s: Returns the Unix time from which the files at a path count as new. With None,
-            that is the start of the walk.
+        find_since_s: Returns the Unix time from which the files of a sandbox count as new. With
+            None, that is the start of the walk.
     """
 
     def __init__(
@@ -114,7 +119,7 @@ class WalkQueue:
         name: str,
         grid: Grid,
         record: Callable[[Results], None],
-        find_since_s: Callable[[str], float | None] = lambda _path: None,
+        find_since_s: Callable[[SandboxRecord], float | None],
     ) -> None:
         self._find_since_s = find_since_s
         self._grid = grid
@@ -182,7 +187,7 @@ class WalkQueue:
         pool = self._pools[lane.level]
         count = WALKED_TOGETHER_MAX if lane.level is Level.SMALL else 1
         since_s = {
-            sandbox: self._find_since_s(str(sandbox.path)) or time.time()
+            sandbox: self._find_since_s(sandbox) or time.time()
             for sandbox in islice(self._queues[lane], count)
         }
         wanted = set(since_s)
@@ -237,6 +242,7 @@ def _measure(
     grid: Grid,
     entries_max: int,
 ) -> Measurement | OSError | None:
+    began_s = time.time()
     sampler = Sampler(grid)
     entry_count = 0
     changes = _ChangeCounter(since_s)
@@ -257,4 +263,4 @@ def _measure(
         return Measurement(Size(0, 1), Size(), NO_FOOTPRINT)
     except OSError as error:
         return error
-    return Measurement(total, prunable, sampler.build(), changes.changed)
+    return Measurement(total, prunable, sampler.build(), changes.changed, began_s)

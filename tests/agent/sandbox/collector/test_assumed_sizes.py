@@ -42,6 +42,7 @@ class Disk:
         self.trees: list[Tree] = []
         self.running: list[Tree] = []
         self.released: list[Tree] = []
+        self.unaudited: list[Tree] = []
         self.foreign = 0
         self.now_ms = 0
         self._late_growth = 0
@@ -50,6 +51,10 @@ class Disk:
     @property
     def free(self) -> int:
         return DISK_BYTES - self.foreign - sum(tree.size for tree in self.trees)
+
+    @property
+    def finished(self) -> list[Tree]:
+        return [tree for tree in self.trees if tree not in self.running + self.released]
 
     def start(self) -> Tree:
         tree = Tree(str(len(self.trees)))
@@ -71,11 +76,23 @@ class Disk:
     def measure(self, tree: Tree) -> None:
         if tree in self.released:
             self.released.remove(tree)
+        elif tree in self.running:
+            self._late_growth += max(0, tree.size - tree.counted)
         else:
-            self._late_growth += tree.size - tree.counted
+            self.capacity.distrust(Size(tree.counted + tree.changed).minus(Size(tree.size)))
         with self.capacity.correcting(tree.name, self._sum_counted, Size(tree.changed)):
             tree.counted = tree.size
         tree.measured_ms = self.now_ms
+        tree.changed = 0
+
+    def continue_audit(self) -> None:
+        if not self.unaudited:
+            self.capacity.begin_audit()
+            self.unaudited = self.finished
+        if self.unaudited:
+            self.measure(self.unaudited.pop())
+        if not self.unaudited:
+            self.capacity.finish_audit()
 
     def record_room(self, count: int = READINGS_MAX) -> None:
         for _ in range(count):
@@ -84,12 +101,15 @@ class Disk:
     def restart(self) -> None:
         self._save()
         self._late_growth = 0
+        self.unaudited = []
+        for tree in self.finished + self.running:
+            tree.counted = tree.size
         self.capacity = UsualCapacity(self._path, SharedBlocks(NO_GRID))
         self.capacity.load({tree.name for tree in self.released})
 
     def find_loss(self) -> int:
         """Finish all walks on a disk without room, and return the blame of other programs."""
-        for tree in [*self.released, *self.running]:
+        for tree in self.trees:
             self.measure(tree)
         self._record(has_room=False)
         return self.capacity.loss.bytes
@@ -126,21 +146,27 @@ class Disk:
         )
 
 
-def play_users(disk: Disk, rng: random.Random) -> None:
+def play_users(disk: Disk, rng: random.Random, *, extends_results: bool) -> None:
     """Write, touch, empty, release and measure trees in any order, with restarts in between."""
     for _ in range(rng.randrange(40)):
-        tree = rng.choice([*disk.running, *disk.released, None]) or disk.start()
-        match rng.choice(["write", "write", "touch", "end", "measure", "restart"]):
+        tree = rng.choice([*disk.trees, None]) or disk.start()
+        match rng.choice(
+            ["write", "write", "touch", "empty", "end", "measure", "audit", "restart"]
+        ):
+            case "write" if tree in disk.finished and not extends_results:
+                disk.write(tree, tree.counted - tree.size)
             case "write":
                 disk.write(tree, rng.randrange(STEP_BYTES_MAX))
             case "touch":
                 tree.changed = tree.size
             case "end" if tree in disk.running:
                 disk.release(tree)
-            case "end":
+            case "end" | "empty":
                 tree.size = tree.changed = 0
             case "measure":
                 disk.measure(tree)
+            case "audit":
+                disk.continue_audit()
             case _:
                 disk.restart()
         disk.record_room(rng.randint(1, READINGS_MAX))
@@ -152,9 +178,10 @@ def test_whoever_fills_the_disk_gets_the_blame(tmp_path: Path, filled_by: str, c
     for seed in range(count):
         rng = random.Random(seed)
         disk = Disk(tmp_path)
-        play_users(disk, rng)
+        # The growth of a measured result counts as new when an audit finds it; see decision 156.
+        play_users(disk, rng, extends_results=filled_by == "user")
         if filled_by == "user":
-            disk.write(rng.choice([disk.start(), *disk.released]), disk.free)
+            disk.write(rng.choice([disk.start(), *disk.trees]), disk.free)
         else:
             disk.foreign = disk.free
         if rng.random() < 0.5:

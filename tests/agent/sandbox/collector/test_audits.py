@@ -24,14 +24,12 @@ def start_schedule(capacity: Size) -> AuditSchedule:
 @pytest.mark.parametrize(("change_bytes", "audit_count"), [(0, 0), (100, 1), (-100, 1)])
 def test_a_change_causes_one_audit(change_bytes: int, audit_count: int) -> None:
     schedule = start_schedule(USUAL.plus(Size(change_bytes)))
-    assert schedule.unchecked_rise == Size(max(0, change_bytes))
     measured = Counter[SandboxRecord]()
     for now_ms in range(0, 60_000, 1000):
-        if batch := schedule.take_batch(2, now_ms, is_full=False):
+        if batch := schedule.take_batch(2, now_ms, is_wanted=False):
             measured.update(batch)
             schedule.finish_batch(now_ms + 1)
     assert measured == Counter(SANDBOXES * audit_count)
-    assert not any(schedule.unchecked_rise)
     assert not schedule.is_urgent(Size(1, 1))
 
 
