@@ -14,6 +14,8 @@ from trimast.agent.sandbox.sandboxes import SandboxRecord
 
 INTERVAL_MS: Final = 3_000
 """The shortest time between two audits in the background."""
+HURRIED_AUDITS: Final = 2
+"""A full agent finishes this many without pauses. The first may have begun before it was full."""
 URGENT_CHANGE: Final = 0.05
 """An audit precedes deletions only after the capacity has changed by this fraction."""
 
@@ -49,6 +51,7 @@ class AuditSchedule:
         self._sandboxes = sandboxes
         self._remaining: list[SandboxRecord] = []
         self._due_ms = 0
+        self._finished_while_full = 0
         self._batch_began_ms: int | None = None
         self._capacity = Size()
         self._at_start = Size()
@@ -78,16 +81,21 @@ class AuditSchedule:
         if self._since_urgent is not None:
             self._since_urgent = self._since_urgent.extend(usual)
 
-    def take_batch(self, count: int, now_ms: int, *, is_wanted: bool) -> list[SandboxRecord]:
+    def take_batch(
+        self, count: int, now_ms: int, *, is_full: bool, is_wanted: bool = False
+    ) -> list[SandboxRecord]:
         """Return up to `count` sandboxes that are due. Call `finish_batch` after measuring them.
 
         Args:
             is_wanted: Whether to begin an audit even if the capacity has not changed.
         """
-        if self._batch_began_ms is not None or now_ms < self._due_ms:
+        if not is_full:
+            self._finished_while_full = 0
+        is_hurried = is_full and self._finished_while_full < HURRIED_AUDITS
+        if self._batch_began_ms is not None or (now_ms < self._due_ms and not is_hurried):
             return []
         if not self._remaining:
-            if not is_wanted and is_close(*self._unchecked):
+            if not is_full and not is_wanted and is_close(*self._unchecked):
                 return []
             self._remaining = list(self._sandboxes)
             self._begin()
@@ -117,6 +125,7 @@ class AuditSchedule:
             # A change since the start may be in a sandbox that was measured before it.
             self._unchecked = _Range().extend(self._at_start).extend(self._capacity)
             self._since_urgent = None
+            self._finished_while_full += 1
             self._on_finish()
 
     def _begin(self) -> None:

@@ -110,8 +110,10 @@ class Measurements:
     async def continue_audit(self, *, is_full: bool) -> None:
         """Measure the sandboxes again that are due."""
         count = AUDITED_WHILE_FULL if is_full else MEASURED_AHEAD_MAX
-        is_wanted = is_full or self._capacity.needs_audit
-        await self.audit(self.audits.take_batch(count, self._now_ms(), is_wanted=is_wanted))
+        batch = self.audits.take_batch(
+            count, self._now_ms(), is_full=is_full, is_wanted=self._capacity.needs_audit
+        )
+        await self.audit(batch)
 
     async def audit_all(self) -> None:
         """Measure all sandboxes again. Those that take long are in doubt until then."""

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.harness.agent.one_agent import KEY
-from trimast.agent.sandbox.collector.audits import AuditSchedule
+from trimast.agent.sandbox.collector.audits import HURRIED_AUDITS, AuditSchedule
 from trimast.agent.sandbox.contents import Size
 from trimast.agent.sandbox.sandboxes import SandboxRecord
 
@@ -26,11 +26,20 @@ def test_a_change_causes_one_audit(change_bytes: int, audit_count: int) -> None:
     schedule = start_schedule(USUAL.plus(Size(change_bytes)))
     measured = Counter[SandboxRecord]()
     for now_ms in range(0, 60_000, 1000):
-        if batch := schedule.take_batch(2, now_ms, is_wanted=False):
+        if batch := schedule.take_batch(2, now_ms, is_full=False):
             measured.update(batch)
             schedule.finish_batch(now_ms + 1)
     assert measured == Counter(SANDBOXES * audit_count)
     assert not schedule.is_urgent(Size(1, 1))
+
+
+def test_a_full_agent_skips_the_pause_after_a_slow_audit_but_not_all_pauses() -> None:
+    schedule = start_schedule(Size(500, 500))
+    assert schedule.take_batch(5, 0, is_full=False)
+    for minute in range(1, HURRIED_AUDITS + 1):
+        schedule.finish_batch(minute * 60_000)
+        batch = schedule.take_batch(5, minute * 60_000, is_full=True)
+        assert bool(batch) == (minute < HURRIED_AUDITS)
 
 
 def test_only_a_large_fall_of_what_is_short_delays_deletions() -> None:
