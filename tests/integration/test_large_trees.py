@@ -233,14 +233,7 @@ def test_results_outlast_a_neighbor_after_writes_that_no_walk_has_seen(
         scene.wait(GREEDY, scene.submit(GREEDY, script))
         with restart_agent(scene) if is_restarted else nullcontext():
             scene.leave_free(LEFT_BYTES)
-    assert eventually(lambda: read_account(scene, GREEDY)["used_bytes"] > 300 * MIB)
-    # The cleanup chooses its victims before it empties caches.
-    cached = scene.markers / "cache/sentinel"
-    cached.write_bytes(bytes(MIB))
-    assert eventually(lambda: not cached.exists() or scene.read_free() > RESERVE_MIB * MIB)
-    (scene.work_dir / "foreign").unlink()
-    scene.add_result(1)
-    scene.check_results()
+    check_results_after_cleanup(scene)
 
 
 @pytest.mark.long
@@ -269,6 +262,42 @@ def test_a_deleted_file_that_still_counts_is_no_neighbor(
             scene.cluster.restart(scene.cluster.machines[1], "agent")
     scene.add_result(1)
     scene.check_results()
+
+
+@pytest.mark.long
+def test_a_slow_task_that_ends_as_a_neighbor_fills_the_disk_costs_no_result(scene: Scene) -> None:
+    scene.add_result(400 * MIB)
+    markers = scene.markers
+    steps = [
+        make_tree_script(scene, "result"),
+        f"ln -s $XDG_CACHE_HOME {markers}/cache",
+        f"until [ -e {markers}/go ]; do sleep 0.02; done",
+        f"sleep 3; fallocate -l 320M {markers}/last/large; sleep 10; touch {markers}/written",
+        f"until [ -e {markers}/end ]; do sleep 0.02; done",
+    ]
+    name = scene.submit(GREEDY, "; ".join(steps))
+    assert eventually((markers / "last").exists)
+    with stall_directory(markers / "last") as is_reached:
+        assert eventually(is_reached)
+        (markers / "go").touch()
+        assert eventually((markers / "written").exists)
+        scene.leave_free(LEFT_BYTES)
+        (markers / "end").touch()
+        scene.wait(GREEDY, name)
+    check_results_after_cleanup(scene)
+
+
+def check_results_after_cleanup(scene: Scene) -> None:
+    """Check that a neighbor has cost neither user a result, once the large file is measured."""
+    assert eventually(lambda: read_account(scene, GREEDY)["used_bytes"] > 300 * MIB)
+    # The cleanup chooses its victims before it empties caches.
+    cached = scene.markers / "cache/sentinel"
+    cached.write_bytes(bytes(MIB))
+    assert eventually(lambda: not cached.exists() or scene.read_free() > RESERVE_MIB * MIB)
+    (scene.work_dir / "foreign").unlink()
+    scene.add_result(1)
+    scene.check_results()
+    assert (scene.markers / "last/large").exists()
 
 
 def check_results_after_neighbor(scene: Scene) -> None:

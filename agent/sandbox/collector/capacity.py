@@ -136,11 +136,13 @@ class UsualCapacity:
         return summarize(self._recent).capacity
 
     @property
+    def ceiling(self) -> Size:
+        return self._ceiling.size
+
+    @property
     def needs_audit(self) -> bool:
         """Whether the capacity has risen above its ceiling."""
-        return not is_close(
-            self._measure_auditable().at_least(self._ceiling.size), self._ceiling.size
-        )
+        return not is_close(self._measure_auditable().at_least(self.ceiling), self.ceiling)
 
     @property
     def assumed_count(self) -> int:

@@ -117,9 +117,15 @@ class DiskReadings:
             reading = self.take(*self._disk()) or reading
         self._record_reading(reading)
         if not self._sandboxes.released:  # These are in no account, and would later look new.
-            self._finished.shortage.record_room(
-                self._summarize_use(reading), self._finished.unmeasured
-            )
+            use = self._summarize_use(reading)._replace(running=self._estimate_running(reading))
+            self._finished.shortage.record_room(use, self._finished.unmeasured)
+
+    def _estimate_running(self, reading: Reading) -> dict[str, Size]:
+        """Return the most that each user's running tasks can hold, if some sizes are outdated."""
+        records = map(self._sandboxes.find_record, self._sandboxes.live().values())
+        owners = {record.owner for record in records if record and record.is_outdated}
+        unseen = dict.fromkeys(owners, self._capacity.ceiling.minus(reading.capacity))
+        return contents.sum_by_user([*reading.accounts.running.items(), *unseen.items()])
 
     def _assume_sizes(self, reading: Reading, used: Size) -> Reading:
         """Return the reading with a size for the unmeasured sandboxes that it lacks."""
