@@ -243,11 +243,15 @@ class UsualCapacity:
         """Record that files of this size may have counted while they did not exist."""
         for baseline in self._recent:
             baseline.distrust(amount)
+
+    def record_vanished(self, amount: Size) -> None:
+        """Like `distrust`, but a walk has shown it, so it also counts against the present audit."""
+        self.distrust(amount)
         self._ceiling.distrust(amount)
 
-    def finish_audit(self) -> None:
-        """Raise the ceiling, now that all sandboxes were measured after `begin_audit`."""
-        self._ceiling.finish_audit(self._measure_auditable())
+    def finish_audit(self, skipped: Size) -> None:
+        """Raise the ceiling, now that all but some sandboxes were measured after `begin_audit`."""
+        self._ceiling.finish_audit(self._measure_auditable().minus(skipped))
         for baseline in self._recent:
             if not baseline.is_restored:
                 baseline.ceiling = baseline.ceiling.at_least(self._ceiling.size)

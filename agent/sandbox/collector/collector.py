@@ -126,7 +126,13 @@ class Collector:
         self._capacity = UsualCapacity(sandboxes.root / ".capacity.json", self.shared)
         self._finished = FinishedSandboxes(limits, self._measure_shared)
         self._measurements = Measurements(
-            sandboxes, self._finished, self.shared, self._capacity, grid=grid, now_ms=now_ms
+            sandboxes,
+            self._finished,
+            self.shared,
+            self._capacity,
+            grid=grid,
+            now_ms=now_ms,
+            measure_missing=self._measure_missing,
         )
         self._readings = DiskReadings(
             sandboxes,
@@ -305,7 +311,7 @@ class Collector:
                 self.deletions.add(job, sandbox.fence, reason)
             if reason is Reason.DISK_FULL:
                 running[owner, job] += 1
-            self._measurements.remove(sandbox)
+            self._measurements.remove(sandbox, is_audited=reason in _FOR_SPACE)
             self._sandboxes.forget(sandbox)
         unfreed = excess_before.minus(self.shared.measure_excess())
         for (owner, job), count in running.items():
@@ -500,6 +506,9 @@ class Collector:
         """Return whether stale sandbox sizes could select the wrong user's results."""
         shortage = self._finished.find_shortage(self._disk()[0])
         return self._measurements.audits.is_urgent(shortage) and len(self.list_sizes()) > 1
+
+    def _measure_missing(self) -> Size:
+        return self._readings.measure_missing()
 
     def _measure_shared(self, sandbox: SandboxRecord) -> Size:
         return self.shared.measure_shared(identify_tree(sandbox))

@@ -33,6 +33,9 @@ def identify_tree(sandbox: SandboxRecord) -> TreeId:
 class Measurements:
     """The first measurement and the audits of each sandbox. No call waits long for a large one.
 
+    Args:
+        measure_missing: Returns how far the capacity is below the usual one right now.
+
     Attributes:
         unmeasurable: The sandboxes that have too many files or levels.
     """
@@ -46,27 +49,22 @@ class Measurements:
         *,
         grid: Grid,
         now_ms: Callable[[], int],
+        measure_missing: Callable[[], Size],
     ) -> None:
+        self._measure_missing = measure_missing
         self._sandboxes = sandboxes
         self._finished = finished
         self._shared = shared
         self._capacity = capacity
         self._now_ms = now_ms
-        self._walks = WalkQueue(
-            "measure",
-            grid,
-            self._record_sizes,
-            lambda sandbox: capacity.find_assumed_s(str(sandbox.path)),
-        )
-        self._audit_walks = WalkQueue(
-            "audit", grid, self._record_corrections, lambda sandbox: sandbox.measured_s
-        )
+        self._walks = WalkQueue("measure", grid, self._record_sizes, self._find_counted_s)
+        self._audit_walks = WalkQueue("audit", grid, self._record_corrections, self._find_counted_s)
         self._prunable: dict[SandboxRecord, Size] = {}
         """The sandboxes with input or scratch, and the size of that."""
         self._pruned: set[SandboxRecord] = set()
         """The sandboxes whose remaining scratch cannot be deleted, until they are measured."""
         self.audits: Final = AuditSchedule(
-            finished.group_of, capacity.begin_audit, capacity.finish_audit
+            finished.group_of, capacity.begin_audit, self._finish_audit
         )
         self.unmeasurable: Final[set[SandboxRecord]] = set()
 
@@ -89,11 +87,15 @@ class Measurements:
                 self.invalidate(sandbox)
                 self._walks.add(sandbox)
 
-    def remove(self, sandbox: SandboxRecord) -> None:
-        """Take a sandbox out of the accounts, before it is deleted."""
-        if sandbox in self._audit_walks.sandboxes:
+    def remove(self, sandbox: SandboxRecord, *, is_audited: bool) -> None:
+        """Take a sandbox out of the accounts, before it is deleted.
+
+        Args:
+            is_audited: Whether it has just been passed to `audit`.
+        """
+        if not is_audited or sandbox in self._audit_walks.sandboxes:
             # Nobody will learn whether files that were deleted from it have raised the capacity.
-            self._distrust(sandbox.size)
+            self._capacity.distrust(sandbox.size)
         with self._capacity.correcting(str(sandbox.path), self._measure_held, Size()):
             self.invalidate(sandbox)
         self.unmeasurable.discard(sandbox)
@@ -154,6 +156,7 @@ class Measurements:
                 break
             chosen[sandbox] = prunable[sandbox]
             left -= chosen[sandbox][unit]
+            self._capacity.distrust(chosen[sandbox])  # A task may have deleted that already.
             self._finished.resize(sandbox, sandbox.size.minus(chosen[sandbox]))
             self.invalidate(sandbox)
         if not copies:
@@ -169,37 +172,62 @@ class Measurements:
         if not self._audit_walks.sandboxes:
             self.audits.finish_batch(self._now_ms())
 
+    def _finish_audit(self) -> None:
+        self._capacity.finish_audit(skipped=sum_sizes(self._finished.unmeasured.sizes.values()))
+
+    def _find_counted_s(self, sandbox: SandboxRecord) -> float | None:
+        """Return the Unix time since which a sandbox has counted with its present size."""
+        return sandbox.measured_s or self._capacity.find_assumed_s(str(sandbox.path))
+
     def _record_corrections(self, results: Results) -> None:
-        """Record repeated measurements. No user and no other program is blamed for a change."""
-        held_before = self._measure_held()
+        """Record the results of an audit. No user is blamed for a change."""
         self._finished.shortage.exempt(results)
         self._record_sizes(results)
-        # A file that was deleted and written again has also been missing for some time.
-        changed = sum_sizes(map(_measure_changed, results.values()))
-        self._distrust(held_before.plus(changed).minus(self._measure_held()))
 
     def _measure_held(self) -> Size:
         return self._finished.size.plus(self._shared.measure_excess(), -1)
 
-    def _distrust(self, amount: Size) -> None:
-        self._capacity.distrust(amount)
+    def _record_sizes(self, results: Results) -> None:
+        repeated = {sandbox: result for sandbox, result in results.items() if sandbox.measured_s}
+        for sandbox, measured in results.items():
+            if sandbox not in repeated:
+                self._correct_size(sandbox, measured)
+        if repeated:
+            self._record_repeated(repeated)
+
+    def _record_repeated(self, results: Results) -> None:
+        """Replace earlier sizes, so that no other program is blamed for files that were missing."""
+        held_before = self._measure_held()
+        for sandbox, measured in results.items():
+            self._correct_size(sandbox, measured)
+        held = self._measure_held()
+        vanished = held_before.minus(held)
+        changed = sum_sizes(map(_measure_changed, results.values()))
+        if any(changed):
+            # Deleted files may have been written again. Unlike a new hard link, that takes space.
+            replaced = held_before.plus(changed).minus(held).at_most(self._measure_missing())
+            vanished = vanished.at_least(replaced)
+        self._capacity.record_vanished(vanished)
         self.audits.record_capacity(self._capacity.size)
 
-    def _record_sizes(self, results: Results) -> None:
-        for sandbox, measured in results.items():
-            tree = str(sandbox.path)
-            is_assumed = self._capacity.find_assumed_s(tree) is not None
-            if sandbox.is_outdated and not is_assumed and isinstance(measured, Measurement):
-                self._capacity.backdate(measured.total.minus(sandbox.estimate))
-            sandbox.is_outdated = False
-            with self._capacity.correcting(tree, self._measure_held, _measure_changed(measured)):
-                self._record_size(sandbox, measured)
+    def _correct_size(self, sandbox: SandboxRecord, measured: Measurement | OSError) -> None:
+        """Record a size, and correct the readings that have used an estimate."""
+        tree = str(sandbox.path)
+        is_assumed = self._capacity.find_assumed_s(tree) is not None
+        if sandbox.is_outdated and not is_assumed and isinstance(measured, Measurement):
+            self._capacity.backdate(measured.total.minus(sandbox.estimate))
+        sandbox.is_outdated = False
+        with self._capacity.correcting(tree, self._measure_held, _measure_changed(measured)):
+            self._record_size(sandbox, measured)
 
     def _record_size(self, sandbox: SandboxRecord, measured: Measurement | OSError) -> None:
         self._finished.unmeasured.discard(sandbox)
         self._sandboxes.mark_measured(sandbox, estimate=Size())
         if isinstance(measured, TreeTooLarge):
             self.unmeasurable.add(sandbox)
+            # No audit could tell whether the files of an earlier size still exist.
+            self._finished.resize(sandbox, Size(0, 1))
+            self._shared.put(identify_tree(sandbox), NO_FOOTPRINT)
         elif isinstance(measured, OSError):  # An earlier size is the best estimate.
             log.warning("sandbox_not_collected", path=str(sandbox.path), error=measured.strerror)
             self._finished.resize(sandbox, sandbox.size.at_least(Size(0, 1)))

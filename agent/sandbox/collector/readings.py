@@ -64,6 +64,11 @@ class DiskReadings:
         self._capacity.record_late_growth(reading)
         return reading
 
+    def measure_missing(self) -> Size:
+        """Return how far the capacity is below the usual one. Record nothing."""
+        reading = self._read_capacity(*self._disk())
+        return Size() if reading is None else self._capacity.size.minus(reading.capacity)
+
     def record_freed(self, deleted: Iterable[SandboxRecord]) -> None:
         """Take a reading before another program takes the space, so that the next one shows it."""
         free, total = self._disk()

@@ -79,7 +79,7 @@ class Disk:
         elif tree in self.running:
             self._late_growth += max(0, tree.size - tree.counted)
         else:
-            self.capacity.distrust(Size(tree.counted + tree.changed).minus(Size(tree.size)))
+            self.capacity.record_vanished(Size(tree.counted + tree.changed).minus(Size(tree.size)))
         with self.capacity.correcting(tree.name, self._sum_counted, Size(tree.changed)):
             tree.counted = tree.size
         tree.measured_ms = self.now_ms
@@ -92,7 +92,7 @@ class Disk:
         if self.unaudited:
             self.measure(self.unaudited.pop())
         if not self.unaudited:
-            self.capacity.finish_audit()
+            self.capacity.finish_audit(skipped=Size())
 
     def record_room(self, count: int = READINGS_MAX) -> None:
         for _ in range(count):
