@@ -16,6 +16,7 @@ from tests.harness.conditions import eventually
 from tests.harness.faults.loop_disk import needs_file_system
 from tests.harness.faults.stalled_directory import stall_directory
 from trimast.model.units import MIB
+from trimast.process.tree_walk import DEPTH_MAX
 
 pytestmark = needs_file_system("xfs")
 
@@ -287,6 +288,45 @@ def test_a_slow_task_that_ends_as_a_neighbor_fills_the_disk_costs_no_result(scen
     check_results_after_cleanup(scene)
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("deleted", ["large", ".cache/large"])
+@pytest.mark.parametrize("depth", [1, DEPTH_MAX + 1])
+def test_a_deleted_file_that_no_audit_finds_is_no_neighbor(
+    scene: Scene, deleted: str, depth: int
+) -> None:
+    script = f"{make_tree_script(scene, 'scratch')}; fallocate -l 400M {deleted}"
+    scene.wait(GREEDY, scene.submit(GREEDY, script))
+    scene.wait(GREEDY, scene.submit(GREEDY, "sleep 5"))
+    last = scene.markers / "last"
+    sandbox = last.resolve().parents[2]
+    with stall_directory(last) if depth == 1 else nullcontext():
+        script = f"mkdir -p {sandbox}{'/d' * depth}; rm {sandbox}/{deleted}; sleep 8; {FILL}"
+        scene.wait(GREEDY, scene.submit(GREEDY, script))
+    scene.add_result(1)
+    scene.check_results()
+
+
+@pytest.mark.long
+def test_results_outlast_a_neighbor_beside_changing_links_until_the_operator_decides(
+    scene: Scene,
+) -> None:
+    scene.wait(GREEDY, scene.submit(GREEDY, f"fallocate -l 250M a; ln -s $PWD {scene.markers}/old"))
+    scene.submit(GREEDY, f"while sleep 1; do ln {scene.markers}/old/a link; rm link; done")
+    scene.leave_free(scene.read_free() - 300 * MIB)
+    scene.wait(MODEST, scene.submit(MODEST, "sleep 8"))
+    (scene.work_dir / "foreign").unlink()
+    for _ in range(9):
+        scene.add_result(50 * MIB)
+    scene.wait(MODEST, scene.submit(MODEST, "sleep 20"))
+    with restart_agent(scene):
+        scene.leave_free(LEFT_BYTES)
+    assert eventually(lambda: has_logged(scene, "cleanup_spares_results"))
+    scene.check_results()
+    with restart_agent(scene):
+        (scene.work_dir / "slaves/.capacity.json").unlink()
+    scene.add_result(1)
+
+
 def check_results_after_cleanup(scene: Scene) -> None:
     """Check that a neighbor has cost neither user a result, once the large file is measured."""
     assert eventually(lambda: read_account(scene, GREEDY)["used_bytes"] > 300 * MIB)
@@ -309,5 +349,9 @@ def check_results_after_neighbor(scene: Scene) -> None:
 
 
 def has_reported_wait(scene: Scene) -> bool:
+    return has_logged(scene, "cleanup_waits_for_large_trees")
+
+
+def has_logged(scene: Scene, event: str) -> bool:
     logs = (scene.cluster.machines[1] / "agent").glob("*log")
-    return any("cleanup_waits_for_large_trees" in path.read_text() for path in logs)
+    return any(event in path.read_text() for path in logs)

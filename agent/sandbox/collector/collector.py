@@ -150,6 +150,7 @@ class Collector:
         self._eviction: _Eviction | None = None
         self._has_old_trash = False
         self._awaited_users: Collection[str] = ()
+        self._has_reported_spared = False
         self._due_s = 0.0
         self._pool = ThreadPoolExecutor(1, thread_name_prefix="collector")
         self._backlog = DeletionBacklog(sandboxes.slowed_owners)
@@ -356,6 +357,7 @@ class Collector:
     async def _end_shortage(self) -> None:
         self._finished.end_shortage()
         self._awaited_users = ()
+        self._has_reported_spared = False
         if self._eviction is not None and self._eviction.task.done():
             self._eviction = None
         if self._measurements.has_backlog:
@@ -431,7 +433,23 @@ class Collector:
             return self._choose_in_doubt(uncertainty, free, reading, unfinished)
         self._readings.record_shortage(free, reading)
         foreign = self._capacity.estimate_highest_loss()
-        return self._finished.choose_for_disk(free, unfinished, foreign, is_full=self._is_full())
+        victims = self._finished.choose_for_disk(free, unfinished, foreign, is_full=self._is_full())
+        if not victims:
+            self._report_spared(free, foreign)
+        return victims
+
+    def _report_spared(self, free: Size, foreign: Size) -> None:
+        """Warn once if the agent stays full only because it blames other programs."""
+        lacking = self._finished.limits.reserve.minus(free)
+        is_foreign = any(lacking) and not any(lacking.minus(foreign))
+        if is_foreign and self._finished.group_of and not self._has_reported_spared:
+            self._has_reported_spared = True
+            log.warning(
+                "cleanup_spares_results",
+                foreign_bytes=foreign.bytes,
+                remedy="free the space that other programs have taken; if none has, a task has"
+                " misled the measurement: see TrimastAgentDiskFull in the runbook",
+            )
 
     def _find_uncertainty(self, unfinished: Mapping[str, Size]) -> Uncertainty | None:
         """Return the bounds for unfinished walks and deletions, or None if there are none."""
