@@ -49,6 +49,8 @@ ASK_AGAIN_MS: Final = 2_000
 """How long the leader's statement about a job is used."""
 INPUTS_WAITING_MAX: Final = 32
 """Starts slow down while more copies of input than this wait to be deleted."""
+SPARED_ROUNDS: Final = 5
+"""The rounds before a warning about other programs. A task that has just exited looks like one."""
 UNLIMITED: Final = 2**62
 _FOR_SPACE: Final = (Reason.DISK, Reason.DISK_FULL)
 
@@ -150,7 +152,7 @@ class Collector:
         self._eviction: _Eviction | None = None
         self._has_old_trash = False
         self._awaited_users: Collection[str] = ()
-        self._has_reported_spared = False
+        self._spared_rounds = 0
         self._due_s = 0.0
         self._pool = ThreadPoolExecutor(1, thread_name_prefix="collector")
         self._backlog = DeletionBacklog(sandboxes.slowed_owners)
@@ -357,7 +359,7 @@ class Collector:
     async def _end_shortage(self) -> None:
         self._finished.end_shortage()
         self._awaited_users = ()
-        self._has_reported_spared = False
+        self._spared_rounds = 0
         if self._eviction is not None and self._eviction.task.done():
             self._eviction = None
         if self._measurements.has_backlog:
@@ -434,16 +436,15 @@ class Collector:
         self._readings.record_shortage(free, reading)
         foreign = self._capacity.estimate_highest_loss()
         victims = self._finished.choose_for_disk(free, unfinished, foreign, is_full=self._is_full())
-        if not victims:
-            self._report_spared(free, foreign)
+        self._report_spared(free, Size() if victims else foreign)
         return victims
 
     def _report_spared(self, free: Size, foreign: Size) -> None:
         """Warn once if the agent stays full only because it blames other programs."""
         lacking = self._finished.limits.reserve.minus(free)
         is_foreign = any(lacking) and not any(lacking.minus(foreign))
-        if is_foreign and self._finished.group_of and not self._has_reported_spared:
-            self._has_reported_spared = True
+        self._spared_rounds = self._spared_rounds + 1 if is_foreign else 0
+        if self._spared_rounds == SPARED_ROUNDS and self._finished.group_of:
             log.warning(
                 "cleanup_spares_results",
                 foreign_bytes=foreign.bytes,
