@@ -59,7 +59,7 @@ class Reading(NamedTuple):
         has_room: Whether no result has to make way.
         is_full: Whether the agent has stopped accepting tasks.
         accounts_ms: The time of the oldest measurement in the capacity.
-        lacks_sandboxes: Whether some that were just released have no size, not even an assumed one.
+        lacks_sandboxes: Whether some are being deleted, or do not even have an assumed size yet.
     """
 
     capacity: Size

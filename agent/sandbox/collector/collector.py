@@ -136,12 +136,14 @@ class Collector:
             now_ms=now_ms,
             measure_missing=self._measure_missing,
         )
+        self._backlog = DeletionBacklog(sandboxes.slowed_owners)
         self._readings = DiskReadings(
             sandboxes,
             self._finished,
             self.shared,
             self._capacity,
             measurements=self._measurements,
+            backlog=self._backlog,
             is_full=is_full,
             review_shares=review_shares,
             list_unfinished=list_unfinished,
@@ -155,7 +157,6 @@ class Collector:
         self._spared_rounds = 0
         self._due_s = 0.0
         self._pool = ThreadPoolExecutor(1, thread_name_prefix="collector")
-        self._backlog = DeletionBacklog(sandboxes.slowed_owners)
         self.deletions: Final = DeletionRecord(sandboxes.root / ".deletions.json")
         self._deleted = Counter(
             "trimast_agent_sandboxes_deleted_total",

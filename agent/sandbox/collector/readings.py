@@ -5,6 +5,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from itertools import chain
 
 from trimast.agent.sandbox import contents
+from trimast.agent.sandbox.collector.backlog import DeletionBacklog
 from trimast.agent.sandbox.collector.capacity import NOBODY, AccountSum, Reading, UsualCapacity
 from trimast.agent.sandbox.collector.growth import SandboxUse
 from trimast.agent.sandbox.collector.measurements import Measurements
@@ -31,6 +32,7 @@ class DiskReadings:
         capacity: UsualCapacity,
         *,
         measurements: Measurements,
+        backlog: DeletionBacklog,
         is_full: Callable[[], bool],
         review_shares: Callable[[bool], Awaitable[bool]],
         list_unfinished: Callable[[Size], Mapping[str, Size]],
@@ -43,6 +45,7 @@ class DiskReadings:
         self._shared = shared
         self._capacity = capacity
         self._measurements = measurements
+        self._backlog = backlog
         self._is_full = is_full
         self._review_shares = review_shares
         self._list_unfinished = list_unfinished
@@ -170,6 +173,7 @@ class DiskReadings:
         capacity = free.plus(held.total).plus(self._capacity.assumed).minus(excess)
         accounts_ms = now_ms - held.age_ms
         lacks_sandboxes = bool(self._sandboxes.released) or self._measurements.has_backlog
+        lacks_sandboxes |= bool(self._backlog.list_sizes())
         return Reading(
             capacity, free, has_room, self._is_full(), held, now_ms, accounts_ms, lacks_sandboxes
         )
