@@ -327,6 +327,26 @@ def test_results_outlast_a_neighbor_beside_changing_links_until_the_operator_dec
     scene.add_result(1)
 
 
+@pytest.mark.long
+def test_pruned_clones_do_not_undo_the_room_that_a_neighbor_has_freed(scene: Scene) -> None:
+    last = leave_tree(scene, MODEST, "result")
+    script = (
+        f"head -c 10M /dev/zero > a; mkdir -p .cache; ln -s $PWD/.cache/1 {scene.markers}/clone;"
+        " for name in $(seq 50); do cp --reflink=always a .cache/$name; done"
+    )
+    scene.wait(GREEDY, scene.submit(GREEDY, script))
+    scene.leave_free(scene.read_free() - 300 * MIB)
+    scene.wait(MODEST, scene.submit(MODEST, "sleep 12"))
+    with stall_directory(last):
+        (scene.work_dir / "foreign").unlink()
+        for _ in range(13):
+            scene.add_result(50 * MIB)
+        scene.leave_free(LEFT_BYTES)
+        assert eventually(lambda: not (scene.markers / "clone").exists())
+    assert eventually(lambda: has_logged(scene, "cleanup_spares_results"))
+    scene.check_results()
+
+
 def check_results_after_cleanup(scene: Scene) -> None:
     """Check that a neighbor has cost neither user a result, once the large file is measured."""
     assert eventually(lambda: read_account(scene, GREEDY)["used_bytes"] > 300 * MIB)

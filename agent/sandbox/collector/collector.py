@@ -286,8 +286,9 @@ class Collector:
         if is_short and victims:
             has_more |= not await self._make_room(victims)
         else:
-            await self.delete(victims)
+            # An audit confirms the last reading, which a deletion would put in doubt.
             await self._measurements.continue_audit(is_full=self._is_full())
+            await self.delete(victims)
         if len(victims) == BATCH_MAX:
             # A backlog that shrinks, as after a large job, is no reason to delay other work.
             added = self._sandboxes.released[before:]
@@ -442,7 +443,10 @@ class Collector:
 
     def _report_spared(self, free: Size, foreign: Size) -> None:
         """Warn once if the agent stays full only because it blames other programs."""
-        lacking = self._finished.limits.reserve.minus(free)
+        reserve = self._finished.limits.reserve
+        lacking = reserve.minus(free)
+        if self._is_full() and not any(lacking):  # It resumes only with twice its reserve.
+            lacking = reserve.plus(reserve).minus(free)
         is_foreign = any(lacking) and not any(lacking.minus(foreign))
         self._spared_rounds = self._spared_rounds + 1 if is_foreign else 0
         if self._spared_rounds == SPARED_ROUNDS and self._finished.group_of:

@@ -94,8 +94,7 @@ class Measurements:
             is_audited: Whether it has just been passed to `audit`.
         """
         if not is_audited or sandbox in self._audit_walks.sandboxes:
-            # Nobody will learn whether files that were deleted from it have raised the capacity.
-            self._capacity.distrust(sandbox.size)
+            self._distrust(sandbox, sandbox.size)
         with self._capacity.correcting(str(sandbox.path), self._measure_held, Size()):
             self.invalidate(sandbox)
         self.unmeasurable.discard(sandbox)
@@ -156,7 +155,7 @@ class Measurements:
                 break
             chosen[sandbox] = prunable[sandbox]
             left -= chosen[sandbox][unit]
-            self._capacity.distrust(chosen[sandbox])  # A task may have deleted that already.
+            self._distrust(sandbox, chosen[sandbox])
             self._finished.resize(sandbox, sandbox.size.minus(chosen[sandbox]))
             self.invalidate(sandbox)
         if not copies:
@@ -171,6 +170,11 @@ class Measurements:
         await self._audit_walks.advance()
         if not self._audit_walks.sandboxes:
             self.audits.finish_batch(self._now_ms())
+
+    def _distrust(self, sandbox: SandboxRecord, part: Size) -> None:
+        """Allow that a task has already deleted a part that no audit will see again."""
+        shared = self._shared.measure_shared(identify_tree(sandbox))
+        self._capacity.distrust(part.minus(shared))  # Deleting a clone raises no capacity.
 
     def _finish_audit(self) -> None:
         self._capacity.finish_audit(skipped=sum_sizes(self._finished.unmeasured.sizes.values()))
