@@ -170,6 +170,7 @@ def test_a_greedy_user_with_many_clones_takes_little_memory_and_blocks_nobody(sc
         file.writelines(repeat(bytes(MIB), scene.read_free() // MIB - 250))
     script = f"{_CLONE} {dataset} a && {_CLONE} a b && sleep 30"
     name = scene.submit(GREEDY, script, "--count", "200", "--cpus", "0.01", "--mem", "16M")
+    assert eventually(lambda: len(list(scene.work_dir.rglob("b"))) == 200)
     scene.wait(GREEDY, name)
     assert scene.show(GREEDY, name)["job"]["state"] == "done"
     assert scene.read_peak_memory_kib() < 1.5 * usual_kib
@@ -189,15 +190,17 @@ def test_a_greedy_user_with_many_clones_takes_little_memory_and_blocks_nobody(sc
     assert scene.read_peak_memory_kib() < 1.5 * usual_kib
 
 
+_CREATE: Final = "sh -c 'truncate -s $0 $1 && head -c $0 /dev/zero 1<> $1' $size"
+"""XFS preallocates beyond the end of a growing file, which could fill this disk for a moment."""
 _LINK_CACHE: Final = "ln $XDG_CACHE_HOME/data ."
-_FILL_CACHE: Final = f"{_WRITE} $XDG_CACHE_HOME/data"
+_FILL_CACHE: Final = f"{_CREATE} $XDG_CACHE_HOME/data"
 HISTORIES: Final = {
-    "plain": [f"{_WRITE} data"],
+    "plain": [f"{_CREATE} data"],
     "cache-cleaned": [f"{_FILL_CACHE}; {_LINK_CACHE}", "rm $XDG_CACHE_HOME/data"],
-    "moved": [f"{_WRITE} data", *["mv $old/data ."] * 3],
+    "moved": [f"{_CREATE} data", *["mv $old/data ."] * 3],
     "linked": [_FILL_CACHE, *[_LINK_CACHE] * 4],
-    "cloned": [f"{_WRITE} data", *[f"{_CLONE} $old/data ."] * 3],
-    "cloned-and-linked": [f"{_WRITE} a; {_CLONE} a b; ln b $XDG_CACHE_HOME/b", "rm $old/a"],
+    "cloned": [f"{_CREATE} data", *[f"{_CLONE} $old/data ."] * 3],
+    "cloned-and-linked": [f"{_CREATE} a; {_CLONE} a b; ln b $XDG_CACHE_HOME/b", "rm $old/a"],
 }
 """Sequences of jobs that leave `$size` bytes on the disk. `$old` is the previous sandbox."""
 
@@ -208,7 +211,8 @@ def run_history(scene: Scene, user: str, history: str, size_bytes: int) -> None:
         script = f"old=$(cat {old}); set -e; size={size_bytes}; sleep 8; {step}; pwd > {old}"
         name = scene.submit(user, script)
         scene.wait(user, name)
-        assert not scene.show(user, name)["failures"]
+        failures = scene.show(user, name)["failures"]
+        assert not failures, failures[0]["message"]
 
 
 def check_that_the_greedy_user_pays(scene: Scene) -> None:
