@@ -173,8 +173,9 @@ class Measurements:
 
     def _distrust(self, sandbox: SandboxRecord, part: Size) -> None:
         """Allow that a task has already deleted a part that no audit will see again."""
-        shared = self._shared.measure_shared(identify_tree(sandbox))
-        self._capacity.distrust(part.minus(shared))  # Deleting a clone raises no capacity.
+        # Deleting a clone raises no capacity. Blocks that other trees have reused are no clones.
+        shared = self._shared.find_footprint(identify_tree(sandbox)).shared_size
+        self._capacity.distrust(part.minus(shared))
 
     def _finish_audit(self) -> None:
         self._capacity.finish_audit(skipped=sum_sizes(self._finished.unmeasured.sizes.values()))

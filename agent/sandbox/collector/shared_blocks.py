@@ -193,9 +193,12 @@ class SharedBlocks:
         """Return the result of `measure_excess` for the trees of each user alone."""
         return {owner: spaces.measure_excess() for owner, spaces in self._by_owner.items()}
 
+    def find_footprint(self, tree: TreeId) -> Footprint:
+        return self._footprints.get(tree, NO_FOOTPRINT)
+
     def measure_shared(self, tree: TreeId) -> Size:
         """Return how much of the size of a tree may remain in use without that tree."""
-        footprint = self._footprints.get(tree, NO_FOOTPRINT)
+        footprint = self.find_footprint(tree)
         reused_bytes = max(
             self._all.blocks.measure_reused(footprint.blocks),
             self._all.contents.measure_reused(footprint.contents),
