@@ -166,7 +166,7 @@ class SharedBlocks:
 
     def put(self, tree: TreeId, footprint: Footprint) -> None:
         """Replace the footprint of a tree. `NO_FOOTPRINT` removes it."""
-        others_bytes = self._packed_bytes - self._footprints.get(tree, NO_FOOTPRINT).packed_bytes
+        others_bytes = self._packed_bytes - self.find_footprint(tree).packed_bytes
         if footprint.packed_bytes > max(0, PACKED_BYTES_MAX - others_bytes):
             self._store(tree, NO_FOOTPRINT)
             footprint = self._by_owner[tree.owner].trim(footprint)
@@ -234,18 +234,16 @@ class SharedBlocks:
         unsampled_growth = self._unsampled_bytes - earlier.unsampled_bytes
         removed_bytes = removed * self._stride_bytes + max(0, -unsampled_growth)
         # A new clone has certainly taken no space, unless its partner can be in a tree.
-        spaces = (self._all.blocks, self._all.contents)
-        added = sum(space.count_unmatched(earlier.points) for space in spaces)
-        added_bytes = added * self._stride_bytes - max(0, unsampled_growth)
+        added_bytes = self.measure_foreign(earlier.points) - max(0, unsampled_growth)
         return removed_bytes - max(0, added_bytes)
 
-    def measure_foreign(self) -> int:
-        """Return the bytes that the trees share only with files outside all of them."""
+    def measure_foreign(self, excluded: frozenset[int] = frozenset()) -> int:
+        """Return the bytes shared only with files outside all trees, without the given points."""
         spaces = (self._all.blocks, self._all.contents)
-        return sum(space.count_unmatched(frozenset()) for space in spaces) * self._stride_bytes
+        return sum(space.count_unmatched(excluded) for space in spaces) * self._stride_bytes
 
     def _is_trimmed(self, tree: TreeId) -> bool:
-        return self._unfinished[tree] != self._footprints.get(tree, NO_FOOTPRINT)
+        return self._unfinished[tree] != self.find_footprint(tree)
 
     def _store(self, tree: TreeId, footprint: Footprint) -> None:
         old = self._footprints.pop(tree, NO_FOOTPRINT)
