@@ -62,7 +62,7 @@ from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.agent.sandbox.volumes import Volumes
 from trimast.agent.server import machine
 from trimast.agent.server.core_failure import FailureHistory, restart_process
-from trimast.agent.server.disk_space import FREE_INODES_MIN, DiskSpaceMonitor
+from trimast.agent.server.disk_space import DiskSpaceMonitor, find_reserve
 from trimast.agent.server.effects import EffectPerformer
 from trimast.agent.server.journal import JournalUnusable, JournalWriter
 from trimast.agent.server.machine_usage import MachineMeter
@@ -257,8 +257,7 @@ class RunningAgent:
             bytes_max=config.user_cache_bytes_max,
             headroom=config.gc_disk_headroom,
         )
-        reserve_inodes = FREE_INODES_MIN if config.disk_reserve_bytes else 0
-        self._reserve = Size(config.disk_reserve_bytes, reserve_inodes)
+        self._reserve = find_reserve(config.disk_reserve_bytes)
         self._grid = NO_GRID if self._access.identity is None else read_grid(work_dir.path)
         self._collector = Collector(
             self._sandboxes,
@@ -376,6 +375,7 @@ class RunningAgent:
             list_pulls=lambda: self._containerizer.images.puller.list_sizes(),
             list_finished=self._collector.list_sizes,
             shared=self._collector.shared,
+            ledger=self._collector.ledger,
             list_fetched=self._fetcher.list_cached,
             list_checkpoints=self._checkpoints.retention.list_sizes,
             list_checkpoint_footprints=self._checkpoints.retention.list_footprints,

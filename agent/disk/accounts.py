@@ -4,7 +4,7 @@ import asyncio
 import os
 import threading
 from collections import Counter, defaultdict, deque
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Container, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -20,10 +20,12 @@ from trimast.agent.disk.shares import Account, TaskUse
 from trimast.agent.environments.caches import UserCaches
 from trimast.agent.runtime.uids import has_account
 from trimast.agent.sandbox.collector.capacity import NOBODY, AccountSum
+from trimast.agent.sandbox.collector.ledger import GrowthLedger, TreeSize
 from trimast.agent.sandbox.collector.shared_blocks import SharedBlocks
 from trimast.agent.sandbox.contents import Size, sum_by_user, sum_sizes
 from trimast.agent.sandbox.disk_usage import LOAD_MAX, find_requested_bytes, measure_tree
 from trimast.agent.sandbox.footprints import NO_FOOTPRINT, Footprint, Grid, Sampler, TreeId
+from trimast.agent.sandbox.recent_files import RecentFileCounter
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.agent.sandbox.volumes import Volumes
 from trimast.auth.principal import current_user, working_for
@@ -54,6 +56,7 @@ class Sources:
         list_pulls: Returns the size of each user's images that are incomplete.
         list_finished, list_fetched: Return each user's finished sandboxes and cached downloads.
         shared: The footprints of all trees. The garbage collector adds the finished sandboxes.
+        ledger: Receives the size of each tree that counts for a user.
         list_checkpoints: Returns the size of each user's checkpoints.
         fetched_directory: Holds the cached downloads, from which input may be cloned.
     """
@@ -68,6 +71,7 @@ class Sources:
     list_pulls: Callable[[], Mapping[str, Size]]
     list_finished: Callable[[], Mapping[str, Size]]
     shared: SharedBlocks
+    ledger: GrowthLedger
     list_fetched: Callable[[], Mapping[str, Size]]
     list_checkpoints: Callable[[], Mapping[str, Size]]
     list_checkpoint_footprints: Callable[[], Mapping[TreeId, Footprint]]
@@ -133,6 +137,11 @@ class _Holdings:
         """Return the trees that belong to no single launch."""
         return [*self.volumes, *self.caches, *self.environments, *self.sampled]
 
+    def list_counted(self, live: Container[tuple[TaskKey, int]]) -> list[Path]:
+        """Return the trees that make up the account, given the launches that are not released."""
+        private = [path for run, paths in self.private.items() if run in live for path in paths]
+        return [*private, *self.volumes, *self.caches, *self.environments]
+
 
 class _Round(NamedTuple):
     """The arguments of `DiskAccounts.measure`, its start, and whether that is its first call."""
@@ -145,6 +154,7 @@ class _Round(NamedTuple):
 
 class _Walk(NamedTuple):
     user: str
+    path: Path
     is_first: bool
     task: asyncio.Task[None]
 
@@ -199,7 +209,6 @@ class DiskAccounts:
         self._remainders = _RecentMinimum()
         self._remainders_with_shared = _RecentMinimum()
         self._outdated: set[_Item] = set()
-        self._late_growth = Size()
         self._foreign = Size()
         """What other programs used when all accounts could last be measured."""
 
@@ -308,7 +317,7 @@ class DiskAccounts:
             may_be_too_low=may_be_too_low,
             cached=cached,
             outdated_since_ms=min((item.measured_ms or 0 for item in self._outdated), default=None),
-            late_growth=self._late_growth,
+            trees=self._list_trees(),
         )
 
     def list_launches(self) -> dict[LaunchId, Size]:
@@ -329,6 +338,21 @@ class DiskAccounts:
             if path.parent.name == VOLUME_ROLE and holdings.items[path].is_measured
             if holdings.items[path].measured_ms is not None
         ]
+
+    def _list_trees(self) -> dict[str, TreeSize]:
+        """Return the size with which each tree counts, which is nothing before its first walk."""
+        live = self._sources.sandboxes.live()
+        trees = dict.fromkeys(live.values(), TreeSize())
+        for item, walk in self._walks.items():
+            if item.measured_ms is None:
+                trees[walk.path] = TreeSize(is_outdated=item in self._outdated)
+        for holdings in self._holdings.values():
+            for path in holdings.list_counted(live):
+                item = holdings.items[path]
+                if not item.is_elsewhere:
+                    is_outdated = item in self._outdated
+                    trees[path] = TreeSize(item.size, item.footprint.cloned_bytes, is_outdated)
+        return {str(path): tree for path, tree in trees.items()}
 
     def _review_trees(self, began_ms: int) -> None:
         """Find the trees that a review has left outdated, and end the walks that nobody needs."""
@@ -477,12 +501,12 @@ class DiskAccounts:
                 measure_deleted_files, main_pids, self._device, sources.grid
             )
 
-        async def measure(path: Path) -> _Item:
+        async def measure(path: Path, *, is_counted: bool = True) -> _Item:
             item = holdings.items[path] = previous.get(path, _Item())
             is_due = this_round.is_urgent or monotonic_ms() >= item.due_ms
             if is_due and item not in self._walks:
-                task = start_critical_task(self._walk(item, path))
-                self._walks[item] = _Walk(user, this_round.is_first, task)
+                task = start_critical_task(self._walk(item, path, is_counted=is_counted))
+                self._walks[item] = _Walk(user, path, this_round.is_first, task)
                 await asyncio.wait([task], timeout=this_round.timeout_s)
                 item.is_slow = not task.done()
             return item
@@ -492,15 +516,17 @@ class DiskAccounts:
                 paths.extend(await sources.find_layers(launch))
             open_files = holdings.items[launch] = previous.get(launch, _Item())
             open_files.size, open_files.footprint = deleted.get(launch, (Size(), NO_FOOTPRINT))
-            items = [await measure(path) for path in (*paths, *sources.caches.find_excess(launch))]
+            items = [await measure(path) for path in paths]
+            in_caches = sources.caches.find_excess(launch)
+            items += [await measure(path, is_counted=False) for path in in_caches]
             used_bytes: int | None = None
             if not any(item.is_too_large for item in items):
                 used_bytes = sum(item.size.bytes for item in (open_files, *items))
             self._on_task_measured(launch, used_bytes)
         for path in holdings.list_lasting():
-            await measure(path)
+            await measure(path, is_counted=path not in holdings.sampled)
         self._holdings[user] = holdings
-        self._record_estimates(holdings, this_round.began_ms)
+        self._record_estimates(holdings)
         if this_round.is_first:
             # Otherwise all that an idle task wrote before the agent's restart would be growth.
             self.settle(user)
@@ -510,28 +536,30 @@ class DiskAccounts:
             self._is_measuring_images = False
         del self._in_progress[user]
 
-    async def _walk(self, item: _Item, path: Path) -> None:
+    async def _walk(self, item: _Item, path: Path, *, is_counted: bool) -> None:
+        ledger = self._sources.ledger
+        recent = RecentFileCounter(ledger.read_began_s)
         threads = self._slow_threads if item.is_slow else self._threads
         began_ms, size, footprint = await threads.run(
-            _walk_item, item, path, self._device, self._sources.grid
+            _walk_item, item, path, self._device, self._sources.grid, recent
         )
         # A reading must see these changes together, so the worker thread does not make them.
-        if item in self._outdated:
-            self._late_growth = self._late_growth.plus(size.minus(item.size))
+        if is_counted and item.is_wanted and not item.is_elsewhere:
+            found = TreeSize(size, footprint.cloned_bytes)
+            ledger.record_walk(str(path), found, recent.files, default=TreeSize())
         item.measured_ms = began_ms
         item.size = size
         item.footprint = footprint
         if self._walks.pop(item).is_first:
             item.settled = item.size
 
-    def _record_estimates(self, holdings: _Holdings, began_ms: int) -> None:
+    def _record_estimates(self, holdings: _Holdings) -> None:
         """Leave the garbage collector a size for each sandbox, until it has measured that."""
         sandboxes = self._sources.sandboxes
         live = sandboxes.live()
         for launch in holdings.private:
             if launch in live and (record := sandboxes.find_record(live[launch])):
                 item = holdings.items[record.path]
-                record.is_outdated = item.is_outdated(began_ms)
                 if item.measured_ms is not None:
                     private = item.size.minus(item.footprint.shared_size)
                     sandboxes.mark_measured(record, estimate=private)
@@ -573,7 +601,9 @@ def _sum_holdings(
     return account
 
 
-def _walk_item(item: _Item, path: Path, device: int, grid: Grid) -> tuple[int, Size, Footprint]:
+def _walk_item(
+    item: _Item, path: Path, device: int, grid: Grid, recent: RecentFileCounter
+) -> tuple[int, Size, Footprint]:
     """Measure a tree in a worker thread. Return when that began, its size and its footprint."""
     began_ms = monotonic_ms()
     has_forbidden = threading.Event()
@@ -582,7 +612,9 @@ def _walk_item(item: _Item, path: Path, device: int, grid: Grid) -> tuple[int, S
     footprint = item.footprint
     try:
         item.is_elsewhere = path.lstat().st_dev != device
-        size = measure_tree(path, has_forbidden.set, sampler, lambda: item.is_wanted)
+        size = measure_tree(
+            path, has_forbidden.set, sampler, lambda: item.is_wanted, recent.add_entry
+        )
     except FileNotFoundError:
         size = Size()
         footprint = NO_FOOTPRINT

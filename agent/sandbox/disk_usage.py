@@ -16,7 +16,7 @@ from trimast.agent.sandbox.footprints import NO_GRID, Sampler
 from trimast.model.resource_syntax import resources_from_text
 from trimast.model.units import MIB, STAT_BLOCK_BYTES
 from trimast.process.clock import monotonic_ms
-from trimast.process.tree_walk import TreeTooLarge, skip_forbidden, walk_tree
+from trimast.process.tree_walk import TreeEntry, TreeTooLarge, skip_forbidden, walk_tree
 
 log = structlog.get_logger()
 
@@ -62,6 +62,7 @@ def measure_tree(
     on_forbidden: Callable[[], None] = lambda: None,
     sampler: Sampler | None = None,
     is_wanted: Callable[[], bool] = lambda: True,
+    on_entry: Callable[[TreeEntry, Size], None] = lambda _entry, _size: None,
 ) -> Size:
     """Return the size of all that is in a directory. Holes take no space, nor do further links.
 
@@ -69,6 +70,7 @@ def measure_tree(
         on_forbidden: Called for each part that is closed to the agent, and so is not counted.
         sampler: Receives each entry.
         is_wanted: Once it returns False, the walk ends with the size so far.
+        on_entry: Receives each entry, and the size that is counted for it.
 
     Raises OSError, which is a `TreeTooLarge` if the user has made the tree unmeasurable.
     """
@@ -89,11 +91,14 @@ def measure_tree(
         if not has_links or linked.add(f"{info.st_dev}/{info.st_ino}"):
             blocks += info.st_blocks
             files += 1
-            sampler.add_entry(entry, Size(info.st_blocks * STAT_BLOCK_BYTES, 1))
+            size = Size(info.st_blocks * STAT_BLOCK_BYTES, 1)
+            sampler.add_entry(entry, size)
+            on_entry(entry, size)
         else:
             sampler.add_entry(entry, Size())  # Otherwise the other name would seem to be elsewhere.
             if sampler.grid.links_use_inodes:
                 files += 1
+                on_entry(entry, Size(0, 1))
     return Size(blocks * STAT_BLOCK_BYTES, files)
 
 

@@ -42,7 +42,6 @@ class SandboxRecord:
         is_recovered: Whether it was released before the agent started.
         size: Its size, or nothing if it has not been measured.
         estimate: Until then, what it alone held when it was last measured with a running task.
-        is_outdated: Whether it was too slow for the estimate to be recent.
         measured_s: The Unix time at which the walk for its size began.
         has_partial_files: Whether its attempt has written on a full disk, and so is not done.
     """
@@ -58,7 +57,6 @@ class SandboxRecord:
     has_partial_files: bool = False
     size: Size = field(default_factory=Size)
     estimate: Size = field(default_factory=Size)
-    is_outdated: bool = False
     measured_s: float | None = None
 
 

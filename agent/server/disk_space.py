@@ -25,6 +25,11 @@ OPEN_RESERVE_FRACTION: Final = 1 / 16
 """The part of the reserve that the agent keeps for itself while users may have the rest."""
 
 
+def find_reserve(reserve_bytes: int) -> Size:
+    """Return the room below which an agent with this `disk_reserve_bytes` accepts no tasks."""
+    return Size(reserve_bytes, FREE_INODES_MIN if reserve_bytes else 0)
+
+
 class DiskSpaceMonitor:
     """A monitor of the free space in the work directory.
 

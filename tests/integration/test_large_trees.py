@@ -320,8 +320,7 @@ def test_results_outlast_a_neighbor_beside_changing_links_until_the_operator_dec
     scene.wait(MODEST, scene.submit(MODEST, "sleep 20"))
     with restart_agent(scene):
         scene.leave_free(LEFT_BYTES)
-    assert eventually(lambda: has_logged(scene, "cleanup_spares_results"))
-    scene.check_results()
+    check_results_are_spared(scene)
     with restart_agent(scene):
         (scene.work_dir / "slaves/.capacity.json").unlink()
     scene.add_result(1)
@@ -343,7 +342,52 @@ def test_pruned_clones_do_not_undo_the_room_that_a_neighbor_has_freed(scene: Sce
             scene.add_result(50 * MIB)
         scene.leave_free(LEFT_BYTES)
         assert eventually(lambda: not (scene.markers / "clone").exists())
-    assert eventually(lambda: has_logged(scene, "cleanup_spares_results"))
+    check_results_are_spared(scene)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_restarted", [False, True])
+@pytest.mark.parametrize("place", ["result", "volume"])
+def test_results_outlast_a_neighbor_that_returns_before_a_walk_ends(
+    scene: Scene, place: str, is_restarted: bool
+) -> None:
+    last = leave_tree(scene, GREEDY, place)
+    database = f"{last}/database"
+    scene.submit(GREEDY, f"fallocate -l 150M {database}; while touch {database}; do sleep 1; done")
+    scene.leave_free(scene.read_free() - 300 * MIB)
+    scene.wait(MODEST, scene.submit(MODEST, "sleep 12"))
+    with stall_directory(last):
+        (scene.work_dir / "foreign").unlink()
+        for _ in range(11):
+            scene.add_result(50 * MIB)
+        scene.wait(MODEST, scene.submit(MODEST, "sleep 4"))
+        with restart_agent(scene) if is_restarted else nullcontext():
+            scene.leave_free(LEFT_BYTES)
+    check_results_are_spared(scene)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_restarted", [False, True])
+def test_results_outlast_a_neighbor_after_a_write_into_a_finished_sandbox(
+    scene: Scene, is_restarted: bool
+) -> None:
+    for _ in range(8):
+        scene.add_result(50 * MIB)
+    last = leave_tree(scene, GREEDY, "result")
+    with stall_directory(last):
+        scene.wait(GREEDY, scene.submit(GREEDY, f"sleep 3; fallocate -l 320M {last}/new; sleep 8"))
+        with restart_agent(scene) if is_restarted else nullcontext():
+            scene.leave_free(LEFT_BYTES)
+    check_results_are_spared(scene)
+
+
+def check_results_are_spared(scene: Scene) -> None:
+    """Check the results once the agent has decided whether to delete some for a neighbor."""
+
+    def has_decided() -> bool:
+        return has_logged(scene, "cleanup_spares_results") or has_logged(scene, "sandboxes_deleted")
+
+    assert eventually(has_decided)
     scene.check_results()
 
 

@@ -41,6 +41,10 @@ _MNT_DETACH: Final = 2
 _IN_CHANGES: Final = 0xFCE
 """All events of inotify(7) but IN_ACCESS, IN_OPEN and IN_CLOSE_NOWRITE."""
 _IN_ONLYDIR_DONT_FOLLOW: Final = 0x03000000
+_AT_SYMLINK_NOFOLLOW: Final = 0x100
+_STATX_BTIME: Final = 0x800
+_STATX: Final = struct.Struct("=I76xqI164x")
+"""The mask and the birth time in a `struct statx`."""
 _MFD_CLOEXEC: Final = 0x01
 _M_ARENA_MAX: Final = -8
 _SPAWN_SETSIGDEF: Final = 0x04
@@ -86,6 +90,21 @@ def watch_for_changes(events: int, directory: os.PathLike[str]) -> None:
     """Add a directory and its direct entries to a descriptor of inotify. Raises OSError."""
     mask = _IN_CHANGES | _IN_ONLYDIR_DONT_FOLLOW
     _check(_LIBC.inotify_add_watch(events, os.fsencode(directory), mask))
+
+
+def read_birth_time(directory: int, name: str) -> float:
+    """Return the Unix time at which an entry of an open directory was created; see statx(2).
+
+    Raises OSError, also if the file system does not record that.
+    """
+    if not hasattr(_LIBC, "statx"):
+        raise OSError(errno.ENOSYS, "the C library lacks statx(2)")
+    result = ctypes.create_string_buffer(_STATX.size)
+    _check(_LIBC.statx(directory, os.fsencode(name), _AT_SYMLINK_NOFOLLOW, _STATX_BTIME, result))
+    mask, seconds, nanoseconds = _STATX.unpack(result.raw)
+    if not mask & _STATX_BTIME:
+        raise OSError(errno.ENOTSUP, "the file system has no birth times")
+    return float(seconds + nanoseconds / 1e9)
 
 
 def read_child_usage(pid: int) -> tuple[int, int]:

@@ -19,13 +19,9 @@ class Baseline:
     Attributes:
         error: The highest sampling error of the capacity since then.
         explained_bytes: The part of `SharedBlocks.measure_unfreed` that causes no loss.
-        number: Its position among all baselines.
         doubt: The data that users may or may not have held at the time of the reading.
         ceiling: The capacity up to which that data counts; see `CapacityCeiling`.
-        outdated_ms: The time of the reading, for as long as some accounts are older than that.
-        accounts_ms: The time of its oldest measurement, or None if a slow tree was outdated.
         foreign_clones: The part of the capacity that is shared with files outside the accounts.
-        is_restored: Whether it is from an earlier process, so that no audit can check it.
     """
 
     capacity: Size = field(default_factory=Size)
@@ -33,19 +29,15 @@ class Baseline:
     free_bytes: int = 0
     clones: Clones = field(default_factory=Clones)
     explained_bytes: int = 0
-    number: int = 0
     doubt: Size = field(default_factory=Size)
     ceiling: Size = field(default_factory=Size)
-    outdated_ms: int | None = None
-    accounts_ms: int | None = None
     foreign_clones: Size = field(default_factory=Size)
-    is_restored: bool = False
 
     @property
     def size(self) -> Size:
         """The capacity with the benefit of the doubt, which spares results."""
         bounded = self.capacity.plus(self.doubt).at_most(self.ceiling.plus(self.foreign_clones))
-        return bounded if self.is_restored else bounded.at_least(self.capacity)
+        return bounded.at_least(self.capacity)
 
     def distrust(self, amount: Size) -> None:
         """Move a part of the capacity into doubt."""
@@ -61,9 +53,8 @@ class Baseline:
         self.ceiling = self.ceiling.minus(amount)
 
     def copy_for_restart(self) -> "Baseline":
-        """Return a copy for a new process, which cannot tell how outdated trees have grown."""
-        doubt = self.doubt if self.outdated_ms is None else self.doubt.plus(self.ceiling)
-        return replace(self, doubt=doubt, outdated_ms=None, is_restored=True)
+        """Return a copy for a new process, which cannot tell which counted files were missing."""
+        return replace(self, capacity=Size(), doubt=self.doubt.plus(self.capacity))
 
     def discount_clones(self, capacity: Size, unfreed_bytes: int, *, is_full: bool) -> None:
         """Lower the capacity of a full disk if deleted clones can explain most of its loss."""

@@ -5,19 +5,21 @@ write, including the tasks of another agent on the same disk, but not when its o
 """
 
 from collections import deque
-from collections.abc import Callable, Container, Iterable, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from dataclasses import replace
 from functools import reduce
 from pathlib import Path
+from types import MappingProxyType
 from typing import Final, NamedTuple
 
 from msgspec import DecodeError, json
 
 from trimast.agent.sandbox.collector.baseline import FOREIGN_SHARE_MAX, Baseline, summarize
 from trimast.agent.sandbox.collector.ceiling import CapacityCeiling
-from trimast.agent.sandbox.collector.shared_blocks import Clones, SharedBlocks
-from trimast.agent.sandbox.contents import Size, sum_sizes
+from trimast.agent.sandbox.collector.ledger import GrowthLedger, Period, TreeSize
+from trimast.agent.sandbox.collector.shared_blocks import SharedBlocks
+from trimast.agent.sandbox.contents import Size
 from trimast.process.durable_files import replace_file
 
 NOBODY: Final = ""
@@ -26,6 +28,8 @@ READINGS_MAX: Final = 3
 """The highest of these counts, since a reading can miss a task that writes or has just exited."""
 TOLERANCE: Final = 0.001
 """A smaller change of the capacity, as a fraction, is worth no measurement and no write."""
+UNSAVED_S_MAX: Final = 60
+"""After a restart, the period of the ledger can begin this much earlier than it did."""
 
 
 class AccountSum(NamedTuple):
@@ -39,7 +43,7 @@ class AccountSum(NamedTuple):
         cached: The part of the total that is in the caches and environments of users.
         outdated_since_ms: The oldest measurement of the trees that were too slow for the last
             review. It is None without such trees, and 0 if one has never been measured.
-        late_growth: All growth that later walks have found in such trees, since the agent started.
+        trees: The directory trees in the total by path, except finished sandboxes.
     """
 
     total: Size
@@ -49,7 +53,7 @@ class AccountSum(NamedTuple):
     may_be_too_low: bool = False
     cached: Size = Size()
     outdated_since_ms: int | None = None
-    late_growth: Size = Size()
+    trees: Mapping[str, TreeSize] = MappingProxyType({})
 
 
 class Reading(NamedTuple):
@@ -59,6 +63,8 @@ class Reading(NamedTuple):
         has_room: Whether no result has to make way.
         is_full: Whether the agent has stopped accepting tasks.
         accounts_ms: The time of the oldest measurement in the capacity.
+        time_s: Files that have changed after the reading have at least this Unix time.
+        unwalked: What users hold outside all directory trees.
         lacks_sandboxes: Whether some are being deleted, or do not even have an assumed size yet.
     """
 
@@ -69,29 +75,24 @@ class Reading(NamedTuple):
     accounts: AccountSum
     time_ms: int
     accounts_ms: int
+    time_s: float
+    unwalked: Size
+    disk_size: Size
     lacks_sandboxes: bool = False
 
 
-class _Assumption(NamedTuple):
-    """The size of an unmeasured tree in all readings after the baseline with a number.
-
-    Attributes:
-        made_s, made_ms: Its time on the wall clock that stamps files, and on that of readings.
-        was_outdated: Whether earlier baselines may lack a part of the tree as well.
-    """
+class Assumption(NamedTuple):
+    """The size with which an unmeasured tree counts, and the Unix time since which it does."""
 
     size: Size
-    after_number: int
     made_s: float
-    made_ms: int
-    was_outdated: bool
 
 
-class _Snapshot(NamedTuple):
-    """The storage format, with which a new process makes the corrections that were still due."""
+class Snapshot(NamedTuple):
+    """The storage format."""
 
     baselines: list[Baseline]
-    assumptions: dict[str, _Assumption]
+    period: Period | None
 
 
 class UsualCapacity:
@@ -101,32 +102,34 @@ class UsualCapacity:
 
     Attributes:
         loss: How much of it other programs had taken at the last reading.
-        assumed: What a reading must add for the trees that were passed to `assume`.
+        assumptions: The trees that were passed to `assume`, until `end_assumption`.
+        assumed: Their total, which a reading must add.
     """
 
     def __init__(self, path: Path, shared: SharedBlocks) -> None:
         self._shared = shared
         self._path = path
         self._recent = deque[Baseline](maxlen=READINGS_MAX)
-        self._saved = _Snapshot([], {})
+        self._saved = Snapshot([], None)
         self._last: Reading | None = None
         self._rise: Reading | None = None
         self._peak_loss = Size()
-        self._baseline_count = 0
-        self._assumptions: dict[str, _Assumption] = {}
         self._ceiling = CapacityCeiling(Size())
-        self._late_growth = Size()
+        self.ledger: Final = GrowthLedger()
+        self.assumptions: Final[dict[str, Assumption]] = {}
         self.assumed = Size()
         self.loss = Size()
 
     @property
     def is_saved(self) -> bool:
-        if self._assumptions.keys() != self._saved.assumptions.keys():
+        if self._saved.period is None:
+            return self.ledger.period is None
+        if abs(self.ledger.read_began_s() - self._saved.period.began_s) >= UNSAVED_S_MAX:
+            return False
+        if not is_close(self.size.plus(self.ledger.unsaved), self.size):
             return False
         current = [baseline.copy_for_restart() for baseline in self._recent]
         saved = self._saved.baselines
-        if self._count_earlier(current) != self._count_earlier(saved):
-            return False
         if current and saved and not is_close(current[-1].ceiling, saved[-1].ceiling):
             return False
         return self._is_similar(summarize(current), summarize(saved))
@@ -144,97 +147,48 @@ class UsualCapacity:
         """Whether the capacity has risen above its ceiling."""
         return not is_close(self._measure_auditable().at_least(self.ceiling), self.ceiling)
 
-    @property
-    def assumed_count(self) -> int:
-        return len(self._assumptions)
-
     def estimate_highest_loss(self) -> Size:
         """Return the loss plus its sampling error, so that no result is deleted for that error."""
         return self._add_error(self.loss)
 
     def preview_loss(self, reading: Reading) -> Size:
         """Return the most that is missing in a reading of incomplete accounts. Record nothing."""
-        loss = Size()
+        loss = self.ledger.measure_unexplained(reading.free, reading.unwalked)
         for baseline in self._recent:
             # The clones of an unmeasured tree are missing too, although they were not deleted.
             missing = self._compare(replace(baseline), reading._replace(is_full=False))
             loss = loss.at_least(missing)
         return self._add_error(loss)
 
-    def find_assumed_s(self, tree: str) -> float | None:
-        """Return the Unix time since which a tree has had an assumed size, if it has one."""
-        assumption = self._assumptions.get(tree)
-        return None if assumption is None else assumption.made_s
-
-    def assume(self, estimates: Iterable[tuple[str, Size]], reading: Reading, now_s: float) -> None:
-        """Give trees a size until `correcting`. The reading is the first that lacks them.
+    def assume(self, estimates: Iterable[tuple[str, Size]], reading: Reading) -> None:
+        """Give unmeasured trees a size. The reading is the first that lacks them.
 
         An estimate counts only as far as it is missing, since a task may end by deleting files.
         """
         missing = self.size.minus(self.loss).minus(reading.capacity)
-        was_outdated = any(baseline.outdated_ms is not None for baseline in self._recent)
         for tree, estimate in estimates:
-            if tree in self._assumptions:
+            if tree in self.assumptions:
                 continue
             size = estimate.at_most(missing)
             missing = missing.minus(size)
-            self._assumptions[tree] = _Assumption(
-                size, self._baseline_count, now_s, reading.time_ms, was_outdated
-            )
+            self.assumptions[tree] = Assumption(size, reading.time_s)
             self.assumed = self.assumed.plus(size)
 
-    @contextmanager
-    def correcting(
-        self, tree: str, measure_held: Callable[[], Size], changed: Size
-    ) -> Iterator[None]:
-        """Replace the assumed size of a tree, if any, with what the block adds to the accounts.
-
-        Args:
-            changed: The part of the tree that may be newer than the assumption.
-        """
-        assumption = self._assumptions.pop(tree, None)
+    def end_assumption(self, tree: str, unchanged: Size) -> None:
+        """Withdraw the assumed size of a tree, if any, given how much it has held all that time."""
+        assumption = self.assumptions.pop(tree, None)
         if assumption is None:
-            yield
             return
-        clones_before = [self._measure_added_clones(baseline.clones) for baseline in self._recent]
-        held_before = measure_held()
-        yield
-        added = measure_held().plus(held_before, -1)
-        unchanged = added.minus(changed).at_most(added)
-        for baseline, before in zip(self._recent, clones_before, strict=True):
-            if baseline.number > assumption.after_number:
-                proven = unchanged
-                if baseline.accounts_ms is None or baseline.accounts_ms < assumption.made_ms:
-                    # The tree may have taken the space of deleted files that still counted.
-                    proven = proven.at_most(assumption.size)
-                # Each comparison adds these by itself.
-                added_clones = self._measure_added_clones(baseline.clones).plus(before, -1)
-                replaced = assumption.size.plus(added_clones)
-                baseline.capacity = baseline.capacity.plus(proven).minus(replaced)
-                baseline.add_doubt(added.at_least(assumption.size).minus(proven))
-            elif assumption.was_outdated:
-                baseline.add_doubt(added.minus(assumption.size))
+        if assumption.made_s <= self.ledger.read_began_s():
+            self.distrust(assumption.size.minus(unchanged))
         self.assumed = self.assumed.minus(assumption.size)
         self._rise = None
 
-    def record_late_growth(self, reading: Reading) -> None:
-        """Correct the baselines whose accounts were outdated, by what walks have found since."""
-        accounts = reading.accounts
-        self.backdate(accounts.late_growth.minus(self._late_growth))
-        self._late_growth = accounts.late_growth
-        since_ms = accounts.outdated_since_ms
+    def record_late_growth(self) -> None:
+        """Allow that the growth which walks have found in outdated trees predates the baselines."""
+        growth = self.ledger.take_late_growth()
         for baseline in self._recent:
-            if baseline.outdated_ms is None:
-                continue
-            has_caught_up = since_ms is None or since_ms >= baseline.outdated_ms
-            if has_caught_up and not reading.lacks_sandboxes:
-                baseline.outdated_ms = None
-
-    def backdate(self, growth: Size) -> None:
-        """Allow that the growth of an outdated tree has preceded the baselines."""
-        for baseline in self._recent:
-            if baseline.outdated_ms is not None:
-                baseline.add_doubt(growth)
+            baseline.add_doubt(growth)
 
     def begin_audit(self) -> None:
         self._ceiling.begin_audit(self._measure_auditable())
@@ -253,8 +207,7 @@ class UsualCapacity:
         """Raise the ceiling, now that all but some sandboxes were measured after `begin_audit`."""
         self._ceiling.finish_audit(self._measure_auditable().minus(skipped))
         for baseline in self._recent:
-            if not baseline.is_restored:
-                baseline.ceiling = baseline.ceiling.at_least(self._ceiling.size)
+            baseline.ceiling = baseline.ceiling.at_least(self._ceiling.size)
 
     def record_rise(self, reading: Reading) -> None:
         """Remember the first reading above the usual capacity, until new accounts confirm it."""
@@ -273,12 +226,16 @@ class UsualCapacity:
             return True
         return self._last is None or not is_close(reading.capacity, self._last.capacity)
 
-    def update(self, reading: Reading) -> None:
-        """Record a reading."""
+    def update(self, reading: Reading, unmeasured: Iterable[tuple[str, TreeSize]]) -> None:
+        """Record a reading, given the trees that it has without a measurement, or lacks."""
         self.record_rise(reading)
         if reading.has_room or not self._recent:
             self._add_baseline(reading)
-        loss = Size()
+            trees = {**reading.accounts.trees, **dict(unmeasured)}
+            self.ledger.begin(
+                Period(reading.time_s, reading.free, reading.unwalked, reading.disk_size, trees)
+            )
+        loss = self.ledger.measure_unexplained(reading.free, reading.unwalked)
         for baseline in self._recent:
             loss_since_baseline = self._compare(baseline, reading)
             loss = loss.at_least(loss_since_baseline)
@@ -307,43 +264,35 @@ class UsualCapacity:
         for baseline in self._recent:
             baseline.lower(amount)
         self._ceiling.lower(amount)
+        self.ledger.lower(amount)
 
     def reset(self) -> None:
         """Make the next reading the usual capacity."""
         self._recent.clear()
 
-    def load(self, trees: Container[str]) -> None:
-        """Read the file, if there is a valid one, given the trees to be measured. This blocks."""
+    def load(self) -> None:
+        """Read the file, if there is a valid one. This blocks, and must precede all walks."""
         with suppress(OSError, DecodeError):
-            self._saved = json.decode(self._path.read_bytes(), type=_Snapshot)
-        baselines, assumptions = self._saved
-        if not baselines:
-            return
-        self._recent.extend(map(replace, baselines))
-        self._baseline_count = baselines[-1].number
-        self._ceiling = CapacityCeiling(baselines[-1].ceiling)
-        self._assumptions = {
-            tree: assumption._replace(made_ms=0)
-            for tree, assumption in assumptions.items()
-            if tree in trees
-        }
-        self.assumed = sum_sizes(assumption.size for assumption in self._assumptions.values())
+            self._saved = json.decode(self._path.read_bytes(), type=Snapshot)
+        baselines, period = self._saved
+        if baselines and period:
+            self._recent.extend(map(replace, baselines))
+            self._ceiling = CapacityCeiling(baselines[-1].ceiling)
+            self.ledger.begin(period)
 
-    def save(self) -> None:
-        """Write the file, if the disk permits. This blocks, and must not overlap with a change."""
+    def take_snapshot(self) -> Snapshot:
+        """Return the argument for `save`, which later walks do not change."""
+        self.record_late_growth()
+        self._saved = Snapshot([], None)  # A write that fails must be repeated.
         baselines = [baseline.copy_for_restart() for baseline in self._recent]
-        snapshot = _Snapshot(baselines, dict(self._assumptions))
+        return Snapshot(baselines, self.ledger.take_snapshot())
+
+    def save(self, snapshot: Snapshot) -> None:
+        """Write the file, if the disk permits. This blocks."""
         with suppress(OSError):
             draft = self._path.with_suffix(".new")
             replace_file(self._path, json.encode(snapshot), draft=draft, sync=True)
             self._saved = snapshot
-
-    def _count_earlier(self, baselines: Iterable[Baseline]) -> int:
-        """Return how many baselines precede the newest assumption, if there is one."""
-        newest = next(reversed(self._assumptions.values()), None)
-        if newest is None:
-            return 0
-        return sum(baseline.number <= newest.after_number for baseline in baselines)
 
     def _is_similar(self, usual: Baseline, saved: Baseline) -> bool:
         changed_bytes = self._shared.measure_difference(usual.clones, saved.clones)
@@ -369,40 +318,27 @@ class UsualCapacity:
         usual = summarize(self._recent)
         if capacity.bytes == usual.capacity.bytes < reading.capacity.bytes:
             clones = usual.clones  # New clones may be the rise that is not confirmed yet.
-        self._baseline_count += 1
         baseline = Baseline(
             capacity,
             free_bytes=reading.free.bytes,
             clones=clones,
-            number=self._baseline_count,
             doubt=reading.capacity.minus(capacity),
             ceiling=self._ceiling.size,
             foreign_clones=foreign_clones,
         )
-        if reading.accounts.outdated_since_ms is None:
-            baseline.accounts_ms = reading.accounts_ms
-        else:
-            baseline.outdated_ms = reading.time_ms
         self._recent.append(baseline)
 
     def _update_ceiling(self, capacity: Size, reading: Reading) -> None:
         outdated_since_ms = reading.accounts.outdated_since_ms
-        if self._assumptions or reading.lacks_sandboxes:
+        if self.assumptions or reading.lacks_sandboxes:
             outdated_since_ms = 0
         recent = reduce(Size.at_least, (baseline.capacity for baseline in self._recent), capacity)
         self._ceiling.record(recent, reading.time_ms, outdated_since_ms)
 
     def _measure_auditable(self) -> Size:
         """Return the capacity without the parts that users can inflate unnoticed by an audit."""
-        capacities = (
-            baseline.capacity.minus(baseline.foreign_clones)
-            for baseline in self._recent
-            if not baseline.is_restored
-        )
+        capacities = (baseline.capacity.minus(baseline.foreign_clones) for baseline in self._recent)
         return reduce(Size.at_least, capacities, Size()).minus(self.assumed)
-
-    def _measure_added_clones(self, earlier: Clones) -> Size:
-        return Size(max(0, -self._shared.measure_unfreed(earlier)))
 
     def _compare(self, baseline: Baseline, reading: Reading) -> Size:
         """Update a baseline from a reading, and return what other programs have taken since."""

@@ -126,6 +126,7 @@ class Collector:
         self._now_ms = now_ms
         self.shared: Final = SharedBlocks(grid)
         self._capacity = UsualCapacity(sandboxes.root / ".capacity.json", self.shared)
+        self.ledger: Final = self._capacity.ledger
         self._finished = FinishedSandboxes(limits, self._measure_shared)
         self._measurements = Measurements(
             sandboxes,
@@ -184,9 +185,8 @@ class Collector:
             held: The tasks and executors that the agent still knows after a restart.
         """
         await self._run(self.deletions.load)
+        await self._run(self._capacity.load)
         await self._sandboxes.recover(held)
-        trees = (str(sandbox.path) for sandbox in list(self._sandboxes.released))
-        await self._run(lambda: self._capacity.load(set(trees)))
 
     async def keep_collecting(self, held: Collection[tuple[TaskKey, int]]) -> None:
         """Call `recover`, and then collect until cancelled."""
@@ -295,7 +295,7 @@ class Collector:
             backlog_owners |= _find_backlog_owners(added, tolerated=len(victims))
         self._throttle(backlog_owners)
         if not self._capacity.is_saved:
-            await self._run(self._capacity.save)
+            await self._run(partial(self._capacity.save, self._capacity.take_snapshot()))
         return has_more
 
     async def delete(self, victims: Mapping[SandboxRecord, Reason]) -> Size:

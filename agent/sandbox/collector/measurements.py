@@ -10,6 +10,7 @@ import structlog
 
 from trimast.agent.sandbox.collector.audits import AuditSchedule
 from trimast.agent.sandbox.collector.capacity import UsualCapacity
+from trimast.agent.sandbox.collector.ledger import TreeSize
 from trimast.agent.sandbox.collector.policy import BATCH_MAX, FinishedSandboxes
 from trimast.agent.sandbox.collector.shared_blocks import SharedBlocks
 from trimast.agent.sandbox.collector.walks import Measurement, Results, WalkQueue
@@ -57,8 +58,13 @@ class Measurements:
         self._shared = shared
         self._capacity = capacity
         self._now_ms = now_ms
-        self._walks = WalkQueue("measure", grid, self._record_sizes, self._find_counted_s)
-        self._audit_walks = WalkQueue("audit", grid, self._record_corrections, self._find_counted_s)
+        read_recent_s = capacity.ledger.read_began_s
+        self._walks = WalkQueue(
+            "measure", grid, self._record_sizes, self._find_counted_s, read_recent_s
+        )
+        self._audit_walks = WalkQueue(
+            "audit", grid, self._record_corrections, self._find_counted_s, read_recent_s
+        )
         self._prunable: dict[SandboxRecord, Size] = {}
         """The sandboxes with input or scratch, and the size of that."""
         self._pruned: set[SandboxRecord] = set()
@@ -93,10 +99,14 @@ class Measurements:
         Args:
             is_audited: Whether it has just been passed to `audit`.
         """
-        if not is_audited or sandbox in self._audit_walks.sandboxes:
+        freed = Size()
+        if is_audited and sandbox not in self._audit_walks.sandboxes:
+            freed = sandbox.size.minus(self._shared.measure_shared(identify_tree(sandbox)))
+        else:
             self._distrust(sandbox, sandbox.size)
-        with self._capacity.correcting(str(sandbox.path), self._measure_held, Size()):
-            self.invalidate(sandbox)
+        self._capacity.ledger.record_deletion(str(sandbox.path), freed)
+        self._capacity.end_assumption(str(sandbox.path), unchanged=Size())
+        self.invalidate(sandbox)
         self.unmeasurable.discard(sandbox)
         self._pruned.discard(sandbox)
         self._shared.put(identify_tree(sandbox), NO_FOOTPRINT)
@@ -129,6 +139,14 @@ class Measurements:
             if number % BATCH_MAX == 0:
                 await asyncio.sleep(0)
         await self._advance_audit()
+
+    def describe_tree(self, sandbox: SandboxRecord) -> TreeSize:
+        """Return the size with which a released sandbox counts in the capacity."""
+        size = sandbox.size
+        if assumption := self._capacity.assumptions.get(str(sandbox.path)):
+            size = size.plus(assumption.size)
+        footprint = self._shared.find_footprint(identify_tree(sandbox))
+        return TreeSize(size, footprint.cloned_bytes, is_outdated=True)
 
     def list_overstated(self) -> dict[str, Size]:
         """Return the users with sandboxes in doubt, and the most by which those have shrunk."""
@@ -182,7 +200,8 @@ class Measurements:
 
     def _find_counted_s(self, sandbox: SandboxRecord) -> float | None:
         """Return the Unix time since which a sandbox has counted with its present size."""
-        return sandbox.measured_s or self._capacity.find_assumed_s(str(sandbox.path))
+        assumption = self._capacity.assumptions.get(str(sandbox.path))
+        return sandbox.measured_s or (assumption.made_s if assumption else None)
 
     def _record_corrections(self, results: Results) -> None:
         """Record the results of an audit. No user is blamed for a change."""
@@ -218,12 +237,21 @@ class Measurements:
     def _correct_size(self, sandbox: SandboxRecord, measured: Measurement | OSError) -> None:
         """Record a size, and correct the readings that have used an estimate."""
         tree = str(sandbox.path)
-        is_assumed = self._capacity.find_assumed_s(tree) is not None
-        if sandbox.is_outdated and not is_assumed and isinstance(measured, Measurement):
-            self._capacity.backdate(measured.total.minus(sandbox.estimate))
-        sandbox.is_outdated = False
-        with self._capacity.correcting(tree, self._measure_held, _measure_changed(measured)):
-            self._record_size(sandbox, measured)
+        unchanged = Size()
+        if isinstance(measured, Measurement):
+            unchanged = measured.total.minus(measured.changed)
+            found = TreeSize(measured.total, measured.footprint.cloned_bytes)
+            earlier = self._find_earlier_size(sandbox, measured)
+            self._capacity.ledger.record_walk(tree, found, measured.recent, default=earlier)
+        self._capacity.end_assumption(tree, unchanged)
+        self._record_size(sandbox, measured)
+
+    def _find_earlier_size(self, sandbox: SandboxRecord, measured: Measurement) -> TreeSize:
+        if sandbox.measured_s:
+            return self.describe_tree(sandbox)
+        if sandbox.is_recovered:  # Its size was not saved, so only new files are evidence.
+            return TreeSize(measured.total.minus(measured.recent.created))
+        return TreeSize()
 
     def _record_size(self, sandbox: SandboxRecord, measured: Measurement | OSError) -> None:
         self._finished.unmeasured.discard(sandbox)

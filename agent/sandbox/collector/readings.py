@@ -3,6 +3,7 @@
 import time
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from itertools import chain
+from typing import Final
 
 from trimast.agent.sandbox import contents
 from trimast.agent.sandbox.collector.backlog import DeletionBacklog
@@ -13,6 +14,9 @@ from trimast.agent.sandbox.collector.policy import FinishedSandboxes
 from trimast.agent.sandbox.collector.shared_blocks import SharedBlocks
 from trimast.agent.sandbox.contents import Size
 from trimast.agent.sandbox.sandboxes import Sandboxes, SandboxRecord
+
+TIMESTAMP_LAG_S: Final = 0.1
+"""How much earlier than the end of a reading a write can be stamped that the reading has missed."""
 
 
 class DiskReadings:
@@ -64,7 +68,7 @@ class DiskReadings:
             return None
         if not self._measurements.has_backlog:
             reading = self._assume_sizes(reading, total.minus(free))
-        self._capacity.record_late_growth(reading)
+        self._capacity.record_late_growth()
         return reading
 
     def measure_missing(self) -> Size:
@@ -130,8 +134,10 @@ class DiskReadings:
 
     def _estimate_running(self, reading: Reading) -> dict[str, Size]:
         """Return the most that each user's running tasks can hold, if some sizes are outdated."""
-        records = map(self._sandboxes.find_record, self._sandboxes.live().values())
-        owners = {record.owner for record in records if record and record.is_outdated}
+        trees = reading.accounts.trees
+        outdated = {path for path, tree in trees.items() if tree.is_outdated}
+        live = self._sandboxes.live().values()
+        owners = {self._sandboxes.owner_at(path) for path in live if str(path) in outdated}
         unseen = dict.fromkeys(owners, self._capacity.ceiling.minus(reading.capacity))
         return contents.sum_by_user([*reading.accounts.running.items(), *unseen.items()])
 
@@ -139,12 +145,11 @@ class DiskReadings:
         """Return the reading with a size for the unmeasured sandboxes that it lacks."""
         capacity = self._capacity
         unmeasured = self._finished.unmeasured
-        # The assumptions of an earlier process come without `hidden_max`.
-        if not unmeasured or (len(unmeasured) == capacity.assumed_count and any(self.hidden_max)):
+        if len(unmeasured) == len(capacity.assumptions):
             return reading
         estimates = ((str(sandbox.path), sandbox.estimate) for sandbox in unmeasured)
         assumed_before = capacity.assumed
-        capacity.assume(estimates, reading, time.time() - contents.TICK_NS_MAX / 1e9)
+        capacity.assume(estimates, reading)
         unexplained = self._list_unfinished(used).get(NOBODY, Size())
         self.hidden_max = self.hidden_max.at_least(unexplained).at_least(capacity.assumed)
         added = capacity.assumed.minus(assumed_before)
@@ -157,10 +162,14 @@ class DiskReadings:
         )
 
     def _record_reading(self, reading: Reading) -> None:
-        self._capacity.update(reading)
+        describe = self._measurements.describe_tree
+        unmeasured = chain(self._finished.unmeasured, self._sandboxes.released)
+        trees = ((str(sandbox.path), describe(sandbox)) for sandbox in unmeasured)
+        self._capacity.update(reading, trees)
         self._measurements.audits.record_capacity(self._capacity.size)
 
     def _read_capacity(self, free: Size, total: Size) -> Reading | None:
+        time_s = time.time() - TIMESTAMP_LAG_S
         held = self._sum_accounts()
         if held is None or not total.bytes:
             self._finished.record_excess(self._shared.measure_excess(), self._finished.size)
@@ -171,9 +180,19 @@ class DiskReadings:
         has_room &= not held.may_be_too_low  # Such a reading must not become the usual one.
         now_ms = self._now_ms()
         capacity = free.plus(held.total).plus(self._capacity.assumed).minus(excess)
-        accounts_ms = now_ms - held.age_ms
+        in_trees = contents.sum_sizes(tree.size for tree in held.trees.values())
         lacks_sandboxes = bool(self._sandboxes.released) or self._measurements.has_backlog
         lacks_sandboxes |= bool(self._backlog.list_sizes())
         return Reading(
-            capacity, free, has_room, self._is_full(), held, now_ms, accounts_ms, lacks_sandboxes
+            capacity,
+            free,
+            has_room=has_room,
+            is_full=self._is_full(),
+            accounts=held,
+            time_ms=now_ms,
+            accounts_ms=now_ms - held.age_ms,
+            time_s=time_s,
+            unwalked=held.total.minus(in_trees).minus(self._finished.size),
+            disk_size=total,
+            lacks_sandboxes=lacks_sandboxes,
         )

@@ -18,6 +18,7 @@ from trimast.agent.sandbox import contents
 from trimast.agent.sandbox.collector.sandbox_set import SandboxSet
 from trimast.agent.sandbox.contents import Size
 from trimast.agent.sandbox.footprints import NO_FOOTPRINT, Footprint, Grid, Sampler
+from trimast.agent.sandbox.recent_files import RecentFileCounter, RecentFiles
 from trimast.agent.sandbox.sandboxes import SandboxRecord
 from trimast.process.tree_walk import TreeEntry
 
@@ -41,15 +42,18 @@ _THREADS: Final = {Level.SMALL: 1, Level.MEDIUM: 2, Level.LARGE: 2}
 
 
 class Measurement(NamedTuple):
-    """The size of a sandbox, the part that is input or scratch, and the part that is new.
+    """The size of a sandbox, and the part that is input or scratch.
 
     Attributes:
+        recent: The files that are new since the disk last had room.
+        changed: The part that may have arrived since the sandbox got its previous size.
         began_s: The Unix time at which the walk began.
     """
 
     total: Size
     prunable: Size
     footprint: Footprint
+    recent: RecentFiles
     changed: Size = Size()
     began_s: float = 0.0
 
@@ -110,8 +114,9 @@ class WalkQueue:
 
     Args:
         record: Receives results. Only `advance` calls it, so no size changes during a decision.
-        find_since_s: Returns the Unix time from which the files of a sandbox count as new. With
-            None, that is the start of the walk.
+        find_since_s: Returns the Unix time from which the files of a sandbox count as changed.
+            With None, that is the start of the walk.
+        read_recent_s: See `RecentFileCounter`.
     """
 
     def __init__(
@@ -120,7 +125,9 @@ class WalkQueue:
         grid: Grid,
         record: Callable[[Results], None],
         find_since_s: Callable[[SandboxRecord], float | None],
+        read_recent_s: Callable[[], float],
     ) -> None:
+        self._read_recent_s = read_recent_s
         self._find_since_s = find_since_s
         self._grid = grid
         self._record = record
@@ -191,7 +198,10 @@ class WalkQueue:
             for sandbox in islice(self._queues[lane], count)
         }
         wanted = set(since_s)
-        outcomes = pool.submit(_measure_batch, since_s, wanted, self._grid, ENTRIES_MAX[lane.level])
+        entries_max = ENTRIES_MAX[lane.level]
+        outcomes = pool.submit(
+            _measure_batch, since_s, wanted, self._grid, entries_max, self._read_recent_s
+        )
         self._batches[lane] = _Batch(wanted, outcomes)
         return asyncio.wrap_future(outcomes)
 
@@ -220,12 +230,14 @@ def _measure_batch(
     wanted: Container[SandboxRecord],
     grid: Grid,
     entries_max: int,
+    read_recent_s: Callable[[], float],
 ) -> _Outcomes:
     """Measure sandboxes in a worker thread, and leave the rest once `entries_max` is used up."""
     outcomes: _Outcomes = {}
     entry_count = 0
     for sandbox, new_from_s in since_s.items():
-        outcome = _measure(sandbox, new_from_s, wanted, grid, entries_max)
+        recent = RecentFileCounter(read_recent_s)
+        outcome = _measure(sandbox, new_from_s, wanted, grid, entries_max, recent=recent)
         outcomes[sandbox] = outcome
         if not isinstance(outcome, Measurement):
             break
@@ -241,6 +253,8 @@ def _measure(
     wanted: Container[SandboxRecord],
     grid: Grid,
     entries_max: int,
+    *,
+    recent: RecentFileCounter,
 ) -> Measurement | OSError | None:
     began_s = time.time()
     sampler = Sampler(grid)
@@ -254,13 +268,14 @@ def _measure(
             raise _WalkAbandoned
         sampler.add_entry(entry, size)
         changes.add_entry(entry, size)
+        recent.add_entry(entry, size)
 
     try:
         total, prunable = contents.measure(sandbox.path, add_entry)
     except _WalkAbandoned:
         return None
     except FileNotFoundError:
-        return Measurement(Size(0, 1), Size(), NO_FOOTPRINT)
+        return Measurement(Size(0, 1), Size(), NO_FOOTPRINT, recent.files)
     except OSError as error:
         return error
-    return Measurement(total, prunable, sampler.build(), changes.changed, began_s)
+    return Measurement(total, prunable, sampler.build(), recent.files, changes.changed, began_s)

@@ -24,6 +24,7 @@ from trimast.agent.disk.failed_writes import FailedWrites
 from trimast.agent.disk.shares import BYTES
 from trimast.agent.environments.caches import UserCaches
 from trimast.agent.launcher.messages import Shortage, ShortageReport
+from trimast.agent.sandbox.collector.ledger import GrowthLedger
 from trimast.agent.sandbox.collector.shared_blocks import SharedBlocks
 from trimast.agent.sandbox.contents import Size
 from trimast.agent.sandbox.disk_usage import DiskLimits
@@ -65,6 +66,7 @@ class Rig:
             grid=read_grid(root),
             list_finished=lambda: {"bob": Size(MIB, 1)},
             shared=SharedBlocks(NO_GRID),
+            ledger=GrowthLedger(),
             list_checkpoints=lambda: {"bob": Size(MIB, 1)},
             list_fetched=lambda: {"bob": Size(MIB, 1)},
         )
@@ -144,7 +146,11 @@ def test_the_walk_of_a_released_sandbox_is_abandoned(
     is_abandoned = threading.Event()
 
     def measure(
-        path: Path, _forbid: object, _sampler: object, is_wanted: Callable[[], bool]
+        path: Path,
+        _forbid: object,
+        _sampler: object,
+        is_wanted: Callable[[], bool],
+        _on_entry: object,
     ) -> Size:
         if path == rig.sandbox and eventually(lambda: not is_wanted()):
             is_abandoned.set()

@@ -12,6 +12,7 @@ from trimast.agent.sandbox.collector import backlog, walks
 from trimast.agent.sandbox.collector import collector as collector_module
 from trimast.agent.sandbox.collector.capacity import AccountSum
 from trimast.agent.sandbox.collector.collector import UNLIMITED, Collector
+from trimast.agent.sandbox.collector.ledger import TreeSize
 from trimast.agent.sandbox.collector.policy import READ_GRACE_MS, Limits
 from trimast.agent.sandbox.contents import Size, record_input, sum_by_user
 from trimast.agent.sandbox.sandboxes import Sandboxes
@@ -75,6 +76,7 @@ class Rig:
             sum_by_user(self._list_running()),
             {},
             self.accounts_age_ms,
+            trees={"emptied": TreeSize(Size(self.counted_twice * UNIT), is_outdated=True)},
         )
 
     def _list_unfinished(self, _used: Size) -> dict[str, Size]:

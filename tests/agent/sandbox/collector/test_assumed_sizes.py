@@ -1,21 +1,24 @@
 """Other programs are blamed for their own data alone, whatever users do to trees between walks."""
 
 import random
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 import pytest
 
 from trimast.agent.sandbox.collector.capacity import (
     READINGS_MAX,
+    UNSAVED_S_MAX,
     AccountSum,
     Reading,
     UsualCapacity,
 )
 from trimast.agent.sandbox.collector.ceiling import PERIOD_MAX_MS
+from trimast.agent.sandbox.collector.ledger import TreeSize
 from trimast.agent.sandbox.collector.shared_blocks import SharedBlocks
 from trimast.agent.sandbox.contents import Size
 from trimast.agent.sandbox.footprints import NO_GRID
+from trimast.agent.sandbox.recent_files import RecentFiles
 
 DISK_BYTES = 900
 """This is so little that `TOLERANCE` hides no change."""
@@ -23,14 +26,29 @@ STEP_BYTES_MAX = 20
 
 
 @dataclass
+class File:
+    size: int
+    created_s: int
+    changed_s: int
+
+
+@dataclass
 class Tree:
-    """A slow tree. `counted` is its size in the accounts."""
+    """A slow tree. `counted` is its size in the accounts since `counted_s`."""
 
     name: str
-    size: int = 0
+    files: list[File] = field(default_factory=list)
     counted: int = 0
-    changed: int = 0
-    measured_ms: int = 0
+    counted_s: int = 0
+
+    @property
+    def size(self) -> int:
+        return sum(file.size for file in self.files)
+
+    def find_recent(self, since_s: float) -> RecentFiles:
+        created = sum(file.size for file in self.files if file.created_s >= since_s)
+        changed = sum(file.size for file in self.files if file.changed_s >= since_s)
+        return RecentFiles(since_s, Size(created), Size(changed))
 
 
 class Disk:
@@ -44,8 +62,7 @@ class Disk:
         self.released: list[Tree] = []
         self.unaudited: list[Tree] = []
         self.foreign = 0
-        self.now_ms = 0
-        self._late_growth = 0
+        self.now_s = 0
         self.record_room()
 
     @property
@@ -63,27 +80,33 @@ class Disk:
         return tree
 
     def write(self, tree: Tree, size: int) -> None:
-        tree.size += size
-        tree.changed += size
+        tree.files.append(File(size, self.now_s, self.now_s))
+
+    def extend(self, tree: Tree, size: int) -> None:
+        if not tree.files:
+            self.write(tree, 0)
+        tree.files[-1].size += size
+        tree.files[-1].changed_s = self.now_s
+
+    def touch(self, tree: Tree) -> None:
+        for file in tree.files:
+            file.changed_s = self.now_s
 
     def release(self, tree: Tree) -> None:
         self.running.remove(tree)
         self.released.append(tree)
         estimate = Size(tree.counted)
-        tree.counted = tree.changed = 0
-        self.capacity.assume([(tree.name, estimate)], self._read(has_room=True), self.now_ms)
+        self._count(tree, 0)
+        self.capacity.assume([(tree.name, estimate)], self._read(has_room=True))
 
     def measure(self, tree: Tree) -> None:
+        unchanged = Size(tree.size).minus(tree.find_recent(tree.counted_s).changed)
         if tree in self.released:
             self.released.remove(tree)
-        elif tree in self.running:
-            self._late_growth += max(0, tree.size - tree.counted)
-        else:
-            self.capacity.record_vanished(Size(tree.counted + tree.changed).minus(Size(tree.size)))
-        with self.capacity.correcting(tree.name, self._sum_counted, Size(tree.changed)):
-            tree.counted = tree.size
-        tree.measured_ms = self.now_ms
-        tree.changed = 0
+            self.capacity.end_assumption(tree.name, unchanged)
+        elif tree in self.finished:
+            self.capacity.record_vanished(Size(tree.counted).minus(unchanged))
+        self._walk(tree, self._describe(tree))
 
     def continue_audit(self) -> None:
         if not self.unaudited:
@@ -100,12 +123,14 @@ class Disk:
 
     def restart(self) -> None:
         self._save()
-        self._late_growth = 0
         self.unaudited = []
-        for tree in self.finished + self.running:
-            tree.counted = tree.size
         self.capacity = UsualCapacity(self._path, SharedBlocks(NO_GRID))
-        self.capacity.load({tree.name for tree in self.released})
+        self.capacity.load()
+        for tree in self.finished + self.running:
+            created = tree.find_recent(self.capacity.ledger.read_began_s()).created
+            self._walk(tree, TreeSize(Size(tree.size).minus(created)))
+        estimates = [(tree.name, Size()) for tree in self.released]
+        self.capacity.assume(estimates, self._read(has_room=True))
 
     def find_loss(self) -> int:
         """Finish all walks on a disk without room, and return the blame of other programs."""
@@ -114,72 +139,94 @@ class Disk:
         self._record(has_room=False)
         return self.capacity.loss.bytes
 
+    def _walk(self, tree: Tree, default: TreeSize) -> None:
+        ledger = self.capacity.ledger
+        recent = tree.find_recent(ledger.read_began_s())
+        ledger.record_walk(tree.name, TreeSize(Size(tree.size)), recent, default=default)
+        self._count(tree, tree.size)
+
+    def _count(self, tree: Tree, size: int) -> None:
+        self.now_s += 1
+        tree.counted = size
+        tree.counted_s = self.now_s
+
+    def _describe(self, tree: Tree) -> TreeSize:
+        assumption = self.capacity.assumptions.get(tree.name)
+        return TreeSize(assumption.size if assumption else Size(tree.counted), is_outdated=True)
+
     def _record(self, *, has_room: bool) -> None:
-        self.now_ms += 1000
-        reading = self._read(has_room=has_room)
-        self.capacity.record_late_growth(reading)
-        self.capacity.update(reading)
+        self.now_s += 1
+        self.capacity.record_late_growth()
+        unmeasured = [(tree.name, self._describe(tree)) for tree in self.released]
+        self.capacity.update(self._read(has_room=has_room), unmeasured)
         self._save()
 
     def _save(self) -> None:
         if not self.capacity.is_saved:
-            self.capacity.save()
+            self.capacity.save(self.capacity.take_snapshot())
         assert self.capacity.is_saved
 
-    def _sum_counted(self) -> Size:
-        return Size(sum(tree.counted for tree in self.trees))
-
     def _read(self, *, has_room: bool) -> Reading:
-        since_ms = min((tree.measured_ms for tree in self.running), default=None)
-        accounts = AccountSum(
-            Size(), {}, {}, outdated_since_ms=since_ms, late_growth=Size(self._late_growth)
-        )
-        free = Size(self.free)
+        now_ms = 1000 * self.now_s
+        since_ms = min((1000 * tree.counted_s for tree in self.running), default=None)
+        trees = {tree.name: self._describe(tree) for tree in self.running}
+        counted = sum(tree.counted for tree in self.trees)
         return Reading(
-            free.plus(self._sum_counted()).plus(self.capacity.assumed),
-            free,
+            Size(self.free + counted).plus(self.capacity.assumed),
+            Size(self.free),
             has_room=has_room,
             is_full=not has_room,
-            accounts=accounts,
-            time_ms=self.now_ms,
-            accounts_ms=self.now_ms if since_ms is None else since_ms,
+            accounts=AccountSum(Size(), {}, {}, outdated_since_ms=since_ms, trees=trees),
+            time_ms=now_ms,
+            accounts_ms=now_ms if since_ms is None else since_ms,
+            time_s=self.now_s,
+            unwalked=Size(),
+            disk_size=Size(DISK_BYTES),
         )
 
 
-def play_users(disk: Disk, rng: random.Random, *, extends_results: bool) -> None:
-    """Write, touch, empty, release and measure trees in any order, with restarts in between."""
+def play_history(disk: Disk, rng: random.Random, *, has_neighbor: bool = False) -> None:
+    """Change, release and measure trees in any order, with restarts in between."""
     for _ in range(rng.randrange(40)):
         tree = rng.choice([*disk.trees, None]) or disk.start()
         match rng.choice(
-            ["write", "write", "touch", "empty", "end", "measure", "audit", "restart"]
+            ["write", "extend", "touch", "empty", "end", "measure", "audit", "restart"]
         ):
-            case "write" if tree in disk.finished and not extends_results:
-                disk.write(tree, tree.counted - tree.size)
             case "write":
                 disk.write(tree, rng.randrange(STEP_BYTES_MAX))
+            case "extend":
+                disk.extend(tree, rng.randrange(STEP_BYTES_MAX))
             case "touch":
-                tree.changed = tree.size
+                disk.touch(tree)
+                disk.now_s += UNSAVED_S_MAX  # Otherwise it can look new after a restart.
             case "end" if tree in disk.running:
                 disk.release(tree)
             case "end" | "empty":
-                tree.size = tree.changed = 0
+                tree.files.clear()
             case "measure":
                 disk.measure(tree)
             case "audit":
                 disk.continue_audit()
             case _:
                 disk.restart()
+        if has_neighbor and rng.random() < 0.3:
+            disk.foreign = rng.randrange(5 * STEP_BYTES_MAX)
         disk.record_room(rng.randint(1, READINGS_MAX))
 
 
-@pytest.mark.parametrize("count", [100, pytest.param(3000, marks=pytest.mark.long)])
+@pytest.fixture(params=[100, pytest.param(1000, marks=pytest.mark.long)])
+def seeds(request: pytest.FixtureRequest) -> range:
+    return range(request.param)
+
+
 @pytest.mark.parametrize("filled_by", ["user", "neighbor"])
-def test_whoever_fills_the_disk_gets_the_blame(tmp_path: Path, filled_by: str, count: int) -> None:
-    for seed in range(count):
+def test_whoever_fills_the_disk_gets_the_blame(
+    tmp_path: Path, filled_by: str, seeds: range
+) -> None:
+    for seed in seeds:
         rng = random.Random(seed)
         disk = Disk(tmp_path)
-        # The growth of a measured result counts as new when an audit finds it; see decision 156.
-        play_users(disk, rng, extends_results=filled_by == "user")
+        play_history(disk, rng)
         if filled_by == "user":
             disk.write(rng.choice([disk.start(), *disk.trees]), disk.free)
         else:
@@ -189,13 +236,47 @@ def test_whoever_fills_the_disk_gets_the_blame(tmp_path: Path, filled_by: str, c
         assert disk.find_loss() == disk.foreign, f"seed {seed}"
 
 
+def test_a_neighbor_that_comes_and_goes_is_blamed_for_all_that_it_takes_last(
+    tmp_path: Path, seeds: range
+) -> None:
+    for seed in seeds:
+        rng = random.Random(seed)
+        disk = Disk(tmp_path)
+        play_history(disk, rng, has_neighbor=True)
+        for tree in disk.trees:
+            if tree.size <= tree.counted:
+                disk.touch(tree)
+        disk.write(disk.start(), rng.randrange(STEP_BYTES_MAX))
+        taken = disk.free
+        disk.foreign += taken
+        if rng.random() < 0.5:
+            disk.restart()
+        assert disk.find_loss() >= taken, f"seed {seed}"
+
+
+def test_a_file_that_grows_until_the_disk_is_full_is_no_neighbor(
+    tmp_path: Path, seeds: range
+) -> None:
+    for seed in seeds:
+        rng = random.Random(seed)
+        disk = Disk(tmp_path)
+        play_history(disk, rng)
+        tree = rng.choice([disk.start(), *disk.running])
+        disk.extend(tree, disk.free // 2)
+        disk.record_room()
+        disk.extend(tree, disk.free)
+        if rng.random() < 0.5:
+            disk.restart()
+        assert disk.find_loss() == 0, f"seed {seed}"
+
+
 def test_a_tree_that_is_emptied_and_filled_again_counts_once(tmp_path: Path) -> None:
     disk = Disk(tmp_path)
     tree = disk.start()
     disk.write(tree, 400)
     disk.measure(tree)
     disk.release(tree)
-    tree.size = 0
+    tree.files.clear()
     disk.record_room()
     disk.write(tree, disk.free)
     assert disk.find_loss() == 0
@@ -218,6 +299,6 @@ def test_an_endless_walk_does_not_preserve_an_excuse(tmp_path: Path) -> None:
     disk.foreign = 200
     for _ in range(3):
         disk.record_room()
-        disk.now_ms += PERIOD_MAX_MS
+        disk.now_s += PERIOD_MAX_MS // 1000
     disk.write(tree, disk.free)
     assert disk.find_loss() == 0

@@ -32,7 +32,7 @@ def test_new_data_includes_the_old_files_of_a_moved_directory(
 
     monkeypatch.setattr(walks, "WAIT_MAX_S", 3_600)
     results: dict[SandboxRecord, Measurement | OSError] = {}
-    queue = WalkQueue("test", NO_GRID, results.update, lambda _sandbox: since_s)
+    queue = WalkQueue("test", NO_GRID, results.update, lambda _sandbox: since_s, lambda: since_s)
     queue.add(sandbox)
     asyncio.run(queue.advance())
     queue.close()
