@@ -625,7 +625,7 @@ def _walk_item(
         item.is_measured = False
         item.is_too_large = isinstance(error, TreeTooLarge)
     else:
-        footprint = sampler.build()
+        footprint = NO_FOOTPRINT if item.is_elsewhere else sampler.build()
         item.is_measured = not has_forbidden.is_set()
         item.is_too_large = False
     item.due_ms = began_ms + LOAD_MAX * (monotonic_ms() - began_ms)

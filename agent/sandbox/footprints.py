@@ -13,7 +13,7 @@ import zlib
 from array import array
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from itertools import accumulate
 from pathlib import Path
@@ -40,6 +40,7 @@ _STRIDE_MIN: Final = Size(64 * 1024, 4)
 _BYTES_PER_INODE: Final = 16 * 1024
 """The default of ext4. XFS reports a number of inodes that changes with its free space."""
 _CLONING_FILE_SYSTEMS: Final = ("xfs", "btrfs")
+_EXACT_FILE_SYSTEMS: Final = ("ext4", "xfs", "tmpfs")
 
 
 class Grid(NamedTuple):
@@ -48,6 +49,7 @@ class Grid(NamedTuple):
     Attributes:
         seed: Determines the points. A user who knew them could hide files between them.
         links_use_inodes: Whether each hard link counts toward the limit of inodes, as on a tmpfs.
+        has_exact_sizes: Whether files take all the blocks that they report, unless they share them.
     """
 
     device: int | None
@@ -55,6 +57,7 @@ class Grid(NamedTuple):
     seed: int = 0
     has_clones: bool = False
     links_use_inodes: bool = False
+    has_exact_sizes: bool = False
 
 
 NO_GRID: Final = Grid(None, Size(1, 1))
@@ -74,6 +77,7 @@ def read_grid(directory: Path) -> Grid:
         _load_seed(directory / "sampling-seed"),
         has_clones=kind in _CLONING_FILE_SYSTEMS,
         links_use_inodes=kind == "tmpfs",
+        has_exact_sizes=kind in _EXACT_FILE_SYSTEMS,
     )
 
 
@@ -132,6 +136,7 @@ class Footprint:
         contents: By inode and position in the file, which hard links have in common.
         inodes: By inode number.
         unsampled_bytes: What could not be sampled. It counts in full, although it may be shared.
+        elsewhere: The files of other disks that are mounted in the tree.
         is_assumed: Whether the tree has yet to be measured, and counts as all shared until then.
     """
 
@@ -139,6 +144,7 @@ class Footprint:
     contents: Sample = _EMPTY_SAMPLE
     inodes: Sample = _EMPTY_SAMPLE
     unsampled_bytes: int = 0
+    elsewhere: Size = field(default_factory=Size)
     is_assumed: bool = False
 
     @property
@@ -215,6 +221,7 @@ class Sampler:
         self._inodes = _SampleBuilder(grid.stride.files, grid.seed)
         self._extents_left = EXTENTS_PER_TREE
         self._unsampled_bytes = 0
+        self._elsewhere = Size()
 
     def add_entry(self, entry: TreeEntry, size: Size) -> None:
         """Add an entry of a walk, for which the measurement has counted `size`."""
@@ -226,6 +233,8 @@ class Sampler:
         Args:
             open_file: Returns a descriptor for reading it. Raises OSError.
         """
+        if info.st_dev != self.grid.device and self.grid.has_exact_sizes:
+            self._elsewhere = self._elsewhere.plus(size)
         if info.st_dev != self.grid.device or stat.S_ISDIR(info.st_mode):
             return
         is_linked = info.st_nlink > 1
@@ -244,6 +253,7 @@ class Sampler:
             self._contents.build(),
             self._inodes.build(),
             self._unsampled_bytes,
+            self._elsewhere,
         )
 
     def _add_extents(self, info: os.stat_result, size: Size, extents: Iterable[Extent]) -> None:

@@ -381,6 +381,16 @@ def test_results_outlast_a_neighbor_after_a_write_into_a_finished_sandbox(
     check_results_are_spared(scene)
 
 
+@pytest.mark.long
+def test_other_programs_are_not_blamed_for_more_than_they_hold(scene: Scene) -> None:
+    last = leave_tree(scene, GREEDY, "result", 500)
+    with stall_directory(last):
+        script = f"cd {last.resolve().parents[1]}; sleep 3; truncate -s 0 large; sleep 6; {FILL}"
+        scene.wait(GREEDY, scene.submit(GREEDY, script))
+    scene.add_result(1)
+    scene.check_results()
+
+
 def check_results_are_spared(scene: Scene) -> None:
     """Check the results once the agent has decided whether to delete some for a neighbor."""
 

@@ -115,6 +115,10 @@ class UsualCapacity:
         self._rise: Reading | None = None
         self._peak_loss = Size()
         self._ceiling = CapacityCeiling(Size())
+        self._room_ms = 0
+        self._audit_began_ms = 0
+        self._audited_ms = 0
+        """All finished sandboxes were measured after this time."""
         self.ledger: Final = GrowthLedger()
         self.assumptions: Final[dict[str, Assumption]] = {}
         self.assumed = Size()
@@ -190,7 +194,8 @@ class UsualCapacity:
         for baseline in self._recent:
             baseline.add_doubt(growth)
 
-    def begin_audit(self) -> None:
+    def begin_audit(self, now_ms: int) -> None:
+        self._audit_began_ms = now_ms
         self._ceiling.begin_audit(self._measure_auditable())
 
     def distrust(self, amount: Size) -> None:
@@ -205,6 +210,7 @@ class UsualCapacity:
 
     def finish_audit(self, skipped: Size) -> None:
         """Raise the ceiling, now that all but some sandboxes were measured after `begin_audit`."""
+        self._audited_ms = self._audit_began_ms
         self._ceiling.finish_audit(self._measure_auditable().minus(skipped))
         for baseline in self._recent:
             baseline.ceiling = baseline.ceiling.at_least(self._ceiling.size)
@@ -231,10 +237,7 @@ class UsualCapacity:
         self.record_rise(reading)
         if reading.has_room or not self._recent:
             self._add_baseline(reading)
-            trees = {**reading.accounts.trees, **dict(unmeasured)}
-            self.ledger.begin(
-                Period(reading.time_s, reading.free, reading.unwalked, reading.disk_size, trees)
-            )
+            self._begin_period(reading, unmeasured)
         loss = self.ledger.measure_unexplained(reading.free, reading.unwalked)
         for baseline in self._recent:
             loss_since_baseline = self._compare(baseline, reading)
@@ -246,7 +249,7 @@ class UsualCapacity:
             loss = loss.at_most(self._peak_loss.plus(taken))
         self._peak_loss = loss if reading.has_room else loss.at_least(self._peak_loss)
         self._last = reading
-        self.loss = loss
+        self.loss = self._limit_to_foreign_data(loss, reading)
 
     def accept_loss(self, replaced: Size) -> None:
         """Accept a part of the loss as lasting, after new data has replaced this much of the old.
@@ -307,6 +310,26 @@ class UsualCapacity:
         # Without a loss, the error must not keep the agent full.
         error_max = Size(*(int(FOREIGN_SHARE_MAX * lost) for lost in loss))
         return loss.plus(error.at_most(error_max))
+
+    def _limit_to_foreign_data(self, loss: Size, reading: Reading) -> Size:
+        """Return a loss without the part that exceeds all data outside the accounts.
+
+        Walks are not atomic, so a task can have faked the usual capacity.
+        """
+        period = self.ledger.period
+        hidden_excess = self._shared.estimate_hidden_excess()
+        # A file that was deleted before the shortage, and still counts, would hide foreign data.
+        is_current = min(self._audited_ms, reading.accounts_ms) > self._room_ms
+        if period is None or hidden_excess is None or not is_current:
+            return loss
+        proven = reading.capacity.minus(reading.unwalked).minus(hidden_excess)
+        return loss.at_most(period.disk_size.at_least(reading.disk_size).minus(proven))
+
+    def _begin_period(self, reading: Reading, unmeasured: Iterable[tuple[str, TreeSize]]) -> None:
+        trees = {**reading.accounts.trees, **dict(unmeasured)}
+        period = Period(reading.time_s, reading.free, reading.unwalked, reading.disk_size, trees)
+        self.ledger.begin(period)
+        self._room_ms = reading.time_ms
 
     def _add_baseline(self, reading: Reading) -> None:
         capacity = self._confirm(reading)

@@ -70,7 +70,7 @@ class Measurements:
         self._pruned: set[SandboxRecord] = set()
         """The sandboxes whose remaining scratch cannot be deleted, until they are measured."""
         self.audits: Final = AuditSchedule(
-            finished.group_of, capacity.begin_audit, self._finish_audit
+            finished.group_of, lambda: capacity.begin_audit(now_ms()), self._finish_audit
         )
         self.unmeasurable: Final[set[SandboxRecord]] = set()
 

@@ -151,7 +151,9 @@ class SharedBlocks:
         stride = grid.stride
         self._stride_bytes = stride.bytes
         self._grid_id = hash((stride.bytes, grid.seed))
+        self._has_exact_sizes = grid.has_exact_sizes
         self._unsampled_bytes = 0
+        self._elsewhere = Size()
         self._all = _Spaces(stride)
         self._by_owner = defaultdict[str, _Spaces](partial(_Spaces, stride))
         self._footprints: dict[TreeId, Footprint] = {}
@@ -211,6 +213,12 @@ class SharedBlocks:
         error_bytes = self._all.blocks.estimate_error() + self._all.contents.estimate_error()
         return Size(error_bytes, self._all.inodes.estimate_error())
 
+    def estimate_hidden_excess(self) -> Size | None:
+        """Return the most that `measure_excess` can miss, or None if files may be compressed."""
+        if not self._has_exact_sizes:
+            return None
+        return self.estimate_error().plus(Size(self._unsampled_bytes)).plus(self._elsewhere)
+
     def list_clones(self) -> Clones:
         # The points of contents are large random numbers, and so differ from those of blocks.
         points = frozenset(self._all.blocks.shared).union(self._all.contents.shared)
@@ -248,6 +256,7 @@ class SharedBlocks:
     def _store(self, tree: TreeId, footprint: Footprint) -> None:
         old = self._footprints.pop(tree, NO_FOOTPRINT)
         self._unsampled_bytes += footprint.unsampled_bytes - old.unsampled_bytes
+        self._elsewhere = self._elsewhere.plus(footprint.elsewhere).minus(old.elsewhere)
         self._packed_bytes += footprint.packed_bytes - old.packed_bytes
         self.shared_size = self.shared_size.plus(footprint.shared_size).minus(old.shared_size)
         self._all.replace(old, footprint)

@@ -110,7 +110,7 @@ class Disk:
 
     def continue_audit(self) -> None:
         if not self.unaudited:
-            self.capacity.begin_audit()
+            self.capacity.begin_audit(1000 * self.now_s)
             self.unaudited = self.finished
         if self.unaudited:
             self.measure(self.unaudited.pop())
