@@ -103,7 +103,7 @@ class UsualCapacity:
     Attributes:
         loss: How much of it other programs had taken at the last reading.
         assumptions: The trees that were passed to `assume`, until `end_assumption`.
-        assumed: Their total, which a reading must add.
+        assumed: Their total.
     """
 
     def __init__(self, path: Path, shared: SharedBlocks) -> None:
@@ -150,6 +150,10 @@ class UsualCapacity:
     def needs_audit(self) -> bool:
         """Whether the capacity has risen above its ceiling."""
         return not is_close(self._measure_auditable().at_least(self.ceiling), self.ceiling)
+
+    def measure_current(self, free: Size, accounts: AccountSum) -> Size:
+        """Return the capacity for a new reading."""
+        return free.plus(accounts.total).plus(self.assumed).minus(self._shared.measure_excess())
 
     def estimate_highest_loss(self) -> Size:
         """Return the loss plus its sampling error, so that no result is deleted for that error."""

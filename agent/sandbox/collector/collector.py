@@ -532,7 +532,11 @@ class Collector:
         return self._measurements.audits.is_urgent(shortage) and len(self.list_sizes()) > 1
 
     def _measure_missing(self) -> Size:
-        return self._readings.measure_missing()
+        free, _ = self._disk()
+        accounts = self._sum_accounts()
+        if accounts is None:
+            return Size()
+        return self._capacity.size.minus(self._capacity.measure_current(free, accounts))
 
     def _measure_shared(self, sandbox: SandboxRecord) -> Size:
         return self.shared.measure_shared(identify_tree(sandbox))

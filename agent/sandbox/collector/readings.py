@@ -71,11 +71,6 @@ class DiskReadings:
         self._capacity.record_late_growth()
         return reading
 
-    def measure_missing(self) -> Size:
-        """Return how far the capacity is below the usual one. Record nothing."""
-        reading = self._read_capacity(*self._disk())
-        return Size() if reading is None else self._capacity.size.minus(reading.capacity)
-
     def record_freed(self, deleted: Iterable[SandboxRecord]) -> None:
         """Take a reading before another program takes the space, so that the next one shows it."""
         free, total = self._disk()
@@ -179,7 +174,7 @@ class DiskReadings:
         has_room = self._finished.has_room(free, contents.sum_sizes(held.running.values()))
         has_room &= not held.may_be_too_low  # Such a reading must not become the usual one.
         now_ms = self._now_ms()
-        capacity = free.plus(held.total).plus(self._capacity.assumed).minus(excess)
+        capacity = self._capacity.measure_current(free, held)
         in_trees = contents.sum_sizes(tree.size for tree in held.trees.values())
         lacks_sandboxes = bool(self._sandboxes.released) or self._measurements.has_backlog
         lacks_sandboxes |= bool(self._backlog.list_sizes())
