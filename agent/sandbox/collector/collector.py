@@ -401,7 +401,7 @@ class Collector:
         free, _ = self._disk()
         wanted = self._finished.find_shortage(free)
         if is_full:
-            wanted = wanted.plus(self._finished.limits.reserve, 2)
+            wanted = wanted.plus(self._finished.limits.resume_room)
         wanted_bytes = max(wanted.bytes, wanted.files * contents.FILE_BYTES_MIN)
         has_freed = self._shrink_cache(wanted_bytes)
         if has_freed:
@@ -443,10 +443,10 @@ class Collector:
 
     def _report_spared(self, free: Size, foreign: Size) -> None:
         """Warn once if the agent stays full only because it blames other programs."""
-        reserve = self._finished.limits.reserve
-        lacking = reserve.minus(free)
-        if self._is_full() and not any(lacking):  # It resumes only with twice its reserve.
-            lacking = reserve.plus(reserve).minus(free)
+        limits = self._finished.limits
+        lacking = limits.reserve.minus(free)
+        if self._is_full() and not any(lacking):
+            lacking = limits.resume_room.minus(free)
         is_foreign = any(lacking) and not any(lacking.minus(foreign))
         self._spared_rounds = self._spared_rounds + 1 if is_foreign else 0
         if self._spared_rounds == SPARED_ROUNDS and self._finished.group_of:
@@ -519,10 +519,8 @@ class Collector:
     async def _is_short_of_space(self) -> bool:
         """Compare the free space with the limits. If it may be low, measure without pauses."""
         limits = self._finished.limits
-        amounts = zip(*self._disk(), limits.reserve, strict=True)
-        may_be_low = any(
-            free < max(limits.headroom * total, 2 * low) for free, total, low in amounts
-        )
+        amounts = zip(*self._disk(), limits.resume_room, strict=True)
+        may_be_low = any(free < max(limits.headroom * total, room) for free, total, room in amounts)
         await self._measurements.advance(is_urgent=may_be_low)
         return may_be_low and any(self._finished.find_shortage(self._disk()[0]))
 

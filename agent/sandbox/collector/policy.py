@@ -42,13 +42,18 @@ class Limits:
 
     Attributes:
         headroom: The fraction to keep free of the space that is free or held by these sandboxes.
-        reserve: The agent accepts no tasks with less room than this. Deletions free twice as much.
+        reserve: The agent accepts no tasks with less room than this.
     """
 
     kept_max: int
     age_max_ms: int
     headroom: float = 0.0
     reserve: Size = field(default_factory=Size)
+
+    @property
+    def resume_room(self) -> Size:
+        """The room with which a full agent accepts tasks again at once."""
+        return self.reserve.plus(self.reserve)
 
 
 class GroupKey(NamedTuple):
@@ -224,10 +229,10 @@ class FinishedSandboxes:
         The headroom is a fraction of what sandboxes can use, so it does not matter how much of the
         disk other programs fill.
         """
-        amounts = zip(free, self._estimate_occupied(Size()), self.limits.reserve, strict=True)
+        amounts = zip(free, self._estimate_occupied(Size()), self.limits.resume_room, strict=True)
         wanted = (
-            max(int(self.limits.headroom * (left + held)), _target(left, held, reserve)) - left
-            for left, held, reserve in amounts
+            max(int(self.limits.headroom * (left + held)), _target(left, held, room)) - left
+            for left, held, room in amounts
         )
         return Size(*(max(0, amount) for amount in wanted))
 
@@ -237,10 +242,9 @@ class FinishedSandboxes:
 
     def has_room(self, free: Size, running: Size) -> bool:
         """Return whether nothing is short, and the files of running tasks could stay as results."""
-        amounts = zip(free, self._estimate_occupied(running), self.limits.reserve, strict=True)
+        amounts = zip(free, self._estimate_occupied(running), self.limits.resume_room, strict=True)
         return all(
-            left >= max(self.limits.headroom * (left + held), 2 * reserve)
-            for left, held, reserve in amounts
+            left >= max(self.limits.headroom * (left + held), room) for left, held, room in amounts
         )
 
     def choose_for_disk(
@@ -313,7 +317,7 @@ class FinishedSandboxes:
         urgent = 0
         if is_full:
             held = self._estimate_occupied(Size())[unit]
-            urgent = _target(free[unit], held, self.limits.reserve[unit]) - free[unit]
+            urgent = _target(free[unit], held, self.limits.resume_room[unit]) - free[unit]
         return _Need(unit, self.find_shortage(free)[unit], urgent)
 
     def _list_stored(self, need: _Need) -> Iterator[SandboxRecord]:
@@ -373,10 +377,10 @@ class FinishedSandboxes:
         return [group for group in self.groups.values() if not group.is_running]
 
 
-def _target(free: int, held: int, reserve: int) -> int:
+def _target(free: int, held: int, resume_room: int) -> int:
     """Return the room with which the agent accepts tasks, or 0 if deleting cannot provide it."""
-    if free + held >= 2 * reserve:
-        return 2 * reserve
+    if free + held >= resume_room:
+        return resume_room
     return 0
 
 
