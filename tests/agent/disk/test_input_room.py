@@ -113,3 +113,22 @@ def test_input_returns_to_the_queue_during_a_slow_eviction_and_is_judged_afterwa
 
     monkeypatch.setattr("trimast.agent.disk.input_room.CLEANUP_WAIT_S", 0)
     asyncio.run(main())
+
+
+def test_input_waits_for_a_slow_eviction_if_too_many_are_unfinished(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async def main() -> None:
+        disk = FakeDisk()
+        disk.eviction = asyncio.Future()
+        assert await disk.run(25) == "waiting"
+        second = asyncio.create_task(disk.run(26, fence=6))
+        for _ in range(2):  # In this time, the second input would use up its attempts.
+            assert await disk.run(25) == "waiting"
+        assert not second.done()
+        disk.eviction.set_result(10)
+        assert await second == "done"
+
+    monkeypatch.setattr("trimast.agent.disk.input_room.CLEANUP_WAIT_S", 0)
+    monkeypatch.setattr("trimast.agent.disk.input_room.CLEANUPS_MAX", 1)
+    asyncio.run(main())
