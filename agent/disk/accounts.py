@@ -351,7 +351,7 @@ class DiskAccounts:
                 item = holdings.items[path]
                 if not item.is_elsewhere:
                     is_outdated = item in self._outdated
-                    trees[path] = TreeSize(item.size, item.footprint.cloned_bytes, is_outdated)
+                    trees[path] = TreeSize(item.size, item.footprint.shared_size, is_outdated)
         return {str(path): tree for path, tree in trees.items()}
 
     def _review_trees(self, began_ms: int) -> None:
@@ -545,7 +545,7 @@ class DiskAccounts:
         )
         # A reading must see these changes together, so the worker thread does not make them.
         if is_counted and item.is_wanted and not item.is_elsewhere:
-            found = TreeSize(size, footprint.cloned_bytes)
+            found = TreeSize(size, footprint.shared_size)
             ledger.record_walk(str(path), found, recent.files, default=TreeSize())
         item.measured_ms = began_ms
         item.size = size

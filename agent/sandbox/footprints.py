@@ -150,12 +150,8 @@ class Footprint:
     @property
     def shared_size(self) -> Size:
         """The most that the size of the tree has in common with any other files."""
-        return Size(self.cloned_bytes + self.contents.counted, self.inodes.counted)
-
-    @property
-    def cloned_bytes(self) -> int:
-        """The most of `shared_size` that is in clones, and not in hard links."""
-        return self.blocks.counted + self.unsampled_bytes
+        shared_bytes = self.blocks.counted + self.contents.counted + self.unsampled_bytes
+        return Size(shared_bytes, self.inodes.counted)
 
     @property
     def packed_bytes(self) -> int:

@@ -16,13 +16,13 @@ class TreeSize(NamedTuple):
     """The size of a directory tree in the accounts. The fields are a storage format.
 
     Attributes:
-        cloned_bytes: The part that takes more space if it is overwritten.
+        shared: The part that is in clones and hard links.
         is_outdated: Whether the tree may have had another size when the period began.
         added: The part that has arrived during the period.
     """
 
     size: Size = Size()
-    cloned_bytes: int = 0
+    shared: Size = Size()
     is_outdated: bool = False
     added: Size = Size()
 
@@ -128,9 +128,11 @@ class GrowthLedger:
 
 def _measure_added(before: TreeSize, found: TreeSize, recent: RecentFiles) -> Size:
     growth = found.size.plus(before.size, -1)
-    overwritten = Size(max(0, before.cloned_bytes - found.cloned_bytes))
-    added = before.added.plus(growth).plus(overwritten)
-    if before.is_outdated:
-        added = added.at_most(recent.changed)
+    # Deleting or overwriting a shared file frees nothing, and so must not offset new data.
+    unshared = before.shared.minus(found.shared)
+    net = before.added.plus(growth)
+    added = net.plus(unshared).at_most(recent.changed)
+    if not before.is_outdated:  # A long write is stamped with the time at which it began.
+        added = added.at_least(net)
     # New files count in full, since the files that they replace may have been deleted earlier.
     return added.at_least(recent.created).at_most(found.size)

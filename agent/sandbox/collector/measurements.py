@@ -146,7 +146,7 @@ class Measurements:
         if assumption := self._capacity.assumptions.get(str(sandbox.path)):
             size = size.plus(assumption.size)
         footprint = self._shared.find_footprint(identify_tree(sandbox))
-        return TreeSize(size, footprint.cloned_bytes, is_outdated=True)
+        return TreeSize(size, footprint.shared_size, is_outdated=True)
 
     def list_overstated(self) -> dict[str, Size]:
         """Return the users with sandboxes in doubt, and the most by which those have shrunk."""
@@ -240,7 +240,7 @@ class Measurements:
         unchanged = Size()
         if isinstance(measured, Measurement):
             unchanged = measured.total.minus(measured.changed)
-            found = TreeSize(measured.total, measured.footprint.cloned_bytes)
+            found = TreeSize(measured.total, measured.footprint.shared_size)
             earlier = self._find_earlier_size(sandbox, measured)
             self._capacity.ledger.record_walk(tree, found, measured.recent, default=earlier)
         self._capacity.end_assumption(tree, unchanged)
