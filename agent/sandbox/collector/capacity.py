@@ -327,6 +327,7 @@ class UsualCapacity:
         if period is None or hidden_excess is None or not is_current:
             return loss
         proven = reading.capacity.minus(reading.unwalked).minus(hidden_excess)
+        proven = proven.minus(Size(self._shared.measure_foreign()))
         return loss.at_most(period.disk_size.at_least(reading.disk_size).minus(proven))
 
     def _begin_period(self, reading: Reading, unmeasured: Iterable[tuple[str, TreeSize]]) -> None:
