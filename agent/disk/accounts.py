@@ -208,6 +208,7 @@ class DiskAccounts:
         self._kernel_counts: dict[str, Size] = {}
         self._remainders = _RecentMinimum()
         self._remainders_with_shared = _RecentMinimum()
+        self._counted_paths: set[Path] = set()
         self._outdated: set[_Item] = set()
         self._foreign = Size()
         """What other programs used when all accounts could last be measured."""
@@ -249,6 +250,7 @@ class DiskAccounts:
         await asyncio.wait(self._in_progress.values(), timeout=timeout_s)
         self._lacks_images = self._is_measuring_images
         self._review_trees(began_ms)
+        self._record_removed_trees()
 
     async def limit_growth(self, room: Size) -> None:
         """Let the kernel hold each user to this much more, if the file system has quotas."""
@@ -367,6 +369,16 @@ class DiskAccounts:
                 trees.add(item)
             item.is_wanted = item in trees
         self._outdated = {item for item in trees if item.is_outdated(began_ms)}
+
+    def _record_removed_trees(self) -> None:
+        """Take trees out of the ledger, except the sandboxes that the garbage collector has now."""
+        sandboxes = self._sources.sandboxes
+        live = sandboxes.live()
+        paths = {path for held in self._holdings.values() for path in held.list_counted(live)}
+        for path in self._counted_paths - paths:
+            if sandboxes.find_record(path) is None:
+                self._sources.ledger.record_deletion(str(path), freed=Size())
+        self._counted_paths = paths
 
     def _list_incomplete(self) -> set[str]:
         unlisted = self._in_progress.keys() - self._holdings.keys()

@@ -24,7 +24,7 @@ from trimast.agent.disk.failed_writes import FailedWrites
 from trimast.agent.disk.shares import BYTES
 from trimast.agent.environments.caches import UserCaches
 from trimast.agent.launcher.messages import Shortage, ShortageReport
-from trimast.agent.sandbox.collector.ledger import GrowthLedger
+from trimast.agent.sandbox.collector.ledger import GrowthLedger, Period
 from trimast.agent.sandbox.collector.shared_blocks import SharedBlocks
 from trimast.agent.sandbox.contents import Size
 from trimast.agent.sandbox.disk_usage import DiskLimits
@@ -52,6 +52,7 @@ class Rig:
         self.stops: list[DiskExceeded] = []
         self.has_stopped = threading.Event()
         self.registry = CollectorRegistry()
+        self.ledger = GrowthLedger()
         sources = accounts.Sources(
             state=self.state,
             sandboxes=self.boxes,
@@ -66,7 +67,7 @@ class Rig:
             grid=read_grid(root),
             list_finished=lambda: {"bob": Size(MIB, 1)},
             shared=SharedBlocks(NO_GRID),
-            ledger=GrowthLedger(),
+            ledger=self.ledger,
             list_checkpoints=lambda: {"bob": Size(MIB, 1)},
             list_fetched=lambda: {"bob": Size(MIB, 1)},
         )
@@ -138,6 +139,22 @@ def test_a_huge_sandbox_delays_no_other_user(rig: Rig, monkeypatch: pytest.Monke
 
     monkeypatch.setattr(accounts, "measure_tree", measure)
     assert [stop.key for stop in rig.review()] == [OTHER, KEY]
+
+
+def test_the_layer_of_a_finished_task_leaves_the_ledger(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(guard, "MEASURE_WAIT_S", 3_600)
+    period = Period(0.0, Size(), Size(), Size(), {})
+    rig.ledger.begin(period)
+    for tree in (rig.sandbox, rig.layer):
+        (tree / "file").write_bytes(bytes(MIB))
+    rig.review()
+    assert period.added.bytes // MIB == 2
+    rig.boxes.release(AGENT, KEY, 7)
+    rig.review()
+    assert period.added.bytes // MIB == 1
+    assert list(period.trees) == [str(rig.sandbox)]
 
 
 def test_the_walk_of_a_released_sandbox_is_abandoned(
