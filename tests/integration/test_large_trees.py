@@ -266,7 +266,12 @@ def test_a_deleted_file_that_still_counts_is_no_neighbor(
 
 
 @pytest.mark.long
-def test_a_slow_task_that_ends_as_a_neighbor_fills_the_disk_costs_no_result(scene: Scene) -> None:
+@pytest.mark.parametrize(
+    "last_step", ["true", "sleep 5", "sleep 5; touch -c tree/a/large tree/b/large"]
+)
+def test_a_slow_task_that_ends_as_a_neighbor_fills_the_disk_costs_no_result(
+    scene: Scene, last_step: str
+) -> None:
     scene.add_result(400 * MIB)
     markers = scene.markers
     steps = [
@@ -275,6 +280,7 @@ def test_a_slow_task_that_ends_as_a_neighbor_fills_the_disk_costs_no_result(scen
         f"until [ -e {markers}/go ]; do sleep 0.02; done",
         f"sleep 3; fallocate -l 320M {markers}/last/large; sleep 10; touch {markers}/written",
         f"until [ -e {markers}/end ]; do sleep 0.02; done",
+        last_step,
     ]
     name = scene.submit(GREEDY, "; ".join(steps))
     assert eventually((markers / "last").exists)

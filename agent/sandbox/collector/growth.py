@@ -20,6 +20,8 @@ class SandboxUse(NamedTuple):
     Attributes:
         occupied: All that each user holds, with shared and moved files counted once, if known.
         in_doubt: The users whose sizes may be wrong, so that they say nothing about growth.
+        unseen: The part of `running` that slow sandboxes may have gained since their last walk.
+        added_max: All that users have added to their trees since the disk had room, if known.
     """
 
     free: Size
@@ -27,9 +29,15 @@ class SandboxUse(NamedTuple):
     running: Mapping[str, Size]
     occupied: Mapping[str, Size] = MappingProxyType({})
     in_doubt: Container[str] = ()
+    unseen: Mapping[str, Size] = MappingProxyType({})
+    added_max: Size | None = None
 
     def list_totals(self) -> dict[str, Size]:
         return sum_by_user([*self.results.items(), *self.running.items()])
+
+    def add_unseen(self, unseen: Mapping[str, Size]) -> "SandboxUse":
+        running = sum_by_user([*self.running.items(), *unseen.items()])
+        return self._replace(running=running, unseen=unseen)
 
     def predict_free(self, earlier: "SandboxUse") -> Size:
         """Return what would be free if only sandboxes had changed since an earlier reading."""
@@ -113,6 +121,8 @@ class GrowthLimits:
             if name in use.occupied:  # Moving or cloning one's own files adds nothing.
                 taken = use.occupied[name].minus(self._occupied_before.get(name, Size()))
                 user.growth = user.growth.at_most(taken)
+            if use.added_max is not None:
+                user.growth = user.growth.at_most(use.added_max)
         self._free = use.free
 
     def list_excess(self, unit: int, urgent: int) -> dict[str, int]:
@@ -170,7 +180,8 @@ class ShortageTracker:
             # They may yet turn out to be the cause.
             self._start = _PartialUse(use, set(unmeasured))
             self._exempt = set(self._start.missing)
-            self.limits = GrowthLimits(use, self._slack)
+            unseen = self._last_room.use.unseen if self._last_room else {}
+            self.limits = GrowthLimits(use.add_unseen(unseen), self._slack)
         assert self.limits is not None
         self.limits.update(use)
 

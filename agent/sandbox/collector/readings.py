@@ -124,17 +124,16 @@ class DiskReadings:
             reading = self.take(*self._disk()) or reading
         self._record_reading(reading)
         if not self._sandboxes.released:  # These are in no account, and would later look new.
-            use = self._summarize_use(reading)._replace(running=self._estimate_running(reading))
+            use = self._summarize_use(reading).add_unseen(self._estimate_unseen(reading))
             self._finished.shortage.record_room(use, self._finished.unmeasured)
 
-    def _estimate_running(self, reading: Reading) -> dict[str, Size]:
-        """Return the most that each user's running tasks can hold, if some sizes are outdated."""
+    def _estimate_unseen(self, reading: Reading) -> dict[str, Size]:
+        """Return the most that each user's running tasks can hold beyond their outdated sizes."""
         trees = reading.accounts.trees
         outdated = {path for path, tree in trees.items() if tree.is_outdated}
         live = self._sandboxes.live().values()
         owners = {self._sandboxes.owner_at(path) for path in live if str(path) in outdated}
-        unseen = dict.fromkeys(owners, self._capacity.ceiling.minus(reading.capacity))
-        return contents.sum_by_user([*reading.accounts.running.items(), *unseen.items()])
+        return dict.fromkeys(owners, self._capacity.ceiling.minus(reading.capacity))
 
     def _assume_sizes(self, reading: Reading, used: Size) -> Reading:
         """Return the reading with a size for the unmeasured sandboxes that it lacks."""
@@ -152,8 +151,13 @@ class DiskReadings:
 
     def _summarize_use(self, reading: Reading) -> SandboxUse:
         accounts = reading.accounts
+        period = self._capacity.ledger.period
         return SandboxUse(
-            reading.free, self._finished.list_sizes(), accounts.running, accounts.occupied
+            reading.free,
+            self._finished.list_sizes(),
+            accounts.running,
+            accounts.occupied,
+            added_max=None if period is None else period.added,
         )
 
     def _record_reading(self, reading: Reading) -> None:
