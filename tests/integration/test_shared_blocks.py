@@ -136,6 +136,12 @@ def test_a_step_that_takes_no_space_costs_no_result_beside_a_neighbor(
     finish_change(scene, name)
     scene.wait(GREEDY, name)
     assert not scene.show(GREEDY, name)["failures"]
+    # The cleanup chooses its victims before it empties caches, and first measures the sandbox.
+    [cache] = scene.work_dir.glob(f"caches/{GREEDY}.*/cache")
+    cached = cache / "sentinel"
+    for _ in range(3):
+        cached.write_bytes(bytes(MIB))
+        assert eventually(lambda: not cached.exists() or scene.read_free() > 2 * LEFT_BYTES)
     assert len(list(scene.work_dir.rglob("result"))) == result_count
 
 

@@ -19,6 +19,7 @@ class SandboxUse(NamedTuple):
 
     Attributes:
         occupied: All that each user holds, with shared and moved files counted once, if known.
+            It lacks their clones of the files of other programs.
         in_doubt: The users whose sizes may be wrong, so that they say nothing about growth.
         unseen: The part of `running` that slow sandboxes may have gained since their last walk.
         added_max: All that users have added to their trees since the disk had room, if known.
@@ -118,7 +119,7 @@ class GrowthLimits:
             user.allowance = user.allowance.at_least(granted).at_least(self._slack)
             user.room = room
             user.growth = use.results.get(name, Size()).minus(user.results_before).at_most(added)
-            if name in use.occupied:  # Moving or cloning one's own files adds nothing.
+            if name in use.occupied:  # Moving or cloning files adds nothing.
                 taken = use.occupied[name].minus(self._occupied_before.get(name, Size()))
                 user.growth = user.growth.at_most(taken)
             if use.added_max is not None:

@@ -67,10 +67,10 @@ class _Space:
         needed = (point for point in sample.shared if self.shared[point] <= 1)
         return sample._replace(shared=PackedPoints.pack(needed))
 
-    def count_unmatched(self, excluded: frozenset[int]) -> int:
-        """Return how many other points are shared only with files outside all trees."""
+    def find_unmatched(self, excluded: frozenset[int] = frozenset()) -> set[int]:
+        """Return the other points that are shared only with files outside all trees."""
         points = self.shared.keys() - excluded
-        return sum(self.shared[point] == 1 and point not in self.private for point in points)
+        return {point for point in points if self.shared[point] == 1 and point not in self.private}
 
     def find_missing(self, points: Iterable[int]) -> list[int]:
         return [point for point in points if point not in self.shared and point not in self.private]
@@ -248,7 +248,18 @@ class SharedBlocks:
     def measure_foreign(self, excluded: frozenset[int] = frozenset()) -> int:
         """Return the bytes shared only with files outside all trees, without the given points."""
         spaces = (self._all.blocks, self._all.contents)
-        return sum(space.count_unmatched(excluded) for space in spaces) * self._stride_bytes
+        return sum(len(space.find_unmatched(excluded)) for space in spaces) * self._stride_bytes
+
+    def list_foreign(self) -> dict[str, Size]:
+        """Return the result of `measure_foreign` for each user."""
+        blocks = self._all.blocks.find_unmatched()
+        contents = self._all.contents.find_unmatched()
+        sizes: dict[str, Size] = {}
+        for owner, spaces in self._by_owner.items():
+            cloned = spaces.blocks.shared.keys() & blocks
+            linked = spaces.contents.shared.keys() & contents
+            sizes[owner] = Size((len(cloned) + len(linked)) * self._stride_bytes)
+        return sizes
 
     def _is_trimmed(self, tree: TreeId) -> bool:
         return self._unfinished[tree] != self.find_footprint(tree)
