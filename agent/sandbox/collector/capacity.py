@@ -98,7 +98,8 @@ class Snapshot(NamedTuple):
 class UsualCapacity:
     """The capacity that the disk had when it last had room. It outlasts restarts.
 
-    A tree is identified by its path. See docs/decisions/0156-cleanup-beside-large-trees.md.
+    A tree is identified by its path. See docs/decisions/0156-cleanup-beside-large-trees.md for the
+    estimate, and docs/decisions/0157-files-are-the-evidence.md for its bounds.
 
     Attributes:
         loss: How much of it other programs had taken at the last reading.
