@@ -21,7 +21,6 @@ class SandboxUse(NamedTuple):
         occupied: All that each user holds, with shared and moved files counted once, if known.
             It lacks their clones of the files of other programs.
         in_doubt: The users whose sizes may be wrong, so that they say nothing about growth.
-        unseen: The part of `running` that slow sandboxes may have gained since their last walk.
         added_max: All that users have added to their trees since the disk had room, if known.
     """
 
@@ -30,15 +29,10 @@ class SandboxUse(NamedTuple):
     running: Mapping[str, Size]
     occupied: Mapping[str, Size] = MappingProxyType({})
     in_doubt: Container[str] = ()
-    unseen: Mapping[str, Size] = MappingProxyType({})
     added_max: Size | None = None
 
     def list_totals(self) -> dict[str, Size]:
         return sum_by_user([*self.results.items(), *self.running.items()])
-
-    def add_unseen(self, unseen: Mapping[str, Size]) -> "SandboxUse":
-        running = sum_by_user([*self.running.items(), *unseen.items()])
-        return self._replace(running=running, unseen=unseen)
 
     def predict_free(self, earlier: "SandboxUse") -> Size:
         """Return what would be free if only sandboxes had changed since an earlier reading."""
@@ -48,10 +42,26 @@ class SandboxUse(NamedTuple):
 
 @dataclass(slots=True)
 class _PartialUse:
-    """A reading, and the unmeasured sandboxes that it lacks."""
+    """A reading, and the unmeasured sandboxes that it lacks.
+
+    Attributes:
+        outdated: The slow sandboxes of running tasks, with their sizes in the reading.
+        unseen: The most that those have held beyond these sizes.
+    """
 
     use: SandboxUse
     missing: set[SandboxRecord]
+    outdated: dict[SandboxRecord, Size] = field(default_factory=dict)
+    unseen: Size = field(default_factory=Size)
+
+    def correct(self, sandbox: SandboxRecord, size: Size) -> Size:
+        """Add and return what the reading may have lacked of a sandbox that it has as running."""
+        if sandbox not in self.outdated:
+            return Size()
+        lacking = size.minus(self.outdated.pop(sandbox)).at_most(self.unseen)
+        running = sum_by_user([*self.use.running.items(), (sandbox.owner, lacking)])
+        self.use = self.use._replace(running=running)
+        return lacking
 
     def complete(self, sandbox: SandboxRecord, size: Size) -> bool:
         """Add the size of a sandbox, and return True, if the reading has lacked it."""
@@ -100,6 +110,11 @@ class GrowthLimits:
         """Count a result that was measured late among those from before the shortage."""
         user = self._users.setdefault(name, _User(self._free))
         user.results_before = user.results_before.plus(size)
+        user.total_before = user.total_before.plus(size)
+
+    def exempt_running(self, name: str, size: Size) -> None:
+        """Like `exempt`, but for files of a task that was running when the shortage began."""
+        user = self._users.setdefault(name, _User(self._free))
         user.total_before = user.total_before.plus(size)
 
     def update(self, use: SandboxUse) -> None:
@@ -162,10 +177,16 @@ class ShortageTracker:
         self._exempt: set[SandboxRecord] = set()
         self.limits: GrowthLimits | None = None
 
-    def record_room(self, use: SandboxUse, unmeasured: Iterable[SandboxRecord] = ()) -> None:
-        """Record a reading and the sandboxes that it lacks, unless it shows a shortage."""
+    def record_room(
+        self,
+        use: SandboxUse,
+        unmeasured: Iterable[SandboxRecord],
+        outdated: Mapping[SandboxRecord, Size],
+        unseen: Size,
+    ) -> None:
+        """Record a reading, unless it shows a shortage. See `_PartialUse` for the arguments."""
         if not any(self._find_shortage(use.free)):
-            self._last_room = _PartialUse(use, set(unmeasured))
+            self._last_room = _PartialUse(use, set(unmeasured), dict(outdated), unseen)
 
     def forget_room(self) -> None:
         """Discard the reading of `record_room`, because it cannot be kept up to date."""
@@ -181,8 +202,7 @@ class ShortageTracker:
             # They may yet turn out to be the cause.
             self._start = _PartialUse(use, set(unmeasured))
             self._exempt = set(self._start.missing)
-            unseen = self._last_room.use.unseen if self._last_room else {}
-            self.limits = GrowthLimits(use.add_unseen(unseen), self._slack)
+            self.limits = GrowthLimits(use, self._slack)
         assert self.limits is not None
         self.limits.update(use)
 
@@ -192,11 +212,15 @@ class ShortageTracker:
             self._exempt.update(sandboxes)
 
     def record_resize(self, sandbox: SandboxRecord, change: Size) -> None:
+        lacking = Size()
         if self._last_room is not None:
             self._last_room.complete(sandbox, change)
+            lacking = self._last_room.correct(sandbox, change)
         if self.limits is not None and sandbox in self._exempt:
             self._exempt.remove(sandbox)
             self.limits.exempt(sandbox.owner, change)
+        elif self.limits is not None and any(lacking):
+            self.limits.exempt_running(sandbox.owner, lacking)
         if self._start is not None and self._start.complete(sandbox, change):
             self._try_counting_from_room(self._start.use)
 
@@ -208,7 +232,12 @@ class ShortageTracker:
     def _try_counting_from_room(self, start: SandboxUse) -> bool:
         """Count the latest writes too, if they would have caused the shortage by themselves."""
         before = self._last_room
-        if before is None or not any(self._find_shortage(start.predict_free(before.use))):
+        if before is None:
+            return False
+        free = start.predict_free(before.use)
+        if before.outdated:
+            free = free.plus(before.unseen)
+        if not any(self._find_shortage(free)):
             return False
         self._start = None
         self._exempt = set(before.missing)

@@ -3,6 +3,7 @@
 import time
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from itertools import chain
+from pathlib import Path
 from typing import Final
 
 from trimast.agent.sandbox import contents
@@ -124,16 +125,20 @@ class DiskReadings:
             reading = self.take(*self._disk()) or reading
         self._record_reading(reading)
         if not self._sandboxes.released:  # These are in no account, and would later look new.
-            use = self._summarize_use(reading).add_unseen(self._estimate_unseen(reading))
-            self._finished.shortage.record_room(use, self._finished.unmeasured)
+            self._finished.shortage.record_room(
+                self._summarize_use(reading),
+                self._finished.unmeasured,
+                outdated=self._list_outdated(reading),
+                unseen=self._capacity.ceiling.minus(reading.capacity),
+            )
 
-    def _estimate_unseen(self, reading: Reading) -> dict[str, Size]:
-        """Return the most that each user's running tasks can hold beyond their outdated sizes."""
-        trees = reading.accounts.trees
-        outdated = {path for path, tree in trees.items() if tree.is_outdated}
-        live = self._sandboxes.live().values()
-        owners = {self._sandboxes.owner_at(path) for path in live if str(path) in outdated}
-        return dict.fromkeys(owners, self._capacity.ceiling.minus(reading.capacity))
+    def _list_outdated(self, reading: Reading) -> dict[SandboxRecord, Size]:
+        """Return the slow sandboxes of running tasks, with their sizes in a reading."""
+        sizes: dict[SandboxRecord, Size] = {}
+        for path, tree in reading.accounts.trees.items():
+            if tree.is_outdated and (sandbox := self._sandboxes.find_record(Path(path))):
+                sizes[sandbox] = tree.size
+        return sizes
 
     def _assume_sizes(self, reading: Reading, used: Size) -> Reading:
         """Return the reading with a size for the unmeasured sandboxes that it lacks."""

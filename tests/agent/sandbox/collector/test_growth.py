@@ -1,0 +1,42 @@
+"""An allowance is charged for the new results that take space, and for nothing else."""
+
+from pathlib import Path
+
+import pytest
+
+from tests.harness.agent.one_agent import KEY
+from trimast.agent.sandbox.collector.growth import SandboxUse, ShortageTracker
+from trimast.agent.sandbox.contents import Size
+from trimast.agent.sandbox.sandboxes import SandboxRecord
+
+SLOW = SandboxRecord(KEY, 1, Path("slow"), "ann")
+
+
+def make_use(free: int, results: int) -> SandboxUse:
+    sizes = {"ann": Size(results)}
+    return SandboxUse(Size(free), sizes, running={}, occupied=sizes)
+
+
+def has_excess(tracker: ShortageTracker) -> bool:
+    assert tracker.limits is not None
+    return bool(tracker.limits.list_excess(unit=0, urgent=0))
+
+
+@pytest.fixture
+def tracker() -> ShortageTracker:
+    """Return a tracker during a shortage that a neighbor has caused beside a slow task."""
+    tracker = ShortageTracker(slack=Size(1), find_shortage=Size(100).minus)
+    tracker.record_room(make_use(200, results=300), (), {SLOW: Size()}, unseen=Size(80))
+    tracker.record(make_use(40, results=300))
+    return tracker
+
+
+def test_the_earlier_files_of_a_slow_task_are_free(tracker: ShortageTracker) -> None:
+    tracker.record_resize(SLOW, Size(80))
+    tracker.record(make_use(40, results=380))
+    assert not has_excess(tracker)
+
+
+def test_a_slow_task_excuses_no_other_result(tracker: ShortageTracker) -> None:
+    tracker.record(make_use(10, results=330))
+    assert has_excess(tracker)
