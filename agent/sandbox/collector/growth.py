@@ -19,7 +19,7 @@ class SandboxUse(NamedTuple):
 
     Attributes:
         occupied: All that each user holds, with shared and moved files counted once, if known.
-            It lacks their clones of the files of other programs.
+        foreign: The part of that which is shared only with the files of other programs.
         in_doubt: The users whose sizes may be wrong, so that they say nothing about growth.
         added_max: All that users have added to their trees since the disk had room, if known.
     """
@@ -28,6 +28,7 @@ class SandboxUse(NamedTuple):
     results: Mapping[str, Size]
     running: Mapping[str, Size]
     occupied: Mapping[str, Size] = MappingProxyType({})
+    foreign: Mapping[str, Size] = MappingProxyType({})
     in_doubt: Container[str] = ()
     added_max: Size | None = None
 
@@ -80,12 +81,14 @@ class _User:
     Attributes:
         room: What would have been free at the last reading without their growth.
         growth: By how much both their results and all of their sandboxes have grown.
+        cloned: Their new clones of the files of other programs.
     """
 
     room: Size
     results_before: Size = field(default_factory=Size)
     total_before: Size = field(default_factory=Size)
     growth: Size = field(default_factory=Size)
+    cloned: Size = field(default_factory=Size)
     allowance: Size = field(default_factory=Size)
 
 
@@ -98,7 +101,7 @@ class GrowthLimits:
     """
 
     def __init__(self, before: SandboxUse, slack: Size) -> None:
-        self._free = before.free
+        self._last = before
         self._occupied_before = before.occupied
         self._slack = slack
         self._users = {
@@ -108,21 +111,22 @@ class GrowthLimits:
 
     def exempt(self, name: str, size: Size) -> None:
         """Count a result that was measured late among those from before the shortage."""
-        user = self._users.setdefault(name, _User(self._free))
+        user = self._users.setdefault(name, _User(self._last.free))
         user.results_before = user.results_before.plus(size)
         user.total_before = user.total_before.plus(size)
 
     def exempt_running(self, name: str, size: Size) -> None:
         """Like `exempt`, but for files of a task that was running when the shortage began."""
-        user = self._users.setdefault(name, _User(self._free))
+        user = self._users.setdefault(name, _User(self._last.free))
         user.total_before = user.total_before.plus(size)
 
     def update(self, use: SandboxUse) -> None:
         """Record a reading. The files of a running task get their allowance as they are written."""
         totals = use.list_totals()
         for name in totals:
-            self._users.setdefault(name, _User(self._free))
+            self._users.setdefault(name, _User(self._last.free))
         for name, user in self._users.items():
+            user.cloned = _update_cloned(user.cloned, name, self._last, use)
             if name in use.in_doubt:
                 user.growth = Size()
                 continue
@@ -136,10 +140,10 @@ class GrowthLimits:
             user.growth = use.results.get(name, Size()).minus(user.results_before).at_most(added)
             if name in use.occupied:  # Moving or cloning files adds nothing.
                 taken = use.occupied[name].minus(self._occupied_before.get(name, Size()))
-                user.growth = user.growth.at_most(taken)
+                user.growth = user.growth.at_most(taken.minus(user.cloned))
             if use.added_max is not None:
                 user.growth = user.growth.at_most(use.added_max)
-        self._free = use.free
+        self._last = use
 
     def list_excess(self, unit: int, urgent: int) -> dict[str, int]:
         """Return how much each user must give up who has exceeded their allowance.
@@ -151,7 +155,7 @@ class GrowthLimits:
         excess: dict[str, int] = {}
         for name, user in self._users.items():
             beyond_allowance = user.growth[unit] - user.allowance[unit]
-            beyond_free = user.growth[unit] - max(self._free[unit], self._slack[unit])
+            beyond_free = user.growth[unit] - max(self._last.free[unit], self._slack[unit])
             if beyond_allowance > 0:
                 excess[name] = max(beyond_allowance, min(urgent, beyond_free))
         return excess
@@ -243,3 +247,11 @@ class ShortageTracker:
         self._exempt = set(before.missing)
         self.limits = GrowthLimits(before.use, self._slack)
         return True
+
+
+def _update_cloned(cloned: Size, name: str, earlier: SandboxUse, use: SandboxUse) -> Size:
+    """Return `_User.cloned` after another reading."""
+    gained = use.occupied.get(name, Size()).minus(earlier.occupied.get(name, Size()))
+    change = use.foreign.get(name, Size()).plus(earlier.foreign.get(name, Size()), -1)
+    # Without a gain, another program has cloned the user's files, as a backup does.
+    return cloned.plus(change.at_most(gained)).at_least(Size())

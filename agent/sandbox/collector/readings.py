@@ -156,16 +156,13 @@ class DiskReadings:
 
     def _summarize_use(self, reading: Reading) -> SandboxUse:
         accounts = reading.accounts
-        foreign = self._shared.list_foreign()
-        occupied = {
-            user: size.minus(foreign.get(user, Size())) for user, size in accounts.occupied.items()
-        }
         period = self._capacity.ledger.period
         return SandboxUse(
             reading.free,
             self._finished.list_sizes(),
             accounts.running,
-            occupied,
+            accounts.occupied,
+            foreign=self._shared.list_foreign(),
             added_max=None if period is None else period.added,
         )
 

@@ -12,9 +12,9 @@ from trimast.agent.sandbox.sandboxes import SandboxRecord
 SLOW = SandboxRecord(KEY, 1, Path("slow"), "ann")
 
 
-def make_use(free: int, results: int) -> SandboxUse:
+def make_use(free: int, results: int, foreign: int = 0) -> SandboxUse:
     sizes = {"ann": Size(results)}
-    return SandboxUse(Size(free), sizes, running={}, occupied=sizes)
+    return SandboxUse(Size(free), sizes, running={}, occupied=sizes, foreign={"ann": Size(foreign)})
 
 
 def has_excess(tracker: ShortageTracker) -> bool:
@@ -39,4 +39,15 @@ def test_the_earlier_files_of_a_slow_task_are_free(tracker: ShortageTracker) -> 
 
 def test_a_slow_task_excuses_no_other_result(tracker: ShortageTracker) -> None:
     tracker.record(make_use(10, results=330))
+    assert has_excess(tracker)
+
+
+def test_a_clone_of_a_foreign_file_is_free(tracker: ShortageTracker) -> None:
+    tracker.record(make_use(40, results=500, foreign=200))
+    assert not has_excess(tracker)
+
+
+def test_a_backup_with_clones_excuses_no_result(tracker: ShortageTracker) -> None:
+    tracker.record(make_use(40, results=300, foreign=300))
+    tracker.record(make_use(10, results=330, foreign=300))
     assert has_excess(tracker)
