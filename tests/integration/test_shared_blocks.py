@@ -135,7 +135,8 @@ def test_a_step_that_takes_no_space_costs_no_result_beside_a_neighbor(
     assert eventually(lambda: is_neighbor_blamed(scene))
     finish_change(scene, name)
     scene.wait(GREEDY, name)
-    assert not scene.show(GREEDY, name)["failures"]
+    failures = scene.show(GREEDY, name)["failures"]
+    assert not failures, scene.cluster.run("job", "attempts", name, user=GREEDY)
     # The cleanup chooses its victims before it empties caches, and first measures the sandbox.
     [cache] = scene.work_dir.glob(f"caches/{GREEDY}.*/cache")
     cached = cache / "sentinel"

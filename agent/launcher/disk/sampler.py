@@ -12,6 +12,8 @@ BYTES_PER_S_MAX: Final = 4 * 1024**3
 INODES_PER_S_MAX: Final = 100_000
 INTERVAL_MIN_S: Final = 0.001
 INTERVAL_MAX_S: Final = 0.1
+REBOUND_MIN: Final = 0.01
+"""If less of a fall returns, the file system has only released what it had reserved for a write."""
 
 
 class Floors(NamedTuple):
@@ -34,6 +36,7 @@ class FreeSpace:
         self.due_s = 0.0
         self._rate_max = rate_max
         self._amount = 0
+        self._fall = 0
         self._read_s = 0.0
         self._rate = 0.0
 
@@ -46,10 +49,12 @@ class FreeSpace:
         elapsed_s = now_s - self._read_s
         expected = self._amount - self._rate * elapsed_s
         # A writer that runs out of room often deletes its file at once, between two readings.
-        has_rebounded = expected < self.floor and amount > self._amount >= self.floor
+        has_risen = amount - self._amount > REBOUND_MIN * self._fall
+        has_rebounded = has_risen and expected < self.floor <= self._amount
         if now_s < self.due_s and not has_rebounded:
             return is_exhausted
-        rate = (self._amount - amount) / elapsed_s
+        self._fall = self._amount - amount
+        rate = self._fall / elapsed_s
         self._rate = min(rate, self._rate_max)
         self._amount = amount
         self._read_s = now_s

@@ -130,6 +130,14 @@ def test_a_burst_is_noticed_if_its_task_exits_before_the_next_reading() -> None:
     assert space.update(100 * MIB, 1.0029)
 
 
+def test_the_end_of_a_preallocation_that_fits_is_no_burst() -> None:
+    space = FreeSpace(BYTES_PER_S_MAX)
+    space.floor = MIB
+    assert not space.update(300 * MIB, 1.0)
+    assert not space.update(12 * MIB - 16_384, 1.04)  # XFS reserves this much during the call.
+    assert not space.update(12 * MIB, 1.05)
+
+
 def test_a_launcher_that_crashes_on_a_full_disk_leaves_its_marks(
     journal: Journal, open_monitor: OpenMonitor
 ) -> None:
