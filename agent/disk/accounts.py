@@ -319,7 +319,7 @@ class DiskAccounts:
             may_be_too_low=may_be_too_low,
             cached=cached,
             outdated_since_ms=min((item.measured_ms or 0 for item in self._outdated), default=None),
-            trees=self._list_trees(),
+            trees=self._list_trees(live),
         )
 
     def list_launches(self) -> dict[LaunchId, Size]:
@@ -341,9 +341,8 @@ class DiskAccounts:
             if holdings.items[path].measured_ms is not None
         ]
 
-    def _list_trees(self) -> dict[str, TreeSize]:
+    def _list_trees(self, live: Mapping[tuple[TaskKey, int], Path]) -> dict[str, TreeSize]:
         """Return the size with which each tree counts, which is nothing before its first walk."""
-        live = self._sources.sandboxes.live()
         trees = dict.fromkeys(live.values(), TreeSize())
         for item, walk in self._walks.items():
             if item.measured_ms is None:

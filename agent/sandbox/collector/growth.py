@@ -111,9 +111,9 @@ class GrowthLimits:
 
     def exempt(self, name: str, size: Size) -> None:
         """Count a result that was measured late among those from before the shortage."""
-        user = self._users.setdefault(name, _User(self._last.free))
+        self.exempt_running(name, size)
+        user = self._users[name]
         user.results_before = user.results_before.plus(size)
-        user.total_before = user.total_before.plus(size)
 
     def exempt_running(self, name: str, size: Size) -> None:
         """Like `exempt`, but for files of a task that was running when the shortage began."""

@@ -17,7 +17,7 @@ from trimast.agent.sandbox.contents import Size
 from trimast.agent.sandbox.sandboxes import Sandboxes, SandboxRecord
 
 TIMESTAMP_LAG_S: Final = 0.1
-"""How much earlier than the end of a reading a write can be stamped that the reading has missed."""
+"""The safety margin between a disk reading and file timestamps."""
 
 
 class DiskReadings:
