@@ -2,24 +2,14 @@
 
 import os
 import subprocess
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from tests.harness.agent.sandbox_files import wait_for_next_timestamp
-from tests.harness.faults.loop_disk import loop_disk, needs_file_system
 from trimast.agent.sandbox.disk_usage import measure_tree
 from trimast.agent.sandbox.recent_files import RecentFileCounter, RecentFiles
 from trimast.model.units import MIB
-
-
-@pytest.fixture(
-    params=[pytest.param(kind, marks=needs_file_system(kind)) for kind in ("xfs", "ext4")]
-)
-def disk(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Path]:
-    with loop_disk(tmp_path / "disk", 1024, request.param) as mounted:
-        yield mounted.path
 
 
 @pytest.mark.parametrize(

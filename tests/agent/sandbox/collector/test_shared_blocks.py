@@ -2,13 +2,11 @@
 
 import os
 import subprocess
-from collections.abc import Iterator
 from pathlib import Path
 from random import Random
 
 import pytest
 
-from tests.harness.faults.loop_disk import loop_disk, needs_file_system
 from tests.harness.faults.small_disks import needs_small_disks, small_disk
 from trimast.agent.sandbox import contents, footprints
 from trimast.agent.sandbox.collector import shared_blocks
@@ -25,14 +23,6 @@ from trimast.agent.sandbox.footprints import (
     read_grid,
 )
 from trimast.model.units import MIB
-
-
-@pytest.fixture(
-    params=[pytest.param(kind, marks=needs_file_system(kind)) for kind in ("xfs", "ext4")]
-)
-def disk(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Path]:
-    with loop_disk(tmp_path / "disk", 1024, request.param) as mounted:
-        yield mounted.path
 
 
 def measure_occupied(disk: Path) -> Size:
