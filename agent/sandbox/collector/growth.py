@@ -22,6 +22,7 @@ class SandboxUse(NamedTuple):
         foreign: The part of that which is shared only with the files of other programs.
         in_doubt: The users whose sizes may be wrong, so that they say nothing about growth.
         added_max: All that users have added to their trees since the disk had room, if known.
+        cloned_max: The part of that which may be clones or hard links.
     """
 
     free: Size
@@ -31,9 +32,17 @@ class SandboxUse(NamedTuple):
     foreign: Mapping[str, Size] = MappingProxyType({})
     in_doubt: Container[str] = ()
     added_max: Size | None = None
+    cloned_max: Size = Size()
 
     def list_totals(self) -> dict[str, Size]:
         return sum_by_user([*self.results.items(), *self.running.items()])
+
+    def measure_taken(self, name: str, earlier: "SandboxUse") -> Size:
+        """Return the space that a user has taken since an earlier reading."""
+        gained = self.occupied[name].minus(earlier.occupied.get(name, Size()))
+        foreign = self.foreign.get(name, Size()).minus(earlier.foreign.get(name, Size()))
+        # Beyond `cloned_max`, another program has cloned the user's files, as a backup does.
+        return gained.minus(foreign.at_most(self.cloned_max))
 
     def predict_free(self, earlier: "SandboxUse") -> Size:
         """Return what would be free if only sandboxes had changed since an earlier reading."""
@@ -81,14 +90,12 @@ class _User:
     Attributes:
         room: What would have been free at the last reading without their growth.
         growth: By how much both their results and all of their sandboxes have grown.
-        cloned: Their new clones of the files of other programs.
     """
 
     room: Size
     results_before: Size = field(default_factory=Size)
     total_before: Size = field(default_factory=Size)
     growth: Size = field(default_factory=Size)
-    cloned: Size = field(default_factory=Size)
     allowance: Size = field(default_factory=Size)
 
 
@@ -102,7 +109,7 @@ class GrowthLimits:
 
     def __init__(self, before: SandboxUse, slack: Size) -> None:
         self._last = before
-        self._occupied_before = before.occupied
+        self._before = before
         self._slack = slack
         self._users = {
             name: _User(before.free, before.results.get(name, Size()), total)
@@ -126,7 +133,6 @@ class GrowthLimits:
         for name in totals:
             self._users.setdefault(name, _User(self._last.free))
         for name, user in self._users.items():
-            user.cloned = _update_cloned(user.cloned, name, self._last, use)
             if name in use.in_doubt:
                 user.growth = Size()
                 continue
@@ -139,8 +145,7 @@ class GrowthLimits:
             user.room = room
             user.growth = use.results.get(name, Size()).minus(user.results_before).at_most(added)
             if name in use.occupied:  # Moving or cloning files adds nothing.
-                taken = use.occupied[name].minus(self._occupied_before.get(name, Size()))
-                user.growth = user.growth.at_most(taken.minus(user.cloned))
+                user.growth = user.growth.at_most(use.measure_taken(name, self._before))
             if use.added_max is not None:
                 user.growth = user.growth.at_most(use.added_max)
         self._last = use
@@ -247,11 +252,3 @@ class ShortageTracker:
         self._exempt = set(before.missing)
         self.limits = GrowthLimits(before.use, self._slack)
         return True
-
-
-def _update_cloned(cloned: Size, name: str, earlier: SandboxUse, use: SandboxUse) -> Size:
-    """Return `_User.cloned` after another reading."""
-    gained = use.occupied.get(name, Size()).minus(earlier.occupied.get(name, Size()))
-    change = use.foreign.get(name, Size()).plus(earlier.foreign.get(name, Size()), -1)
-    # Without a gain, another program has cloned the user's files, as a backup does.
-    return cloned.plus(change.at_most(gained)).at_least(Size())

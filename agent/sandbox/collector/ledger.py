@@ -26,6 +26,10 @@ class TreeSize(NamedTuple):
     is_outdated: bool = False
     added: Size = Size()
 
+    @property
+    def added_shared(self) -> Size:
+        return self.added.at_most(self.shared)
+
 
 @dataclass(slots=True)
 class Period:
@@ -37,7 +41,7 @@ class Period:
         unwalked: What users then held outside all trees, such as images and checkpoints.
         disk_size: The total room that the disk then reported.
         trees: By path. Finished sandboxes are listed only once a walk has found a change.
-        added: The sum for all trees.
+        added, added_shared: The sums for all trees.
     """
 
     began_s: float
@@ -46,6 +50,19 @@ class Period:
     disk_size: Size
     trees: dict[str, TreeSize]
     added: Size = field(default_factory=Size)
+    added_shared: Size = field(default_factory=Size)
+
+    def put_tree(self, path: str, tree: TreeSize) -> None:
+        self.pop_tree(path)
+        self.trees[path] = tree
+        self.added = self.added.plus(tree.added)
+        self.added_shared = self.added_shared.plus(tree.added_shared)
+
+    def pop_tree(self, path: str) -> TreeSize:
+        tree = self.trees.pop(path, TreeSize())
+        self.added = self.added.minus(tree.added)
+        self.added_shared = self.added_shared.minus(tree.added_shared)
+        return tree
 
 
 class GrowthLedger:
@@ -95,15 +112,13 @@ class GrowthLedger:
             self._late_growth = self._late_growth.plus(found.size.minus(before.size))
         if any(added) or path in period.trees:
             is_outdated = before.is_outdated and not recent.is_complete
-            period.trees[path] = found._replace(is_outdated=is_outdated, added=added)
-        period.added = period.added.plus(added).minus(before.added)
+            period.put_tree(path, found._replace(is_outdated=is_outdated, added=added))
         self.unsaved = self.unsaved.plus(added.minus(before.added))
 
     def record_deletion(self, path: str, freed: Size) -> None:
         """Record that the agent deletes a tree, which certainly frees the given amount."""
         if period := self.period:
-            added = period.trees.pop(path, TreeSize()).added
-            period.added = period.added.minus(added)
+            added = period.pop_tree(path).added
             period.room = period.room.plus(freed.minus(added))
             self.unsaved = self.unsaved.plus(freed.at_least(added))
 
