@@ -20,7 +20,8 @@ pytestmark = needs_file_system("xfs")
 LEFT_BYTES: Final = 12 * MIB
 """With this much free, the agent is full, although no write fails."""
 _CLONE: Final = "cp --reflink=always"
-_WRITE: Final = "head -c $size /dev/zero >"
+_WRITE: Final = "sh -c 'truncate -s $0 $1 && head -c $0 /dev/zero 1<> $1' $size"
+"""XFS preallocates beyond the end of a growing file, which could fill this disk for a moment."""
 _PAIR: Final = f"{_WRITE} a; {_CLONE} a b"
 _FILL: Final = f"fallocate -l $(($(df --output=avail -B1 . | tail -1) - {LEFT_BYTES})) filler"
 CHANGES: Final = {
@@ -45,8 +46,13 @@ SAMPLED_CHANGES: Final = [
 
 
 @pytest.fixture
-def scene() -> Iterator[Scene]:
-    with start_scene("xfs", reserve_mib=64) as scene:
+def reserve_mib() -> int:
+    return 64
+
+
+@pytest.fixture
+def scene(reserve_mib: int) -> Iterator[Scene]:
+    with start_scene("xfs", reserve_mib=reserve_mib) as scene:
         yield scene
 
 
@@ -125,24 +131,28 @@ def test_results_with_shared_blocks_outlast_a_neighbor(scene: Scene, change: str
     ["mv $old/result .", f"{_CLONE} $dataset copy", "ln $dataset link; sleep 8; rm link"],
     ids=["move", "clone", "link"],
 )
+@pytest.mark.parametrize("reserve_mib", [128])  # Then new data would cause a deletion.
 def test_a_step_that_takes_no_space_costs_no_result_beside_a_neighbor(
     scene: Scene, step: str
 ) -> None:
-    scene.add_result(80 * MIB)  # If the step counted as new data, it would cause a deletion.
+    # XFS briefly reserves several MiB. Closer to a full disk, that would repeat the running task.
+    left_bytes = 4 * LEFT_BYTES
+    scene.add_result(1)
     name = start_change(scene, "kept", f"{step}; sleep 8")
     result_count = len(list(scene.work_dir.rglob("result")))
-    scene.leave_free(LEFT_BYTES)
+    scene.leave_free(left_bytes)
     assert eventually(lambda: is_neighbor_blamed(scene))
     finish_change(scene, name)
     scene.wait(GREEDY, name)
-    failures = scene.show(GREEDY, name)["failures"]
-    assert not failures, scene.cluster.run("job", "attempts", name, user=GREEDY)
+    attempts = scene.cluster.run("job", "attempts", name, user=GREEDY)
+    assert not scene.show(GREEDY, name)["failures"], attempts
+    assert "lost" not in attempts
     # The cleanup chooses its victims before it empties caches, and first measures the sandbox.
     [cache] = scene.work_dir.glob(f"caches/{GREEDY}.*/cache")
     cached = cache / "sentinel"
     for _ in range(3):
         cached.write_bytes(bytes(MIB))
-        assert eventually(lambda: not cached.exists() or scene.read_free() > 2 * LEFT_BYTES)
+        assert eventually(lambda: not cached.exists() or scene.read_free() > 2 * left_bytes)
     assert len(list(scene.work_dir.rglob("result"))) == result_count
 
 
@@ -197,17 +207,15 @@ def test_a_greedy_user_with_many_clones_takes_little_memory_and_blocks_nobody(sc
     assert scene.read_peak_memory_kib() < 1.5 * usual_kib
 
 
-_CREATE: Final = "sh -c 'truncate -s $0 $1 && head -c $0 /dev/zero 1<> $1' $size"
-"""XFS preallocates beyond the end of a growing file, which could fill this disk for a moment."""
 _LINK_CACHE: Final = "ln $XDG_CACHE_HOME/data ."
-_FILL_CACHE: Final = f"{_CREATE} $XDG_CACHE_HOME/data"
+_FILL_CACHE: Final = f"{_WRITE} $XDG_CACHE_HOME/data"
 HISTORIES: Final = {
-    "plain": [f"{_CREATE} data"],
+    "plain": [f"{_WRITE} data"],
     "cache-cleaned": [f"{_FILL_CACHE}; {_LINK_CACHE}", "rm $XDG_CACHE_HOME/data"],
-    "moved": [f"{_CREATE} data", *["mv $old/data ."] * 3],
+    "moved": [f"{_WRITE} data", *["mv $old/data ."] * 3],
     "linked": [_FILL_CACHE, *[_LINK_CACHE] * 4],
-    "cloned": [f"{_CREATE} data", *[f"{_CLONE} $old/data ."] * 3],
-    "cloned-and-linked": [f"{_CREATE} a; {_CLONE} a b; ln b $XDG_CACHE_HOME/b", "rm $old/a"],
+    "cloned": [f"{_WRITE} data", *[f"{_CLONE} $old/data ."] * 3],
+    "cloned-and-linked": [f"{_WRITE} a; {_CLONE} a b; ln b $XDG_CACHE_HOME/b", "rm $old/a"],
 }
 """Sequences of jobs that leave `$size` bytes on the disk. `$old` is the previous sandbox."""
 

@@ -13,7 +13,7 @@ INODES_PER_S_MAX: Final = 100_000
 INTERVAL_MIN_S: Final = 0.001
 INTERVAL_MAX_S: Final = 0.1
 REBOUND_MIN: Final = 0.01
-"""If less of a fall returns, the file system has only released what it had reserved for a write."""
+"""The fraction of a drop in free space that must be freed again to count as a deleted file."""
 
 
 class Floors(NamedTuple):
