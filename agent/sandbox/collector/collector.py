@@ -186,6 +186,7 @@ class Collector:
         """
         await self._run(self.deletions.load)
         await self._run(self._capacity.load)
+        await self._run(partial(self.ledger.remove_missing, os.path.lexists))
         await self._sandboxes.recover(held)
 
     async def keep_collecting(self, held: Collection[tuple[TaskKey, int]]) -> None:

@@ -5,7 +5,9 @@ accounts, since the files that walks find are the evidence.
 """
 
 import math
+from collections.abc import Callable
 from dataclasses import dataclass, field, replace
+from itertools import filterfalse
 from typing import NamedTuple
 
 from trimast.agent.sandbox.contents import Size
@@ -121,6 +123,12 @@ class GrowthLedger:
             added = period.pop_tree(path).added
             period.room = period.room.plus(freed.minus(added))
             self.unsaved = self.unsaved.plus(freed.at_least(added))
+
+    def remove_missing(self, exists: Callable[[str], bool]) -> None:
+        """Remove the trees that were deleted after the snapshot, since no walk will report them."""
+        paths = list(self.period.trees) if self.period else []
+        for path in filterfalse(exists, paths):
+            self.record_deletion(path, freed=Size())
 
     def lower(self, amount: Size) -> None:
         if period := self.period:

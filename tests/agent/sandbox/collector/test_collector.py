@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import shutil
 import threading
 from pathlib import Path
 from random import Random
@@ -386,6 +387,24 @@ def test_a_running_job_loses_results_only_to_a_full_disk_and_that_is_recorded(ri
     record.load()
     assert "still running" in record.explain(JobName("big"), since=0)
     assert record.explain(JobName("big"), since=9) == ""
+
+
+def test_a_result_that_vanished_during_a_restart_explains_no_shortage(rig: Rig) -> None:
+    rig.has_accounts = True
+    rig.foreign = 40
+    old = rig.run("old", units=30)
+    rig.collect()
+    rig.running = {"new", "old"}
+    new = rig.run("new", units=20)
+    rig.collect()
+    shutil.rmtree(new)
+    rig.restart(kept_max=100)
+    period = rig.collector.ledger.period
+    assert period is not None
+    assert period.added.bytes < UNIT
+    rig.foreign = 65
+    rig.collect()
+    assert kept(old) == "x"
 
 
 def test_one_user_cannot_push_out_the_results_of_another(rig: Rig) -> None:
