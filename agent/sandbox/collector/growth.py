@@ -22,7 +22,6 @@ class SandboxUse(NamedTuple):
         foreign: The part of that which is shared only with the files of other programs.
         in_doubt: The users whose sizes may be wrong, so that they say nothing about growth.
         added_max: All that users have added to their trees since the disk had room, if known.
-        cloned_max: The part of that which may be clones or hard links.
     """
 
     free: Size
@@ -32,7 +31,6 @@ class SandboxUse(NamedTuple):
     foreign: Mapping[str, Size] = MappingProxyType({})
     in_doubt: Container[str] = ()
     added_max: Size | None = None
-    cloned_max: Size = Size()
 
     def list_totals(self) -> dict[str, Size]:
         return sum_by_user([*self.results.items(), *self.running.items()])
@@ -41,8 +39,8 @@ class SandboxUse(NamedTuple):
         """Return the space that a user has taken since an earlier reading."""
         gained = self.occupied[name].minus(earlier.occupied.get(name, Size()))
         foreign = self.foreign.get(name, Size()).minus(earlier.foreign.get(name, Size()))
-        # Beyond `cloned_max`, another program has cloned the user's files, as a backup does.
-        return gained.minus(foreign.at_most(self.cloned_max))
+        # If a backup has cloned the user's results instead, replacing those would free nothing.
+        return gained.minus(foreign)
 
     def predict_free(self, earlier: "SandboxUse") -> Size:
         """Return what would be free if only sandboxes had changed since an earlier reading."""

@@ -164,7 +164,6 @@ class DiskReadings:
             accounts.occupied,
             foreign=self._shared.list_foreign(),
             added_max=None if period is None else period.added,
-            cloned_max=Size() if period is None else period.added_shared,
         )
 
     def _record_reading(self, reading: Reading) -> None:

@@ -43,17 +43,11 @@ def test_a_slow_task_excuses_no_other_result(tracker: ShortageTracker) -> None:
 
 
 def test_a_clone_of_a_foreign_file_is_free(tracker: ShortageTracker) -> None:
-    tracker.record(make_use(40, results=500, foreign=200)._replace(cloned_max=Size(200)))
+    tracker.record(make_use(40, results=500, foreign=200))
     assert not has_excess(tracker)
 
 
 def test_a_clone_is_free_while_another_sandbox_is_unmeasured(tracker: ShortageTracker) -> None:
     for results in (300, 500):
-        tracker.record(make_use(40, results, foreign=200)._replace(cloned_max=Size(200)))
+        tracker.record(make_use(40, results, foreign=200))
     assert not has_excess(tracker)
-
-
-def test_a_backup_with_clones_excuses_no_result(tracker: ShortageTracker) -> None:
-    tracker.record(make_use(40, results=300, foreign=300))
-    tracker.record(make_use(10, results=330, foreign=300))
-    assert has_excess(tracker)
