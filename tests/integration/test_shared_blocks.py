@@ -157,6 +157,31 @@ def test_a_step_that_takes_no_space_costs_no_result_beside_a_neighbor(
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("command", ["ln", _CLONE], ids=["link", "clone"])
+@pytest.mark.parametrize("shard", ["0", "{}"], ids=["same", "own"])
+def test_an_array_that_shares_foreign_files_costs_no_result(
+    scene: Scene, command: str, shard: str
+) -> None:
+    for number in range(3):
+        dataset = scene.work_dir / f"shard-{number}"
+        dataset.write_bytes(bytes(120 * MIB))
+        dataset.chmod(0o666)
+    for _ in range(4):
+        scene.add_result(100 * MIB)
+    scene.wait(GREEDY, scene.submit(GREEDY, "fallocate -l 10M result; sleep 3"))
+    results = set(scene.work_dir.rglob("result"))
+    scene.leave_free(75 * MIB)
+    script = f"sleep 10; {command} {scene.work_dir}/shard-{shard} input"
+    scene.wait(GREEDY, scene.submit(GREEDY, script, "--count", "3"))
+    assert len(list(scene.work_dir.rglob("input"))) >= 3
+    scene.wait(MODEST, scene.submit(MODEST, "sleep 6"))
+    with restart_agent(scene):
+        assert all(map(Path.exists, results))
+    scene.wait(MODEST, scene.submit(MODEST, "sleep 6"))
+    assert all(map(Path.exists, results))
+
+
+@pytest.mark.long
 def test_a_greedy_user_pays_for_what_they_add_to_an_old_result(scene: Scene) -> None:
     unit_bytes = (scene.read_free() - 80 * MIB) // 10
     scene.add_result(4 * unit_bytes)

@@ -44,6 +44,7 @@ class Period:
         disk_size: The total room that the disk then reported.
         trees: By path. Finished sandboxes are listed only once a walk has found a change.
         added, added_shared: The sums for all trees.
+        unwritten: The part of `added_shared` that has taken no space.
     """
 
     began_s: float
@@ -53,18 +54,36 @@ class Period:
     trees: dict[str, TreeSize]
     added: Size = field(default_factory=Size)
     added_shared: Size = field(default_factory=Size)
+    unwritten: Size = field(default_factory=Size)
 
-    def put_tree(self, path: str, tree: TreeSize) -> None:
-        self.pop_tree(path)
-        self.trees[path] = tree
-        self.added = self.added.plus(tree.added)
-        self.added_shared = self.added_shared.plus(tree.added_shared)
+    @property
+    def written(self) -> Size:
+        return self.added.minus(self.unwritten)
 
-    def pop_tree(self, path: str) -> TreeSize:
-        tree = self.trees.pop(path, TreeSize())
-        self.added = self.added.minus(tree.added)
-        self.added_shared = self.added_shared.minus(tree.added_shared)
-        return tree
+    def record_change(self, before: TreeSize, after: TreeSize) -> None:
+        self.added = self.added.plus(after.added).minus(before.added)
+        self.added_shared = self.added_shared.plus(after.added_shared).minus(before.added_shared)
+        # Whichever clone is deleted, the remaining ones keep the blocks that were written.
+        self.unwritten = self.unwritten.minus(before.added_shared.minus(after.added_shared))
+
+
+class _RecentRoom:
+    """The most that has been free since files may have been written that no walk has found."""
+
+    def __init__(self, free: Size) -> None:
+        self._previous_peak = free
+        self._peak = free
+        self._began_ms = 0
+
+    def measure_fall(self, free: Size) -> Size:
+        return self._peak.at_least(self._previous_peak).minus(free)
+
+    def record(self, free: Size, now_ms: int, walked_ms: int) -> None:
+        self._peak = self._peak.at_least(free)
+        if walked_ms > self._began_ms:
+            self._previous_peak = self._peak
+            self._peak = free
+            self._began_ms = now_ms
 
 
 class GrowthLedger:
@@ -79,6 +98,9 @@ class GrowthLedger:
         self.period: Period | None = None
         self.unsaved = Size()
         self._late_growth = Size()
+        self._new_shared = Size()
+        """The clones and hard links that walks have found since the last `record_free`."""
+        self._room = _RecentRoom(Size())
 
     def read_began_s(self) -> float:
         """Return the Unix time from which files are new. Any thread may call this."""
@@ -90,18 +112,27 @@ class GrowthLedger:
             change = period.room.minus(previous.room).plus(previous.room.minus(period.room))
             self.unsaved = self.unsaved.plus(change)
         self.period = period
+        self._new_shared = Size()
+        self._room = _RecentRoom(period.room)
 
     def take_snapshot(self) -> Period | None:
         self.unsaved = Size()
         return self.period and replace(self.period, trees=dict(self.period.trees))
 
     def record_walk(
-        self, path: str, found: TreeSize, recent: RecentFiles, *, default: TreeSize
+        self,
+        path: str,
+        found: TreeSize,
+        recent: RecentFiles,
+        *,
+        default: TreeSize,
+        is_audit: bool = False,
     ) -> None:
         """Record the new size of a tree.
 
         Args:
             default: Its earlier size, if the period does not list it.
+            is_audit: Whether the tree is not walked regularly, so that a change may be old.
         """
         period = self.period
         if period is None:
@@ -112,17 +143,39 @@ class GrowthLedger:
         added = _measure_added(before, found, recent)
         if before.is_outdated:
             self._late_growth = self._late_growth.plus(found.size.minus(before.size))
+        is_outdated = before.is_outdated and not recent.is_complete
+        after = found._replace(is_outdated=is_outdated, added=added)
         if any(added) or path in period.trees:
-            is_outdated = before.is_outdated and not recent.is_complete
-            period.put_tree(path, found._replace(is_outdated=is_outdated, added=added))
-        self.unsaved = self.unsaved.plus(added.minus(before.added))
+            period.trees[path] = after
+        period.record_change(before, after)
+        increase = added.minus(before.added)
+        self.unsaved = self.unsaved.plus(increase)
+        if not is_audit:
+            new_shared = after.added_shared.minus(before.added_shared).at_most(increase)
+            self._new_shared = self._new_shared.plus(new_shared)
+
+    def record_free(self, free: Size, now_ms: int, walked_ms: int) -> None:
+        """Count new clones and hard links only as far as the free room has fallen meanwhile.
+
+        No walk can tell several clones of another program's file from a new file with its clones.
+
+        Args:
+            walked_ms: Walks have found all that was written before this time.
+        """
+        if period := self.period:
+            unwritten = self._new_shared.minus(self._room.measure_fall(free))
+            period.unwritten = period.unwritten.plus(unwritten).at_most(period.added_shared)
+            self.unsaved = self.unsaved.plus(unwritten)
+        self._new_shared = Size()
+        self._room.record(free, now_ms, walked_ms)
 
     def record_deletion(self, path: str, freed: Size) -> None:
         """Record that the agent deletes a tree, which certainly frees the given amount."""
         if period := self.period:
-            added = period.pop_tree(path).added
-            period.room = period.room.plus(freed.minus(added))
-            self.unsaved = self.unsaved.plus(freed.at_least(added))
+            tree = period.trees.pop(path, TreeSize())
+            period.record_change(tree, TreeSize())
+            period.room = period.room.plus(freed.minus(tree.added))
+            self.unsaved = self.unsaved.plus(freed.at_least(tree.added))
 
     def remove_missing(self, exists: Callable[[str], bool]) -> None:
         """Remove the trees that were deleted after the snapshot, since no walk will report them."""
@@ -145,7 +198,7 @@ class GrowthLedger:
         period = self.period
         if period is None:
             return Size()
-        added = period.added.plus(unwalked.minus(period.unwalked))
+        added = period.written.plus(unwalked.minus(period.unwalked))
         return period.room.minus(free).minus(added)
 
 

@@ -18,6 +18,8 @@ from trimast.agent.sandbox.sandboxes import Sandboxes, SandboxRecord
 
 TIMESTAMP_LAG_S: Final = 0.1
 """The safety margin between a disk reading and file timestamps."""
+LISTING_LAG_MS: Final = 1_000
+"""The accounts can lack a sandbox that was created this long before their oldest walk."""
 
 
 class DiskReadings:
@@ -70,6 +72,7 @@ class DiskReadings:
         if not self._measurements.has_backlog:
             reading = self._assume_sizes(reading, total.minus(free))
         self._capacity.record_late_growth()
+        self._capacity.ledger.record_free(free, reading.time_ms, self._find_walked_ms(reading))
         return reading
 
     def record_freed(self, deleted: Iterable[SandboxRecord]) -> None:
@@ -132,6 +135,14 @@ class DiskReadings:
                 unseen=self._capacity.ceiling.minus(reading.capacity),
             )
 
+    def _find_walked_ms(self, reading: Reading) -> int:
+        """Return a time before which a reading lacks no write of a task, or 0 if none is known."""
+        if reading.lacks_sandboxes or self._finished.unmeasured or not self.has_all_accounts:
+            return 0
+        if reading.accounts.outdated_since_ms == 0:
+            return 0
+        return reading.accounts_ms - LISTING_LAG_MS
+
     def _list_outdated(self, reading: Reading) -> dict[SandboxRecord, Size]:
         """Return the slow sandboxes of running tasks, with their sizes in a reading."""
         sizes: dict[SandboxRecord, Size] = {}
@@ -163,7 +174,7 @@ class DiskReadings:
             accounts.running,
             accounts.occupied,
             foreign=self._shared.list_foreign(),
-            added_max=None if period is None else period.added,
+            added_max=None if period is None else period.written,
         )
 
     def _record_reading(self, reading: Reading) -> None:

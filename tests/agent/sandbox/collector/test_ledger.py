@@ -1,5 +1,8 @@
 """The ledger explains the loss of room only with data that users have added during its period."""
 
+from itertools import count, islice
+from random import Random
+
 import pytest
 
 from trimast.agent.sandbox.collector.ledger import GrowthLedger, Period, TreeSize
@@ -41,3 +44,39 @@ def test_a_neighbor_that_takes_the_space_of_a_deleted_tree_causes_no_further_del
     ledger = walk_once(TreeSize(Size(20)), 50, changed=50)
     ledger.record_deletion("tree", freed=Size(50))
     assert ledger.measure_unexplained(free=Size(), unwalked=Size()).bytes == ROOM_BYTES + 20
+
+
+def walk_clones(ledger: GrowthLedger, size: int, shared: int, *, is_audit: bool = False) -> None:
+    recent = RecentFiles(BEGAN_S, created=Size(size), changed=Size(size))
+    found = TreeSize(Size(size), Size(shared))
+    ledger.record_walk("tree", found, recent, default=TreeSize(), is_audit=is_audit)
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_clones_never_change_the_blame_of_an_earlier_neighbor(seed: int) -> None:
+    random = Random(seed)
+    ledger = walk_once(TreeSize(), 0, changed=0)
+    clock = count(1)
+    written = 0
+    cloned = 0
+    for _ in range(10):
+        for now_ms in islice(clock, 3):
+            ledger.record_free(Size(60 - written), now_ms, walked_ms=now_ms)
+        assert ledger.measure_unexplained(Size(60 - written), unwalked=Size()).bytes == 40
+        written += random.randrange(6)
+        cloned += random.randrange(200)
+        for now_ms in islice(clock, random.randrange(5)):  # The walk is slow.
+            ledger.record_free(Size(60 - written), now_ms, walked_ms=0)
+        walk_clones(ledger, written + cloned, shared=written + cloned)
+
+
+@pytest.mark.parametrize("is_audit", [False, True])
+def test_a_file_that_is_linked_later_or_found_later_is_new_data(is_audit: bool) -> None:
+    ledger = walk_once(TreeSize(), 0, changed=0)
+    if not is_audit:
+        walk_clones(ledger, 40, shared=0)
+    for now_ms in range(1, 5):
+        ledger.record_free(Size(60), now_ms, walked_ms=now_ms)
+    walk_clones(ledger, 40, shared=40, is_audit=is_audit)
+    ledger.record_free(Size(60), now_ms=5, walked_ms=5)
+    assert not any(ledger.measure_unexplained(Size(60), unwalked=Size()))
