@@ -27,6 +27,7 @@ _FILL: Final = f"fallocate -l $(($(df --output=avail -B1 . | tail -1) - {LEFT_BY
 CHANGES: Final = {
     "deleted": (_PAIR, "rm b"),
     "kept": (_PAIR, "true"),
+    "unshared": (f"{_WRITE} a", "true"),
     "overwritten": (_PAIR, "dd if=/dev/zero of=b bs=1M count=100 conv=notrunc,fsync"),
     "replaced": (f"{_PAIR}; {_CLONE} a c", f"rm b c; {_WRITE} b; {_CLONE} b c"),
     "open": (f"{_PAIR}; exec 3< b; rm b", "exec 3<&-"),
@@ -138,7 +139,7 @@ def test_a_step_that_takes_no_space_costs_no_result_beside_a_neighbor(
     # XFS briefly reserves several MiB. Closer to a full disk, that would repeat the running task.
     left_bytes = 4 * LEFT_BYTES
     scene.add_result(1)
-    name = start_change(scene, "kept", f"{step}; sleep 8")
+    name = start_change(scene, "unshared", f"{step}; sleep 8")
     result_count = len(list(scene.work_dir.rglob("result")))
     scene.leave_free(left_bytes)
     assert eventually(lambda: is_neighbor_blamed(scene))
