@@ -38,6 +38,8 @@ POLL_S: Final = 0.1
 IDLE_POLL_S: Final = 1.0
 MEASURE_WAIT_S: Final = 1.0
 """After this time, a review continues with the earlier sizes of the users who take longer."""
+CONFIRMATION_S: Final = 0.01
+"""The delay before a new shortage is read again, since XFS briefly reserves space for a clone."""
 OVERFLOW_S: Final = 2.0
 """How long the disk is assumed to have been full when input reports that it has run out of room."""
 FLOORS_PER_RESERVE: Final = 64
@@ -290,6 +292,9 @@ class DiskGuard:
                 await self._accounts.limit_growth(self._find_room())
                 await self._check_quotas()
             free, total = self.read_disk(self._work_dir)
+            if self._is_tight(free) and not is_tight:
+                await asyncio.sleep(CONFIRMATION_S)
+                free, total = self.read_disk(self._work_dir)
             used = total.plus(free, -1)
             accounts = self._accounts.summarize(used)
             self._enforce_shares(accounts, free, used)

@@ -246,6 +246,22 @@ def test_a_restart_on_a_full_disk_stops_a_task_only_once_it_writes(
     assert "bob exceeds their share" in stop.over.reason
 
 
+def test_a_single_low_reading_stops_no_task(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(accounts, "LOAD_MAX", 0)
+    monkeypatch.setattr(guard, "MEASURE_WAIT_S", 3_600)
+    room = Size(100 * MIB)
+    readings = iter([room])
+    monkeypatch.setattr(guard, "read_disk", lambda _path: (next(readings, room), room))
+    rig = Rig(tmp_path, reserve_bytes=2 * MIB)
+    rig.review()
+    for position in range(6):
+        (rig.sandbox / str(position)).write_bytes(bytes(MIB // 8))
+        readings = iter([room] * position + [Size()])
+        assert rig.review() == []
+
+
 def succeed(writes: FailedWrites, launch: LaunchId) -> ProcessExited:
     event = asyncio.run(writes.amend(ProcessExited(*launch, 0, None)))
     assert isinstance(event, ProcessExited)
