@@ -45,6 +45,7 @@ class Period:
         trees: By path. Finished sandboxes are listed only once a walk has found a change.
         added, added_shared: The sums for all trees.
         unwritten: The part of `added_shared` that has taken no space.
+        settled: The room that has stayed unexplained during a whole round of walks.
     """
 
     began_s: float
@@ -55,6 +56,7 @@ class Period:
     added: Size = field(default_factory=Size)
     added_shared: Size = field(default_factory=Size)
     unwritten: Size = field(default_factory=Size)
+    settled: Size = field(default_factory=Size)
 
     @property
     def written(self) -> Size:
@@ -65,25 +67,6 @@ class Period:
         self.added_shared = self.added_shared.plus(after.added_shared).minus(before.added_shared)
         # Whichever clone is deleted, the remaining ones keep the blocks that were written.
         self.unwritten = self.unwritten.minus(before.added_shared.minus(after.added_shared))
-
-
-class _RecentRoom:
-    """The most that has been free since files may have been written that no walk has found."""
-
-    def __init__(self, free: Size) -> None:
-        self._previous_peak = free
-        self._peak = free
-        self._began_ms = 0
-
-    def measure_fall(self, free: Size) -> Size:
-        return self._peak.at_least(self._previous_peak).minus(free)
-
-    def record(self, free: Size, now_ms: int, walked_ms: int) -> None:
-        self._peak = self._peak.at_least(free)
-        if walked_ms > self._began_ms:
-            self._previous_peak = self._peak
-            self._peak = free
-            self._began_ms = now_ms
 
 
 class GrowthLedger:
@@ -100,7 +83,9 @@ class GrowthLedger:
         self._late_growth = Size()
         self._new_shared = Size()
         """The clones and hard links that walks have found since the last `record_free`."""
-        self._room = _RecentRoom(Size())
+        self._round_began_ms = 0
+        self._unexplained_min = Size()
+        """The least result of `measure_unexplained` in the present round of walks."""
 
     def read_began_s(self) -> float:
         """Return the Unix time from which files are new. Any thread may call this."""
@@ -109,11 +94,10 @@ class GrowthLedger:
 
     def begin(self, period: Period) -> None:
         if previous := self.period:
-            change = period.room.minus(previous.room).plus(previous.room.minus(period.room))
-            self.unsaved = self.unsaved.plus(change)
+            self.unsaved = self.unsaved.plus(_measure_distance(period.room, previous.room))
         self.period = period
         self._new_shared = Size()
-        self._room = _RecentRoom(period.room)
+        self._unexplained_min = period.settled
 
     def take_snapshot(self) -> Period | None:
         self.unsaved = Size()
@@ -154,20 +138,24 @@ class GrowthLedger:
             new_shared = after.added_shared.minus(before.added_shared).at_most(increase)
             self._new_shared = self._new_shared.plus(new_shared)
 
-    def record_free(self, free: Size, now_ms: int, walked_ms: int) -> None:
-        """Count new clones and hard links only as far as the free room has fallen meanwhile.
+    def record_free(self, free: Size, unwalked: Size, now_ms: int, walked_ms: int) -> None:
+        """Count new clones and hard links only as far as room has recently gone missing.
 
         No walk can tell several clones of another program's file from a new file with its clones.
 
         Args:
             walked_ms: Walks have found all that was written before this time.
         """
-        if period := self.period:
-            unwritten = self._new_shared.minus(self._room.measure_fall(free))
-            period.unwritten = period.unwritten.plus(unwritten).at_most(period.added_shared)
-            self.unsaved = self.unsaved.plus(unwritten)
+        period = self.period
+        if period is None:
+            return
+        doubtful = self._new_shared.at_most(period.added_shared.minus(period.unwritten))
         self._new_shared = Size()
-        self._room.record(free, now_ms, walked_ms)
+        missing = self.measure_unexplained(free.plus(doubtful, -1), unwalked)
+        unwritten = doubtful.minus(missing.minus(period.settled))
+        period.unwritten = period.unwritten.plus(unwritten)
+        self.unsaved = self.unsaved.plus(unwritten)
+        self._settle(period, self.measure_unexplained(free, unwalked), now_ms, walked_ms)
 
     def record_deletion(self, path: str, freed: Size) -> None:
         """Record that the agent deletes a tree, which certainly frees the given amount."""
@@ -200,6 +188,20 @@ class GrowthLedger:
             return Size()
         added = period.written.plus(unwalked.minus(period.unwalked))
         return period.room.minus(free).minus(added)
+
+    def _settle(self, period: Period, unexplained: Size, now_ms: int, walked_ms: int) -> None:
+        self._unexplained_min = self._unexplained_min.at_most(unexplained)
+        settled = period.settled.at_most(unexplained)
+        if walked_ms > self._round_began_ms:
+            settled = self._unexplained_min
+            self._unexplained_min = unexplained
+            self._round_began_ms = now_ms
+        self.unsaved = self.unsaved.plus(_measure_distance(settled, period.settled))
+        period.settled = settled
+
+
+def _measure_distance(first: Size, second: Size) -> Size:
+    return first.minus(second).plus(second.minus(first))
 
 
 def _measure_added(before: TreeSize, found: TreeSize, recent: RecentFiles) -> Size:

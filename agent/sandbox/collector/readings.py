@@ -72,7 +72,8 @@ class DiskReadings:
         if not self._measurements.has_backlog:
             reading = self._assume_sizes(reading, total.minus(free))
         self._capacity.record_late_growth()
-        self._capacity.ledger.record_free(free, reading.time_ms, self._find_walked_ms(reading))
+        walked_ms = self._find_walked_ms(reading)
+        self._capacity.ledger.record_free(free, reading.unwalked, reading.time_ms, walked_ms)
         return reading
 
     def record_freed(self, deleted: Iterable[SandboxRecord]) -> None:

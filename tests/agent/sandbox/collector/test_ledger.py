@@ -59,14 +59,17 @@ def test_clones_never_change_the_blame_of_an_earlier_neighbor(seed: int) -> None
     clock = count(1)
     written = 0
     cloned = 0
-    for _ in range(10):
-        for now_ms in islice(clock, 3):
-            ledger.record_free(Size(60 - written), now_ms, walked_ms=now_ms)
+    for reading_count in [3, *random.choices([1, 3], k=10)]:
+        for now_ms in islice(clock, reading_count):
+            ledger.record_free(Size(60 - written), Size(), now_ms, walked_ms=now_ms)
         assert ledger.measure_unexplained(Size(60 - written), unwalked=Size()).bytes == 40
+        if random.random() < 0.3 and (saved := ledger.take_snapshot()):
+            ledger = GrowthLedger()
+            ledger.begin(saved)
         written += random.randrange(6)
         cloned += random.randrange(200)
         for now_ms in islice(clock, random.randrange(5)):  # The walk is slow.
-            ledger.record_free(Size(60 - written), now_ms, walked_ms=0)
+            ledger.record_free(Size(60 - written), Size(), now_ms, walked_ms=0)
         walk_clones(ledger, written + cloned, shared=written + cloned)
 
 
@@ -76,7 +79,18 @@ def test_a_file_that_is_linked_later_or_found_later_is_new_data(is_audit: bool) 
     if not is_audit:
         walk_clones(ledger, 40, shared=0)
     for now_ms in range(1, 5):
-        ledger.record_free(Size(60), now_ms, walked_ms=now_ms)
+        ledger.record_free(Size(60), Size(), now_ms, walked_ms=now_ms)
     walk_clones(ledger, 40, shared=40, is_audit=is_audit)
-    ledger.record_free(Size(60), now_ms=5, walked_ms=5)
+    ledger.record_free(Size(60), Size(), now_ms=5, walked_ms=5)
+    assert not any(ledger.measure_unexplained(Size(60), unwalked=Size()))
+
+
+def test_a_new_file_that_is_moved_and_linked_stays_new_data() -> None:
+    ledger = walk_once(TreeSize(), 0, changed=0)
+    ledger.record_walk("cache", TreeSize(Size(40)), RecentFiles(BEGAN_S), default=TreeSize())
+    for now_ms in range(1, 5):
+        ledger.record_free(Size(60), Size(), now_ms, walked_ms=now_ms)
+    ledger.record_walk("cache", TreeSize(), RecentFiles(BEGAN_S), default=TreeSize())
+    walk_clones(ledger, 40, shared=40)
+    ledger.record_free(Size(60), Size(), now_ms=5, walked_ms=5)
     assert not any(ledger.measure_unexplained(Size(60), unwalked=Size()))
