@@ -1,6 +1,7 @@
 """Clones, hard links and changes of old results neither block an agent nor cost any result."""
 
 import json
+import subprocess
 from collections.abc import Iterator
 from contextlib import nullcontext
 from itertools import repeat
@@ -20,8 +21,10 @@ pytestmark = needs_file_system("xfs")
 LEFT_BYTES: Final = 12 * MIB
 """With this much free, the agent is full, although no write fails."""
 _CLONE: Final = "cp --reflink=always"
-_WRITE: Final = "sh -c 'truncate -s $0 $1 && head -c $0 /dev/zero 1<> $1' $size"
-"""XFS preallocates beyond the end of a growing file, which could fill this disk for a moment."""
+_SPLIT: Final = f"seq 0 {4 * MIB} $0 | xargs -I@ fallocate --punch-hole -o @ -l 4096 $1"
+"""XFS reserves the size of each extent while cloning it, which could briefly fill this disk."""
+_WRITE: Final = f"sh -c 'truncate -s $0 $1 && head -c $0 /dev/zero 1<> $1 && {_SPLIT}' $size"
+"""The size is set first, since XFS would also preallocate beyond the end of a growing file."""
 _PAIR: Final = f"{_WRITE} a; {_CLONE} a b"
 _FILL: Final = f"fallocate -l $(($(df --output=avail -B1 . | tail -1) - {LEFT_BYTES})) filler"
 CHANGES: Final = {
@@ -57,12 +60,16 @@ def scene(reserve_mib: int) -> Iterator[Scene]:
         yield scene
 
 
+def write_dataset(path: Path, size_bytes: int) -> None:
+    subprocess.run(["sh", "-c", f"size={size_bytes}; {_WRITE} {path}"], check=True)
+    path.chmod(0o666)  # Linux permits hard links only to writable files.
+
+
 def start_change(scene: Scene, change: str, last_step: str) -> str:
     """Return the name of a job that waits between the two steps of a change."""
     size_bytes = Random(change).randint(110, 140) * MIB
     dataset = scene.work_dir / "dataset"
-    dataset.write_bytes(bytes(size_bytes))
-    dataset.chmod(0o666)  # Linux permits hard links only to writable files.
+    write_dataset(dataset, size_bytes)
     markers = scene.markers
     for _ in range(3):
         script = f"size={size_bytes}; {_WRITE} result; pwd > {markers}/old"
@@ -164,9 +171,7 @@ def test_an_array_that_shares_foreign_files_costs_no_result(
     scene: Scene, command: str, shard: str
 ) -> None:
     for number in range(3):
-        dataset = scene.work_dir / f"shard-{number}"
-        dataset.write_bytes(bytes(120 * MIB))
-        dataset.chmod(0o666)
+        write_dataset(scene.work_dir / f"shard-{number}", 120 * MIB)
     for _ in range(4):
         scene.add_result(100 * MIB)
     scene.wait(GREEDY, scene.submit(GREEDY, "fallocate -l 10M result; sleep 3"))
