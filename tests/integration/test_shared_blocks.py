@@ -292,6 +292,18 @@ def test_a_greedy_user_pays_however_files_have_reached_their_sandboxes(
 
 
 @pytest.mark.long
+def test_a_greedy_user_pays_after_a_linked_clone_has_lost_its_original(scene: Scene) -> None:
+    scene.add_result(330 * MIB)
+    old = scene.markers / "old"
+    create = HISTORIES["cloned-and-linked"][0]
+    scene.wait(GREEDY, scene.submit(GREEDY, f"size={400 * MIB}; {create}; pwd > {old}"))
+    fill = f"fallocate -l {scene.read_free() - 60 * MIB} filler"
+    scene.wait(GREEDY, scene.submit(GREEDY, f"sleep 10; rm $(cat {old})/a; {fill}; sleep 5"))
+    assert eventually(lambda: scene.read_free() > 90 * MIB)
+    scene.check_results()
+
+
+@pytest.mark.long
 def test_a_greedy_user_pays_for_a_checkpoint_that_outlasts_its_sandbox(scene: Scene) -> None:
     scene.add_result(330 * MIB)
     script = f"trap 'exit 0' TERM; mkdir -p state; size={400 * MIB}; {_WRITE} state/data"

@@ -118,6 +118,12 @@ class Measurements:
         if is_urgent:
             await self._advance_audit()
 
+    def schedule_audit_if_changed(self) -> None:
+        """Have all sandboxes measured again if the accounts suggest that one has changed."""
+        # A file also seems to be shared with another program if its partner's footprint is old.
+        foreign = Size(self._shared.measure_foreign())
+        self.audits.record_capacity(self._capacity.size.plus(foreign))
+
     async def continue_audit(self, *, is_full: bool) -> None:
         """Measure the sandboxes again that are due."""
         count = AUDITED_WHILE_FULL if is_full else MEASURED_AHEAD_MAX
@@ -232,7 +238,7 @@ class Measurements:
             replaced = held_before.plus(changed).minus(held).at_most(self._measure_missing())
             vanished = vanished.at_least(replaced)
         self._capacity.record_vanished(vanished)
-        self.audits.record_capacity(self._capacity.size)
+        self.schedule_audit_if_changed()
 
     def _correct_size(self, sandbox: SandboxRecord, measured: Measurement | OSError) -> None:
         """Record a size, and correct the readings that have used an estimate."""

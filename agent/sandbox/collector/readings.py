@@ -183,7 +183,7 @@ class DiskReadings:
         unmeasured = chain(self._finished.unmeasured, self._sandboxes.released)
         trees = ((str(sandbox.path), describe(sandbox)) for sandbox in unmeasured)
         self._capacity.update(reading, trees)
-        self._measurements.audits.record_capacity(self._capacity.size)
+        self._measurements.schedule_audit_if_changed()
 
     def _read_capacity(self, free: Size, total: Size) -> Reading | None:
         time_s = time.time() - TIMESTAMP_LAG_S
