@@ -101,22 +101,20 @@ class GrowthLedger:
 
     def take_snapshot(self) -> Period | None:
         self.unsaved = Size()
-        return self.period and replace(self.period, trees=dict(self.period.trees))
+        period = self.period
+        if period is None:
+            return None
+        # After a restart, no walk would report these again.
+        unwritten = period.unwritten.plus(self._new_shared).at_most(period.added_shared)
+        return replace(period, trees=dict(period.trees), unwritten=unwritten)
 
     def record_walk(
-        self,
-        path: str,
-        found: TreeSize,
-        recent: RecentFiles,
-        *,
-        default: TreeSize,
-        is_audit: bool = False,
+        self, path: str, found: TreeSize, recent: RecentFiles, *, default: TreeSize
     ) -> None:
         """Record the new size of a tree.
 
         Args:
             default: Its earlier size, if the period does not list it.
-            is_audit: Whether the tree is not walked regularly, so that a change may be old.
         """
         period = self.period
         if period is None:
@@ -134,9 +132,8 @@ class GrowthLedger:
         period.record_change(before, after)
         increase = added.minus(before.added)
         self.unsaved = self.unsaved.plus(increase)
-        if not is_audit:
-            new_shared = after.added_shared.minus(before.added_shared).at_most(increase)
-            self._new_shared = self._new_shared.plus(new_shared)
+        new_shared = after.added_shared.minus(before.added_shared).at_most(increase)
+        self._new_shared = self._new_shared.plus(new_shared)
 
     def record_free(self, free: Size, unwalked: Size, now_ms: int, walked_ms: int) -> None:
         """Count new clones and hard links only as far as room has recently gone missing.
@@ -151,10 +148,11 @@ class GrowthLedger:
             return
         doubtful = self._new_shared.at_most(period.added_shared.minus(period.unwritten))
         self._new_shared = Size()
-        missing = self.measure_unexplained(free.plus(doubtful, -1), unwalked)
-        unwritten = doubtful.minus(missing.minus(period.settled))
-        period.unwritten = period.unwritten.plus(unwritten)
-        self.unsaved = self.unsaved.plus(unwritten)
+        period.unwritten = period.unwritten.plus(doubtful)
+        recently_missing = self.measure_unexplained(free, unwalked).minus(period.settled)
+        written = doubtful.at_most(recently_missing)
+        period.unwritten = period.unwritten.minus(written)
+        self.unsaved = self.unsaved.plus(written)
         self._settle(period, self.measure_unexplained(free, unwalked), now_ms, walked_ms)
 
     def record_deletion(self, path: str, freed: Size) -> None:

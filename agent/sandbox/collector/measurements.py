@@ -248,9 +248,7 @@ class Measurements:
             unchanged = measured.total.minus(measured.changed)
             found = TreeSize(measured.total, measured.footprint.shared_size)
             earlier = self._find_earlier_size(sandbox, measured)
-            self._capacity.ledger.record_walk(
-                tree, found, measured.recent, default=earlier, is_audit=bool(sandbox.measured_s)
-            )
+            self._capacity.ledger.record_walk(tree, found, measured.recent, default=earlier)
         self._capacity.end_assumption(tree, unchanged)
         self._record_size(sandbox, measured)
 

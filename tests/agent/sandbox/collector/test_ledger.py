@@ -46,10 +46,10 @@ def test_a_neighbor_that_takes_the_space_of_a_deleted_tree_causes_no_further_del
     assert ledger.measure_unexplained(free=Size(), unwalked=Size()).bytes == ROOM_BYTES + 20
 
 
-def walk_clones(ledger: GrowthLedger, size: int, shared: int, *, is_audit: bool = False) -> None:
+def walk_clones(ledger: GrowthLedger, size: int, shared: int) -> None:
     recent = RecentFiles(BEGAN_S, created=Size(size), changed=Size(size))
     found = TreeSize(Size(size), Size(shared))
-    ledger.record_walk("tree", found, recent, default=TreeSize(), is_audit=is_audit)
+    ledger.record_walk("tree", found, recent, default=TreeSize())
 
 
 @pytest.mark.parametrize("seed", range(20))
@@ -73,14 +73,20 @@ def test_clones_never_change_the_blame_of_an_earlier_neighbor(seed: int) -> None
         walk_clones(ledger, written + cloned, shared=written + cloned)
 
 
-@pytest.mark.parametrize("is_audit", [False, True])
-def test_a_file_that_is_linked_later_or_found_later_is_new_data(is_audit: bool) -> None:
+def test_clones_that_are_found_just_before_a_crash_are_no_new_data() -> None:
     ledger = walk_once(TreeSize(), 0, changed=0)
-    if not is_audit:
-        walk_clones(ledger, 40, shared=0)
+    walk_clones(ledger, 40, shared=40)
+    saved = ledger.take_snapshot()
+    assert saved is not None
+    assert not any(saved.written)
+
+
+def test_a_file_that_is_linked_later_is_new_data() -> None:
+    ledger = walk_once(TreeSize(), 0, changed=0)
+    walk_clones(ledger, 40, shared=0)
     for now_ms in range(1, 5):
         ledger.record_free(Size(60), Size(), now_ms, walked_ms=now_ms)
-    walk_clones(ledger, 40, shared=40, is_audit=is_audit)
+    walk_clones(ledger, 40, shared=40)
     ledger.record_free(Size(60), Size(), now_ms=5, walked_ms=5)
     assert not any(ledger.measure_unexplained(Size(60), unwalked=Size()))
 
