@@ -233,12 +233,14 @@ def test_garbage_instead_of_a_handshake_closes_only_that_connection(
     async def main() -> None:
         ports = dict(zip("ab", free_ports(2), strict=True))
         user = User()
-        configured = config("b", ports, handshake_timeout_ms=200)
+        timeout_ms = 200 if cause == "handshake_timeout" else 60_000
+        configured = config("b", ports, handshake_timeout_ms=timeout_ms)
         tls = good_tls(tmp_path, "b")
         net = Network(configured, user, random=Random(1), observer=user, tls=tls)
         net.start()
         async with link("a", ports, good_tls(tmp_path, "a")):
             await until(lambda: user.events == [("opened", "a")])
+            user.rejected.clear()  # On a busy machine, the peer may have needed several attempts.
             stranger = Client(*await asyncio.open_connection("127.0.0.1", ports["b"]))
             stranger.send_raw(data)
             await until(lambda: user.rejected == [cause])
