@@ -187,6 +187,91 @@ def test_an_array_that_shares_foreign_files_costs_no_result(
     assert all(map(Path.exists, results))
 
 
+def share_dataset(scene: Scene, random: Random, command: str, names: str = "a") -> None:
+    """Let an array of any user link or clone the data set, and sometimes kill the agent."""
+    user = random.choice([GREEDY, MODEST])
+    copy = f"for name in {names}; do {command} {scene.work_dir}/dataset $name; done"
+    script = f"set -e; {copy}; sleep {random.choice([0, 3])}"
+    name = scene.submit(user, script, "--count", str(random.randint(2, 4)))
+    if random.random() < 0.3:
+        with restart_agent(scene):
+            pass
+    scene.wait(user, name)
+    assert scene.show(user, name)["job"]["state"] == "done"
+
+
+def run_idle_job(scene: Scene) -> None:
+    """Run a job that outlasts several rounds of the cleanup, since these give no sign."""
+    scene.wait(MODEST, scene.submit(MODEST, "sleep 8"))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("command", ["ln", _CLONE], ids=["link", "clone"])
+@pytest.mark.parametrize("names", ["a", "a b"], ids=["once", "twice"])
+@pytest.mark.parametrize("reserve_mib", [16])
+def test_sharing_a_foreign_file_does_not_raise_the_headroom(
+    scene: Scene, command: str, names: str
+) -> None:
+    random = Random(command + names)
+    write_dataset(scene.work_dir / "dataset", random.randint(500, 600) * MIB)
+    for _ in range(3):
+        scene.add_result(random.randint(30, 50) * MIB)
+    scene.leave_free(60 * MIB)
+    run_idle_job(scene)
+    for _ in range(3):
+        share_dataset(scene, random, command, names)
+        scene.add_result(random.randint(1, 3) * MIB)
+    run_idle_job(scene)
+    scene.check_all_output()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("command", ["ln", _CLONE], ids=["link", "clone"])
+@pytest.mark.parametrize("reserve_mib", [4])
+def test_results_with_two_names_keep_the_headroom(scene: Scene, command: str) -> None:
+    script = f"size={20 * MIB}; {_WRITE} last; {command} last best; sleep 0.5"
+    for _ in range(scene.read_free() // (20 * MIB) + 5):
+        scene.wait(GREEDY, scene.submit(GREEDY, script))
+        assert eventually(lambda: scene.read_free() > 80 * MIB)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("command", ["ln", _CLONE], ids=["link", "clone"])
+@pytest.mark.parametrize("reserve_mib", [128])
+def test_sharing_the_file_that_caused_a_shortage_costs_no_result(
+    scene: Scene, command: str
+) -> None:
+    scene.add_result(400 * MIB)
+    run_idle_job(scene)
+    with restart_agent(scene):
+        write_dataset(scene.work_dir / "dataset", scene.read_free() - 80 * MIB)
+    run_idle_job(scene)
+    scene.wait(GREEDY, scene.submit(GREEDY, f"{command} {scene.work_dir}/dataset a; sleep 5"))
+    share_dataset(scene, Random(command), command)
+    run_idle_job(scene)
+    scene.check_all_output()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("command", ["ln", _CLONE], ids=["link", "clone"])
+@pytest.mark.parametrize("reserve_mib", [128])
+def test_further_clones_do_not_hide_a_neighbor_that_keeps_writing(
+    scene: Scene, command: str
+) -> None:
+    write_dataset(scene.work_dir / "dataset", 200 * MIB)
+    scene.add_result(350 * MIB)
+    for free_mib in (210, 180):  # The agent also counts its ballast of 64 MiB as free.
+        scene.leave_free(free_mib * MIB)
+        run_idle_job(scene)
+    share_dataset(scene, Random(command), command)
+    run_idle_job(scene)
+    for free_mib in range(170, 80, -10):
+        scene.leave_free(free_mib * MIB)
+        scene.wait(GREEDY, scene.submit(GREEDY, f"{command} {scene.work_dir}/dataset a"))
+    run_idle_job(scene)
+    scene.check_all_output()
+
+
 @pytest.mark.long
 def test_a_greedy_user_pays_for_what_they_add_to_an_old_result(scene: Scene) -> None:
     unit_bytes = (scene.read_free() - 80 * MIB) // 10

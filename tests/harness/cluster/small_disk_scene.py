@@ -33,7 +33,7 @@ class Scene:
         self.cluster = cluster
         self.directory = cluster.directory
         self.work_dir = self.directory / _WORK_DIR
-        self._job_count = 0
+        self._owners: dict[str, str] = {}
         self._results: list[str] = []
         # A job on a full disk cannot report its progress in its output.
         self.markers = self.directory / "markers"
@@ -42,8 +42,8 @@ class Scene:
 
     def submit(self, user: str, script: str, *options: str) -> str:
         """Submit a job, and return its name."""
-        self._job_count += 1
-        name = f"{user}-{self._job_count}"
+        name = f"{user}-{len(self._owners) + 1}"
+        self._owners[name] = user
         common = ("--name", name, "--cpus", "0.5", "--project", "none")
         self.cluster.run("submit", *common, *options, "--", "sh", "-c", script, user=user)
         return name
@@ -62,7 +62,7 @@ class Scene:
 
     def consume(self, script: str, *options: str) -> str:
         """Return the name of a greedy job once it has been stopped, or holds all that it got."""
-        marker = self.markers / str(self._job_count)
+        marker = self.markers / str(len(self._owners))
         name = self.submit(GREEDY, f"{script}; touch {marker}; exec sleep 600", *options)
         has_consumed = eventually(lambda: marker.exists() or self.has_finished(GREEDY, name))
         assert has_consumed, self.cluster.run("explain", "job", name, user=GREEDY)
@@ -92,6 +92,11 @@ class Scene:
                 self.cluster.run("job", "fetch", name, copy, user=MODEST)
                 [result] = Path(copy).rglob("result")
                 assert result.read_bytes() == bytes(size_bytes)
+
+    def check_all_output(self) -> None:
+        """Read the output of every job, which fails if a sandbox was deleted."""
+        for name, user in self._owners.items():
+            self.cluster.run("logs", name, user=user)
 
     def read_free(self) -> int:
         return shutil.disk_usage(self.work_dir).free
