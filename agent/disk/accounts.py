@@ -556,8 +556,7 @@ class DiskAccounts:
         )
         # A reading must see these changes together, so the worker thread does not make them.
         if is_counted and item.is_wanted and not item.is_elsewhere:
-            found = TreeSize(size, footprint.shared_size)
-            ledger.record_walk(str(path), found, recent.files, default=TreeSize())
+            ledger.record_walk(str(path), size, footprint, recent.files, default=TreeSize())
         item.measured_ms = began_ms
         item.size = size
         item.footprint = footprint

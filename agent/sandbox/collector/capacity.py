@@ -66,6 +66,7 @@ class Reading(NamedTuple):
         time_s: Files that have changed after the reading have at least this Unix time.
         unwalked: What users hold outside all directory trees.
         lacks_sandboxes: Whether some are being deleted, or do not even have an assumed size yet.
+        reclaimable: The base of the headroom, once the running tasks have finished.
     """
 
     capacity: Size
@@ -79,6 +80,12 @@ class Reading(NamedTuple):
     unwalked: Size
     disk_size: Size
     lacks_sandboxes: bool = False
+    reclaimable: Size = Size()
+
+    @property
+    def outdated_since_ms(self) -> int | None:
+        """Like `AccountSum.outdated_since_ms`, but also 0 if sandboxes are missing."""
+        return 0 if self.lacks_sandboxes else self.accounts.outdated_since_ms
 
 
 class Assumption(NamedTuple):
@@ -120,7 +127,7 @@ class UsualCapacity:
         self._audit_began_ms = 0
         self._audited_ms = 0
         """All finished sandboxes were measured after this time."""
-        self.ledger: Final = GrowthLedger()
+        self.ledger: Final = GrowthLedger(shared)
         self.assumptions: Final[dict[str, Assumption]] = {}
         self.assumed = Size()
         self.loss = Size()
@@ -328,12 +335,19 @@ class UsualCapacity:
         if period is None or hidden_excess is None or not is_current:
             return loss
         proven = reading.capacity.minus(reading.unwalked).minus(hidden_excess)
-        proven = proven.minus(Size(self._shared.measure_foreign()))
+        proven = proven.minus(Size(self._shared.measure_foreign())).minus(period.settled_shared)
         return loss.at_most(period.disk_size.at_least(reading.disk_size).minus(proven))
 
     def _begin_period(self, reading: Reading, unmeasured: Iterable[tuple[str, TreeSize]]) -> None:
         trees = {**reading.accounts.trees, **dict(unmeasured)}
-        period = Period(reading.time_s, reading.free, reading.unwalked, reading.disk_size, trees)
+        period = Period(
+            reading.time_s,
+            room=reading.free,
+            unwalked=reading.unwalked,
+            disk_size=reading.disk_size,
+            trees=trees,
+            reclaimable=reading.reclaimable,
+        )
         self.ledger.begin(period)
         self._room_ms = reading.time_ms
 
@@ -358,9 +372,7 @@ class UsualCapacity:
         self._recent.append(baseline)
 
     def _update_ceiling(self, capacity: Size, reading: Reading) -> None:
-        outdated_since_ms = reading.accounts.outdated_since_ms
-        if self.assumptions or reading.lacks_sandboxes:
-            outdated_since_ms = 0
+        outdated_since_ms = 0 if self.assumptions else reading.outdated_since_ms
         recent = reduce(Size.at_least, (baseline.capacity for baseline in self._recent), capacity)
         self._ceiling.record(recent, reading.time_ms, outdated_since_ms)
 

@@ -10,7 +10,9 @@ from dataclasses import dataclass, field, replace
 from itertools import filterfalse
 from typing import NamedTuple
 
+from trimast.agent.sandbox.collector.shared_blocks import SharedBlocks
 from trimast.agent.sandbox.contents import Size
+from trimast.agent.sandbox.footprints import Footprint
 from trimast.agent.sandbox.recent_files import RecentFiles
 
 
@@ -43,9 +45,11 @@ class Period:
         unwalked: What users then held outside all trees, such as images and checkpoints.
         disk_size: The total room that the disk then reported.
         trees: By path. Finished sandboxes are listed only once a walk has found a change.
+        reclaimable: The base of the headroom then; see `FinishedSandboxes.measure_reclaimable`.
         added, added_shared: The sums for all trees.
         unwritten: The part of `added_shared` that has taken no space.
         settled: The room that has stayed unexplained during a whole round of walks.
+        settled_shared: The part of that which users may have cloned or linked afterwards.
     """
 
     began_s: float
@@ -53,14 +57,30 @@ class Period:
     unwalked: Size
     disk_size: Size
     trees: dict[str, TreeSize]
+    reclaimable: Size = field(default_factory=Size)
     added: Size = field(default_factory=Size)
     added_shared: Size = field(default_factory=Size)
     unwritten: Size = field(default_factory=Size)
     settled: Size = field(default_factory=Size)
+    settled_shared: Size = field(default_factory=Size)
 
     @property
     def written(self) -> Size:
         return self.added.minus(self.unwritten)
+
+    @property
+    def written_shared(self) -> Size:
+        return self.added_shared.minus(self.unwritten)
+
+    def discount_shared(self, amount_max: Size) -> Size:
+        """Count a part of the shared data as unwritten, and return that part."""
+        amount = amount_max.at_most(self.written_shared)
+        self.unwritten = self.unwritten.plus(amount)
+        return amount
+
+    def record_older_shared(self, amount: Size) -> None:
+        """Record that users have cloned or linked this much data that was already on the disk."""
+        self.settled_shared = self.settled_shared.plus(amount).at_most(self.settled)
 
     def record_change(self, before: TreeSize, after: TreeSize) -> None:
         self.added = self.added.plus(after.added).minus(before.added)
@@ -72,17 +92,24 @@ class Period:
 class GrowthLedger:
     """Receives the result of each walk, from both the accounts and the garbage collector.
 
+    Args:
+        shared: The footprints of all trees, from before the walk that is being recorded.
+
     Attributes:
         period: None before the first reading.
         unsaved: By about how much the period differs from its last snapshot.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, shared: SharedBlocks) -> None:
+        self._shared = shared
         self.period: Period | None = None
         self.unsaved = Size()
         self._late_growth = Size()
         self._new_shared = Size()
         """The clones and hard links that walks have found since the last `record_free`."""
+        self._new_distinct = Size()
+        """The data in those that no tree had shared before, without repetitions."""
+        self._written_shared_max = Size()
         self._round_began_ms = 0
         self._unexplained_min = Size()
         """The least result of `measure_unexplained` in the present round of walks."""
@@ -97,6 +124,8 @@ class GrowthLedger:
             self.unsaved = self.unsaved.plus(_measure_distance(period.room, previous.room))
         self.period = period
         self._new_shared = Size()
+        self._new_distinct = Size()
+        self._written_shared_max = period.written_shared.plus(self._shared.tolerance)
         self._unexplained_min = period.settled
 
     def take_snapshot(self) -> Period | None:
@@ -104,12 +133,14 @@ class GrowthLedger:
         period = self.period
         if period is None:
             return None
+        snapshot = replace(period, trees=dict(period.trees))
         # After a restart, no walk would report these again.
-        unwritten = period.unwritten.plus(self._new_shared).at_most(period.added_shared)
-        return replace(period, trees=dict(period.trees), unwritten=unwritten)
+        snapshot.discount_shared(self._new_shared)
+        snapshot.record_older_shared(self._new_distinct)
+        return snapshot
 
     def record_walk(
-        self, path: str, found: TreeSize, recent: RecentFiles, *, default: TreeSize
+        self, path: str, size: Size, footprint: Footprint, recent: RecentFiles, *, default: TreeSize
     ) -> None:
         """Record the new size of a tree.
 
@@ -121,6 +152,7 @@ class GrowthLedger:
             return
         if recent.since_s != period.began_s:  # The walk has ended before the period began.
             recent = RecentFiles(period.began_s, is_complete=False)
+        found = TreeSize(size, footprint.shared_size)
         before = period.trees.get(path, default)
         added = _measure_added(before, found, recent)
         if before.is_outdated:
@@ -132,28 +164,21 @@ class GrowthLedger:
         period.record_change(before, after)
         increase = added.minus(before.added)
         self.unsaved = self.unsaved.plus(increase)
-        new_shared = after.added_shared.minus(before.added_shared).at_most(increase)
-        self._new_shared = self._new_shared.plus(new_shared)
+        new_shared = after.added_shared.minus(before.added_shared)
+        if any(new_shared):
+            self._new_shared = self._new_shared.plus(new_shared.at_most(increase))
+            distinct = self._shared.measure_newly_shared(footprint)
+            self._new_distinct = self._new_distinct.plus(distinct)
 
     def record_free(self, free: Size, unwalked: Size, now_ms: int, walked_ms: int) -> None:
-        """Count new clones and hard links only as far as room has recently gone missing.
-
-        No walk can tell several clones of another program's file from a new file with its clones.
+        """Record a reading of the disk.
 
         Args:
             walked_ms: Walks have found all that was written before this time.
         """
-        period = self.period
-        if period is None:
-            return
-        doubtful = self._new_shared.at_most(period.added_shared.minus(period.unwritten))
-        self._new_shared = Size()
-        period.unwritten = period.unwritten.plus(doubtful)
-        recently_missing = self.measure_unexplained(free, unwalked).minus(period.settled)
-        written = doubtful.at_most(recently_missing)
-        period.unwritten = period.unwritten.minus(written)
-        self.unsaved = self.unsaved.plus(written)
-        self._settle(period, self.measure_unexplained(free, unwalked), now_ms, walked_ms)
+        if period := self.period:
+            self._charge_new_shared(period, free, unwalked)
+            self._settle(period, self.measure_unexplained(free, unwalked), now_ms, walked_ms)
 
     def record_deletion(self, path: str, freed: Size) -> None:
         """Record that the agent deletes a tree, which certainly frees the given amount."""
@@ -186,6 +211,32 @@ class GrowthLedger:
             return Size()
         added = period.written.plus(unwalked.minus(period.unwalked))
         return period.room.minus(free).minus(added)
+
+    def measure_inflation(self, reclaimable: Size) -> Size:
+        """Return how much of the base of the headroom is from new clones that took no space."""
+        period = self.period
+        if period is None:
+            return Size()
+        growth = reclaimable.minus(period.reclaimable)
+        return growth.minus(period.written).at_most(period.unwritten)
+
+    def _charge_new_shared(self, period: Period, free: Size, unwalked: Size) -> None:
+        """Count new clones and hard links only as far as room has recently gone missing.
+
+        No walk can tell several clones of another program's file from a new file with its clones.
+        """
+        doubtful = period.discount_shared(self._new_shared)
+        recently_missing = self.measure_unexplained(free, unwalked).minus(period.settled)
+        # Further clones of known data cannot be the cause, however much is missing.
+        limit = self._written_shared_max.plus(self._new_distinct).at_least(period.written_shared)
+        written = doubtful.at_most(recently_missing).at_most(limit.minus(period.written_shared))
+        period.unwritten = period.unwritten.minus(written)
+        self._written_shared_max = limit.at_most(period.written_shared.plus(self._shared.tolerance))
+        if written != doubtful:
+            period.record_older_shared(self._new_distinct.minus(written))
+        self.unsaved = self.unsaved.plus(doubtful)
+        self._new_shared = Size()
+        self._new_distinct = Size()
 
     def _settle(self, period: Period, unexplained: Size, now_ms: int, walked_ms: int) -> None:
         self._unexplained_min = self._unexplained_min.at_most(unexplained)

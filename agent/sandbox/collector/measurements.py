@@ -246,9 +246,10 @@ class Measurements:
         unchanged = Size()
         if isinstance(measured, Measurement):
             unchanged = measured.total.minus(measured.changed)
-            found = TreeSize(measured.total, measured.footprint.shared_size)
             earlier = self._find_earlier_size(sandbox, measured)
-            self._capacity.ledger.record_walk(tree, found, measured.recent, default=earlier)
+            self._capacity.ledger.record_walk(
+                tree, measured.total, measured.footprint, measured.recent, default=earlier
+            )
         self._capacity.end_assumption(tree, unchanged)
         self._record_size(sandbox, measured)
 

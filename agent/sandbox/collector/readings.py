@@ -72,8 +72,7 @@ class DiskReadings:
         if not self._measurements.has_backlog:
             reading = self._assume_sizes(reading, total.minus(free))
         self._capacity.record_late_growth()
-        walked_ms = self._find_walked_ms(reading)
-        self._capacity.ledger.record_free(free, reading.unwalked, reading.time_ms, walked_ms)
+        self._update_ledger(reading)
         return reading
 
     def record_freed(self, deleted: Iterable[SandboxRecord]) -> None:
@@ -136,11 +135,16 @@ class DiskReadings:
                 unseen=self._capacity.ceiling.minus(reading.capacity),
             )
 
+    def _update_ledger(self, reading: Reading) -> None:
+        ledger = self._capacity.ledger
+        walked_ms = self._find_walked_ms(reading)
+        ledger.record_free(reading.free, reading.unwalked, reading.time_ms, walked_ms)
+        reclaimable = self._finished.measure_reclaimable(running=Size())
+        self._finished.inflation = ledger.measure_inflation(reclaimable)
+
     def _find_walked_ms(self, reading: Reading) -> int:
         """Return a time before which a reading lacks no write of a task, or 0 if none is known."""
-        if reading.lacks_sandboxes or self._finished.unmeasured or not self.has_all_accounts:
-            return 0
-        if reading.accounts.outdated_since_ms == 0:
+        if reading.outdated_since_ms == 0 or self._finished.unmeasured or not self.has_all_accounts:
             return 0
         return reading.accounts_ms - LISTING_LAG_MS
 
@@ -188,12 +192,14 @@ class DiskReadings:
     def _read_capacity(self, free: Size, total: Size) -> Reading | None:
         time_s = time.time() - TIMESTAMP_LAG_S
         held = self._sum_accounts()
-        if held is None or not total.bytes:
-            self._finished.record_excess(self._shared.measure_excess(), self._finished.size)
-            return None
         excess = self._shared.measure_excess()
-        self._finished.record_excess(excess, held.total)
-        has_room = self._finished.has_room(free, contents.sum_sizes(held.running.values()))
+        external = self._shared.measure_external()
+        if held is None or not total.bytes:
+            self._finished.record_shared(excess, self._finished.size, external)
+            return None
+        self._finished.record_shared(excess, held.total, external)
+        running = contents.sum_sizes(held.running.values())
+        has_room = self._finished.has_room(free, running)
         has_room &= not held.may_be_too_low  # Such a reading must not become the usual one.
         now_ms = self._now_ms()
         capacity = self._capacity.measure_current(free, held)
@@ -212,4 +218,5 @@ class DiskReadings:
             unwalked=held.total.minus(in_trees).minus(self._finished.size),
             disk_size=total,
             lacks_sandboxes=lacks_sandboxes,
+            reclaimable=self._finished.measure_reclaimable(running),
         )

@@ -52,7 +52,8 @@ class Rig:
         self.stops: list[DiskExceeded] = []
         self.has_stopped = threading.Event()
         self.registry = CollectorRegistry()
-        self.ledger = GrowthLedger()
+        shared = SharedBlocks(NO_GRID)
+        self.ledger = GrowthLedger(shared)
         sources = accounts.Sources(
             state=self.state,
             sandboxes=self.boxes,
@@ -66,7 +67,7 @@ class Rig:
             fetched_directory=root / "fetch",
             grid=read_grid(root),
             list_finished=lambda: {"bob": Size(MIB, 1)},
-            shared=SharedBlocks(NO_GRID),
+            shared=shared,
             ledger=self.ledger,
             list_checkpoints=lambda: {"bob": Size(MIB, 1)},
             list_fetched=lambda: {"bob": Size(MIB, 1)},
@@ -92,10 +93,14 @@ class Rig:
         return self.stops
 
 
-@pytest.fixture
-def rig(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Rig:
+@pytest.fixture(autouse=True)
+def complete_reviews(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(accounts, "LOAD_MAX", 0)
     monkeypatch.setattr(guard, "MEASURE_WAIT_S", 3_600)
+
+
+@pytest.fixture
+def rig(tmp_path: Path) -> Rig:
     return Rig(tmp_path)
 
 
@@ -144,7 +149,6 @@ def test_a_huge_sandbox_delays_no_other_user(rig: Rig, monkeypatch: pytest.Monke
 def test_the_layer_of_a_finished_task_leaves_the_ledger(
     rig: Rig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(guard, "MEASURE_WAIT_S", 3_600)
     period = Period(0.0, Size(), Size(), Size(), {})
     rig.ledger.begin(period)
     for tree in (rig.sandbox, rig.layer):
@@ -188,8 +192,6 @@ def test_the_walk_of_a_released_sandbox_is_abandoned(
 def test_earlier_data_of_another_program_does_not_excuse_a_new_user(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(accounts, "LOAD_MAX", 0)
-    monkeypatch.setattr(guard, "MEASURE_WAIT_S", 3_600)
     with small_disk(tmp_path, 64):
         rig = Rig(tmp_path, reserve_bytes=MIB)
         rig.review()
@@ -235,8 +237,6 @@ def test_an_unreadable_directory_is_not_charged_for_other_programs(
 def test_a_restart_on_a_full_disk_stops_a_task_only_once_it_writes(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(accounts, "LOAD_MAX", 0)
-    monkeypatch.setattr(guard, "MEASURE_WAIT_S", 3_600)
     monkeypatch.setattr(guard, "read_disk", lambda _path: (Size(), Size(9_000 * MIB)))
     rig = Rig(tmp_path, reserve_bytes=2 * MIB)
     (rig.sandbox / "old").write_bytes(bytes(MIB // 4))
@@ -249,8 +249,6 @@ def test_a_restart_on_a_full_disk_stops_a_task_only_once_it_writes(
 def test_a_single_low_reading_stops_no_task(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(accounts, "LOAD_MAX", 0)
-    monkeypatch.setattr(guard, "MEASURE_WAIT_S", 3_600)
     room = Size(100 * MIB)
     readings = iter([room])
     monkeypatch.setattr(guard, "read_disk", lambda _path: (next(readings, room), room))

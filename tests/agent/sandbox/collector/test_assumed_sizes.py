@@ -17,7 +17,7 @@ from trimast.agent.sandbox.collector.ceiling import PERIOD_MAX_MS
 from trimast.agent.sandbox.collector.ledger import TreeSize
 from trimast.agent.sandbox.collector.shared_blocks import SharedBlocks
 from trimast.agent.sandbox.contents import Size
-from trimast.agent.sandbox.footprints import NO_GRID
+from trimast.agent.sandbox.footprints import NO_FOOTPRINT, NO_GRID
 from trimast.agent.sandbox.recent_files import RecentFiles
 
 DISK_BYTES = 900
@@ -142,7 +142,7 @@ class Disk:
     def _walk(self, tree: Tree, default: TreeSize) -> None:
         ledger = self.capacity.ledger
         recent = tree.find_recent(ledger.read_began_s())
-        ledger.record_walk(tree.name, TreeSize(Size(tree.size)), recent, default=default)
+        ledger.record_walk(tree.name, Size(tree.size), NO_FOOTPRINT, recent, default=default)
         self._count(tree, tree.size)
 
     def _count(self, tree: Tree, size: int) -> None:

@@ -1,12 +1,23 @@
 """The ledger explains the loss of room only with data that users have added during its period."""
 
+from collections.abc import Iterable
 from itertools import count, islice
 from random import Random
 
 import pytest
 
 from trimast.agent.sandbox.collector.ledger import GrowthLedger, Period, TreeSize
+from trimast.agent.sandbox.collector.shared_blocks import SharedBlocks
 from trimast.agent.sandbox.contents import Size
+from trimast.agent.sandbox.footprints import (
+    NO_FOOTPRINT,
+    NO_GRID,
+    Footprint,
+    Grid,
+    PackedPoints,
+    Sample,
+    TreeId,
+)
 from trimast.agent.sandbox.recent_files import RecentFiles
 
 BEGAN_S = 1.0
@@ -14,10 +25,10 @@ ROOM_BYTES = 100
 
 
 def walk_once(before: TreeSize, size: int, changed: int) -> GrowthLedger:
-    ledger = GrowthLedger()
+    ledger = GrowthLedger(SharedBlocks(NO_GRID))
     ledger.begin(Period(BEGAN_S, Size(ROOM_BYTES), Size(), Size(), {"tree": before}))
     recent = RecentFiles(BEGAN_S, changed=Size(changed))
-    ledger.record_walk("tree", TreeSize(Size(size)), recent, default=TreeSize())
+    ledger.record_walk("tree", Size(size), NO_FOOTPRINT, recent, default=TreeSize())
     return ledger
 
 
@@ -48,8 +59,8 @@ def test_a_neighbor_that_takes_the_space_of_a_deleted_tree_causes_no_further_del
 
 def walk_clones(ledger: GrowthLedger, size: int, shared: int) -> None:
     recent = RecentFiles(BEGAN_S, created=Size(size), changed=Size(size))
-    found = TreeSize(Size(size), Size(shared))
-    ledger.record_walk("tree", found, recent, default=TreeSize())
+    footprint = Footprint(Sample(shared=PackedPoints.pack(range(shared)), counted=shared))
+    ledger.record_walk("tree", Size(size), footprint, recent, default=TreeSize())
 
 
 @pytest.mark.parametrize("seed", range(20))
@@ -64,7 +75,7 @@ def test_clones_never_change_the_blame_of_an_earlier_neighbor(seed: int) -> None
             ledger.record_free(Size(60 - written), Size(), now_ms, walked_ms=now_ms)
         assert ledger.measure_unexplained(Size(60 - written), unwalked=Size()).bytes == 40
         if random.random() < 0.3 and (saved := ledger.take_snapshot()):
-            ledger = GrowthLedger()
+            ledger = GrowthLedger(SharedBlocks(NO_GRID))
             ledger.begin(saved)
         written += random.randrange(6)
         cloned += random.randrange(200)
@@ -93,10 +104,49 @@ def test_a_file_that_is_linked_later_is_new_data() -> None:
 
 def test_a_new_file_that_is_moved_and_linked_stays_new_data() -> None:
     ledger = walk_once(TreeSize(), 0, changed=0)
-    ledger.record_walk("cache", TreeSize(Size(40)), RecentFiles(BEGAN_S), default=TreeSize())
+    ledger.record_walk("cache", Size(40), NO_FOOTPRINT, RecentFiles(BEGAN_S), default=TreeSize())
     for now_ms in range(1, 5):
         ledger.record_free(Size(60), Size(), now_ms, walked_ms=now_ms)
-    ledger.record_walk("cache", TreeSize(), RecentFiles(BEGAN_S), default=TreeSize())
+    ledger.record_walk("cache", Size(), NO_FOOTPRINT, RecentFiles(BEGAN_S), default=TreeSize())
     walk_clones(ledger, 40, shared=40)
     ledger.record_free(Size(60), Size(), now_ms=5, walked_ms=5)
     assert not any(ledger.measure_unexplained(Size(60), unwalked=Size()))
+
+
+class Array:
+    """Tasks with clones, on a disk that has one sample point in each 1,000 bytes."""
+
+    def __init__(self) -> None:
+        self.shared = SharedBlocks(Grid(None, Size(1000, 1)))
+        self.free = Size(10**8)
+        self.period = Period(BEGAN_S, self.free, Size(), Size(), {})
+        self.ledger = GrowthLedger(self.shared)
+        self.ledger.begin(self.period)
+        self._clock = count(1)
+
+    def run_task(self, size_bytes: int, points: Iterable[int], *, taken_bytes: int) -> None:
+        now_ms = next(self._clock)
+        size = Size(size_bytes)
+        recent = RecentFiles(BEGAN_S, created=size, changed=size)
+        footprint = Footprint(Sample(shared=PackedPoints.pack(points), counted=size_bytes))
+        self.ledger.record_walk(str(now_ms), size, footprint, recent, default=TreeSize())
+        self.shared.put(TreeId("ann", now_ms), footprint)
+        self.free = self.free.minus(Size(taken_bytes))
+        self.ledger.record_free(self.free, Size(), now_ms, walked_ms=now_ms)
+
+
+def test_further_clones_of_a_data_set_do_not_explain_the_writes_of_a_neighbor() -> None:
+    array = Array()
+    for taken_bytes in [0, *[5000] * 100]:
+        array.run_task(10**6, range(1000), taken_bytes=taken_bytes)
+    assert array.period.written.bytes <= array.shared.tolerance.bytes
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_new_files_with_clones_count_although_most_have_no_sample_point(seed: int) -> None:
+    random = Random(seed)
+    array = Array()
+    for number in range(5000):
+        points = [number, number] if random.random() < 0.2 else []
+        array.run_task(400, points, taken_bytes=200)
+    assert array.period.written.bytes == pytest.approx(5000 * 200, rel=0.05)
