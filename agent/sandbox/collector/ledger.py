@@ -169,6 +169,10 @@ class GrowthLedger:
             self._new_shared = self._new_shared.plus(new_shared.at_most(increase))
             distinct = self._shared.measure_newly_shared(footprint)
             self._new_distinct = self._new_distinct.plus(distinct)
+            # Beside older clones, `added_shared` also covers new files that are private.
+            private = size.minus(found.shared).at_most(increase)
+            mistaken = private.minus(increase.minus(new_shared))
+            self._written_shared_max = self._written_shared_max.plus(mistaken)
 
     def record_free(self, free: Size, unwalked: Size, now_ms: int, walked_ms: int) -> None:
         """Record a reading of the disk.

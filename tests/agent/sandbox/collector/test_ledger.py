@@ -150,3 +150,16 @@ def test_new_files_with_clones_count_although_most_have_no_sample_point(seed: in
         points = [number, number] if random.random() < 0.2 else []
         array.run_task(400, points, taken_bytes=200)
     assert array.period.written.bytes == pytest.approx(5000 * 200, rel=0.05)
+
+
+def test_a_new_file_beside_older_clones_is_new_data() -> None:
+    array = Array()
+    cloned = Size(10**6)
+    footprint = Footprint(Sample(shared=PackedPoints.pack(range(1000)), counted=cloned.bytes))
+    array.shared.put(TreeId("ann", "tree"), footprint)
+    new = Size(500_000)
+    recent = RecentFiles(BEGAN_S, created=new, changed=new)
+    before = TreeSize(cloned, shared=cloned)
+    array.ledger.record_walk("tree", cloned.plus(new), footprint, recent, default=before)
+    array.ledger.record_free(array.free.minus(new), Size(), now_ms=1, walked_ms=1)
+    assert array.period.written == new
