@@ -117,13 +117,11 @@ class Sample(NamedTuple):
         private: The points that no other file had when the tree was measured.
         shared: The others. A point is listed twice if the tree has it more than once.
         counted: How many of the bytes or inodes in the size of the tree are shared.
-        repeated: An estimate of the distinct bytes or inodes that the tree has more than once.
     """
 
     private: Sequence[int] = ()
     shared: PackedPoints = PackedPoints()
     counted: int = 0
-    repeated: int = 0
 
 
 _EMPTY_SAMPLE: Final = Sample()
@@ -154,15 +152,6 @@ class Footprint:
         """The most that the size of the tree has in common with any other files."""
         shared_bytes = self.blocks.counted + self.contents.counted + self.unsampled_bytes
         return Size(shared_bytes, self.inodes.counted)
-
-    @property
-    def external_size(self) -> Size:
-        """The part of `shared_size` that deleting only this tree would probably not free.
-
-        The sampling error can make it negative.
-        """
-        repeated = Size(self.blocks.repeated + self.contents.repeated, self.inodes.repeated)
-        return self.shared_size.plus(repeated, -1)
 
     @property
     def packed_bytes(self) -> int:
@@ -211,8 +200,7 @@ class _SampleBuilder:
         if not self._private and not self._counted:
             return _EMPTY_SAMPLE
         shared = PackedPoints.pack([*self._shared, *self._repeated])
-        repeated = len(self._repeated) * self._stride
-        return Sample(array("Q", self._private), shared, round(self._counted), repeated)
+        return Sample(array("Q", self._private), shared, round(self._counted))
 
     def _count_points_before(self, address: int) -> int:
         number, offset = divmod(address, self._stride)

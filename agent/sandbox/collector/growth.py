@@ -135,6 +135,8 @@ class GrowthLimits:
                 user.growth = Size()
                 continue
             added = totals.get(name, Size()).minus(user.total_before)
+            if name in use.occupied:  # Moving or cloning files adds nothing.
+                added = added.at_most(use.measure_taken(name, self._before))
             room = use.free.plus(added)
             # Since the last reading, the user may have written before others took the space.
             half = Size(*(amount // 2 for amount in room.at_least(user.room)))
@@ -142,8 +144,6 @@ class GrowthLimits:
             user.allowance = user.allowance.at_least(granted).at_least(self._slack)
             user.room = room
             user.growth = use.results.get(name, Size()).minus(user.results_before).at_most(added)
-            if name in use.occupied:  # Moving or cloning files adds nothing.
-                user.growth = user.growth.at_most(use.measure_taken(name, self._before))
             if use.added_max is not None:
                 user.growth = user.growth.at_most(use.added_max)
         self._last = use

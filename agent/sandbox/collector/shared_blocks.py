@@ -8,7 +8,7 @@ from functools import partial
 from itertools import islice
 from typing import Final, NamedTuple, TypeVar
 
-from trimast.agent.sandbox.contents import Size, sum_sizes
+from trimast.agent.sandbox.contents import Size
 from trimast.agent.sandbox.footprints import (
     NO_FOOTPRINT,
     Footprint,
@@ -23,8 +23,6 @@ PACKED_BYTES_MAX: Final = 12 * MIB
 """Beyond this much memory, further trees omit the shared points that already occur twice."""
 RETRIMMED_PER_READING: Final = 2
 """This many of those are added again at each reading, since their partners may be gone."""
-TOLERATED_POINTS: Final = 32
-"""`SharedBlocks.tolerance` is this many strides, which is a thousandth of the disk."""
 
 T = TypeVar("T")
 
@@ -81,12 +79,6 @@ class _Space:
         """Return how much of what was private to a tree has appeared in others since."""
         count = sum(self.private[point] > 1 or point in self.shared for point in sample.private)
         return count * self._stride
-
-    def measure_newly_shared(self, sample: Sample) -> int:
-        if sample.shared in self._tree_counts:
-            return 0
-        points = {point for point in sample.shared if point not in self.shared}
-        return len(points) * self._stride
 
     def measure_moved(self) -> int:
         """Return how much is private to several trees, because it has moved between them."""
@@ -153,7 +145,6 @@ class SharedBlocks:
 
     Attributes:
         shared_size: The sum of `Footprint.shared_size`.
-        tolerance: The usual sampling error in a sum of results of `measure_newly_shared`.
     """
 
     def __init__(self, grid: Grid) -> None:
@@ -169,9 +160,7 @@ class SharedBlocks:
         self._unfinished: dict[TreeId, Footprint] = {}
         """The footprints before trimming, in the order in which they were added."""
         self._packed_bytes = 0
-        self._external_size = Size()
         self.shared_size = Size()
-        self.tolerance: Final = Size().plus(stride, TOLERATED_POINTS)
 
     @property
     def has_assumed(self) -> bool:
@@ -205,18 +194,6 @@ class SharedBlocks:
     def list_excess(self) -> dict[str, Size]:
         """Return the result of `measure_excess` for the trees of each user alone."""
         return {owner: spaces.measure_excess() for owner, spaces in self._by_owner.items()}
-
-    def measure_external(self) -> Size:
-        """Return the sum of `Footprint.external_size` for the finished sandboxes."""
-        unfinished = (footprint.external_size for footprint in self._unfinished.values())
-        return self._external_size.minus(sum_sizes(unfinished))
-
-    def measure_newly_shared(self, footprint: Footprint) -> Size:
-        """Return the shared data of a footprint that no tree shares yet. Its clones count once."""
-        cloned_bytes = self._all.blocks.measure_newly_shared(footprint.blocks)
-        linked_bytes = self._all.contents.measure_newly_shared(footprint.contents)
-        files = self._all.inodes.measure_newly_shared(footprint.inodes)
-        return Size(cloned_bytes + linked_bytes + footprint.unsampled_bytes, files)
 
     def find_footprint(self, tree: TreeId) -> Footprint:
         return self._footprints.get(tree, NO_FOOTPRINT)
@@ -293,8 +270,6 @@ class SharedBlocks:
         self._elsewhere = self._elsewhere.plus(footprint.elsewhere).minus(old.elsewhere)
         self._packed_bytes += footprint.packed_bytes - old.packed_bytes
         self.shared_size = self.shared_size.plus(footprint.shared_size).minus(old.shared_size)
-        external_growth = footprint.external_size.plus(old.external_size, -1)
-        self._external_size = self._external_size.plus(external_growth)
         self._all.replace(old, footprint)
         owned = self._by_owner[tree.owner]
         owned.replace(old, footprint)

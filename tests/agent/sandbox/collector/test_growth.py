@@ -51,3 +51,8 @@ def test_a_clone_is_free_while_another_sandbox_is_unmeasured(tracker: ShortageTr
     for results in (300, 500):
         tracker.record(make_use(40, results, foreign=200))
     assert not has_excess(tracker)
+
+
+def test_cloning_a_new_result_does_not_raise_the_allowance(tracker: ShortageTracker) -> None:
+    tracker.record(make_use(10, results=360)._replace(occupied={"ann": Size(330)}))
+    assert has_excess(tracker)
