@@ -1,6 +1,7 @@
 """Clones, hard links and changes of old results neither block an agent nor cost any result."""
 
 import json
+import shutil
 import subprocess
 from collections.abc import Iterator
 from contextlib import nullcontext
@@ -47,6 +48,7 @@ CHANGES: Final = {
 SAMPLED_CHANGES: Final = [
     pytest.param(name, marks=() if name == "deleted" else pytest.mark.long) for name in CHANGES
 ]
+with_links_and_clones = pytest.mark.parametrize("command", ["ln", _CLONE], ids=["link", "clone"])
 
 
 @pytest.fixture
@@ -165,7 +167,7 @@ def test_a_step_that_takes_no_space_costs_no_result_beside_a_neighbor(
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("command", ["ln", _CLONE], ids=["link", "clone"])
+@with_links_and_clones
 @pytest.mark.parametrize("shard", ["0", "{}"], ids=["same", "own"])
 def test_an_array_that_shares_foreign_files_costs_no_result(
     scene: Scene, command: str, shard: str
@@ -206,7 +208,7 @@ def run_idle_job(scene: Scene) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("command", ["ln", _CLONE], ids=["link", "clone"])
+@with_links_and_clones
 @pytest.mark.parametrize("names", ["a", "a b"], ids=["once", "twice"])
 @pytest.mark.parametrize("reserve_mib", [16])
 def test_sharing_a_foreign_file_does_not_raise_the_headroom(
@@ -226,17 +228,42 @@ def test_sharing_a_foreign_file_does_not_raise_the_headroom(
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("command", ["ln", _CLONE], ids=["link", "clone"])
+@with_links_and_clones
+@pytest.mark.parametrize("is_pipeline", [False, True])
 @pytest.mark.parametrize("reserve_mib", [4])
-def test_results_with_two_names_keep_the_headroom(scene: Scene, command: str) -> None:
-    script = f"size={20 * MIB}; {_WRITE} last; {command} last best; sleep 0.5"
-    for _ in range(scene.read_free() // (20 * MIB) + 5):
-        scene.wait(GREEDY, scene.submit(GREEDY, script))
-        assert eventually(lambda: scene.read_free() > 80 * MIB)
+def test_results_with_two_names_keep_the_headroom(
+    scene: Scene, command: str, is_pipeline: bool
+) -> None:
+    old = scene.markers / "old"
+    steps = [f"size={40 * MIB}; {_WRITE} a; pwd > {old}", f"sleep 1.5; {command} $(cat {old})/a b"]
+    scripts = steps if is_pipeline else ["; ".join(steps)]
+    for _ in range(scene.read_free() // (40 * MIB) + 3):
+        for script in scripts:
+            scene.wait(GREEDY, scene.submit(GREEDY, script))
+        assert eventually(lambda: scene.read_free() > 70 * MIB)
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("command", ["ln", _CLONE], ids=["link", "clone"])
+@pytest.mark.parametrize("option", ["--link", "--reflink"])
+@pytest.mark.parametrize("reserve_mib", [16])
+def test_the_end_of_a_backup_costs_no_result_beside_a_neighbor(scene: Scene, option: str) -> None:
+    for _ in range(7):
+        scene.add_result(100 * MIB)
+    run_idle_job(scene)
+    backup = scene.work_dir / "backup"
+    with restart_agent(scene):
+        subprocess.run(["cp", "-a", option, scene.work_dir / "slaves", backup], check=True)
+    run_idle_job(scene)
+    scene.leave_free(40 * MIB)
+    run_idle_job(scene)
+    with restart_agent(scene):
+        shutil.rmtree(backup)
+    run_idle_job(scene)
+    scene.check_all_output()
+
+
+@pytest.mark.long
+@with_links_and_clones
 @pytest.mark.parametrize("reserve_mib", [128])
 def test_sharing_the_file_that_caused_a_shortage_costs_no_result(
     scene: Scene, command: str
@@ -253,7 +280,7 @@ def test_sharing_the_file_that_caused_a_shortage_costs_no_result(
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("command", ["ln", _CLONE], ids=["link", "clone"])
+@with_links_and_clones
 @pytest.mark.parametrize("reserve_mib", [128])
 def test_further_clones_do_not_hide_a_neighbor_that_keeps_writing(
     scene: Scene, command: str

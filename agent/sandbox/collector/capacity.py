@@ -17,6 +17,7 @@ from msgspec import DecodeError, json
 
 from trimast.agent.sandbox.collector.baseline import FOREIGN_SHARE_MAX, Baseline, summarize
 from trimast.agent.sandbox.collector.ceiling import CapacityCeiling
+from trimast.agent.sandbox.collector.external_blocks import ExternalBlocks, ExternalSnapshot
 from trimast.agent.sandbox.collector.ledger import GrowthLedger, Period, TreeSize
 from trimast.agent.sandbox.collector.shared_blocks import SharedBlocks
 from trimast.agent.sandbox.contents import Size
@@ -66,7 +67,6 @@ class Reading(NamedTuple):
         time_s: Files that have changed after the reading have at least this Unix time.
         unwalked: What users hold outside all directory trees.
         lacks_sandboxes: Whether some are being deleted, or do not even have an assumed size yet.
-        reclaimable: The base of the headroom, once the running tasks have finished.
     """
 
     capacity: Size
@@ -80,7 +80,6 @@ class Reading(NamedTuple):
     unwalked: Size
     disk_size: Size
     lacks_sandboxes: bool = False
-    reclaimable: Size = Size()
 
     @property
     def outdated_since_ms(self) -> int | None:
@@ -100,6 +99,7 @@ class Snapshot(NamedTuple):
 
     baselines: list[Baseline]
     period: Period | None
+    external: ExternalSnapshot = ExternalSnapshot()
 
 
 class UsualCapacity:
@@ -127,7 +127,8 @@ class UsualCapacity:
         self._audit_began_ms = 0
         self._audited_ms = 0
         """All finished sandboxes were measured after this time."""
-        self.ledger: Final = GrowthLedger(shared)
+        self.external: Final = ExternalBlocks(shared)
+        self.ledger: Final = GrowthLedger(self.external)
         self.assumptions: Final[dict[str, Assumption]] = {}
         self.assumed = Size()
         self.loss = Size()
@@ -139,6 +140,8 @@ class UsualCapacity:
         if abs(self.ledger.read_began_s() - self._saved.period.began_s) >= UNSAVED_S_MAX:
             return False
         if not is_close(self.size.plus(self.ledger.unsaved), self.size):
+            return False
+        if not self.external.is_close_to(self._saved.external):
             return False
         current = [baseline.copy_for_restart() for baseline in self._recent]
         saved = self._saved.baselines
@@ -289,7 +292,8 @@ class UsualCapacity:
         """Read the file, if there is a valid one. This blocks, and must precede all walks."""
         with suppress(OSError, DecodeError):
             self._saved = json.decode(self._path.read_bytes(), type=Snapshot)
-        baselines, period = self._saved
+        baselines, period, external = self._saved
+        self.external.restore(external)
         if baselines and period:
             self._recent.extend(map(replace, baselines))
             self._ceiling = CapacityCeiling(baselines[-1].ceiling)
@@ -300,7 +304,7 @@ class UsualCapacity:
         self.record_late_growth()
         self._saved = Snapshot([], None)  # A write that fails must be repeated.
         baselines = [baseline.copy_for_restart() for baseline in self._recent]
-        return Snapshot(baselines, self.ledger.take_snapshot())
+        return Snapshot(baselines, self.ledger.take_snapshot(), self.external.take_snapshot())
 
     def save(self, snapshot: Snapshot) -> None:
         """Write the file, if the disk permits. This blocks."""
@@ -340,14 +344,7 @@ class UsualCapacity:
 
     def _begin_period(self, reading: Reading, unmeasured: Iterable[tuple[str, TreeSize]]) -> None:
         trees = {**reading.accounts.trees, **dict(unmeasured)}
-        period = Period(
-            reading.time_s,
-            room=reading.free,
-            unwalked=reading.unwalked,
-            disk_size=reading.disk_size,
-            trees=trees,
-            reclaimable=reading.reclaimable,
-        )
+        period = Period(reading.time_s, reading.free, reading.unwalked, reading.disk_size, trees)
         self.ledger.begin(period)
         self._room_ms = reading.time_ms
 

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field, replace
 from itertools import filterfalse
 from typing import NamedTuple
 
-from trimast.agent.sandbox.collector.shared_blocks import SharedBlocks
+from trimast.agent.sandbox.collector.external_blocks import ExternalBlocks
 from trimast.agent.sandbox.contents import Size
 from trimast.agent.sandbox.footprints import Footprint
 from trimast.agent.sandbox.recent_files import RecentFiles
@@ -45,7 +45,6 @@ class Period:
         unwalked: What users then held outside all trees, such as images and checkpoints.
         disk_size: The total room that the disk then reported.
         trees: By path. Finished sandboxes are listed only once a walk has found a change.
-        reclaimable: The base of the headroom then; see `FinishedSandboxes.measure_reclaimable`.
         added, added_shared: The sums for all trees.
         unwritten: The part of `added_shared` that has taken no space.
         settled: The room that has stayed unexplained during a whole round of walks.
@@ -57,7 +56,6 @@ class Period:
     unwalked: Size
     disk_size: Size
     trees: dict[str, TreeSize]
-    reclaimable: Size = field(default_factory=Size)
     added: Size = field(default_factory=Size)
     added_shared: Size = field(default_factory=Size)
     unwritten: Size = field(default_factory=Size)
@@ -92,16 +90,13 @@ class Period:
 class GrowthLedger:
     """Receives the result of each walk, from both the accounts and the garbage collector.
 
-    Args:
-        shared: The footprints of all trees, from before the walk that is being recorded.
-
     Attributes:
         period: None before the first reading.
         unsaved: By about how much the period differs from its last snapshot.
     """
 
-    def __init__(self, shared: SharedBlocks) -> None:
-        self._shared = shared
+    def __init__(self, external: ExternalBlocks) -> None:
+        self._external = external
         self.period: Period | None = None
         self.unsaved = Size()
         self._late_growth = Size()
@@ -125,7 +120,7 @@ class GrowthLedger:
         self.period = period
         self._new_shared = Size()
         self._new_distinct = Size()
-        self._written_shared_max = period.written_shared.plus(self._shared.tolerance)
+        self._written_shared_max = period.written_shared.plus(self._external.tolerance)
         self._unexplained_min = period.settled
 
     def take_snapshot(self) -> Period | None:
@@ -142,7 +137,7 @@ class GrowthLedger:
     def record_walk(
         self, path: str, size: Size, footprint: Footprint, recent: RecentFiles, *, default: TreeSize
     ) -> None:
-        """Record the new size of a tree.
+        """Record the new size of a tree, before `SharedBlocks` receives its footprint.
 
         Args:
             default: Its earlier size, if the period does not list it.
@@ -167,7 +162,7 @@ class GrowthLedger:
         new_shared = after.added_shared.minus(before.added_shared)
         if any(new_shared):
             self._new_shared = self._new_shared.plus(new_shared.at_most(increase))
-            distinct = self._shared.measure_newly_shared(footprint)
+            distinct = self._external.measure_newly_shared(footprint)
             self._new_distinct = self._new_distinct.plus(distinct)
             # Beside older clones, `added_shared` also covers new files that are private.
             private = size.minus(found.shared).at_most(increase)
@@ -216,14 +211,6 @@ class GrowthLedger:
         added = period.written.plus(unwalked.minus(period.unwalked))
         return period.room.minus(free).minus(added)
 
-    def measure_inflation(self, reclaimable: Size) -> Size:
-        """Return how much of the base of the headroom is from new clones that took no space."""
-        period = self.period
-        if period is None:
-            return Size()
-        growth = reclaimable.minus(period.reclaimable)
-        return growth.minus(period.written).at_most(period.unwritten)
-
     def _charge_new_shared(self, period: Period, free: Size, unwalked: Size) -> None:
         """Count new clones and hard links only as far as room has recently gone missing.
 
@@ -235,7 +222,9 @@ class GrowthLedger:
         limit = self._written_shared_max.plus(self._new_distinct).at_least(period.written_shared)
         written = doubtful.at_most(recently_missing).at_most(limit.minus(period.written_shared))
         period.unwritten = period.unwritten.minus(written)
-        self._written_shared_max = limit.at_most(period.written_shared.plus(self._shared.tolerance))
+        self._written_shared_max = limit.at_most(
+            period.written_shared.plus(self._external.tolerance)
+        )
         if written != doubtful:
             period.record_older_shared(self._new_distinct.minus(written))
         self.unsaved = self.unsaved.plus(doubtful)

@@ -250,8 +250,16 @@ class Measurements:
             self._capacity.ledger.record_walk(
                 tree, measured.total, measured.footprint, measured.recent, default=earlier
             )
+            if self._is_new(sandbox):
+                self._capacity.external.record_sandbox(measured.footprint)
         self._capacity.end_assumption(tree, unchanged)
         self._record_size(sandbox, measured)
+
+    def _is_new(self, sandbox: SandboxRecord) -> bool:
+        """Return whether neither this process nor the last snapshot knows a sandbox's files."""
+        if sandbox.measured_s:
+            return False
+        return not sandbox.is_recovered or not self._capacity.external.is_restored
 
     def _find_earlier_size(self, sandbox: SandboxRecord, measured: Measurement) -> TreeSize:
         if sandbox.measured_s:

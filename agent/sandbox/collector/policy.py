@@ -116,7 +116,7 @@ class FinishedSandboxes:
 
     Attributes:
         unmeasured: Like those of running tasks, these sandboxes are not deleted for space.
-        inflation: The part of `measure_reclaimable` for which nothing is deleted.
+        unwritten: The result of `ExternalBlocks.measure_finished`. It needs no headroom.
     """
 
     def __init__(
@@ -130,8 +130,7 @@ class FinishedSandboxes:
         self.size = Size()
         self._sizes_by_owner: dict[str, Size] | None = None
         """The result of `list_sizes`, until a sandbox changes."""
-        self.inflation = Size()
-        self._external = Size()
+        self.unwritten = Size()
         self._excess = Size()
         self._unfinished = Size()
         self._partial: dict[SandboxRecord, None] = {}
@@ -181,24 +180,10 @@ class FinishedSandboxes:
             self._sizes_by_owner = sum_by_user(sizes)
         return dict(self._sizes_by_owner)
 
-    def record_shared(self, excess: Size, total: Size, external: Size) -> None:
-        """Record the clones and hard links.
-
-        Args:
-            excess: By how much they inflate `total`, which includes these sandboxes.
-            external: The result of `SharedBlocks.measure_external`.
-        """
+    def record_excess(self, excess: Size, total: Size) -> None:
+        """Record by how much shared blocks inflate a total that includes these sandboxes."""
         self._excess = excess
         self._unfinished = total.minus(self.size)
-        self._external = external
-
-    def measure_reclaimable(self, running: Size) -> Size:
-        """Return the size of these sandboxes and running ones that counts toward the headroom.
-
-        A file that a sandbox shares with any other place may be a data set of another program.
-        """
-        exclusive = self.size.minus(self._external).plus(running)
-        return exclusive.at_most(self._estimate_occupied(running))
 
     def end_shortage(self) -> None:
         self.shortage.end()
@@ -246,10 +231,9 @@ class FinishedSandboxes:
         The headroom is a fraction of what sandboxes can use, so it does not matter how much of the
         disk other programs fill.
         """
-        reclaimable = self.measure_reclaimable(Size()).minus(self.inflation)
         occupied = self._estimate_occupied(Size())
         target = Size(*map(_target, free, occupied, self.limits.resume_room))
-        return self._find_headroom(free, reclaimable).at_least(target).minus(free)
+        return self._find_headroom(free, running=Size()).at_least(target).minus(free)
 
     def is_pressing(self, free: Size) -> bool:
         """Return whether a shortage has gone more than half of the way to a full agent."""
@@ -257,8 +241,7 @@ class FinishedSandboxes:
 
     def has_room(self, free: Size, running: Size) -> bool:
         """Return whether nothing is short, and the files of running tasks could stay as results."""
-        # This ignores `inflation`, since a reading with room would make the ledger forget it.
-        headroom = self._find_headroom(free, self.measure_reclaimable(running))
+        headroom = self._find_headroom(free, running)
         return not any(headroom.at_least(self.limits.resume_room).minus(free))
 
     def choose_for_disk(
@@ -309,13 +292,17 @@ class FinishedSandboxes:
         self._take(victims, self._list_of_largest(own_need, unfinished), own_need)
         return victims
 
-    def _find_headroom(self, free: Size, reclaimable: Size) -> Size:
-        return Size(*(int(self.limits.headroom * amount) for amount in free.plus(reclaimable)))
+    def _find_headroom(self, free: Size, running: Size) -> Size:
+        written = self.size.minus(self.unwritten).plus(running)
+        usable = free.plus(written.at_most(self._estimate_occupied(running)))
+        return Size(*(int(self.limits.headroom * amount) for amount in usable))
 
     def _estimate_occupied(self, running: Size) -> Size:
         """Return the most that deleting these sandboxes and those of running tasks could free."""
         elsewhere = self._unfinished.minus(running)
-        return self.size.plus(running).minus(self._excess.minus(elsewhere))
+        # The excess is negative if a hard link counts with only a part of its file.
+        excess = self._excess.minus(elsewhere).at_most(self._excess)
+        return self.size.plus(running).minus(excess)
 
     def _choose_partial(self, free: Size) -> Victims:
         """Return the largest sandbox with partial files, if that helps a full agent.

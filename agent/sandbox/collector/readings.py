@@ -67,12 +67,18 @@ class DiskReadings:
         reading = self._read_capacity(free, total)
         if not self._finished.unmeasured:
             self.hidden_max = Size()
+        external = self._capacity.external
         if reading is None:
+            external.forget_missing(free, is_complete=True, has_room=True)
             return None
         if not self._measurements.has_backlog:
             reading = self._assume_sizes(reading, total.minus(free))
         self._capacity.record_late_growth()
-        self._update_ledger(reading)
+        walked_ms = self._find_walked_ms(reading)
+        self._capacity.ledger.record_free(free, reading.unwalked, reading.time_ms, walked_ms)
+        external.record_capacity(reading.capacity, reading.time_ms, walked_ms)
+        external.forget_missing(free, is_complete=walked_ms > 0, has_room=reading.has_room)
+        self._finished.unwritten = external.measure_finished()
         return reading
 
     def record_freed(self, deleted: Iterable[SandboxRecord]) -> None:
@@ -135,13 +141,6 @@ class DiskReadings:
                 unseen=self._capacity.ceiling.minus(reading.capacity),
             )
 
-    def _update_ledger(self, reading: Reading) -> None:
-        ledger = self._capacity.ledger
-        walked_ms = self._find_walked_ms(reading)
-        ledger.record_free(reading.free, reading.unwalked, reading.time_ms, walked_ms)
-        reclaimable = self._finished.measure_reclaimable(running=Size())
-        self._finished.inflation = ledger.measure_inflation(reclaimable)
-
     def _find_walked_ms(self, reading: Reading) -> int:
         """Return a time before which a reading lacks no write of a task, or 0 if none is known."""
         if reading.outdated_since_ms == 0 or self._finished.unmeasured or not self.has_all_accounts:
@@ -193,11 +192,11 @@ class DiskReadings:
         time_s = time.time() - TIMESTAMP_LAG_S
         held = self._sum_accounts()
         excess = self._shared.measure_excess()
-        external = self._shared.measure_external()
+        self._finished.unwritten = self._capacity.external.measure_finished()
         if held is None or not total.bytes:
-            self._finished.record_shared(excess, self._finished.size, external)
+            self._finished.record_excess(excess, self._finished.size)
             return None
-        self._finished.record_shared(excess, held.total, external)
+        self._finished.record_excess(excess, held.total)
         running = contents.sum_sizes(held.running.values())
         has_room = self._finished.has_room(free, running)
         has_room &= not held.may_be_too_low  # Such a reading must not become the usual one.
@@ -218,5 +217,4 @@ class DiskReadings:
             unwalked=held.total.minus(in_trees).minus(self._finished.size),
             disk_size=total,
             lacks_sandboxes=lacks_sandboxes,
-            reclaimable=self._finished.measure_reclaimable(running),
         )

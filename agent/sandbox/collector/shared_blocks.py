@@ -2,10 +2,11 @@
 
 import math
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 from functools import partial
-from itertools import islice
+from itertools import filterfalse, islice
+from operator import invert
 from typing import Final, NamedTuple, TypeVar
 
 from trimast.agent.sandbox.contents import Size
@@ -23,6 +24,8 @@ PACKED_BYTES_MAX: Final = 12 * MIB
 """Beyond this much memory, further trees omit the shared points that already occur twice."""
 RETRIMMED_PER_READING: Final = 2
 """This many of those are added again at each reading, since their partners may be gone."""
+TOLERATED_POINTS: Final = 32
+"""`SharedBlocks.tolerance` is this many strides, which is a thousandth of the disk."""
 
 T = TypeVar("T")
 
@@ -72,6 +75,11 @@ class _Space:
         points = self.shared.keys() - excluded
         return {point for point in points if self.shared[point] == 1 and point not in self.private}
 
+    def find_newly_shared(self, sample: Sample) -> list[int]:
+        if sample.shared in self._tree_counts:
+            return []
+        return [point for point in sample.shared if point not in self.shared]
+
     def find_missing(self, points: Iterable[int]) -> list[int]:
         return [point for point in points if point not in self.shared and point not in self.private]
 
@@ -108,13 +116,18 @@ class _Space:
 
 
 class _Spaces:
-    """The three address spaces of some trees."""
+    """The three address spaces of some trees.
+
+    Their points can be in one set: those of contents are large random numbers, and those of inodes
+    are made negative.
+    """
 
     def __init__(self, stride: Size) -> None:
         self.blocks: Final = _Space(stride.bytes)
         self.contents: Final = _Space(stride.bytes)
         self.inodes: Final = _Space(stride.files)
         self.tree_count = 0
+        self.unsampled_bytes = 0
         self._excess: Size | None = None
 
     def replace(self, old: Footprint, new: Footprint) -> None:
@@ -122,7 +135,23 @@ class _Spaces:
         self.contents.replace(old.contents, new.contents)
         self.inodes.replace(old.inodes, new.inodes)
         self.tree_count += (new != NO_FOOTPRINT) - (old != NO_FOOTPRINT)
+        self.unsampled_bytes += new.unsampled_bytes - old.unsampled_bytes
         self._excess = None
+
+    def list_shared(self) -> set[int]:
+        return {*self.blocks.shared, *self.contents.shared, *map(invert, self.inodes.shared)}
+
+    def find_newly_shared(self, footprint: Footprint) -> list[int]:
+        return [
+            *self.blocks.find_newly_shared(footprint.blocks),
+            *self.contents.find_newly_shared(footprint.contents),
+            *map(invert, self.inodes.find_newly_shared(footprint.inodes)),
+        ]
+
+    def is_private(self, point: int) -> bool:
+        if point < 0:
+            return ~point in self.inodes.private
+        return point in self.blocks.private or point in self.contents.private
 
     def trim(self, footprint: Footprint) -> Footprint:
         return replace(
@@ -145,47 +174,47 @@ class SharedBlocks:
 
     Attributes:
         shared_size: The sum of `Footprint.shared_size`.
+        tolerance: A smaller amount of shared data may be a sampling error.
     """
 
     def __init__(self, grid: Grid) -> None:
         stride = grid.stride
-        self._stride_bytes = stride.bytes
-        self._grid_id = hash((stride.bytes, grid.seed))
+        self._stride = stride
+        self.grid_id: Final = hash((stride.bytes, grid.seed))
         self._has_exact_sizes = grid.has_exact_sizes
-        self._unsampled_bytes = 0
         self._elsewhere = Size()
         self._all = _Spaces(stride)
+        self._finished = _Spaces(stride)
         self._by_owner = defaultdict[str, _Spaces](partial(_Spaces, stride))
         self._footprints: dict[TreeId, Footprint] = {}
         self._unfinished: dict[TreeId, Footprint] = {}
         """The footprints before trimming, in the order in which they were added."""
         self._packed_bytes = 0
         self.shared_size = Size()
+        self.tolerance: Final = Size().plus(stride, TOLERATED_POINTS)
 
     @property
     def has_assumed(self) -> bool:
         return any(footprint.is_assumed for footprint in self._unfinished.values())
 
     def put(self, tree: TreeId, footprint: Footprint) -> None:
-        """Replace the footprint of a tree. `NO_FOOTPRINT` removes it."""
-        others_bytes = self._packed_bytes - self.find_footprint(tree).packed_bytes
-        if footprint.packed_bytes > max(0, PACKED_BYTES_MAX - others_bytes):
-            self._store(tree, NO_FOOTPRINT)
-            footprint = self._by_owner[tree.owner].trim(footprint)
-        self._store(tree, footprint)
+        """Replace the footprint of a finished sandbox. `NO_FOOTPRINT` removes it."""
+        old = self.find_footprint(tree)
+        self._trim_and_store(tree, footprint)
+        self._finished.replace(old, self.find_footprint(tree))
 
     def replace_unfinished(self, footprints: Mapping[TreeId, Footprint]) -> None:
         """Replace the trees of the previous call, which are all but the finished sandboxes."""
         unfinished = self._unfinished
         for tree in unfinished.keys() - footprints.keys():
             del unfinished[tree]
-            self.put(tree, NO_FOOTPRINT)
+            self._trim_and_store(tree, NO_FOOTPRINT)
         for tree in list(islice(filter(self._is_trimmed, unfinished), RETRIMMED_PER_READING)):
             del unfinished[tree]
         for tree, footprint in footprints.items():
             if unfinished.get(tree) != footprint:
                 unfinished[tree] = footprint
-                self.put(tree, footprint)
+                self._trim_and_store(tree, footprint)
 
     def measure_excess(self) -> Size:
         """Return the sum of the trees' sizes minus what they occupy. It can be negative."""
@@ -194,6 +223,29 @@ class SharedBlocks:
     def list_excess(self) -> dict[str, Size]:
         """Return the result of `measure_excess` for the trees of each user alone."""
         return {owner: spaces.measure_excess() for owner, spaces in self._by_owner.items()}
+
+    def measure_finished_excess(self, external: set[int]) -> Size:
+        """Like `measure_excess` for finished sandboxes, plus their data that may be external."""
+        finished = self._finished
+        in_points = self.measure_points(finished.list_shared() & external)
+        return finished.measure_excess().plus(in_points).plus(Size(finished.unsampled_bytes))
+
+    def list_points(self) -> set[int]:
+        """Return the shared points of all trees, for both bytes and inodes."""
+        return self._all.list_shared()
+
+    def measure_points(self, points: Collection[int]) -> Size:
+        inode_count = sum(point < 0 for point in points)
+        block_count = len(points) - inode_count
+        return Size(block_count * self._stride.bytes, inode_count * self._stride.files)
+
+    def find_newly_shared(self, footprint: Footprint) -> list[int]:
+        """Return the shared points of a footprint that no tree shares yet, with repetitions."""
+        return self._all.find_newly_shared(footprint)
+
+    def find_outside_finished(self, footprint: Footprint) -> Iterable[int]:
+        """Return a footprint's shared points that no finished sandbox has, with repetitions."""
+        return filterfalse(self._finished.is_private, self._finished.find_newly_shared(footprint))
 
     def find_footprint(self, tree: TreeId) -> Footprint:
         return self._footprints.get(tree, NO_FOOTPRINT)
@@ -217,16 +269,15 @@ class SharedBlocks:
         """Return the most that `measure_excess` can miss, or None if files may be compressed."""
         if not self._has_exact_sizes:
             return None
-        return self.estimate_error().plus(Size(self._unsampled_bytes)).plus(self._elsewhere)
+        return self.estimate_error().plus(Size(self._all.unsampled_bytes)).plus(self._elsewhere)
 
     def list_clones(self) -> Clones:
-        # The points of contents are large random numbers, and so differ from those of blocks.
         points = frozenset(self._all.blocks.shared).union(self._all.contents.shared)
-        return Clones(points, self._unsampled_bytes, self._grid_id)
+        return Clones(points, self._all.unsampled_bytes, self.grid_id)
 
     def measure_difference(self, first: Clones, second: Clones) -> int:
         """Return the bytes that are in only one of two results of `list_clones`."""
-        sampled_bytes = len(first.points ^ second.points) * self._stride_bytes
+        sampled_bytes = len(first.points ^ second.points) * self._stride.bytes
         return sampled_bytes + abs(first.unsampled_bytes - second.unsampled_bytes)
 
     def measure_unfreed(self, earlier: Clones) -> int:
@@ -235,12 +286,12 @@ class SharedBlocks:
         A clone or a hard link may share its blocks with a file outside all trees.
         The result is negative if the trees have grown by such clones, which take no space.
         """
-        if earlier.grid_id != self._grid_id:
+        if earlier.grid_id != self.grid_id:
             return 0
         not_in_blocks = self._all.blocks.find_missing(earlier.points)
         removed = len(self._all.contents.find_missing(not_in_blocks))
-        unsampled_growth = self._unsampled_bytes - earlier.unsampled_bytes
-        removed_bytes = removed * self._stride_bytes + max(0, -unsampled_growth)
+        unsampled_growth = self._all.unsampled_bytes - earlier.unsampled_bytes
+        removed_bytes = removed * self._stride.bytes + max(0, -unsampled_growth)
         # A new clone has certainly taken no space, unless its partner can be in a tree.
         added_bytes = self.measure_foreign(earlier.points) - max(0, unsampled_growth)
         return removed_bytes - max(0, added_bytes)
@@ -248,7 +299,7 @@ class SharedBlocks:
     def measure_foreign(self, excluded: frozenset[int] = frozenset()) -> int:
         """Return the bytes shared only with files outside all trees, without the given points."""
         spaces = (self._all.blocks, self._all.contents)
-        return sum(len(space.find_unmatched(excluded)) for space in spaces) * self._stride_bytes
+        return sum(len(space.find_unmatched(excluded)) for space in spaces) * self._stride.bytes
 
     def list_foreign(self) -> dict[str, Size]:
         """Return the result of `measure_foreign` for each user."""
@@ -258,15 +309,21 @@ class SharedBlocks:
         for owner, spaces in self._by_owner.items():
             cloned = spaces.blocks.shared.keys() & blocks
             linked = spaces.contents.shared.keys() & contents
-            sizes[owner] = Size((len(cloned) + len(linked)) * self._stride_bytes)
+            sizes[owner] = Size((len(cloned) + len(linked)) * self._stride.bytes)
         return sizes
 
     def _is_trimmed(self, tree: TreeId) -> bool:
         return self._unfinished[tree] != self.find_footprint(tree)
 
+    def _trim_and_store(self, tree: TreeId, footprint: Footprint) -> None:
+        others_bytes = self._packed_bytes - self.find_footprint(tree).packed_bytes
+        if footprint.packed_bytes > max(0, PACKED_BYTES_MAX - others_bytes):
+            self._store(tree, NO_FOOTPRINT)
+            footprint = self._by_owner[tree.owner].trim(footprint)
+        self._store(tree, footprint)
+
     def _store(self, tree: TreeId, footprint: Footprint) -> None:
         old = self._footprints.pop(tree, NO_FOOTPRINT)
-        self._unsampled_bytes += footprint.unsampled_bytes - old.unsampled_bytes
         self._elsewhere = self._elsewhere.plus(footprint.elsewhere).minus(old.elsewhere)
         self._packed_bytes += footprint.packed_bytes - old.packed_bytes
         self.shared_size = self.shared_size.plus(footprint.shared_size).minus(old.shared_size)

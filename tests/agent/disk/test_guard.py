@@ -24,6 +24,7 @@ from trimast.agent.disk.failed_writes import FailedWrites
 from trimast.agent.disk.shares import BYTES
 from trimast.agent.environments.caches import UserCaches
 from trimast.agent.launcher.messages import Shortage, ShortageReport
+from trimast.agent.sandbox.collector.external_blocks import ExternalBlocks
 from trimast.agent.sandbox.collector.ledger import GrowthLedger, Period
 from trimast.agent.sandbox.collector.shared_blocks import SharedBlocks
 from trimast.agent.sandbox.contents import Size
@@ -53,7 +54,7 @@ class Rig:
         self.has_stopped = threading.Event()
         self.registry = CollectorRegistry()
         shared = SharedBlocks(NO_GRID)
-        self.ledger = GrowthLedger(shared)
+        self.ledger = GrowthLedger(ExternalBlocks(shared))
         sources = accounts.Sources(
             state=self.state,
             sandboxes=self.boxes,

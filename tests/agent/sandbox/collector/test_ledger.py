@@ -6,6 +6,7 @@ from random import Random
 
 import pytest
 
+from trimast.agent.sandbox.collector.external_blocks import ExternalBlocks
 from trimast.agent.sandbox.collector.ledger import GrowthLedger, Period, TreeSize
 from trimast.agent.sandbox.collector.shared_blocks import SharedBlocks
 from trimast.agent.sandbox.contents import Size
@@ -25,7 +26,7 @@ ROOM_BYTES = 100
 
 
 def walk_once(before: TreeSize, size: int, changed: int) -> GrowthLedger:
-    ledger = GrowthLedger(SharedBlocks(NO_GRID))
+    ledger = GrowthLedger(ExternalBlocks(SharedBlocks(NO_GRID)))
     ledger.begin(Period(BEGAN_S, Size(ROOM_BYTES), Size(), Size(), {"tree": before}))
     recent = RecentFiles(BEGAN_S, changed=Size(changed))
     ledger.record_walk("tree", Size(size), NO_FOOTPRINT, recent, default=TreeSize())
@@ -75,7 +76,7 @@ def test_clones_never_change_the_blame_of_an_earlier_neighbor(seed: int) -> None
             ledger.record_free(Size(60 - written), Size(), now_ms, walked_ms=now_ms)
         assert ledger.measure_unexplained(Size(60 - written), unwalked=Size()).bytes == 40
         if random.random() < 0.3 and (saved := ledger.take_snapshot()):
-            ledger = GrowthLedger(SharedBlocks(NO_GRID))
+            ledger = GrowthLedger(ExternalBlocks(SharedBlocks(NO_GRID)))
             ledger.begin(saved)
         written += random.randrange(6)
         cloned += random.randrange(200)
@@ -120,7 +121,7 @@ class Array:
         self.shared = SharedBlocks(Grid(None, Size(1000, 1)))
         self.free = Size(10**8)
         self.period = Period(BEGAN_S, self.free, Size(), Size(), {})
-        self.ledger = GrowthLedger(self.shared)
+        self.ledger = GrowthLedger(ExternalBlocks(self.shared))
         self.ledger.begin(self.period)
         self._clock = count(1)
 

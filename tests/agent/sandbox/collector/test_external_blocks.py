@@ -1,0 +1,123 @@
+"""After any history of clones, the headroom is based on what sandboxes have written."""
+
+from collections import Counter
+from itertools import chain, count
+from random import Random
+
+import pytest
+from msgspec import json
+
+from trimast.agent.sandbox.collector.external_blocks import ExternalBlocks, ExternalSnapshot
+from trimast.agent.sandbox.collector.shared_blocks import SharedBlocks
+from trimast.agent.sandbox.contents import Size
+from trimast.agent.sandbox.footprints import (
+    NO_FOOTPRINT,
+    NO_GRID,
+    Footprint,
+    PackedPoints,
+    Sample,
+    TreeId,
+)
+
+FILE_BYTES = 100
+DISK_BYTES = 100 * FILE_BYTES
+DATA_SETS = range(3)
+
+
+def list_points(files: list[int]) -> list[int]:
+    return [file * FILE_BYTES + offset for file in files for offset in range(FILE_BYTES)]
+
+
+class Disk:
+    """Sandboxes whose files have one size. A file is identified by its position on the disk."""
+
+    def __init__(self) -> None:
+        self.sandboxes: dict[int, list[int]] = {}
+        self.backup: list[int] = []
+        self.has_room = True
+        self._clock = count(1)
+        self._shared = SharedBlocks(NO_GRID)
+        self.external = ExternalBlocks(self._shared)
+        self.take_reading()
+
+    @property
+    def size(self) -> Size:
+        return Size(FILE_BYTES * sum(map(len, self.sandboxes.values())))
+
+    def count_names(self) -> Counter[int]:
+        return Counter(chain(DATA_SETS, self.backup, *self.sandboxes.values()))
+
+    def list_results(self) -> list[int]:
+        return sorted(set(chain(*self.sandboxes.values())).difference(DATA_SETS))
+
+    def walk(self, files: list[int]) -> Footprint:
+        names = self.count_names()
+        private = list_points([file for file in files if names[file] == 1])
+        shared = list_points([file for file in files if names[file] > 1])
+        return Footprint(Sample(private, PackedPoints.pack(shared), len(shared)))
+
+    def run_task(self, files: list[int]) -> None:
+        name = next(self._clock)
+        self.sandboxes[name] = files
+        self.external.record_sandbox(self.walk(files))
+        self._shared.put(TreeId("ann", name), self.walk(files))
+        self.take_reading()
+
+    def delete(self, name: int) -> None:
+        del self.sandboxes[name]
+        self._shared.put(TreeId("ann", name), NO_FOOTPRINT)
+        self.take_reading()
+
+    def audit(self) -> None:
+        for name, files in self.sandboxes.items():
+            self._shared.put(TreeId("ann", name), self.walk(files))
+        self.take_reading()
+
+    def restart(self) -> None:
+        saved = json.encode(self.external.take_snapshot())
+        self._shared = SharedBlocks(NO_GRID)
+        self.external = ExternalBlocks(self._shared)
+        self.external.restore(json.decode(saved, type=ExternalSnapshot))
+
+    def take_reading(self) -> None:
+        free = Size(DISK_BYTES - FILE_BYTES * len(self.count_names()))
+        capacity = free.plus(self.size).minus(self._shared.measure_excess())
+        for _ in range(2):
+            now_ms = next(self._clock)
+            self.external.record_capacity(capacity, now_ms, walked_ms=now_ms)
+            self.external.forget_missing(free, is_complete=True, has_room=self.has_room)
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_only_results_count_whoever_has_cloned_them(seed: int) -> None:
+    random = Random(seed)
+    disk = Disk()
+    for _ in range(40):
+        disk.has_room = random.random() < 0.5
+        unused = min(set(range(100)).difference(disk.count_names()))
+        match random.choice(["task", "task", "task", "delete", "backup", "audit", "restart"]):
+            case "task":
+                sources = random.choice([DATA_SETS, [unused], disk.list_results() or [unused]])
+                disk.run_task([random.choice(sources)] * random.randint(1, 2))
+            case "delete" if disk.sandboxes:
+                disk.delete(random.choice(list(disk.sandboxes)))
+            case "backup":
+                disk.backup = [] if disk.backup else disk.list_results()
+                disk.take_reading()
+            case "restart":
+                disk.restart()
+                disk.audit()
+            case _:
+                disk.audit()
+        written = disk.size.minus(disk.external.measure_finished())
+        assert written.bytes == FILE_BYTES * len(disk.list_results())
+
+
+def test_a_data_set_stays_known_during_a_shortage_without_its_clones() -> None:
+    disk = Disk()
+    disk.has_room = False
+    disk.run_task([0, 0])
+    disk.delete(*disk.sandboxes)
+    disk.restart()
+    disk.sandboxes[0] = [0, 0]
+    assert not any(disk.external.measure_newly_shared(disk.walk([0, 0])))
