@@ -5,6 +5,7 @@ It uses the birth time and the ctime, since a task can set neither. Source: inod
 
 from collections.abc import Callable
 from contextlib import suppress
+from pathlib import Path
 from typing import NamedTuple
 
 from trimast.agent.sandbox.contents import Size
@@ -49,6 +50,16 @@ class RecentFileCounter:
         if _estimate_birth_s(entry) >= since_s:
             created = created.plus(size)
         self.files = RecentFiles(since_s, created, changed.plus(size), is_complete)
+
+
+def is_link_to_older_file(entry: TreeEntry, root: Path) -> bool:
+    """Return whether an entry is a hard link to a file that may be older than its tree."""
+    if entry.is_directory or entry.info.st_nlink <= 1:
+        return False
+    with suppress(OSError):
+        root_birth_s = read_birth_time(entry.parent, str(root.absolute()))
+        return read_birth_time(entry.parent, entry.name) < root_birth_s
+    return True
 
 
 def _estimate_birth_s(entry: TreeEntry) -> float:

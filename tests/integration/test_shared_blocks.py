@@ -235,7 +235,11 @@ def test_results_with_two_names_keep_the_headroom(
     scene: Scene, command: str, is_pipeline: bool
 ) -> None:
     old = scene.markers / "old"
-    steps = [f"size={40 * MIB}; {_WRITE} a; pwd > {old}", f"sleep 1.5; {command} $(cat {old})/a b"]
+    delay_s = 0 if command == "ln" else 1.5  # An earlier clone looks like that of a data set.
+    steps = [
+        f"size={40 * MIB}; {_WRITE} a; pwd > {old}",
+        f"sleep {delay_s}; {command} $(cat {old})/a b",
+    ]
     scripts = steps if is_pipeline else ["; ".join(steps)]
     for _ in range(scene.read_free() // (40 * MIB) + 3):
         for script in scripts:

@@ -54,8 +54,10 @@ class ExternalBlocks:
         points = set(self._shared.find_newly_shared(footprint)) - self._external
         return self._shared.measure_points(points).plus(Size(footprint.unsampled_bytes))
 
-    def record_sandbox(self, footprint: Footprint) -> None:
+    def record_sandbox(self, footprint: Footprint, *, links_older_files: bool) -> None:
         """Record the first footprint of a finished sandbox, before `SharedBlocks` receives it."""
+        if not links_older_files:  # The next task of a pipeline may have linked its results.
+            footprint = Footprint(blocks=footprint.blocks)
         counts = Counter(self._shared.find_outside_finished(footprint))
         self._external.update(point for point, count in counts.items() if count == 1)
 

@@ -251,7 +251,9 @@ class Measurements:
                 tree, measured.total, measured.footprint, measured.recent, default=earlier
             )
             if self._is_new(sandbox):
-                self._capacity.external.record_sandbox(measured.footprint)
+                self._capacity.external.record_sandbox(
+                    measured.footprint, links_older_files=measured.links_older_files
+                )
         self._capacity.end_assumption(tree, unchanged)
         self._record_size(sandbox, measured)
 

@@ -59,7 +59,7 @@ class Disk:
     def run_task(self, files: list[int]) -> None:
         name = next(self._clock)
         self.sandboxes[name] = files
-        self.external.record_sandbox(self.walk(files))
+        self.external.record_sandbox(self.walk(files), links_older_files=False)
         self._shared.put(TreeId("ann", name), self.walk(files))
         self.take_reading()
 
