@@ -105,6 +105,7 @@ class GrowthLedger:
         self._new_distinct = Size()
         """The data in those that no tree had shared before, without repetitions."""
         self._written_shared_max = Size()
+        """The most that `Period.written_shared` can reach without further distinct data."""
         self._round_began_ms = 0
         self._unexplained_min = Size()
         """The least result of `measure_unexplained` in the present round of walks."""
@@ -222,9 +223,8 @@ class GrowthLedger:
         limit = self._written_shared_max.plus(self._new_distinct).at_least(period.written_shared)
         written = doubtful.at_most(recently_missing).at_most(limit.minus(period.written_shared))
         period.unwritten = period.unwritten.minus(written)
-        self._written_shared_max = limit.at_most(
-            period.written_shared.plus(self._external.tolerance)
-        )
+        with_sampling_error = period.written_shared.plus(self._external.tolerance)
+        self._written_shared_max = limit.at_most(with_sampling_error)
         if written != doubtful:
             period.record_older_shared(self._new_distinct.minus(written))
         self.unsaved = self.unsaved.plus(doubtful)

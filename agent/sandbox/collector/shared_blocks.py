@@ -56,9 +56,11 @@ class _Space:
         self._stride = stride
         self._counted = 0
         self._private_count = 0
+        self._unmatched: frozenset[int] | None = None
 
     def replace(self, old: Sample, new: Sample) -> None:
         if old != new:
+            self._unmatched = None
             _subtract(self.private, old.private)
             self.private.update(new.private)
             self._replace_shared(old.shared, new.shared)
@@ -70,10 +72,12 @@ class _Space:
         needed = (point for point in sample.shared if self.shared[point] <= 1)
         return sample._replace(shared=PackedPoints.pack(needed))
 
-    def find_unmatched(self, excluded: frozenset[int] = frozenset()) -> set[int]:
-        """Return the other points that are shared only with files outside all trees."""
-        points = self.shared.keys() - excluded
-        return {point for point in points if self.shared[point] == 1 and point not in self.private}
+    def find_unmatched(self) -> frozenset[int]:
+        """Return the points that are shared only with files outside all trees."""
+        if self._unmatched is None:
+            single = (point for point, count in self.shared.items() if count == 1)
+            self._unmatched = frozenset(point for point in single if point not in self.private)
+        return self._unmatched
 
     def find_newly_shared(self, sample: Sample) -> list[int]:
         if sample.shared in self._tree_counts:
@@ -299,7 +303,7 @@ class SharedBlocks:
     def measure_foreign(self, excluded: frozenset[int] = frozenset()) -> int:
         """Return the bytes shared only with files outside all trees, without the given points."""
         spaces = (self._all.blocks, self._all.contents)
-        return sum(len(space.find_unmatched(excluded)) for space in spaces) * self._stride.bytes
+        return sum(len(space.find_unmatched() - excluded) for space in spaces) * self._stride.bytes
 
     def list_foreign(self) -> dict[str, Size]:
         """Return the result of `measure_foreign` for each user."""
