@@ -557,6 +557,10 @@ class DiskAccounts:
         # A reading must see these changes together, so the worker thread does not make them.
         if is_counted and item.is_wanted and not item.is_elsewhere:
             ledger.record_walk(str(path), size, footprint, recent.files, default=TreeSize())
+            if self._sources.sandboxes.find_record(path):
+                ledger.external.record_sandbox(footprint)
+            else:
+                ledger.external.record_own(footprint)
         item.measured_ms = began_ms
         item.size = size
         item.footprint = footprint

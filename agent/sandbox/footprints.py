@@ -158,8 +158,21 @@ class Footprint:
         """The memory that the shared points take."""
         return sum(len(sample.shared.gaps) for sample in (self.blocks, self.contents, self.inodes))
 
+    def list_shared(self) -> list[int]:
+        return merge_points(self.blocks.shared, self.contents.shared, self.inodes.shared)
+
 
 NO_FOOTPRINT: Final = Footprint()
+
+
+def merge_points(
+    blocks: Iterable[int], contents: Iterable[int], inodes: Iterable[int]
+) -> list[int]:
+    """Return the points of all three address spaces, such that those of different spaces differ.
+
+    The points of contents are large random numbers, and those of inodes are made negative.
+    """
+    return [*blocks, *contents, *map(operator.invert, inodes)]
 
 
 class TreeId(NamedTuple):

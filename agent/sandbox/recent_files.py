@@ -52,14 +52,15 @@ class RecentFileCounter:
         self.files = RecentFiles(since_s, created, changed.plus(size), is_complete)
 
 
-def is_link_to_older_file(entry: TreeEntry, root: Path) -> bool:
-    """Return whether an entry is a hard link to a file that may be older than its tree."""
+def is_link_to_own_file(entry: TreeEntry, sandbox: Path) -> bool:
+    """Return whether a file has several names, and the task of a sandbox may have created it."""
     if entry.is_directory or entry.info.st_nlink <= 1:
         return False
     with suppress(OSError):
-        root_birth_s = read_birth_time(entry.parent, str(root.absolute()))
-        return read_birth_time(entry.parent, entry.name) < root_birth_s
-    return True
+        sandbox_birth_s = read_birth_time(entry.parent, str(sandbox.absolute()))
+        is_newer = read_birth_time(entry.parent, entry.name) >= sandbox_birth_s
+        return is_newer and entry.info.st_uid == sandbox.stat().st_uid
+    return False
 
 
 def _estimate_birth_s(entry: TreeEntry) -> float:

@@ -237,7 +237,7 @@ def test_results_with_two_names_keep_the_headroom(
     old = scene.markers / "old"
     delay_s = 0 if command == "ln" else 1.5  # An earlier clone looks like that of a data set.
     steps = [
-        f"size={40 * MIB}; {_WRITE} a; pwd > {old}",
+        f"{command} $(cat {old})/a input; size={40 * MIB}; {_WRITE} a; pwd > {old}",
         f"sleep {delay_s}; {command} $(cat {old})/a b",
     ]
     scripts = steps if is_pipeline else ["; ".join(steps)]
@@ -301,6 +301,44 @@ def test_further_clones_do_not_hide_a_neighbor_that_keeps_writing(
         scene.wait(GREEDY, scene.submit(GREEDY, f"{command} {scene.work_dir}/dataset a"))
     run_idle_job(scene)
     scene.check_all_output()
+
+
+@pytest.mark.long
+@with_links_and_clones
+@pytest.mark.parametrize("reserve_mib", [128])
+def test_sharing_files_as_a_neighbor_writes_them_costs_no_result(
+    scene: Scene, command: str
+) -> None:
+    scene.add_result(500 * MIB)
+    scene.leave_free(210 * MIB)
+    run_idle_job(scene)
+    random = Random(command)
+    dataset = scene.work_dir / "dataset"
+    for number in range(4):
+        write_dataset(dataset, random.randint(24, 28) * MIB)
+        share_dataset(scene, random, command)
+        dataset.rename(f"{dataset}-{number}")
+    run_idle_job(scene)
+    scene.check_all_output()
+
+
+@pytest.mark.long
+@with_links_and_clones
+def test_a_greedy_user_pays_for_a_file_that_looks_like_a_data_set(
+    scene: Scene, command: str
+) -> None:
+    scene.add_result(8 * MIB)
+    other = scene.markers / "other"
+    helper = scene.consume(f"pwd > {other}")
+    write = f"size={scene.read_free() - 2 * LEFT_BYTES}; {_WRITE} a; {command} a $(cat {other})/b"
+    name = start_steps(scene, "true", write)
+    with restart_agent(scene):
+        finish_change(scene, name)
+    scene.wait(GREEDY, name)
+    scene.stop_consuming(helper)
+    assert eventually(lambda: scene.read_free() > 200 * MIB)
+    scene.add_result(1)
+    scene.check_results()
 
 
 @pytest.mark.long

@@ -122,6 +122,7 @@ class UsualCapacity:
         self._last: Reading | None = None
         self._rise: Reading | None = None
         self._peak_loss = Size()
+        self._disputed = Size()
         self._ceiling = CapacityCeiling(Size())
         self._room_ms = 0
         self._audit_began_ms = 0
@@ -167,8 +168,8 @@ class UsualCapacity:
         return free.plus(accounts.total).plus(self.assumed).minus(self._shared.measure_excess())
 
     def estimate_highest_loss(self) -> Size:
-        """Return the loss plus its sampling error, so that no result is deleted for that error."""
-        return self._add_error(self.loss)
+        """Return the loss with its sampling error and the disputed data, which cost no result."""
+        return self._add_error(self.loss.plus(self._disputed))
 
     def preview_loss(self, reading: Reading) -> Size:
         """Return the most that is missing in a reading of incomplete accounts. Record nothing."""
@@ -177,7 +178,8 @@ class UsualCapacity:
             # The clones of an unmeasured tree are missing too, although they were not deleted.
             missing = self._compare(replace(baseline), reading._replace(is_full=False))
             loss = loss.at_least(missing)
-        return self._add_error(loss)
+        disputed = self._measure_disputed(loss, reading)
+        return self._add_error(loss.plus(disputed))
 
     def assume(self, estimates: Iterable[tuple[str, Size]], reading: Reading) -> None:
         """Give unmeasured trees a size. The reading is the first that lacks them.
@@ -265,6 +267,7 @@ class UsualCapacity:
         self._peak_loss = loss if reading.has_room else loss.at_least(self._peak_loss)
         self._last = reading
         self.loss = self._limit_to_foreign_data(loss, reading)
+        self._disputed = self._measure_disputed(self.loss, reading)
 
     def accept_loss(self, replaced: Size) -> None:
         """Accept a part of the loss as lasting, after new data has replaced this much of the old.
@@ -326,6 +329,14 @@ class UsualCapacity:
         # Without a loss, the error must not keep the agent full.
         error_max = Size(*(int(FOREIGN_SHARE_MAX * lost) for lost in loss))
         return loss.plus(error.at_most(error_max))
+
+    def _measure_disputed(self, loss: Size, reading: Reading) -> Size:
+        """Return by how much a loss would be higher if no user had written the disputed data."""
+        disputed = self.ledger.measure_disputed(is_full=reading.is_full)
+        unexplained = self.ledger.measure_unexplained(
+            reading.free.plus(disputed, -1), reading.unwalked
+        )
+        return unexplained.minus(loss).at_most(disputed)
 
     def _limit_to_foreign_data(self, loss: Size, reading: Reading) -> Size:
         """Return a loss without the part that exceeds all data outside the accounts.

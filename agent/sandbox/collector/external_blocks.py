@@ -1,10 +1,11 @@
-"""Remembers which shared data no sandbox has written. It reads no clock and no disk.
+"""Remembers which shared data no user has written. It reads no clock and no disk.
 
 A cloned data set looks like a result that a later task or a backup has cloned. They differ only in
 how they first appear. See docs/decisions/0157-files-are-the-evidence.md.
 """
 
 from collections import Counter
+from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 from trimast.agent.sandbox.collector.shared_blocks import SharedBlocks
@@ -18,48 +19,57 @@ POINTS_MAX: Final = 2 * POINTS_PER_DISK
 class ExternalSnapshot(NamedTuple):
     """The storage format."""
 
-    external: frozenset[int] = frozenset()
+    proven: frozenset[int] = frozenset()
+    presumed: frozenset[int] = frozenset()
     others: frozenset[int] = frozenset()
     peak_bytes: int = 0
     grid_id: int = 0
 
 
 class ExternalBlocks:
-    """The points of clones and hard links whose original is in no sandbox.
+    """The points of clones and hard links whose original belongs to another program.
 
     Attributes:
         is_restored: Whether the sandboxes from before the start of the agent were recorded.
-        tolerance: See `SharedBlocks`.
     """
 
     def __init__(self, shared: SharedBlocks) -> None:
-        self._shared = shared
-        self._external: set[int] = set()
-        self._others: set[int] = set()
-        """The other shared points of the last complete reading."""
+        self.shared: Final = shared
+        self._proven: set[int] = set()
+        """The points that have raised the capacity."""
+        self._presumed: set[int] = set()
+        """The points that a sandbox had first, and only once, so that the original is elsewhere."""
+        self._others = frozenset[int]()
+        """The shared points of the last complete reading, except the proven ones."""
         self._peak_bytes = 0
         """The highest capacity without external data in the present round of walks."""
         self._previous_peak_bytes = 0
         self._round_began_ms = 0
         self.is_restored = False
         self._free_bytes: int | None = None
-        self.tolerance: Final = shared.tolerance
 
     def measure_finished(self) -> Size:
         """Return by how much the sizes of finished sandboxes exceed what they have written."""
-        return self._shared.measure_finished_excess(self._external)
+        return self.shared.measure_finished_excess(self._proven | self._presumed)
 
-    def measure_newly_shared(self, footprint: Footprint) -> Size:
-        """Return the shared data of a footprint that may be new. Its clones count once."""
-        points = set(self._shared.find_newly_shared(footprint)) - self._external
-        return self._shared.measure_points(points).plus(Size(footprint.unsampled_bytes))
+    def find_newly_shared(self, footprint: Footprint) -> set[int]:
+        """Return the shared points of a footprint that may be new data."""
+        return set(self.shared.find_newly_shared(footprint)) - self._proven - self._presumed
 
-    def record_sandbox(self, footprint: Footprint, *, links_older_files: bool) -> None:
-        """Record the first footprint of a finished sandbox, before `SharedBlocks` receives it."""
-        if not links_older_files:  # The next task of a pipeline may have linked its results.
-            footprint = Footprint(blocks=footprint.blocks)
-        counts = Counter(self._shared.find_outside_finished(footprint))
-        self._external.update(point for point, count in counts.items() if count == 1)
+    def find_among(self, points: Iterable[int]) -> list[int]:
+        """Return those of some points that are external."""
+        external = (point for point in points if point in self._proven or point in self._presumed)
+        return self.shared.omit_private(external)
+
+    def record_sandbox(self, footprint: Footprint) -> None:
+        """Record the footprint of a new or running sandbox, before `SharedBlocks` receives it."""
+        counts = Counter(self.shared.omit_private(self.shared.find_newly_shared(footprint)))
+        self._presumed.update(point for point, count in counts.items() if count == 1)
+
+    def record_own(self, footprint: Footprint) -> None:
+        """Record files that are probably the originals, such as those of a volume or a cache."""
+        if self._presumed:
+            self._presumed.difference_update(footprint.list_shared())
 
     def record_capacity(self, capacity: Size, now_ms: int, walked_ms: int) -> None:
         """Recognize external data by a rise of the capacity, which new data would only restore.
@@ -69,16 +79,16 @@ class ExternalBlocks:
         """
         if not self._usual_bytes and not walked_ms:
             return  # The capacity rises with each tree that is measured for the first time.
-        points = self._shared.list_points()
-        new_points = points - self._external - self._others
-        new_bytes = self._shared.measure_points(new_points).bytes
-        capacity_bytes = capacity.bytes - self._shared.measure_points(points & self._external).bytes
+        points = self.shared.list_points()
+        new_points = points - self._proven - self._others
+        new_bytes = self.shared.measure_points(new_points).bytes
+        capacity_bytes = capacity.bytes - self.shared.measure_points(points & self._proven).bytes
         rise_bytes = capacity_bytes - self._usual_bytes
-        if self._usual_bytes and rise_bytes > max(new_bytes // 2, self.tolerance.bytes):
-            self._external |= new_points
+        if self._usual_bytes and rise_bytes > max(new_bytes // 2, self.shared.tolerance.bytes):
+            self._proven |= new_points
             capacity_bytes -= new_bytes
         if walked_ms:
-            self._others = points - self._external
+            self._others = points - self._proven
         if walked_ms > self._round_began_ms:
             self._round_began_ms = now_ms
             self._previous_peak_bytes = self._peak_bytes
@@ -93,32 +103,36 @@ class ExternalBlocks:
         Args:
             is_complete: Whether every tree has a footprint.
         """
-        is_due = len(self._external) > POINTS_MAX
+        is_due = max(len(self._proven), len(self._presumed)) > POINTS_MAX
         if is_complete:
             freed_bytes = 0 if self._free_bytes is None else free.bytes - self._free_bytes
-            is_due |= has_room or freed_bytes > self.tolerance.bytes
+            is_due |= has_room or freed_bytes > self.shared.tolerance.bytes
             self._free_bytes = free.bytes
-        if is_due and self._external:
-            self._external &= self._shared.list_points()
+        if is_due:
+            self._proven &= self.shared.list_points()
+            self._presumed &= self.shared.list_points()
 
     def take_snapshot(self) -> ExternalSnapshot:
         return ExternalSnapshot(
-            frozenset(self._external),
-            frozenset(self._others),
+            frozenset(self._proven),
+            frozenset(self._presumed),
+            self._others,
             self._usual_bytes,
-            self._shared.grid_id,
+            self.shared.grid_id,
         )
 
     def is_close_to(self, saved: ExternalSnapshot) -> bool:
-        changed = self._shared.measure_points(self._external ^ saved.external)
+        points = (self._proven ^ saved.proven) | (self._presumed ^ saved.presumed)
+        changed = self.shared.measure_points(points)
         changed = changed.plus(Size(abs(self._usual_bytes - saved.peak_bytes)))
-        return not any(changed.minus(self.tolerance))
+        return not any(changed.minus(self.shared.tolerance))
 
     def restore(self, saved: ExternalSnapshot) -> None:
         """Continue from a snapshot, unless the points have changed with the size of the disk."""
-        if saved.grid_id == self._shared.grid_id:
-            self._external = set(saved.external)
-            self._others = set(saved.others)
+        if saved.grid_id == self.shared.grid_id:
+            self._proven = set(saved.proven)
+            self._presumed = set(saved.presumed)
+            self._others = saved.others
             self._peak_bytes = saved.peak_bytes
             self.is_restored = True
 

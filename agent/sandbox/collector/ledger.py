@@ -8,7 +8,7 @@ import math
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from itertools import filterfalse
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from trimast.agent.sandbox.collector.external_blocks import ExternalBlocks
 from trimast.agent.sandbox.contents import Size
@@ -49,6 +49,7 @@ class Period:
         unwritten: The part of `added_shared` that has taken no space.
         settled: The room that has stayed unexplained during a whole round of walks.
         settled_shared: The part of that which users may have cloned or linked afterwards.
+        disputed_points: Those of external data that counts as written, since room went missing.
     """
 
     began_s: float
@@ -61,6 +62,7 @@ class Period:
     unwritten: Size = field(default_factory=Size)
     settled: Size = field(default_factory=Size)
     settled_shared: Size = field(default_factory=Size)
+    disputed_points: frozenset[int] = frozenset()
 
     @property
     def written(self) -> Size:
@@ -96,7 +98,8 @@ class GrowthLedger:
     """
 
     def __init__(self, external: ExternalBlocks) -> None:
-        self._external = external
+        self.external: Final = external
+        self._shared = external.shared
         self.period: Period | None = None
         self.unsaved = Size()
         self._late_growth = Size()
@@ -104,6 +107,7 @@ class GrowthLedger:
         """The clones and hard links that walks have found since the last `record_free`."""
         self._new_distinct = Size()
         """The data in those that no tree had shared before, without repetitions."""
+        self._new_points: set[int] = set()
         self._written_shared_max = Size()
         """The most that `Period.written_shared` can reach without further distinct data."""
         self._round_began_ms = 0
@@ -119,9 +123,8 @@ class GrowthLedger:
         if previous := self.period:
             self.unsaved = self.unsaved.plus(_measure_distance(period.room, previous.room))
         self.period = period
-        self._new_shared = Size()
-        self._new_distinct = Size()
-        self._written_shared_max = period.written_shared.plus(self._external.tolerance)
+        self._forget_new_shared()
+        self._written_shared_max = period.written_shared.plus(self._shared.tolerance)
         self._unexplained_min = period.settled
 
     def take_snapshot(self) -> Period | None:
@@ -163,7 +166,9 @@ class GrowthLedger:
         new_shared = after.added_shared.minus(before.added_shared)
         if any(new_shared):
             self._new_shared = self._new_shared.plus(new_shared.at_most(increase))
-            distinct = self._external.measure_newly_shared(footprint)
+            points = self.external.find_newly_shared(footprint)
+            self._new_points |= points
+            distinct = self._shared.measure_points(points).plus(Size(footprint.unsampled_bytes))
             self._new_distinct = self._new_distinct.plus(distinct)
             # Beside older clones, `added_shared` also covers new files that are private.
             private = size.minus(found.shared).at_most(increase)
@@ -212,6 +217,16 @@ class GrowthLedger:
         added = period.written.plus(unwalked.minus(period.unwalked))
         return period.room.minus(free).minus(added)
 
+    def measure_disputed(self, *, is_full: bool) -> Size:
+        """Return the written data that other programs may have written, and that costs no result.
+
+        Tasks can make their own files look like that, so a full agent disputes nothing.
+        """
+        period = self.period
+        if period is None or is_full:
+            return Size()
+        return self._shared.measure_points(period.disputed_points).at_most(period.written_shared)
+
     def _charge_new_shared(self, period: Period, free: Size, unwalked: Size) -> None:
         """Count new clones and hard links only as far as room has recently gone missing.
 
@@ -223,13 +238,20 @@ class GrowthLedger:
         limit = self._written_shared_max.plus(self._new_distinct).at_least(period.written_shared)
         written = doubtful.at_most(recently_missing).at_most(limit.minus(period.written_shared))
         period.unwritten = period.unwritten.minus(written)
-        with_sampling_error = period.written_shared.plus(self._external.tolerance)
+        with_sampling_error = period.written_shared.plus(self._shared.tolerance)
         self._written_shared_max = limit.at_most(with_sampling_error)
         if written != doubtful:
             period.record_older_shared(self._new_distinct.minus(written))
+        disputed = self._shared.choose_points(self.external.find_among(self._new_points), written)
+        still_disputed = self.external.find_among(period.disputed_points)
+        period.disputed_points = frozenset([*still_disputed, *disputed])
         self.unsaved = self.unsaved.plus(doubtful)
+        self._forget_new_shared()
+
+    def _forget_new_shared(self) -> None:
         self._new_shared = Size()
         self._new_distinct = Size()
+        self._new_points.clear()
 
     def _settle(self, period: Period, unexplained: Size, now_ms: int, walked_ms: int) -> None:
         self._unexplained_min = self._unexplained_min.at_most(unexplained)

@@ -4,6 +4,7 @@ import asyncio
 import heapq
 import math
 from collections.abc import Callable, Iterable
+from dataclasses import replace
 from typing import Final
 
 import structlog
@@ -251,9 +252,10 @@ class Measurements:
                 tree, measured.total, measured.footprint, measured.recent, default=earlier
             )
             if self._is_new(sandbox):
-                self._capacity.external.record_sandbox(
-                    measured.footprint, links_older_files=measured.links_older_files
-                )
+                self._capacity.external.record_sandbox(measured.footprint)
+            # A clone is always a new file, whoever has written its blocks.
+            own_links = replace(measured.own_links, blocks=NO_FOOTPRINT.blocks)
+            self._capacity.external.record_own(own_links)
         self._capacity.end_assumption(tree, unchanged)
         self._record_size(sandbox, measured)
 

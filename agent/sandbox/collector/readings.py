@@ -172,13 +172,14 @@ class DiskReadings:
     def _summarize_use(self, reading: Reading) -> SandboxUse:
         accounts = reading.accounts
         period = self._capacity.ledger.period
+        disputed = self._capacity.ledger.measure_disputed(is_full=reading.is_full)
         return SandboxUse(
             reading.free,
             self._finished.list_sizes(),
             accounts.running,
             accounts.occupied,
             foreign=self._shared.list_foreign(),
-            added_max=None if period is None else period.written,
+            added_max=None if period is None else period.written.minus(disputed),
         )
 
     def _record_reading(self, reading: Reading) -> None:

@@ -6,7 +6,6 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 from functools import partial
 from itertools import filterfalse, islice
-from operator import invert
 from typing import Final, NamedTuple, TypeVar
 
 from trimast.agent.sandbox.contents import Size
@@ -17,6 +16,7 @@ from trimast.agent.sandbox.footprints import (
     PackedPoints,
     Sample,
     TreeId,
+    merge_points,
 )
 from trimast.model.units import MIB
 
@@ -120,11 +120,7 @@ class _Space:
 
 
 class _Spaces:
-    """The three address spaces of some trees.
-
-    Their points can be in one set: those of contents are large random numbers, and those of inodes
-    are made negative.
-    """
+    """The three address spaces of some trees."""
 
     def __init__(self, stride: Size) -> None:
         self.blocks: Final = _Space(stride.bytes)
@@ -133,6 +129,7 @@ class _Spaces:
         self.tree_count = 0
         self.unsampled_bytes = 0
         self._excess: Size | None = None
+        self._shared: frozenset[int] | None = None
 
     def replace(self, old: Footprint, new: Footprint) -> None:
         self.blocks.replace(old.blocks, new.blocks)
@@ -141,16 +138,21 @@ class _Spaces:
         self.tree_count += (new != NO_FOOTPRINT) - (old != NO_FOOTPRINT)
         self.unsampled_bytes += new.unsampled_bytes - old.unsampled_bytes
         self._excess = None
+        if any(old.shared_size) or any(new.shared_size):
+            self._shared = None
 
-    def list_shared(self) -> set[int]:
-        return {*self.blocks.shared, *self.contents.shared, *map(invert, self.inodes.shared)}
+    def list_shared(self) -> frozenset[int]:
+        if self._shared is None:
+            points = merge_points(self.blocks.shared, self.contents.shared, self.inodes.shared)
+            self._shared = frozenset(points)
+        return self._shared
 
     def find_newly_shared(self, footprint: Footprint) -> list[int]:
-        return [
-            *self.blocks.find_newly_shared(footprint.blocks),
-            *self.contents.find_newly_shared(footprint.contents),
-            *map(invert, self.inodes.find_newly_shared(footprint.inodes)),
-        ]
+        return merge_points(
+            self.blocks.find_newly_shared(footprint.blocks),
+            self.contents.find_newly_shared(footprint.contents),
+            self.inodes.find_newly_shared(footprint.inodes),
+        )
 
     def is_private(self, point: int) -> bool:
         if point < 0:
@@ -234,7 +236,7 @@ class SharedBlocks:
         in_points = self.measure_points(finished.list_shared() & external)
         return finished.measure_excess().plus(in_points).plus(Size(finished.unsampled_bytes))
 
-    def list_points(self) -> set[int]:
+    def list_points(self) -> frozenset[int]:
         """Return the shared points of all trees, for both bytes and inodes."""
         return self._all.list_shared()
 
@@ -247,9 +249,17 @@ class SharedBlocks:
         """Return the shared points of a footprint that no tree shares yet, with repetitions."""
         return self._all.find_newly_shared(footprint)
 
-    def find_outside_finished(self, footprint: Footprint) -> Iterable[int]:
-        """Return a footprint's shared points that no finished sandbox has, with repetitions."""
-        return filterfalse(self._finished.is_private, self._finished.find_newly_shared(footprint))
+    def choose_points(self, points: Collection[int], amount: Size) -> list[int]:
+        """Return as many of some points as stand for an amount, rounded up."""
+        of_blocks = [point for point in points if point >= 0]
+        of_inodes = [point for point in points if point < 0]
+        block_count = math.ceil(amount.bytes / self._stride.bytes)
+        inode_count = math.ceil(amount.files / self._stride.files)
+        return of_blocks[:block_count] + of_inodes[:inode_count]
+
+    def omit_private(self, points: Iterable[int]) -> list[int]:
+        """Return the points that no tree had for itself when it was last measured."""
+        return list(filterfalse(self._all.is_private, points))
 
     def find_footprint(self, tree: TreeId) -> Footprint:
         return self._footprints.get(tree, NO_FOOTPRINT)

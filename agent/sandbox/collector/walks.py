@@ -18,7 +18,7 @@ from trimast.agent.sandbox import contents
 from trimast.agent.sandbox.collector.sandbox_set import SandboxSet
 from trimast.agent.sandbox.contents import Size
 from trimast.agent.sandbox.footprints import NO_FOOTPRINT, Footprint, Grid, Sampler
-from trimast.agent.sandbox.recent_files import RecentFileCounter, RecentFiles, is_link_to_older_file
+from trimast.agent.sandbox.recent_files import RecentFileCounter, RecentFiles, is_link_to_own_file
 from trimast.agent.sandbox.sandboxes import SandboxRecord
 from trimast.process.tree_walk import TreeEntry
 
@@ -48,7 +48,7 @@ class Measurement(NamedTuple):
         recent: The files that are new since the disk last had room.
         changed: The part that may have arrived since the sandbox got its previous size.
         began_s: The Unix time at which the walk began.
-        links_older_files: Whether it has a hard link to a file that its task cannot have created.
+        own_links: The footprint of its hard links to files that its task may have created.
     """
 
     total: Size
@@ -57,7 +57,7 @@ class Measurement(NamedTuple):
     recent: RecentFiles
     changed: Size = Size()
     began_s: float = 0.0
-    links_older_files: bool = False
+    own_links: Footprint = NO_FOOTPRINT
 
 
 Results = Mapping[SandboxRecord, Measurement | OSError]
@@ -261,18 +261,19 @@ def _measure(
     began_s = time.time()
     sampler = Sampler(grid)
     entry_count = 0
-    links_older_files = False
+    own_links = Sampler(grid)
     changes = _ChangeCounter(since_s)
 
     def add_entry(entry: TreeEntry, size: Size) -> None:
-        nonlocal entry_count, links_older_files
+        nonlocal entry_count
         entry_count += 1
         if entry_count > entries_max or sandbox not in wanted:
             raise _WalkAbandoned
         sampler.add_entry(entry, size)
         changes.add_entry(entry, size)
         recent.add_entry(entry, size)
-        links_older_files = links_older_files or is_link_to_older_file(entry, sandbox.path)
+        if is_link_to_own_file(entry, sandbox.path):
+            own_links.add_entry(entry, size)
 
     try:
         total, prunable = contents.measure(sandbox.path, add_entry)
@@ -283,5 +284,5 @@ def _measure(
     except OSError as error:
         return error
     return Measurement(
-        total, prunable, sampler.build(), recent.files, changes.changed, began_s, links_older_files
+        total, prunable, sampler.build(), recent.files, changes.changed, began_s, own_links.build()
     )

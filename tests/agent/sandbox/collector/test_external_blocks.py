@@ -59,7 +59,7 @@ class Disk:
     def run_task(self, files: list[int]) -> None:
         name = next(self._clock)
         self.sandboxes[name] = files
-        self.external.record_sandbox(self.walk(files), links_older_files=False)
+        self.external.record_sandbox(self.walk(files))
         self._shared.put(TreeId("ann", name), self.walk(files))
         self.take_reading()
 
@@ -120,4 +120,13 @@ def test_a_data_set_stays_known_during_a_shortage_without_its_clones() -> None:
     disk.delete(*disk.sandboxes)
     disk.restart()
     disk.sandboxes[0] = [0, 0]
-    assert not any(disk.external.measure_newly_shared(disk.walk([0, 0])))
+    assert not disk.external.find_newly_shared(disk.walk([0, 0]))
+
+
+def test_a_file_is_not_external_once_its_original_is_found() -> None:
+    disk = Disk()
+    disk.backup = [50]  # It stands for a cache that has not been measured yet.
+    disk.run_task([50])
+    assert disk.external.measure_finished() == disk.size
+    disk.external.record_own(disk.walk([50]))
+    assert not any(disk.external.measure_finished())
