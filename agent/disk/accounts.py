@@ -311,6 +311,12 @@ class DiskAccounts:
             for holdings in self._holdings.values()
             for path in (*holdings.caches, *holdings.environments)
         )
+        of_open_files = (
+            holdings.items[launch].footprint
+            for holdings in self._holdings.values()
+            for launch in holdings.private
+            if launch in live
+        )
         return AccountSum(
             total,
             running,
@@ -320,6 +326,7 @@ class DiskAccounts:
             cached=cached,
             outdated_since_ms=min((item.measured_ms or 0 for item in self._outdated), default=None),
             trees=self._list_trees(live),
+            unwalked=[*self._sources.list_checkpoint_footprints().values(), *of_open_files],
         )
 
     def list_launches(self) -> dict[LaunchId, Size]:
@@ -560,7 +567,7 @@ class DiskAccounts:
             if self._sources.sandboxes.find_record(path):
                 ledger.external.record_sandbox(footprint)
             else:
-                ledger.external.record_own(footprint)
+                ledger.external.record_lasting(footprint)
         item.measured_ms = began_ms
         item.size = size
         item.footprint = footprint

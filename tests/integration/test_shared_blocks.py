@@ -342,6 +342,30 @@ def test_a_greedy_user_pays_for_a_file_that_looks_like_a_data_set(
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("reserve_mib", [128])
+def test_keeping_a_clone_in_a_checkpoint_and_a_volume_costs_no_result(scene: Scene) -> None:
+    dataset = scene.work_dir / "dataset"
+    write_dataset(dataset, 100 * MIB)
+    scene.add_result(400 * MIB)
+    scene.leave_free(200 * MIB)
+    gate = scene.markers / "gate"
+    wait = f"mkdir state; until [ -e {gate} ]; do sleep 0.02; done"
+    script = f"{wait}; {_CLONE} {dataset} state; rm {gate}; trap 'exit 0' TERM; sleep 600 & wait"
+    name = scene.submit(GREEDY, script, "--checkpoint=state")
+    run_idle_job(scene)
+    with restart_agent(scene):
+        scene.leave_free(110 * MIB)
+        gate.touch()
+        assert eventually(lambda: not gate.exists())
+    run_idle_job(scene)
+    scene.stop_consuming(name)
+    run_idle_job(scene)
+    scene.wait(GREEDY, scene.submit(GREEDY, f"{_CLONE} {dataset} data", "--volume", "v:data:1M"))
+    run_idle_job(scene)
+    scene.check_results()
+
+
+@pytest.mark.long
 def test_a_greedy_user_pays_for_what_they_add_to_an_old_result(scene: Scene) -> None:
     unit_bytes = (scene.read_free() - 80 * MIB) // 10
     scene.add_result(4 * unit_bytes)

@@ -5,7 +5,7 @@ write, including the tasks of another agent on the same disk, but not when its o
 """
 
 from collections import deque
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import reduce
@@ -21,6 +21,7 @@ from trimast.agent.sandbox.collector.external_blocks import ExternalBlocks, Exte
 from trimast.agent.sandbox.collector.ledger import GrowthLedger, Period, TreeSize
 from trimast.agent.sandbox.collector.shared_blocks import SharedBlocks
 from trimast.agent.sandbox.contents import Size
+from trimast.agent.sandbox.footprints import Footprint
 from trimast.process.durable_files import replace_file
 
 NOBODY: Final = ""
@@ -45,6 +46,7 @@ class AccountSum(NamedTuple):
         outdated_since_ms: The oldest measurement of the trees that were too slow for the last
             review. It is None without such trees, and 0 if one has never been measured.
         trees: The directory trees in the total by path, except finished sandboxes.
+        unwalked: The footprints of checkpoints, and of deleted files that are still open.
     """
 
     total: Size
@@ -55,6 +57,7 @@ class AccountSum(NamedTuple):
     cached: Size = Size()
     outdated_since_ms: int | None = None
     trees: Mapping[str, TreeSize] = MappingProxyType({})
+    unwalked: Sequence[Footprint] = ()
 
 
 class Reading(NamedTuple):
@@ -65,7 +68,7 @@ class Reading(NamedTuple):
         is_full: Whether the agent has stopped accepting tasks.
         accounts_ms: The time of the oldest measurement in the capacity.
         time_s: Files that have changed after the reading have at least this Unix time.
-        unwalked: What users hold outside all directory trees.
+        unwalked: What users hold outside all directory trees, without external data.
         lacks_sandboxes: Whether some are being deleted, or do not even have an assumed size yet.
     """
 

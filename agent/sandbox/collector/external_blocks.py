@@ -4,13 +4,13 @@ A cloned data set looks like a result that a later task or a backup has cloned. 
 how they first appear. See docs/decisions/0157-files-are-the-evidence.md.
 """
 
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 from trimast.agent.sandbox.collector.shared_blocks import SharedBlocks
 from trimast.agent.sandbox.contents import Size
-from trimast.agent.sandbox.footprints import POINTS_PER_DISK, Footprint
+from trimast.agent.sandbox.footprints import POINTS_PER_DISK, Footprint, PackedPoints, merge_points
 
 POINTS_MAX: Final = 2 * POINTS_PER_DISK
 """Beyond this many points, those that no tree has any longer are forgotten at once."""
@@ -39,6 +39,8 @@ class ExternalBlocks:
         """The points that have raised the capacity."""
         self._presumed: set[int] = set()
         """The points that a sandbox had first, and only once, so that the original is elsewhere."""
+        self._recently_presumed = deque([set[int]()], maxlen=2)
+        """Those of the previous and the present round of walks."""
         self._others = frozenset[int]()
         """The shared points of the last complete reading, except the proven ones."""
         self._peak_bytes = 0
@@ -52,6 +54,23 @@ class ExternalBlocks:
         """Return by how much the sizes of finished sandboxes exceed what they have written."""
         return self.shared.measure_finished_excess(self._proven | self._presumed)
 
+    def measure_in(self, footprints: Iterable[Footprint]) -> Size:
+        """Return how much of the sizes of some trees may be external."""
+        if not self._proven and not self._presumed:
+            return Size()
+        # The instances of an array have the same clones, which are unpacked only once.
+        sizes: dict[tuple[PackedPoints, PackedPoints, PackedPoints], Size] = {}
+        for footprint in footprints:
+            key = (footprint.blocks.shared, footprint.contents.shared, footprint.inodes.shared)
+            sizes[key] = sizes.get(key, Size()).plus(footprint.shared_size)
+        total = Size()
+        for key, size in sizes.items():
+            points = merge_points(*key)
+            sampled = self.shared.measure_points(points)
+            external = self.shared.measure_points(self.find_among(points))
+            total = total.plus(Size(*map(_scale, size, external, sampled)))
+        return total
+
     def find_newly_shared(self, footprint: Footprint) -> set[int]:
         """Return the shared points of a footprint that may be new data."""
         return set(self.shared.find_newly_shared(footprint)) - self._proven - self._presumed
@@ -64,10 +83,17 @@ class ExternalBlocks:
     def record_sandbox(self, footprint: Footprint) -> None:
         """Record the footprint of a new or running sandbox, before `SharedBlocks` receives it."""
         counts = Counter(self.shared.omit_private(self.shared.find_newly_shared(footprint)))
-        self._presumed.update(point for point, count in counts.items() if count == 1)
+        points = {point for point, count in counts.items() if count == 1}
+        self._recently_presumed[-1] |= points - self._presumed
+        self._presumed |= points
+
+    def record_lasting(self, footprint: Footprint) -> None:
+        """Record a volume or a cache. If it had an original, its very next walk has found that."""
+        for points in filter(None, self._recently_presumed):
+            self._presumed -= points.intersection(footprint.list_shared())
 
     def record_own(self, footprint: Footprint) -> None:
-        """Record files that are probably the originals, such as those of a volume or a cache."""
+        """Record files that a task has created."""
         if self._presumed:
             self._presumed.difference_update(footprint.list_shared())
 
@@ -93,6 +119,7 @@ class ExternalBlocks:
             self._round_began_ms = now_ms
             self._previous_peak_bytes = self._peak_bytes
             self._peak_bytes = 0
+            self._recently_presumed.append(set())
         self._peak_bytes = max(self._peak_bytes, capacity_bytes)
 
     def forget_missing(self, free: Size, *, is_complete: bool, has_room: bool) -> None:
@@ -111,6 +138,7 @@ class ExternalBlocks:
         if is_due:
             self._proven &= self.shared.list_points()
             self._presumed &= self.shared.list_points()
+            self._recently_presumed[-1] &= self._presumed
 
     def take_snapshot(self) -> ExternalSnapshot:
         return ExternalSnapshot(
@@ -139,3 +167,8 @@ class ExternalBlocks:
     @property
     def _usual_bytes(self) -> int:
         return max(self._peak_bytes, self._previous_peak_bytes)
+
+
+def _scale(amount: int, external: int, sampled: int) -> int:
+    """Return the external part of an amount. Without a sample, the doubt spares results."""
+    return amount * external // sampled if sampled else amount

@@ -247,11 +247,12 @@ class Measurements:
         unchanged = Size()
         if isinstance(measured, Measurement):
             unchanged = measured.total.minus(measured.changed)
+            is_new = self._is_new(sandbox, measured)
             earlier = self._find_earlier_size(sandbox, measured)
             self._capacity.ledger.record_walk(
                 tree, measured.total, measured.footprint, measured.recent, default=earlier
             )
-            if self._is_new(sandbox):
+            if is_new:
                 self._capacity.external.record_sandbox(measured.footprint)
             # A clone is always a new file, whoever has written its blocks.
             own_links = replace(measured.own_links, blocks=NO_FOOTPRINT.blocks)
@@ -259,11 +260,14 @@ class Measurements:
         self._capacity.end_assumption(tree, unchanged)
         self._record_size(sandbox, measured)
 
-    def _is_new(self, sandbox: SandboxRecord) -> bool:
+    def _is_new(self, sandbox: SandboxRecord, measured: Measurement) -> bool:
         """Return whether neither this process nor the last snapshot knows a sandbox's files."""
         if sandbox.measured_s:
             return False
-        return not sandbox.is_recovered or not self._capacity.external.is_restored
+        period = self._capacity.ledger.period
+        if not sandbox.is_recovered or not self._capacity.external.is_restored or period is None:
+            return True
+        return any(measured.recent.created) and str(sandbox.path) not in period.trees
 
     def _find_earlier_size(self, sandbox: SandboxRecord, measured: Measurement) -> TreeSize:
         if sandbox.measured_s:

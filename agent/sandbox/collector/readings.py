@@ -204,6 +204,7 @@ class DiskReadings:
         now_ms = self._now_ms()
         capacity = self._capacity.measure_current(free, held)
         in_trees = contents.sum_sizes(tree.size for tree in held.trees.values())
+        unwalked = held.total.minus(in_trees).minus(self._finished.size)
         lacks_sandboxes = bool(self._sandboxes.released) or self._measurements.has_backlog
         lacks_sandboxes |= bool(self._backlog.list_sizes())
         return Reading(
@@ -215,7 +216,7 @@ class DiskReadings:
             time_ms=now_ms,
             accounts_ms=now_ms - held.age_ms,
             time_s=time_s,
-            unwalked=held.total.minus(in_trees).minus(self._finished.size),
+            unwalked=unwalked.minus(self._capacity.external.measure_in(held.unwalked)),
             disk_size=total,
             lacks_sandboxes=lacks_sandboxes,
         )

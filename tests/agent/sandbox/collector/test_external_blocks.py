@@ -130,3 +130,22 @@ def test_a_file_is_not_external_once_its_original_is_found() -> None:
     assert disk.external.measure_finished() == disk.size
     disk.external.record_own(disk.walk([50]))
     assert not any(disk.external.measure_finished())
+
+
+@pytest.mark.parametrize("is_late", [False, True])
+def test_a_volume_has_the_original_only_if_its_next_walk_finds_it(is_late: bool) -> None:
+    disk = Disk()
+    disk.backup = [50, 50]
+    footprint = disk.walk([50])
+    disk.external.record_sandbox(footprint)
+    if is_late:
+        disk.run_task([50])
+    disk.external.record_lasting(footprint)
+    assert any(disk.external.measure_in([footprint])) == is_late
+
+
+def test_only_the_data_set_in_each_checkpoint_is_external() -> None:
+    disk = Disk()
+    disk.run_task([50, 50])
+    disk.run_task([0])
+    assert disk.external.measure_in([disk.walk([0, 50])] * 3) == Size(3 * FILE_BYTES)
