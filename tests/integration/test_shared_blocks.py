@@ -5,6 +5,7 @@ import shutil
 import subprocess
 from collections.abc import Iterator
 from contextlib import nullcontext
+from functools import partial
 from itertools import repeat
 from pathlib import Path
 from random import Random
@@ -97,6 +98,10 @@ def start_steps(scene: Scene, before: str, after: str, user: str = GREEDY) -> st
 
 def is_neighbor_blamed(scene: Scene) -> bool:
     return "unknown user or program has" in scene.cluster.run("agents")
+
+
+def has_at_most(count: int, paths: list[Path]) -> bool:
+    return sum(path.exists() for path in paths) <= count
 
 
 def finish_change(scene: Scene, name: str) -> None:
@@ -405,11 +410,15 @@ def test_a_greedy_user_with_many_clones_takes_little_memory_and_blocks_nobody(sc
     assert eventually(lambda: is_neighbor_blamed(scene))
     (scene.work_dir / "foreign").unlink()
     scene.add_result(1)
-    assert len(list(scene.work_dir.rglob("b"))) == 200
+    clones = sorted(scene.work_dir.rglob("b"))
+    assert len(clones) == 200
     # Deleting the clones frees nothing, but they are older than the file that fills the disk.
     name = start_steps(scene, "true", _FILL)
     with restart_agent(scene):
         finish_change(scene, name)
+    # Each sandbox takes a round of the cleanup, so a slow machine only has to make progress.
+    for count in range(150, 0, -50):
+        assert eventually(partial(has_at_most, count, clones))
     assert eventually(lambda: scene.read_free() > 100 * MIB)
     scene.add_result(1)
     scene.check_results()
