@@ -40,7 +40,7 @@ class ExternalBlocks:
         self._presumed: set[int] = set()
         """The points that a sandbox had first, and only once, so that the original is elsewhere."""
         self._recently_presumed = deque([set[int]()], maxlen=2)
-        """Those of the previous and the present round of walks."""
+        """The points added to `_presumed` in the previous and the current round of measurements."""
         self._others = frozenset[int]()
         """The shared points of the last complete reading, except the proven ones."""
         self._peak_bytes = 0
@@ -76,7 +76,7 @@ class ExternalBlocks:
         return set(self.shared.find_newly_shared(footprint)) - self._proven - self._presumed
 
     def find_among(self, points: Iterable[int]) -> list[int]:
-        """Return those of some points that are external."""
+        """Return the given points that belong to external data."""
         external = (point for point in points if point in self._proven or point in self._presumed)
         return self.shared.omit_private(external)
 
@@ -88,7 +88,7 @@ class ExternalBlocks:
         self._presumed |= points
 
     def record_lasting(self, footprint: Footprint) -> None:
-        """Record a volume or a cache. If it had an original, its very next walk has found that."""
+        """Clear the recently presumed points of a volume or cache, which may hold the originals."""
         for points in filter(None, self._recently_presumed):
             self._presumed -= points.intersection(footprint.list_shared())
 
@@ -170,5 +170,5 @@ class ExternalBlocks:
 
 
 def _scale(amount: int, external: int, sampled: int) -> int:
-    """Return the external part of an amount. Without a sample, the doubt spares results."""
+    """Return the external part of an amount. Without a sample, all of it counts as external."""
     return amount * external // sampled if sampled else amount

@@ -48,8 +48,8 @@ class Period:
         added, added_shared: The sums for all trees.
         unwritten: The part of `added_shared` that has taken no space.
         settled: The room that has stayed unexplained during a whole round of walks.
-        settled_shared: The part of that which users may have cloned or linked afterwards.
-        disputed_points: Those of external data that counts as written, since room went missing.
+        settled_shared: The part of `settled` that users may have cloned or linked afterwards.
+        disputed_points: The sample points of external data that has been counted as written.
     """
 
     began_s: float
@@ -106,7 +106,7 @@ class GrowthLedger:
         self._new_shared = Size()
         """The clones and hard links that walks have found since the last `record_free`."""
         self._new_distinct = Size()
-        """The data in those that no tree had shared before, without repetitions."""
+        """The deduplicated size of the files in `_new_shared` that no tree had shared before."""
         self._new_points: set[int] = set()
         self._written_shared_max = Size()
         """The most that `Period.written_shared` can reach without further distinct data."""

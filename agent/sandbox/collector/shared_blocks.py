@@ -250,7 +250,7 @@ class SharedBlocks:
         return self._all.find_newly_shared(footprint)
 
     def choose_points(self, points: Collection[int], amount: Size) -> list[int]:
-        """Return as many of some points as stand for an amount, rounded up."""
+        """Return a subset of the points that represents the given size, rounded up."""
         of_blocks = [point for point in points if point >= 0]
         of_inodes = [point for point in points if point < 0]
         block_count = math.ceil(amount.bytes / self._stride.bytes)
