@@ -23,6 +23,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from tests.conformance.pymesos import install
 from tests.harness.cluster.joined_cluster import TOKEN, WAIT_MAX_S, JoinedCluster
 from tests.harness.conditions import eventually
+from trimast.net.short_http import open_socket
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -61,9 +62,7 @@ def request_page(url: str, tls_config: dict[str, str]) -> tuple[int, str]:
     parts = urlsplit(url)
     assert parts.scheme == "https"
     with closing(HTTPConnection(parts.netloc, timeout=WAIT_MAX_S)) as connection:
-        connection.connect()
-        server_name = tls_config["server_name"]
-        connection.sock = context.wrap_socket(connection.sock, server_hostname=server_name)
+        connection.sock = open_socket(parts.netloc, context, tls_config["server_name"], WAIT_MAX_S)
         connection.request("GET", f"{parts.path}?{parts.query}")
         with connection.getresponse() as response:
             return response.status, response.read().decode()

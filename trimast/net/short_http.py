@@ -7,7 +7,8 @@ protocol, and this module adds the socket.
 import select
 import socket
 from collections.abc import Iterable, Iterator, Mapping
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, Self
+from contextlib import ExitStack
+from typing import TYPE_CHECKING, Final, NamedTuple, Self
 
 import h11
 
@@ -30,6 +31,42 @@ class HttpResponse(NamedTuple):
     body: bytes
 
 
+def open_socket(
+    address: str, context: "ssl.SSLContext | None", server_name: str, timeout_s: float | None
+) -> socket.socket:
+    """Connect to the first reachable IP address of a host. See `ShortConnection` for the arguments.
+
+    Raises OSError.
+    """
+    host, port = split_host_port(address)
+    # Pass bytes, since Python imports `encodings.idna` for a string.
+    name = host.encode("ascii" if host.isascii() else "idna")
+    candidates = socket.getaddrinfo(name, port, type=socket.SOCK_STREAM)
+    for number, (family, kind, protocol, _, endpoint) in enumerate(candidates, 1):
+        with ExitStack() as on_failure:
+            secured = None
+            try:
+                connection = on_failure.enter_context(socket.socket(family, kind, protocol))
+                if context is not None:
+                    # `wrap_socket` would leak a connected socket that the peer has just reset.
+                    secured = context.wrap_socket(
+                        connection, server_hostname=server_name, do_handshake_on_connect=False
+                    )
+                    connection = on_failure.enter_context(secured)
+                connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                connection.settimeout(timeout_s)
+                connection.connect(endpoint)
+            except OSError:
+                if number == len(candidates):
+                    raise
+                continue
+            if secured is not None:  # The error of another address must not hide a bad certificate.
+                secured.do_handshake()
+            on_failure.pop_all()
+            return connection
+    raise OSError(f"{host} has no IP address")
+
+
 class ShortConnection:
     """A blocking HTTP connection. The constructor raises OSError if it cannot connect.
 
@@ -49,14 +86,7 @@ class ShortConnection:
         self._address = address
         self.authorization = ""
         self._has_responded = False
-        host, port = split_host_port(address)
-        encoding = "ascii" if host.isascii() else "idna"
-        # Pass bytes, since Python imports `encodings.idna` for a string.
-        name: Any = host.encode(encoding)
-        self._socket = socket.create_connection((name, port), timeout_s)
-        self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        if context is not None:
-            self._socket = context.wrap_socket(self._socket, server_hostname=server_name)
+        self._socket = open_socket(address, context, server_name, timeout_s)
         self._exchange = h11.Connection(h11.CLIENT)
         self._body_bytes = 0  # Of the latest response; 0 if the size is not known.
         self._will_close = False

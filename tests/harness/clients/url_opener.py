@@ -2,11 +2,12 @@
 
 import ssl
 from functools import partial
-from http.client import HTTPConnection, HTTPResponse, HTTPSConnection
+from http.client import HTTPResponse, HTTPSConnection
 from typing import Any
 from urllib.request import HTTPSHandler, OpenerDirector, ProxyHandler, Request, build_opener
 
 from trimast.net.http_peer import HttpPeer
+from trimast.net.short_http import open_socket
 
 
 def opener_for(peer: HttpPeer) -> OpenerDirector:
@@ -22,12 +23,14 @@ class _NamedConnection(HTTPSConnection):
 
     def __init__(self, host: str, *, named: ssl.SSLContext, server_name: str, **more: Any) -> None:
         super().__init__(host, context=named, **more)
+        self._address = host
         self._named = named
         self._server_name = server_name
 
     def connect(self) -> None:
-        HTTPConnection.connect(self)
-        self.sock = self._named.wrap_socket(self.sock, server_hostname=self._server_name)
+        # Without a timeout, `urllib` passes a marker object.
+        timeout_s = self.timeout if isinstance(self.timeout, int | float) else None
+        self.sock = open_socket(self._address, self._named, self._server_name, timeout_s)
 
 
 class _NamedHandler(HTTPSHandler):

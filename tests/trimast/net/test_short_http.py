@@ -1,4 +1,8 @@
+import gc
+import select
 import socket
+import ssl
+import struct
 from collections.abc import Iterator
 from contextlib import contextmanager
 
@@ -83,3 +87,38 @@ def test_a_body_of_several_reads_leaves_the_connection_usable(
             server.sendall(OK + b"Content-Length: 10\r\n\r\n0123456789")
             assert client.ask("GET", "/", timeout_s=30).body == b"0123456789"
             assert not client.is_closed()
+
+
+def test_a_server_that_dies_before_the_handshake_leaves_no_open_socket(
+    monkeypatch: pytest.MonkeyPatch, recwarn: pytest.WarningsRecorder
+) -> None:
+    connect = socket.socket.connect
+
+    def connect_and_reset(client: socket.socket, endpoint: tuple[str, int]) -> None:
+        connect(client, endpoint)
+        with listener.accept()[0] as server:
+            server.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        poller = select.poll()
+        poller.register(client, select.POLLIN)
+        poller.poll()
+
+    monkeypatch.setattr(socket.socket, "connect", connect_and_reset)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    with socket.create_server(("127.0.0.1", 0)) as listener, pytest.raises(ConnectionError):
+        ShortConnection(f"127.0.0.1:{listener.getsockname()[1]}", context, "master", 30)
+    gc.collect()
+    assert not recwarn.list
+
+
+def test_each_address_of_a_host_is_tried(monkeypatch: pytest.MonkeyPatch) -> None:
+    with socket.socket() as closed, socket.create_server(("127.0.0.1", 0)) as listener:
+        closed.bind(("127.0.0.1", 0))
+        candidates = [
+            (server.family, server.type, 0, "", server.getsockname())
+            for server in (closed, listener)
+        ]
+        monkeypatch.setattr(socket, "getaddrinfo", lambda *_args, **_options: candidates)
+        ShortConnection("master:5050", None, "", 30).close()
+        candidates.pop()
+        with pytest.raises(ConnectionRefusedError):
+            ShortConnection("master:5050", None, "", 30)
