@@ -61,8 +61,8 @@ class SandboxTree:
         """
         parent, name = self._open_parent(path)
         try:
-            self._clear(parent, name, path)
-            file = os.open(name, _NEW, 0o600, dir_fd=parent)
+            self._record(path)
+            file = _create_file(parent, name)
             try:
                 self._chown(file)
                 os.fchmod(file, self._restrict(mode, stat.S_IRUSR | stat.S_IWUSR))
@@ -116,7 +116,8 @@ class SandboxTree:
         try:
             if not may_escape and not is_link_inside(path, target):
                 raise FetchFailed(f"{path[:200]!r} is a link that escapes the sandbox")
-            self._clear(parent, name, path)
+            self._record(path)
+            _remove(parent, name)
             os.symlink(target, name, dir_fd=parent)
             if self.owner is not None:
                 os.chown(name, *self.owner, dir_fd=parent, follow_symlinks=False)
@@ -132,7 +133,8 @@ class SandboxTree:
                 raise FetchFailed(f"{path!r} is a hard link to something other than a file")
             parent, name = self._open_parent(path)
             try:
-                self._clear(parent, name, path)
+                self._record(path)
+                _remove(parent, name)
                 os.link(
                     old, name, src_dir_fd=source_parent, dst_dir_fd=parent, follow_symlinks=False
                 )
@@ -189,17 +191,27 @@ class SandboxTree:
             return mode & 0o777
         return (mode | added) & 0o755
 
-    def _clear(self, parent: int, name: str, path: str) -> None:
-        """Make room for a new file or link, and record it."""
+    def _record(self, path: str) -> None:
+        """Record a new file or link, unless it may not replace an earlier one."""
         path = "/".join(parts_of(path))
         if self.is_bundle and path in self.created_earlier:
             raise FetchFailed(f"{path[:200]!r} is in both `files` and `uris`; rename one of them")
         self.created.add(path)
-        with contextlib.suppress(FileNotFoundError):
-            try:
-                os.unlink(name, dir_fd=parent)
-            except IsADirectoryError:
-                raise FetchFailed(f"{name!r} already exists as a directory") from None
+
+
+def _create_file(parent: int, name: str) -> int:
+    with contextlib.suppress(FileExistsError):  # Few archives replace a file.
+        return os.open(name, _NEW, 0o600, dir_fd=parent)
+    _remove(parent, name)
+    return os.open(name, _NEW, 0o600, dir_fd=parent)
+
+
+def _remove(parent: int, name: str) -> None:
+    with contextlib.suppress(FileNotFoundError):
+        try:
+            os.unlink(name, dir_fd=parent)
+        except IsADirectoryError:
+            raise FetchFailed(f"{name!r} already exists as a directory") from None
 
 
 def set_mtime(file: int, mtime_s: float) -> None:
