@@ -5,10 +5,12 @@ It uses the birth time and the ctime, since a task can set neither. Source: inod
 
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
 from trimast.agent.sandbox.contents import Size
+from trimast.agent.sandbox.footprints import NO_FOOTPRINT, Footprint, Grid, Sampler
 from trimast.process.system_calls import read_birth_time
 from trimast.process.tree_walk import TreeEntry
 
@@ -52,15 +54,32 @@ class RecentFileCounter:
         self.files = RecentFiles(since_s, created, changed.plus(size), is_complete)
 
 
-def is_link_to_own_file(entry: TreeEntry, sandbox: Path) -> bool:
-    """Return whether a file has several names, and the task of a sandbox may have created it."""
-    if entry.is_directory or entry.info.st_nlink <= 1:
+class OwnLinkSampler:
+    """Samples the files that have several names, and that a sandbox's task may have created."""
+
+    def __init__(self, sandbox: Path, grid: Grid) -> None:
+        self._sandbox = sandbox
+        self._sampler = Sampler(grid)
+        self._birth_s: float | None = None
+        self._owner_uid: int | None = None
+
+    def add_entry(self, entry: TreeEntry, size: Size) -> None:
+        """Add an entry, for which the measurement has counted `size`."""
+        if entry.info.st_nlink > 1 and not entry.is_directory and self._is_own(entry):
+            self._sampler.add_entry(entry, size)
+
+    def build(self) -> Footprint:
+        # A clone is always a new file, whoever has written its blocks.
+        return replace(self._sampler.build(), blocks=NO_FOOTPRINT.blocks)
+
+    def _is_own(self, entry: TreeEntry) -> bool:
+        with suppress(OSError):
+            if self._birth_s is None:  # Most sandboxes have no hard links.
+                self._owner_uid = self._sandbox.stat().st_uid
+                self._birth_s = read_birth_time(entry.parent, str(self._sandbox.absolute()))
+            if entry.info.st_uid == self._owner_uid:
+                return read_birth_time(entry.parent, entry.name) >= self._birth_s
         return False
-    with suppress(OSError):
-        sandbox_birth_s = read_birth_time(entry.parent, str(sandbox.absolute()))
-        is_newer = read_birth_time(entry.parent, entry.name) >= sandbox_birth_s
-        return is_newer and entry.info.st_uid == sandbox.stat().st_uid
-    return False
 
 
 def _estimate_birth_s(entry: TreeEntry) -> float:

@@ -18,7 +18,7 @@ from trimast.agent.sandbox import contents
 from trimast.agent.sandbox.collector.sandbox_set import SandboxSet
 from trimast.agent.sandbox.contents import Size
 from trimast.agent.sandbox.footprints import NO_FOOTPRINT, Footprint, Grid, Sampler
-from trimast.agent.sandbox.recent_files import RecentFileCounter, RecentFiles, is_link_to_own_file
+from trimast.agent.sandbox.recent_files import OwnLinkSampler, RecentFileCounter, RecentFiles
 from trimast.agent.sandbox.sandboxes import SandboxRecord
 from trimast.process.tree_walk import TreeEntry
 
@@ -261,7 +261,7 @@ def _measure(
     began_s = time.time()
     sampler = Sampler(grid)
     entry_count = 0
-    own_links = Sampler(grid)
+    own_links = OwnLinkSampler(sandbox.path, grid)
     changes = _ChangeCounter(since_s)
 
     def add_entry(entry: TreeEntry, size: Size) -> None:
@@ -272,8 +272,7 @@ def _measure(
         sampler.add_entry(entry, size)
         changes.add_entry(entry, size)
         recent.add_entry(entry, size)
-        if is_link_to_own_file(entry, sandbox.path):
-            own_links.add_entry(entry, size)
+        own_links.add_entry(entry, size)
 
     try:
         total, prunable = contents.measure(sandbox.path, add_entry)
