@@ -20,7 +20,7 @@ from trimast.agent.disk.shares import Account, TaskUse
 from trimast.agent.environments.caches import UserCaches
 from trimast.agent.runtime.uids import has_account
 from trimast.agent.sandbox.collector.capacity import NOBODY, AccountSum
-from trimast.agent.sandbox.collector.ledger import GrowthLedger, TreeSize
+from trimast.agent.sandbox.collector.ledger import GrowthLedger, TreeKind, TreeSize
 from trimast.agent.sandbox.collector.shared_blocks import SharedBlocks
 from trimast.agent.sandbox.contents import Size, sum_by_user, sum_sizes
 from trimast.agent.sandbox.disk_usage import LOAD_MAX, find_requested_bytes, measure_tree
@@ -280,14 +280,15 @@ class DiskAccounts:
 
     def summarize(self, disk_used: Size) -> dict[str, Account]:
         """Return the accounts, given how much of the whole disk is in use."""
-        self._publish_footprints()
+        self._publish_footprints(self._list_unwalked())
         accounts = self._list_measured()
         self._charge_remainder(accounts, disk_used)
         return dict(accounts)
 
     def sum_measured(self) -> AccountSum:
         """Return what all users hold, without the use that no measurement explains."""
-        self._publish_footprints()
+        unwalked = self._list_unwalked()
+        self._publish_footprints(unwalked)
         accounts = self._list_measured()
         total = sum_sizes(account.apparent for account in accounts.values())
         occupied = {user: account.total for user, account in accounts.items()}
@@ -311,12 +312,6 @@ class DiskAccounts:
             for holdings in self._holdings.values()
             for path in (*holdings.caches, *holdings.environments)
         )
-        of_open_files = (
-            holdings.items[launch].footprint
-            for holdings in self._holdings.values()
-            for launch in holdings.private
-            if launch in live
-        )
         return AccountSum(
             total,
             running,
@@ -326,7 +321,7 @@ class DiskAccounts:
             cached=cached,
             outdated_since_ms=min((item.measured_ms or 0 for item in self._outdated), default=None),
             trees=self._list_trees(live),
-            unwalked=[*self._sources.list_checkpoint_footprints().values(), *of_open_files],
+            unwalked=list(unwalked.values()),
         )
 
     def list_launches(self) -> dict[LaunchId, Size]:
@@ -390,16 +385,23 @@ class DiskAccounts:
         unlisted = self._in_progress.keys() - self._holdings.keys()
         return unlisted | {walk.user for walk in self._walks.values() if walk.is_first}
 
-    def _publish_footprints(self) -> None:
-        """Update `Sources.shared` with all that is in the accounts, except finished sandboxes."""
+    def _list_unwalked(self) -> dict[TreeId, Footprint]:
+        """Return the footprints of checkpoints, and of deleted files that are still open."""
         live = self._sources.sandboxes.live()
         footprints = dict(self._sources.list_checkpoint_footprints())
         for user, holdings in self._holdings.items():
-            keys: list[Path | LaunchId] = [*holdings.list_lasting()]
-            for launch, paths in holdings.private.items():
+            for launch in holdings.private:
                 if launch in live:
-                    keys += [launch, *paths]
-            footprints.update((TreeId(user, key), holdings.items[key].footprint) for key in keys)
+                    footprints[TreeId(user, launch)] = holdings.items[launch].footprint
+        return footprints
+
+    def _publish_footprints(self, unwalked: Mapping[TreeId, Footprint]) -> None:
+        """Update `Sources.shared` with all that is in the accounts, except finished sandboxes."""
+        live = self._sources.sandboxes.live()
+        footprints = dict(unwalked)
+        for user, holdings in self._holdings.items():
+            for path in (*holdings.list_counted(live), *holdings.sampled):
+                footprints[TreeId(user, path)] = holdings.items[path].footprint
         self._sources.shared.replace_unfinished(footprints)
 
     def _list_measured(self) -> defaultdict[str, Account]:
@@ -563,11 +565,11 @@ class DiskAccounts:
         )
         # A reading must see these changes together, so the worker thread does not make them.
         if is_counted and item.is_wanted and not item.is_elsewhere:
-            ledger.record_walk(str(path), size, footprint, recent.files, default=TreeSize())
-            if self._sources.sandboxes.find_record(path):
-                ledger.external.record_sandbox(footprint)
-            else:
-                ledger.external.record_lasting(footprint)
+            is_sandbox = self._sources.sandboxes.find_record(path) is not None
+            kind = TreeKind.NEW_SANDBOX if is_sandbox else TreeKind.LASTING
+            ledger.record_walk(
+                str(path), size, footprint, recent.files, default=TreeSize(), kind=kind
+            )
         item.measured_ms = began_ms
         item.size = size
         item.footprint = footprint

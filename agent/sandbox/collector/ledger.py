@@ -7,13 +7,24 @@ accounts, since the files that walks find are the evidence.
 import math
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
+from enum import Enum, auto
 from itertools import filterfalse
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from trimast.agent.sandbox.collector.external_blocks import ExternalBlocks
 from trimast.agent.sandbox.contents import Size
 from trimast.agent.sandbox.footprints import Footprint
 from trimast.agent.sandbox.recent_files import RecentFiles
+
+
+class TreeKind(Enum):
+    """What a directory tree can reveal about the origin of its clones and hard links."""
+
+    NEW_SANDBOX = auto()
+    """Its task is running, or this is its first walk since that has finished."""
+    OLD_SANDBOX = auto()
+    LASTING = auto()
+    """A volume, a cache, an environment, or the layer of a container."""
 
 
 class TreeSize(NamedTuple):
@@ -98,7 +109,7 @@ class GrowthLedger:
     """
 
     def __init__(self, external: ExternalBlocks) -> None:
-        self.external: Final = external
+        self._external = external
         self._shared = external.shared
         self.period: Period | None = None
         self.unsaved = Size()
@@ -139,41 +150,26 @@ class GrowthLedger:
         return snapshot
 
     def record_walk(
-        self, path: str, size: Size, footprint: Footprint, recent: RecentFiles, *, default: TreeSize
+        self,
+        path: str,
+        size: Size,
+        footprint: Footprint,
+        recent: RecentFiles,
+        *,
+        default: TreeSize,
+        kind: TreeKind = TreeKind.OLD_SANDBOX,
     ) -> None:
         """Record the new size of a tree, before `SharedBlocks` receives its footprint.
 
         Args:
             default: Its earlier size, if the period does not list it.
         """
-        period = self.period
-        if period is None:
-            return
-        if recent.since_s != period.began_s:  # The walk has ended before the period began.
-            recent = RecentFiles(period.began_s, is_complete=False)
-        found = TreeSize(size, footprint.shared_size)
-        before = period.trees.get(path, default)
-        added = _measure_added(before, found, recent)
-        if before.is_outdated:
-            self._late_growth = self._late_growth.plus(found.size.minus(before.size))
-        is_outdated = before.is_outdated and not recent.is_complete
-        after = found._replace(is_outdated=is_outdated, added=added)
-        if any(added) or path in period.trees:
-            period.trees[path] = after
-        period.record_change(before, after)
-        increase = added.minus(before.added)
-        self.unsaved = self.unsaved.plus(increase)
-        new_shared = after.added_shared.minus(before.added_shared)
-        if any(new_shared):
-            self._new_shared = self._new_shared.plus(new_shared.at_most(increase))
-            points = self.external.find_newly_shared(footprint)
-            self._new_points |= points
-            distinct = self._shared.measure_points(points).plus(Size(footprint.unsampled_bytes))
-            self._new_distinct = self._new_distinct.plus(distinct)
-            # Beside older clones, `added_shared` also covers new files that are private.
-            private = size.minus(found.shared).at_most(increase)
-            mistaken = private.minus(increase.minus(new_shared))
-            self._written_shared_max = self._written_shared_max.plus(mistaken)
+        self._record_growth(path, size, footprint, recent, default)
+        # This comes last, since data that is known to be external never counts as new.
+        if kind is TreeKind.NEW_SANDBOX:
+            self._external.record_sandbox(footprint)
+        elif kind is TreeKind.LASTING:
+            self._external.record_lasting(footprint)
 
     def record_free(self, free: Size, unwalked: Size, now_ms: int, walked_ms: int) -> None:
         """Record a reading of the disk.
@@ -227,6 +223,38 @@ class GrowthLedger:
             return Size()
         return self._shared.measure_points(period.disputed_points).at_most(period.written_shared)
 
+    def _record_growth(
+        self, path: str, size: Size, footprint: Footprint, recent: RecentFiles, default: TreeSize
+    ) -> None:
+        period = self.period
+        if period is None:
+            return
+        if recent.since_s != period.began_s:  # The walk has ended before the period began.
+            recent = RecentFiles(period.began_s, is_complete=False)
+        found = TreeSize(size, footprint.shared_size)
+        before = period.trees.get(path, default)
+        added = _measure_added(before, found, recent)
+        if before.is_outdated:
+            self._late_growth = self._late_growth.plus(found.size.minus(before.size))
+        is_outdated = before.is_outdated and not recent.is_complete
+        after = found._replace(is_outdated=is_outdated, added=added)
+        if any(added) or path in period.trees:
+            period.trees[path] = after
+        period.record_change(before, after)
+        increase = added.minus(before.added)
+        self.unsaved = self.unsaved.plus(increase)
+        new_shared = after.added_shared.minus(before.added_shared)
+        if any(new_shared):
+            self._new_shared = self._new_shared.plus(new_shared.at_most(increase))
+            points = self._external.find_newly_shared(footprint)
+            self._new_points |= points
+            distinct = self._shared.measure_points(points).plus(Size(footprint.unsampled_bytes))
+            self._new_distinct = self._new_distinct.plus(distinct)
+            # Beside older clones, `added_shared` also covers new files that are private.
+            private = size.minus(found.shared).at_most(increase)
+            mistaken = private.minus(increase.minus(new_shared))
+            self._written_shared_max = self._written_shared_max.plus(mistaken)
+
     def _charge_new_shared(self, period: Period, free: Size, unwalked: Size) -> None:
         """Count new clones and hard links only as far as room has recently gone missing.
 
@@ -242,8 +270,8 @@ class GrowthLedger:
         self._written_shared_max = limit.at_most(with_sampling_error)
         if written != doubtful:
             period.record_older_shared(self._new_distinct.minus(written))
-        disputed = self._shared.choose_points(self.external.find_among(self._new_points), written)
-        still_disputed = self.external.find_among(period.disputed_points)
+        disputed = self._shared.choose_points(self._external.find_among(self._new_points), written)
+        still_disputed = self._external.find_among(period.disputed_points)
         period.disputed_points = frozenset([*still_disputed, *disputed])
         self.unsaved = self.unsaved.plus(doubtful)
         self._forget_new_shared()

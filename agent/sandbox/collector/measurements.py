@@ -4,14 +4,13 @@ import asyncio
 import heapq
 import math
 from collections.abc import Callable, Iterable
-from dataclasses import replace
 from typing import Final
 
 import structlog
 
 from trimast.agent.sandbox.collector.audits import AuditSchedule
 from trimast.agent.sandbox.collector.capacity import UsualCapacity
-from trimast.agent.sandbox.collector.ledger import TreeSize
+from trimast.agent.sandbox.collector.ledger import TreeKind, TreeSize
 from trimast.agent.sandbox.collector.policy import BATCH_MAX, FinishedSandboxes
 from trimast.agent.sandbox.collector.shared_blocks import SharedBlocks
 from trimast.agent.sandbox.collector.walks import Measurement, Results, WalkQueue
@@ -247,16 +246,17 @@ class Measurements:
         unchanged = Size()
         if isinstance(measured, Measurement):
             unchanged = measured.total.minus(measured.changed)
-            is_new = self._is_new(sandbox, measured)
+            kind = TreeKind.NEW_SANDBOX if self._is_new(sandbox, measured) else TreeKind.OLD_SANDBOX
             earlier = self._find_earlier_size(sandbox, measured)
             self._capacity.ledger.record_walk(
-                tree, measured.total, measured.footprint, measured.recent, default=earlier
+                tree,
+                measured.total,
+                measured.footprint,
+                measured.recent,
+                default=earlier,
+                kind=kind,
             )
-            if is_new:
-                self._capacity.external.record_sandbox(measured.footprint)
-            # A clone is always a new file, whoever has written its blocks.
-            own_links = replace(measured.own_links, blocks=NO_FOOTPRINT.blocks)
-            self._capacity.external.record_own(own_links)
+            self._capacity.external.record_own(measured.own_links)
         self._capacity.end_assumption(tree, unchanged)
         self._record_size(sandbox, measured)
 

@@ -78,6 +78,7 @@ class DiskReadings:
         self._capacity.ledger.record_free(free, reading.unwalked, reading.time_ms, walked_ms)
         external.record_capacity(reading.capacity, reading.time_ms, walked_ms)
         external.forget_missing(free, is_complete=walked_ms > 0, has_room=reading.has_room)
+        # The reading itself may have revealed external data, which must cost no result.
         self._finished.unwritten = external.measure_finished()
         return reading
 
