@@ -167,6 +167,11 @@ class Collector:
         )
         for reason in Reason:
             self._deleted.labels(reason)
+        self._rounds = Counter(
+            "trimast_agent_collector_rounds_total",
+            "Completed rounds of the cleanup. There is about one per second, unless it is stuck.",
+            registry=registry,
+        )
         Gauge(
             "trimast_agent_sandboxes_kept",
             "Sandboxes of terminated tasks. Those of unfinished jobs may exceed sandboxes_max.",
@@ -208,6 +213,7 @@ class Collector:
                 self._due_s = loop.time() + INTERVAL_S
                 if await self.collect():
                     self._due_s = 0.0
+                self._rounds.inc()
 
     @property
     def foreign_growth(self) -> Size:

@@ -23,6 +23,7 @@ MODEST: Final = "bob"
 DISK_MIB: Final = 128
 BLOCK_DISK_MIB: Final = 1024
 DISK_INODES: Final = 16_000
+CLEANUP_ROUNDS: Final = 8
 _WORK_DIR: Final = "machine-2/agent/data"
 
 
@@ -105,6 +106,17 @@ class Scene:
         """Let the file of another program grow until only this much is free."""
         with (self.work_dir / name).open("ab") as file:
             os.posix_fallocate(file.fileno(), file.tell(), max(1, self.read_free() - free_bytes))
+
+    def wait_for_cleanup(self) -> None:
+        """Wait until the agent has had enough rounds to measure and delete whatever it wants to."""
+        last_round = self._count_cleanup_rounds() + CLEANUP_ROUNDS
+        assert eventually(lambda: self._count_cleanup_rounds() >= last_round, every_s=0.5)
+
+    def _count_cleanup_rounds(self) -> int:
+        agent = self.cluster.address(self.cluster.machines[1])
+        _, metrics = response_to(self.cluster, "admin", f"agent {agent}:5051 /metrics")
+        [count] = re.findall(r"trimast_agent_collector_rounds_total (\d+)", metrics)
+        return int(count)
 
     def read_peak_memory_kib(self) -> int:
         pid = self.cluster.pid(self.cluster.machines[1], "agent")
