@@ -91,7 +91,7 @@ def start_steps(scene: Scene, before: str, after: str, user: str = GREEDY) -> st
         f"until [ -e {markers}/go ]; do sleep 0.02; done",
         f"{after}; rm {markers}/ready",
     ]
-    name = scene.submit(user, "; ".join(steps), "--volume", "v:data:1M")
+    name = scene.submit(user, "; ".join(steps), "--volume", f"{user}:data:1M")
     assert eventually((markers / "ready").exists), scene.show(user, name)["failures"]
     return name
 
@@ -187,10 +187,10 @@ def test_an_array_that_shares_foreign_files_costs_no_result(
     script = f"sleep 10; {command} {scene.work_dir}/shard-{shard} input"
     scene.wait(GREEDY, scene.submit(GREEDY, script, "--count", "3"))
     assert len(list(scene.work_dir.rglob("input"))) >= 3
-    scene.wait(MODEST, scene.submit(MODEST, "sleep 6"))
+    run_idle_job(scene)
     with restart_agent(scene):
         assert all(map(Path.exists, results))
-    scene.wait(MODEST, scene.submit(MODEST, "sleep 6"))
+    run_idle_job(scene)
     assert all(map(Path.exists, results))
 
 
@@ -208,8 +208,13 @@ def share_dataset(scene: Scene, random: Random, command: str, names: str = "a") 
 
 
 def run_idle_job(scene: Scene) -> None:
-    """Run a job that outlasts several rounds of the cleanup, since these give no sign."""
-    scene.wait(MODEST, scene.submit(MODEST, "sleep 8"))
+    """Run a job during several rounds of the cleanup, since a busy agent measures more often."""
+    gate = scene.markers / "idle"
+    name = scene.submit(MODEST, f"touch {gate}; while [ -e {gate} ]; do sleep 0.1; done")
+    assert eventually(gate.exists)
+    scene.wait_for_cleanup()
+    gate.unlink()
+    scene.wait(MODEST, name)
 
 
 @pytest.mark.long
@@ -368,6 +373,54 @@ def test_keeping_a_clone_in_a_checkpoint_and_a_volume_costs_no_result(scene: Sce
     scene.wait(GREEDY, scene.submit(GREEDY, f"{_CLONE} {dataset} data", "--volume", "v:data:1M"))
     run_idle_job(scene)
     scene.check_results()
+
+
+@pytest.mark.parametrize(
+    "seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 6))]
+)
+@pytest.mark.parametrize("reserve_mib", [16])
+def test_data_of_unknown_origin_costs_only_the_oldest_results_of_the_largest_user(
+    scene: Scene, seed: int
+) -> None:
+    random = Random(seed)
+    for _ in range(3):
+        scene.add_result(random.randint(10, 30) * MIB)
+    sandboxes: dict[str, Path] = {}
+    for _ in range(6):
+        name = scene.submit(GREEDY, f"fallocate -l {80 * MIB} result; pwd")
+        scene.wait(GREEDY, name)
+        sandboxes[name] = Path(scene.cluster.run("logs", name, user=GREEDY).strip())
+    for free_mib in (150, random.randint(4, 60)):
+        assert all(map(Path.exists, sandboxes.values()))  # The disk has had its headroom so far.
+        share_beside_neighbor(scene, random, free_mib * MIB)
+        scene.wait_for_cleanup()
+    (scene.work_dir / "foreign").unlink()
+    scene.add_result(1)
+    scene.check_results()
+    is_kept = [sandbox.exists() for sandbox in sandboxes.values()]
+    assert is_kept == sorted(is_kept)
+    assert is_kept.count(False) <= 2
+    for name, sandbox in sandboxes.items():
+        if not sandbox.exists():
+            assert "disk was nearly full" in scene.cluster.run("logs", name, user=GREEDY, code=1)
+
+
+def share_beside_neighbor(scene: Scene, random: Random, free_bytes: int) -> None:
+    """Let any user share a new data set and extend a file, while a neighbor takes space."""
+    dataset = scene.work_dir / f"dataset-{free_bytes}"
+    write_dataset(dataset, random.randint(30, 45) * MIB)
+    command = random.choice(["ln", _CLONE])
+    names = random.choice(["a", "a b", "data/a", "data/a b"])
+    share = f"for name in {names}; do {command} {dataset} $name-{free_bytes}; done"
+    extend = f"head -c {4 * MIB} /dev/zero >> data/log"
+    user = random.choice([GREEDY, MODEST])
+    name = start_steps(scene, extend, f"{share}; {extend}", user)
+    with restart_agent(scene) if random.choice([True, False]) else nullcontext():
+        (scene.markers / "go").touch()
+        assert eventually(lambda: not (scene.markers / "ready").exists())
+        scene.leave_free(free_bytes)
+    scene.wait(user, name)
+    (scene.markers / "go").unlink()
 
 
 @pytest.mark.long
