@@ -18,10 +18,10 @@ from trimast.agent.sandbox.recent_files import RecentFiles
 
 
 class TreeKind(Enum):
-    """What a directory tree can reveal about the origin of its clones and hard links."""
+    """The type of a directory tree, which determines how its shared blocks are classified."""
 
     NEW_SANDBOX = auto()
-    """Its task is running, or this is its first walk since that has finished."""
+    """The sandbox of a running task, or a finished sandbox at its first measurement."""
     OLD_SANDBOX = auto()
     LASTING = auto()
     """A volume, a cache, an environment, or the layer of a container."""

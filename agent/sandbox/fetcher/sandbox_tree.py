@@ -192,7 +192,7 @@ class SandboxTree:
         return (mode | added) & 0o755
 
     def _record(self, path: str) -> None:
-        """Record a new file or link, unless it may not replace an earlier one."""
+        """Record a new path. Raises FetchFailed if a bundle would overwrite a URI's file."""
         path = "/".join(parts_of(path))
         if self.is_bundle and path in self.created_earlier:
             raise FetchFailed(f"{path[:200]!r} is in both `files` and `uris`; rename one of them")
