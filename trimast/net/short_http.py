@@ -8,7 +8,7 @@ import select
 import socket
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import ExitStack
-from typing import TYPE_CHECKING, Final, NamedTuple, Self
+from typing import TYPE_CHECKING, Final, NamedTuple, Self, cast
 
 import h11
 
@@ -41,30 +41,34 @@ def open_socket(
     host, port = split_host_port(address)
     # Pass bytes, since Python imports `encodings.idna` for a string.
     name = host.encode("ascii" if host.isascii() else "idna")
-    candidates = socket.getaddrinfo(name, port, type=socket.SOCK_STREAM)
-    for number, (family, kind, protocol, _, endpoint) in enumerate(candidates, 1):
+    failure = OSError(f"{host} has no IP address")
+    for family, *_, endpoint in socket.getaddrinfo(name, port, 0, socket.SOCK_STREAM):
         with ExitStack() as on_failure:
-            secured = None
             try:
-                connection = on_failure.enter_context(socket.socket(family, kind, protocol))
-                if context is not None:
-                    # `wrap_socket` would leak a connected socket that the peer has just reset.
-                    secured = context.wrap_socket(
-                        connection, server_hostname=server_name, do_handshake_on_connect=False
-                    )
-                    connection = on_failure.enter_context(secured)
+                connection = on_failure.enter_context(_create_socket(family, context, server_name))
                 connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                 connection.settimeout(timeout_s)
                 connection.connect(endpoint)
-            except OSError:
-                if number == len(candidates):
-                    raise
+            except OSError as error:
+                failure = error
                 continue
-            if secured is not None:  # The error of another address must not hide a bad certificate.
-                secured.do_handshake()
+            if context is not None:  # The error of another address must not hide a bad certificate.
+                cast("ssl.SSLSocket", connection).do_handshake()
             on_failure.pop_all()
             return connection
-    raise OSError(f"{host} has no IP address")
+    raise failure
+
+
+def _create_socket(
+    family: int, context: "ssl.SSLContext | None", server_name: str
+) -> socket.socket:
+    """Return a socket that is not connected yet, since `wrap_socket` leaks one after a reset."""
+    if context is None:
+        return socket.socket(family)
+    with socket.socket(family) as plain:
+        return context.wrap_socket(
+            plain, server_hostname=server_name, do_handshake_on_connect=False
+        )
 
 
 class ShortConnection:
