@@ -332,6 +332,7 @@ class Collector:
         for reason, count in Tally(victims.values()).items():
             self._deleted.labels(reason).inc(count)
             log.info("sandboxes_deleted", count=count, reason=str(reason))
+        has_saved_reasons = await self._run(self.deletions.save)
         removals: list[Deletion] = []
         for lane, owned in lanes.items():
             prefix = await self._run(partial(move_to_trash, self._sandboxes, owned))
@@ -339,7 +340,8 @@ class Collector:
             empty = partial(empty_trash, self._sandboxes.root, prefix)
             removals.append(Deletion(lane, size, empty))
         await self._backlog.run(removals)
-        await self._run(self.deletions.save)
+        if not has_saved_reasons:  # The disk may have had no room for them.
+            await self._run(self.deletions.save)
         return unfreed
 
     async def _empty_old_trash(self) -> None:

@@ -45,8 +45,11 @@ class DeletionRecord:
         with suppress(OSError, DecodeError):
             self._jobs = json.decode(self._path.read_bytes(), type=_Jobs)
 
-    def save(self) -> None:
-        """Write the file, if the disk permits. This blocks, and must not overlap with `add`."""
-        with suppress(OSError):
-            draft = self._path.with_suffix(".new")
+    def save(self) -> bool:
+        """Write the file, or return False. This blocks, and must not overlap with `add`."""
+        draft = self._path.with_suffix(".new")
+        try:
             replace_file(self._path, json.encode(self._jobs), draft=draft, sync=False)
+        except OSError:
+            return False
+        return True

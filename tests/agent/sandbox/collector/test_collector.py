@@ -447,6 +447,15 @@ def test_a_crash_leaves_no_half_of_a_sandbox(rig: Rig, monkeypatch: pytest.Monke
     assert os.listdir(rig.root / trash.TRASH) == []
 
 
+def test_the_reason_is_saved_before_a_deletion(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+    after_crash = DeletionRecord(rig.root / ".deletions.json")
+    monkeypatch.setattr(trash, "remove_trees", lambda _paths: after_crash.load())
+    rig.restart(kept_max=0)
+    rig.run("job")
+    rig.collect()
+    assert "too many sandboxes" in after_crash.explain(JobName("job"), since=0)
+
+
 def test_starts_slow_down_while_the_backlog_grows(
     rig: Rig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
