@@ -7,6 +7,7 @@ results. An allowance never shrinks, since others would then decide what that us
 
 from collections.abc import Callable, Container, Iterable, Mapping
 from dataclasses import dataclass, field
+from functools import reduce
 from types import MappingProxyType
 from typing import NamedTuple
 
@@ -173,6 +174,7 @@ class ShortageTracker:
 
     Attributes:
         limits: None while the disk is not short of space.
+        latest: The reading that was last passed to `record`.
     """
 
     def __init__(self, slack: Size, find_shortage: Callable[[Size], Size]) -> None:
@@ -183,6 +185,7 @@ class ShortageTracker:
         """The reading from which growth is counted, unless that is the last one with room."""
         self._exempt: set[SandboxRecord] = set()
         self.limits: GrowthLimits | None = None
+        self.latest = SandboxUse(Size(), {}, {})
 
     def record_room(
         self,
@@ -212,6 +215,16 @@ class ShortageTracker:
             self.limits = GrowthLimits(use, self._slack)
         assert self.limits is not None
         self.limits.update(use)
+        self.latest = use
+
+    def measure_lead(self, name: str) -> Size:
+        """Return how much more space a user has taken than any other since the disk had room."""
+        if self._last_room is None:
+            return Size()
+        before = self._last_room.use
+        taken = {user: self.latest.measure_taken(user, before) for user in self.latest.occupied}
+        own = taken.pop(name, Size())
+        return own.minus(reduce(Size.at_least, taken.values(), Size()))
 
     def exempt(self, sandboxes: Iterable[SandboxRecord]) -> None:
         """Do not count the next change of these sizes as growth during the present shortage."""

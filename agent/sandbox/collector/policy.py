@@ -337,6 +337,10 @@ class FinishedSandboxes:
 
         results, deletable = self._find_results(need)
         totals = results + Counter({user: size[need.unit] for user, size in unfinished.items()})
+        if totals:
+            # Otherwise, losing a few small results would shift the cost of their growth to others.
+            [(largest, _)] = totals.most_common(1)
+            totals[largest] += self.shortage.measure_lead(largest)[need.unit]
         spared = self.limits.reserve[need.unit] // SPARED_SHARE
         return _in_fair_order(deletable, totals, measure_freed, spared, skipped=self.unmeasured)
 
