@@ -105,6 +105,9 @@ class DiskGuard:
         self._wakeup = asyncio.Event()
         self._is_idle = True
         self._is_stopping = False
+        self._stopped: set[LaunchId] = set()
+        """The launches that were stopped for a share, until their sandboxes are released."""
+        self._are_shares_enforced = False
         self._held_events: list[ev.AgentEvent] = []
         self._cleanup_reasons: dict[LaunchId, str] = {}
         self._failed_writes = FailedWrites(
@@ -263,7 +266,7 @@ class DiskGuard:
         """Return what all users hold, or None if the agent cannot tell users apart."""
         if not self._reserve.bytes:
             return None
-        return self._accounts.sum_measured()
+        return self._accounts.sum_measured()._replace(are_shares_enforced=self._are_shares_enforced)
 
     def list_unfinished(self, disk_used: Size) -> dict[str, Size]:
         """Return all that each user holds besides the sandboxes of terminated tasks.
@@ -376,9 +379,8 @@ class DiskGuard:
     def _enforce_shares(self, accounts: dict[str, Account], free: Size, used: Size) -> None:
         previous = self._policy.restrictions
         recovering = self._accounts.recovering_users
-        self._policy.review(
-            accounts, free, is_full=self._is_full(), used=used, recovering=recovering
-        )
+        is_full = self._is_full()
+        self._policy.review(accounts, free, is_full=is_full, used=used, recovering=recovering)
         for user in accounts:
             restriction = self._policy.restrictions.get(user)
             if restriction is None:
@@ -389,8 +391,13 @@ class DiskGuard:
                 log.warning("disk_share_exceeded", user=user, reason=restriction.reason)
             for launch in restriction.to_stop:
                 self._stop(launch, restriction.reason)
+                self._stopped.add(launch)
             if not restriction.to_stop:
                 self._accounts.settle(user)
+        if self._stopped:
+            self._stopped.intersection_update(self._sandboxes.live())
+        shares_apply = is_full or bool(self._policy.restrictions)
+        self._are_shares_enforced = shares_apply and not self._stopped
 
     def _enforce_task_limit(self, launch: LaunchId, used_bytes: int | None) -> None:
         task = self._state.tasks.get(launch.key)

@@ -23,6 +23,8 @@ class SandboxUse(NamedTuple):
         foreign: The part of that which is shared only with the files of other programs.
         in_doubt: The users whose sizes may be wrong, so that they say nothing about growth.
         added_max: All that users have added to their trees since the disk had room, if known.
+        released: The estimated size of the sandboxes whose tasks have only just terminated.
+        are_shares_enforced: See `AccountSum`.
     """
 
     free: Size
@@ -32,6 +34,8 @@ class SandboxUse(NamedTuple):
     foreign: Mapping[str, Size] = MappingProxyType({})
     in_doubt: Container[str] = ()
     added_max: Size | None = None
+    released: Size = Size()
+    are_shares_enforced: bool = True
 
     def list_totals(self) -> dict[str, Size]:
         return sum_by_user([*self.results.items(), *self.running.items()])

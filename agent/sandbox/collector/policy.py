@@ -8,6 +8,7 @@ from enum import StrEnum
 from itertools import islice
 from typing import Final, NamedTuple
 
+from trimast.agent.sandbox.collector.capacity import NOBODY
 from trimast.agent.sandbox.collector.growth import ShortageTracker
 from trimast.agent.sandbox.collector.sandbox_set import SandboxSet
 from trimast.agent.sandbox.contents import Size, sum_by_user
@@ -267,7 +268,7 @@ class FinishedSandboxes:
             own_need = own_need.at_most(need)  # More would not end the shortage.
             victims = self._choose_stored_and_largest(need, own_need, unfinished)
             if not victims:
-                self._take(victims, self._list_replaced(need, own_need), need)
+                self._take(victims, self._list_replaced(need, own_need, unfinished), need)
             if victims:
                 return victims
         return self._choose_partial(free) if is_full else {}
@@ -335,8 +336,7 @@ class FinishedSandboxes:
         def measure_freed(sandbox: SandboxRecord) -> int:
             return sandbox.size.minus(self._measure_shared(sandbox))[need.unit]
 
-        results, deletable = self._find_results(need)
-        totals = results + Counter({user: size[need.unit] for user, size in unfinished.items()})
+        totals, deletable = self._find_holdings(need, unfinished)
         if totals:
             # Otherwise, losing a few small results would shift the cost of their growth to others.
             [(largest, _)] = totals.most_common(1)
@@ -344,16 +344,27 @@ class FinishedSandboxes:
         spared = self.limits.reserve[need.unit] // SPARED_SHARE
         return _in_fair_order(deletable, totals, measure_freed, spared, skipped=self.unmeasured)
 
-    def _list_replaced(self, need: _Need, own_need: _Need) -> Iterator[SandboxRecord]:
+    def _list_replaced(
+        self, need: _Need, own_need: _Need, unfinished: Mapping[str, Size]
+    ) -> Iterator[SandboxRecord]:
         """Yield the oldest results of those who have added too much during the shortage."""
-        if self.shortage.limits is None:
+        use = self.shortage.latest
+        # The next round may find the missing space in a task that has just been stopped.
+        if self.shortage.limits is None or use.released[need.unit] >= need.amount:
             return
-        _, deletable = self._find_results(own_need)
+        totals, deletable = self._find_holdings(own_need, unfinished)
+        del totals[NOBODY]
+        largest_total = max(totals.values(), default=0)
+        # If users have caused the shortage, the larger ones are stopped before a smaller one pays.
+        awaits_shares = own_need.amount > 0 and not use.are_shares_enforced
         for user, excess in self.shortage.limits.list_excess(need.unit, need.urgent).items():
-            yield from _in_fair_order(deletable, {user: excess}, need.measure)
+            if not awaits_shares or totals[user] == largest_total:
+                yield from _in_fair_order(deletable, {user: excess}, need.measure)
 
-    def _find_results(self, need: _Need) -> tuple[Counter[str], list[Group]]:
-        """Return the size of each user's results that are in no store, and those that may go."""
+    def _find_holdings(
+        self, need: _Need, unfinished: Mapping[str, Size]
+    ) -> tuple[Counter[str], list[Group]]:
+        """Return all that each user holds except stored results, and the results that may go."""
         groups = [group for group in self.groups.values() if not group.key.is_stored]
         results = _sum_by_owner(groups, need.unit)
         spared = self.limits.reserve[need.unit] // SPARED_SHARE
@@ -362,7 +373,8 @@ class FinishedSandboxes:
             for group in groups
             if results[group.key.owner] > spared and (need.urgent > 0 or not group.is_running)
         ]
-        return results, deletable
+        others = Counter({user: size[need.unit] for user, size in unfinished.items()})
+        return results + others, deletable
 
     def _take(self, victims: Victims, candidates: Iterable[SandboxRecord], need: _Need) -> None:
         """Add candidates to the victims until these meet the need."""

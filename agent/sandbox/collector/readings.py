@@ -181,6 +181,8 @@ class DiskReadings:
             accounts.occupied,
             foreign=self._shared.list_foreign(),
             added_max=None if period is None else period.written.minus(disputed),
+            released=contents.sum_sizes(sandbox.estimate for sandbox in self._sandboxes.released),
+            are_shares_enforced=accounts.are_shares_enforced,
         )
 
     def _record_reading(self, reading: Reading) -> None:
