@@ -3,7 +3,7 @@
 import asyncio
 import os
 import threading
-from collections import Counter, defaultdict, deque
+from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Container, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -16,6 +16,7 @@ from trimast.agent.core.state import AgentState
 from trimast.agent.core.tasks.task import Phase
 from trimast.agent.disk.deleted_files import find_deleted_file_writers, measure_deleted_files
 from trimast.agent.disk.kernel_quotas import limit_growth
+from trimast.agent.disk.remainder import Remainder
 from trimast.agent.disk.shares import Account, TaskUse
 from trimast.agent.environments.caches import UserCaches
 from trimast.agent.runtime.uids import has_account
@@ -40,8 +41,6 @@ from trimast.process.tree_walk import TreeTooLarge
 
 log = structlog.get_logger()
 
-UNEXPLAINED_MS: Final = 3_600_000
-"""How long growth that is in no account may be a user's, before it counts as another program's."""
 OUTDATED_MS: Final = 1_000
 """A review leaves a tree outdated whose last complete walk began this much earlier."""
 
@@ -159,25 +158,6 @@ class _Walk(NamedTuple):
     task: asyncio.Task[None]
 
 
-class _RecentMinimum:
-    def __init__(self) -> None:
-        self._history = deque[tuple[int, Size]]()
-        """The least size in each recent minute, with the time of its start."""
-
-    def update(self, latest: Size) -> Size:
-        """Record a size, and return the minimum over `UNEXPLAINED_MS`."""
-        now_ms = monotonic_ms()
-        history = self._history
-        if history and now_ms - history[-1][0] < 60_000:
-            began_ms, least = history.pop()
-            history.append((began_ms, least.at_most(latest)))
-        else:
-            history.append((now_ms, latest))
-        while now_ms - history[0][0] > UNEXPLAINED_MS:
-            history.popleft()
-        return Size(min(size.bytes for _, size in history), min(size.files for _, size in history))
-
-
 class DiskAccounts:
     """The account of each user. A tree that takes long to measure delays no other.
 
@@ -206,12 +186,9 @@ class DiskAccounts:
         self._is_measuring_images = False
         self._lacks_images = False
         self._kernel_counts: dict[str, Size] = {}
-        self._remainders = _RecentMinimum()
-        self._remainders_with_shared = _RecentMinimum()
+        self._remainder = Remainder()
         self._counted_paths: set[Path] = set()
         self._outdated: set[_Item] = set()
-        self._foreign = Size()
-        """What other programs used when all accounts could last be measured."""
 
     @property
     def is_complete(self) -> bool:
@@ -282,7 +259,13 @@ class DiskAccounts:
         """Return the accounts, given how much of the whole disk is in use."""
         self._publish_footprints(self._list_unwalked())
         accounts = self._list_measured()
-        self._charge_remainder(accounts, disk_used)
+        pulled = sum_sizes(self._sources.list_pulls().values())
+        self._remainder.update(accounts, disk_used, pulled, self._sources.shared.shared_size)
+        self._remainder.charge(
+            accounts,
+            is_complete=bool(self._holdings) and self.is_complete,
+            is_recovering=bool(self.recovering_users),
+        )
         return dict(accounts)
 
     def sum_measured(self) -> AccountSum:
@@ -425,37 +408,6 @@ class DiskAccounts:
             unseen = size.minus(accounts[user].total.at_least(accounts[user].apparent))
             accounts[user].pinned = accounts[user].pinned.plus(unseen)
         return accounts
-
-    def _charge_remainder(self, accounts: defaultdict[str, Account], disk_used: Size) -> None:
-        """Charge the use that no measurement explains."""
-        total = sum_sizes(account.total for account in accounts.values())
-        remainder = disk_used.minus(total)
-        # The size of a pull is an estimate, and one that is too high would count for an hour.
-        pulled = sum_sizes(self._sources.list_pulls().values())
-        usual = self._remainders.update(remainder.plus(pulled))
-        # A clone of a foreign file hides that file, which must not look new when it reappears.
-        apparent = sum_sizes(account.apparent for account in accounts.values())
-        with_shared = disk_used.plus(self._sources.shared.shared_size).minus(apparent)
-        usual_with_shared = self._remainders_with_shared.update(with_shared.plus(pulled))
-        growth_max = with_shared.minus(usual_with_shared)
-        usual = usual.at_least(remainder.minus(growth_max))
-        growth = remainder.minus(usual)
-        unmeasured = [account for account in accounts.values() if not account.is_measured]
-        if self._holdings and self.is_complete and not unmeasured:
-            self._foreign = usual
-        self._foreign = self._foreign.at_most(remainder)
-        for account in unmeasured:
-            # An unprivileged agent cannot read parts of ordinary containers. If their user paid
-            # for the whole machine, they would be stopped instead of the one who fills the disk.
-            account.pinned = account.pinned.plus(remainder.minus(self._foreign))
-        if not unmeasured and len(accounts.keys() - {NOBODY}) > 1:
-            # Somebody may have written this since they were measured, or where no walk finds it.
-            # Without an account for it, the largest of the other users would pay.
-            accounts[NOBODY].pinned = accounts[NOBODY].pinned.plus(growth)
-        else:
-            accounts[NOBODY].deferred = growth
-        if self.recovering_users:  # Their files are not new, but may be all of the remainder.
-            accounts[NOBODY].deferred = accounts[NOBODY].deferred.plus(usual)
 
     def _list_pids(self) -> dict[LaunchId, int]:
         """Return the main process of each launch that can write, or 0 while it is starting."""

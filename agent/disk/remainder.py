@@ -1,0 +1,91 @@
+"""Charges the use of a disk that no measurement explains."""
+
+from collections import defaultdict, deque
+from collections.abc import Mapping
+from typing import Final
+
+from trimast.agent.disk.shares import Account
+from trimast.agent.sandbox.collector.capacity import NOBODY
+from trimast.agent.sandbox.contents import Size, sum_sizes
+from trimast.process.clock import monotonic_ms
+
+UNEXPLAINED_MS: Final = 3_600_000
+"""How long growth that is in no account may be a user's, before it counts as another program's."""
+
+
+class _RecentMinimum:
+    def __init__(self) -> None:
+        self._history = deque[tuple[int, Size]]()
+        """The least size in each recent minute, with the time of its start."""
+
+    def update(self, latest: Size) -> Size:
+        """Record a size, and return the minimum over `UNEXPLAINED_MS`."""
+        now_ms = monotonic_ms()
+        history = self._history
+        if history and now_ms - history[-1][0] < 60_000:
+            began_ms, least = history.pop()
+            history.append((began_ms, least.at_most(latest)))
+        else:
+            history.append((now_ms, latest))
+        while now_ms - history[0][0] > UNEXPLAINED_MS:
+            history.popleft()
+        return Size(min(size.bytes for _, size in history), min(size.files for _, size in history))
+
+
+class Remainder:
+    """The data of other programs, and whatever the walks have missed of the users' files."""
+
+    def __init__(self) -> None:
+        self._minimum = _RecentMinimum()
+        self._minimum_with_shared = _RecentMinimum()
+        self._size = Size()
+        self._usual = Size()
+        self._foreign = Size()
+        """What other programs used when all accounts could last be measured."""
+
+    def update(
+        self, accounts: Mapping[str, Account], disk_used: Size, pulled: Size, shared: Size
+    ) -> None:
+        """Record a reading.
+
+        Args:
+            pulled: The part of the accounts that is in incomplete images.
+            shared: See `SharedBlocks.shared_size`.
+        """
+        total = sum_sizes(account.total for account in accounts.values())
+        self._size = disk_used.minus(total)
+        # The size of a pull is an estimate, and one that is too high would count for an hour.
+        usual = self._minimum.update(self._size.plus(pulled))
+        # A clone of a foreign file hides that file, which must not look new when it reappears.
+        apparent = sum_sizes(account.apparent for account in accounts.values())
+        with_shared = disk_used.plus(shared).minus(apparent)
+        usual_with_shared = self._minimum_with_shared.update(with_shared.plus(pulled))
+        growth_max = with_shared.minus(usual_with_shared)
+        self._usual = usual.at_least(self._size.minus(growth_max))
+
+    def charge(
+        self, accounts: defaultdict[str, Account], *, is_complete: bool, is_recovering: bool
+    ) -> None:
+        """Add the remainder of the last `update` to the accounts.
+
+        Args:
+            is_complete: Whether all users have been measured since the agent started.
+            is_recovering: Whether files from before that start are in no account yet.
+        """
+        growth = self._size.minus(self._usual)
+        unmeasured = [account for account in accounts.values() if not account.is_measured]
+        if is_complete and not unmeasured:
+            self._foreign = self._usual
+        self._foreign = self._foreign.at_most(self._size)
+        for account in unmeasured:
+            # An unprivileged agent cannot read parts of ordinary containers. If their user paid
+            # for the whole machine, they would be stopped instead of the one who fills the disk.
+            account.pinned = account.pinned.plus(self._size.minus(self._foreign))
+        if not unmeasured and len(accounts.keys() - {NOBODY}) > 1:
+            # Somebody may have written this since they were measured, or where no walk finds it.
+            # Without an account for it, the largest of the other users would pay.
+            accounts[NOBODY].pinned = accounts[NOBODY].pinned.plus(growth)
+        else:
+            accounts[NOBODY].deferred = growth
+        if is_recovering:  # Those files are not new, but may be all of the remainder.
+            accounts[NOBODY].deferred = accounts[NOBODY].deferred.plus(self._usual)
