@@ -257,7 +257,7 @@ class DiskAccounts:
 
     def summarize(self, disk_used: Size) -> dict[str, Account]:
         """Return the accounts, given how much of the whole disk is in use."""
-        self._publish_footprints(self._list_unwalked())
+        self._publish_footprints(self._sources.sandboxes.live())
         accounts = self._list_measured()
         pulled = sum_sizes(self._sources.list_pulls().values())
         self._remainder.update(accounts, disk_used, pulled, self._sources.shared.shared_size)
@@ -270,13 +270,12 @@ class DiskAccounts:
 
     def sum_measured(self) -> AccountSum:
         """Return what all users hold, without the use that no measurement explains."""
-        unwalked = self._list_unwalked()
-        self._publish_footprints(unwalked)
+        sandboxes = self._sources.sandboxes
+        live = sandboxes.live()
+        unwalked = self._publish_footprints(live)
         accounts = self._list_measured()
         total = sum_sizes(account.apparent for account in accounts.values())
         occupied = {user: account.total for user, account in accounts.items()}
-        sandboxes = self._sources.sandboxes
-        live = sandboxes.live()
         running = sum_by_user(
             (sandboxes.owner_at(live[launch]), size)
             for launch, size in self.list_launches().items()
@@ -304,7 +303,7 @@ class DiskAccounts:
             cached=cached,
             outdated_since_ms=min((item.measured_ms or 0 for item in self._outdated), default=None),
             trees=self._list_trees(live),
-            unwalked=list(unwalked.values()),
+            unwalked=unwalked,
         )
 
     def list_launches(self) -> dict[LaunchId, Size]:
@@ -368,24 +367,23 @@ class DiskAccounts:
         unlisted = self._in_progress.keys() - self._holdings.keys()
         return unlisted | {walk.user for walk in self._walks.values() if walk.is_first}
 
-    def _list_unwalked(self) -> dict[TreeId, Footprint]:
-        """Return the footprints of checkpoints, and of deleted files that are still open."""
-        live = self._sources.sandboxes.live()
+    def _publish_footprints(self, live: Container[tuple[TaskKey, int]]) -> list[Footprint]:
+        """Update `Sources.shared` with all that is in the accounts, except finished sandboxes.
+
+        Returns:
+            The value for `AccountSum.unwalked`.
+        """
         footprints = dict(self._sources.list_checkpoint_footprints())
         for user, holdings in self._holdings.items():
             for launch in holdings.private:
                 if launch in live:
                     footprints[TreeId(user, launch)] = holdings.items[launch].footprint
-        return footprints
-
-    def _publish_footprints(self, unwalked: Mapping[TreeId, Footprint]) -> None:
-        """Update `Sources.shared` with all that is in the accounts, except finished sandboxes."""
-        live = self._sources.sandboxes.live()
-        footprints = dict(unwalked)
+        unwalked = list(footprints.values())
         for user, holdings in self._holdings.items():
             for path in (*holdings.list_counted(live), *holdings.sampled):
                 footprints[TreeId(user, path)] = holdings.items[path].footprint
         self._sources.shared.replace_unfinished(footprints)
+        return unwalked
 
     def _list_measured(self) -> defaultdict[str, Account]:
         accounts = defaultdict[str, Account](Account)
