@@ -14,7 +14,11 @@ import structlog
 
 from trimast.agent.core.state import AgentState
 from trimast.agent.core.tasks.task import Phase
-from trimast.agent.disk.deleted_files import find_deleted_file_writers, measure_deleted_files
+from trimast.agent.disk.deleted_files import (
+    DeletedFiles,
+    find_deleted_file_writers,
+    measure_deleted_files,
+)
 from trimast.agent.disk.kernel_quotas import limit_growth
 from trimast.agent.disk.remainder import Remainder
 from trimast.agent.disk.shares import Account, TaskUse
@@ -121,6 +125,7 @@ class _Holdings:
         sampled: The trees whose sizes another component reports, but not their footprints.
         requested_bytes: The `disk` that each task has requested.
         items: The measurements. The key of a task's deleted files is its launch.
+        may_hide_files: See `DeletedFiles.may_be_more`.
     """
 
     private: dict[LaunchId, list[Path]] = field(default_factory=dict)
@@ -131,6 +136,7 @@ class _Holdings:
     sampled: list[Path] = field(default_factory=list)
     requested_bytes: dict[LaunchId, int] = field(default_factory=dict)
     items: dict[Path | LaunchId, _Item] = field(default_factory=dict)
+    may_hide_files: bool = False
 
     def list_lasting(self) -> list[Path]:
         """Return the trees that belong to no single launch."""
@@ -304,6 +310,7 @@ class DiskAccounts:
             outdated_since_ms=min((item.measured_ms or 0 for item in self._outdated), default=None),
             trees=self._list_trees(live),
             unwalked=unwalked,
+            hidden_max=self._remainder.list_hidden_max(accounts),
         )
 
     def list_launches(self) -> dict[LaunchId, Size]:
@@ -464,7 +471,7 @@ class DiskAccounts:
         pids = {
             run: pid for run, pid in self._list_pids().items() if pid and run in holdings.private
         }
-        deleted: dict[LaunchId, tuple[Size, Footprint]] = {}
+        deleted: dict[LaunchId, DeletedFiles] = {}
         if pids:
             main_pids = await sources.find_main_pids(pids)
             deleted = await self._threads.run(
@@ -485,7 +492,8 @@ class DiskAccounts:
             if launch in pids:
                 paths.extend(await sources.find_layers(launch))
             open_files = holdings.items[launch] = previous.get(launch, _Item())
-            open_files.size, open_files.footprint = deleted.get(launch, (Size(), NO_FOOTPRINT))
+            open_files.size, open_files.footprint, may_be_more = deleted.get(launch, DeletedFiles())
+            holdings.may_hide_files |= may_be_more
             items = [await measure(path) for path in paths]
             in_caches = sources.caches.find_excess(launch)
             items += [await measure(path, is_counted=False) for path in in_caches]
@@ -545,7 +553,7 @@ def _sum_holdings(
         items = (holdings.items[key] for key in keys if key in holdings.items)
         return [item for item in items if not item.is_elsewhere]
 
-    account = Account()
+    account = Account(may_hide_files=holdings.may_hide_files)
     pinned = select(*holdings.volumes)
     cached = select(*holdings.caches)
     for launch, paths in holdings.private.items():

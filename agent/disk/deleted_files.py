@@ -1,27 +1,45 @@
 """Finds the files that tasks have deleted but still hold, which no walk of a directory shows."""
 
 import os
+import re
 import stat
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from functools import partial
+from itertools import pairwise
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from trimast.agent.disk.failed_writes import estimate_end_of_write
 from trimast.agent.runtime.isolation import cgroup_name
 from trimast.agent.sandbox.contents import Size
-from trimast.agent.sandbox.footprints import Footprint, Grid, Sampler
+from trimast.agent.sandbox.footprints import NO_FOOTPRINT, Footprint, Grid, Sampler
 from trimast.model.ids import LaunchId
 from trimast.model.units import STAT_BLOCK_BYTES
+from trimast.process.system_calls import has_same_descriptors
 
 _REMEMBERED_MAX: Final = 50_000
 """Further files count once for each descriptor, which bounds the memory of the agent."""
+_FILE_HOLDERS: Final = ("socket:", "anon_inode:[io_uring]")
+_HELD_FILE: Final = re.compile(rb"^scm_fds:\s+[1-9]|\(deleted\)$")
+"""Matches a line in the fdinfo of a socket with queued files, or of a ring with a deleted one."""
+
+
+class DeletedFiles(NamedTuple):
+    """The deleted files of a task.
+
+    Attributes:
+        may_be_more: Whether the kernel holds files for the task whose size it does not reveal.
+    """
+
+    size: Size = Size()
+    footprint: Footprint = NO_FOOTPRINT
+    may_be_more: bool = False
 
 
 def measure_deleted_files(
     main_pids: Mapping[LaunchId, int], device: int, grid: Grid
-) -> dict[LaunchId, tuple[Size, Footprint]]:
+) -> dict[LaunchId, DeletedFiles]:
     """Measure the deleted files on a device that each task has open or mapped.
 
     This blocks. A file that several of these tasks hold counts for one of them.
@@ -29,7 +47,11 @@ def measure_deleted_files(
     sizes: dict[LaunchId, Size] = {}
     samplers = {launch: Sampler(grid) for launch in main_pids}
     seen: set[int] = set()
-    for pid, launch in _find_processes(main_pids).items():
+    incomplete: set[LaunchId] = set()
+    for pid, launch in _find_descriptor_tables(main_pids):
+        if _has_hidden_files(pid):
+            incomplete.add(launch)
+            sizes.setdefault(launch, Size())
         for path, _link, info in _list_deleted(pid, device):
             if info.st_ino in seen:
                 continue
@@ -38,7 +60,10 @@ def measure_deleted_files(
             size = Size(info.st_blocks * STAT_BLOCK_BYTES, 1)
             sizes[launch] = sizes.get(launch, Size()).plus(size)
             samplers[launch].add_file(info, size, partial(_reopen, path, info))
-    return {launch: (size, samplers[launch].build()) for launch, size in sizes.items()}
+    return {
+        launch: DeletedFiles(size, samplers[launch].build(), launch in incomplete)
+        for launch, size in sizes.items()
+    }
 
 
 def find_deleted_file_writers(
@@ -51,7 +76,7 @@ def find_deleted_file_writers(
     """
     return {
         launch
-        for pid, launch in _find_processes(main_pids).items()
+        for pid, launch in _find_descriptor_tables(main_pids)
         for _path, link, info in _list_deleted(pid, device)
         # The mode of a link in /proc is the access mode of its descriptor.
         if link.st_mode & stat.S_IWUSR or estimate_end_of_write(info) >= since_s[launch]
@@ -68,6 +93,37 @@ def _reopen(link: str, info: os.stat_result) -> int:
         return os.open(f"/proc/self/fd/{handle}", os.O_RDONLY | os.O_NONBLOCK)
     finally:
         os.close(handle)
+
+
+def _find_descriptor_tables(main_pids: Mapping[LaunchId, int]) -> Iterator[tuple[int, LaunchId]]:
+    """Yield the ID of each process of the tasks, and of each thread with its own descriptors."""
+    for pid, launch in _find_processes(main_pids).items():
+        yield pid, launch
+        with suppress(OSError):  # The process has exited.
+            threads = map(int, os.listdir(f"/proc/{pid}/task"))  # The main thread comes first.
+            for previous, thread in pairwise(threads):
+                if _has_other_descriptors(thread, previous):
+                    yield thread, launch
+
+
+def _has_other_descriptors(thread: int, other: int) -> bool:
+    try:
+        return not has_same_descriptors(thread, other)
+    except OSError:  # Containers forbid that call. Since Linux 6.2, the size counts descriptors.
+        return os.stat(f"/proc/{thread}/fd").st_size != os.stat(f"/proc/{other}/fd").st_size
+
+
+def _has_hidden_files(pid: int) -> bool:
+    """Return whether files are queued in a socket of a process, or deleted but in its io_uring."""
+    with suppress(OSError), os.scandir(f"/proc/{pid}/fd") as links:
+        for link in links:
+            with suppress(OSError):
+                if not os.readlink(link.path).startswith(_FILE_HOLDERS):
+                    continue
+                with open(f"/proc/{pid}/fdinfo/{link.name}", "rb") as lines:
+                    if any(map(_HELD_FILE.search, lines)):
+                        return True
+    return False
 
 
 def _find_processes(main_pids: Mapping[LaunchId, int]) -> dict[int, LaunchId]:

@@ -118,6 +118,7 @@ class DiskGuard:
         self._had_room_s = 0.0
         """When writes were last seen to be possible, on the wall clock that stamps files."""
         self._lacks_quotas = False
+        self._suspects: set[str] = set()
         self._report = DiskUse()
         self._exceeded = Counter(
             "trimast_agent_disk_quota_exceeded_total",
@@ -305,6 +306,7 @@ class DiskGuard:
                 self._assign_blame(accounts, unit)
                 await self._failed_writes.check_deleted_files()
             self._report = self._make_report(accounts)
+            self._report_hidden_files(accounts)
             restrictions = self._policy.restrictions.values()
             self._is_stopping = any(restriction.to_stop for restriction in restrictions)
             if not self._is_stopping:  # Otherwise the writer would take what the ballast gives up.
@@ -316,6 +318,17 @@ class DiskGuard:
             elif is_tight:
                 interval_s = min(interval_s, IDLE_POLL_S)
             self._due_s = asyncio.get_running_loop().time() + interval_s
+
+    def _report_hidden_files(self, accounts: dict[str, Account]) -> None:
+        """Warn once in each shortage about each user who may hold the missing space."""
+        if not self._is_full():
+            self._suspects.clear()
+            return
+        for user, account in accounts.items():
+            if account.may_hide_files and user not in self._suspects:
+                self._suspects.add(user)
+                remedy = "if `du` does not find the missing space, stop the tasks of this user"
+                log.warning("task_may_hide_files", user=user, remedy=remedy)
 
     async def _check_quotas(self) -> None:
         lacks_quotas = not await asyncio.to_thread(can_limit_growth, self._work_dir)

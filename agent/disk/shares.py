@@ -59,6 +59,7 @@ class Account:
         is_measured: False if a part is unknown. `pinned` then includes the most that it can be.
         deferred: What is not charged to `NOBODY` now, but may be later, as for a second user.
         duplicated: By how much links, clones and moved files inflate the sum. It can be negative.
+        may_hide_files: Whether the kernel holds files of unknown size for a task of the user.
     """
 
     pinned: Size = field(default_factory=Size)
@@ -68,6 +69,7 @@ class Account:
     is_measured: bool = True
     deferred: Size = field(default_factory=Size)
     duplicated: Size = field(default_factory=Size)
+    may_hide_files: bool = False
 
     @property
     def apparent(self) -> Size:

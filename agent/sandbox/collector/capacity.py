@@ -47,6 +47,7 @@ class AccountSum(NamedTuple):
             review. It is None without such trees, and 0 if one has never been measured.
         trees: The directory trees in the total by path, except finished sandboxes.
         unwalked: The footprints of checkpoints, and of deleted files that are still open.
+        hidden_max: The most that users can hold in files whose size the kernel does not reveal.
         are_shares_enforced: Whether shares apply, and the tasks that they stop are released.
     """
 
@@ -59,6 +60,7 @@ class AccountSum(NamedTuple):
     outdated_since_ms: int | None = None
     trees: Mapping[str, TreeSize] = MappingProxyType({})
     unwalked: Sequence[Footprint] = ()
+    hidden_max: Mapping[str, Size] = MappingProxyType({})
     are_shares_enforced: bool = True
 
 

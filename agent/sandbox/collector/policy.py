@@ -337,6 +337,11 @@ class FinishedSandboxes:
             return sandbox.size.minus(self._measure_shared(sandbox))[need.unit]
 
         totals, deletable = self._find_holdings(need, unfinished)
+        for suspect, hidden_max in self.shortage.latest.hidden_max.items():
+            # The suspect may be larger than these users, but does not pay for a mere suspicion.
+            highest = totals[suspect] + hidden_max[need.unit]
+            smaller = {user for user, total in totals.items() if total < highest} - {suspect}
+            deletable = [group for group in deletable if group.key.owner not in smaller]
         if totals:
             # Otherwise, losing a few small results would shift the cost of their growth to others.
             [(largest, _)] = totals.most_common(1)

@@ -182,6 +182,7 @@ class DiskReadings:
             foreign=self._shared.list_foreign(),
             added_max=None if period is None else period.written.minus(disputed),
             released=contents.sum_sizes(sandbox.estimate for sandbox in self._sandboxes.released),
+            hidden_max=accounts.hidden_max,
             are_shares_enforced=accounts.are_shares_enforced,
         )
 
