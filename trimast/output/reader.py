@@ -6,7 +6,7 @@ through `Reader._verify`, and `StoredJob` verifies every file from a store.
 
 import json
 from collections.abc import Callable, Generator, Iterator, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
@@ -246,20 +246,29 @@ class Reader:
         """Yield verified files and end marks. Finally, raise NoSandbox if a sandbox is missing."""
         agent = self._require_agent()
         query = query._replace(may_be_partial=self.may_be_partial)
-        causes = ["see --sandboxes-max and the free disk"]
+        causes: list[str] = []
         if self.launch is None:
             files = agent.read_files(self.attempts, query, on_deleted=causes.append)
         else:
             files = read_launch(agent, self.launch, query)
         pending = set(self.attempts.numbers)
+        has_received = False
         with closing(files):
             for file in files:
+                has_received = True
                 entry, contents = self._verify(*file, pending)
                 if not entry.path:
                     pending.remove(entry.number)
                 yield entry, contents
         if pending and self.has_output:
-            message = f"agent {self.agent_id} no longer has its sandbox: {causes[-1]}"
+            if has_received and not causes and self.launch is None:
+                # The reason is in a header, which was sent before any deletion during the transfer.
+                missing = self.attempts._replace(numbers=[min(pending)])
+                listing = FileQuery("stdout", is_listing=True)
+                with suppress(ReadError):
+                    list(agent.read_files(missing, listing, on_deleted=causes.append))
+            cause = causes[-1] if causes else "see --sandboxes-max and the free disk"
+            message = f"agent {self.agent_id} no longer has its sandbox: {cause}"
             raise NoSandbox(message, is_lost=True)
         if pending:
             cause = "the task has not started, or its sandbox was deleted"

@@ -4,8 +4,9 @@ import json
 import os
 import random
 import warnings
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 from msgspec.structs import replace
@@ -13,6 +14,8 @@ from msgspec.structs import replace
 from tests.harness.clients.job_output import A1, A2, JOB, NAME, run
 from tests.harness.clients.served_cluster import ServedCluster
 from tests.simulation.seeds import with_long
+from trimast.agent.sandbox import output_routes
+from trimast.agent.sandbox.output_files import read_results
 from trimast.auth.principal import Principal
 from trimast.jobs import (
     ClusterError,
@@ -123,6 +126,21 @@ def test_a_collected_sandbox_is_an_error(served: ServedCluster) -> None:
     served.collect_garbage(agent_id, served.finish("job.0.0"))
     result = run("logs", "job")
     assert (result.exit_code, "its sandbox: its disk was nearly full" in result.stderr) == (1, True)
+
+
+def test_a_deletion_during_a_fetch_is_explained(
+    served: ServedCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def read_and_delete(sandbox: Path, *arguments: Any, **options: Any) -> Iterator[object]:
+        yield from read_results(sandbox, *arguments, **options)
+        served.collect_garbage(agent_id, sandbox)
+
+    served.core.submit()
+    agent_id = served.agent_of("job.0.0")
+    served.finish("job.0.0", a="result")
+    monkeypatch.setattr(output_routes, "read_results", read_and_delete)
+    with pytest.raises(ResultsMissing, match="its disk was nearly full"):
+        JOB.fetch(tmp_path / "copy")
 
 
 def test_an_instance_that_could_not_be_launched_has_empty_output(served: ServedCluster) -> None:
