@@ -4,7 +4,6 @@ import asyncio
 import json
 import os
 import signal
-import socket
 import ssl
 import subprocess
 import sys
@@ -25,6 +24,7 @@ from trimast import jobs
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.failover import leader_of
 from trimast.local.lifecycle import cluster_in, kill_member, revive
+from trimast.net.short_http import open_socket
 
 pytestmark = pytest.mark.long
 
@@ -297,11 +297,10 @@ def test_other_users_get_neither_the_key_nor_a_connection(tmp_path: Path) -> Non
             ]
             assert len(set(ports)) == 3, "those of the scheduler, the worker and its nanny"
             for port in ports:
-                address = ("127.0.0.1", port)
                 stranger = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
                 stranger.check_hostname, stranger.verify_mode = False, ssl.CERT_NONE
                 with (
-                    stranger.wrap_socket(socket.create_connection(address, 10)) as connection,
+                    open_socket(f"127.0.0.1:{port}", stranger, "127.0.0.1", 10) as connection,
                     suppress(ssl.SSLError, ConnectionError),
                 ):
                     assert connection.recv(1) == b""

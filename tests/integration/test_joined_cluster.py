@@ -5,7 +5,6 @@ import base64
 import json
 import re
 import shutil
-import socket
 import ssl
 import tarfile
 import urllib.error
@@ -28,6 +27,7 @@ from trimast.auth.own_identity import OwnIdentity
 from trimast.local.processes import start_detached
 from trimast.net.enrollment import request_for
 from trimast.net.http_guard import CLIENT_CERTIFICATE, ON_BEHALF_OF
+from trimast.net.short_http import open_socket
 
 FROM_PYTHON = """
 import trimast.jobs
@@ -204,11 +204,9 @@ def test_clients_without_a_certificate_are_refused(cluster: JoinedCluster) -> No
         with urllib.request.urlopen(f"{url}/health", context=context) as response:
             assert response.status == 200
     context.set_alpn_protocols(["h2"])
+    host = cluster.address(cluster.machines[0])
     for port in (5052, 5053):
-        with (
-            socket.create_connection((cluster.address(cluster.machines[0]), port)) as plain,
-            context.wrap_socket(plain) as connection,
-        ):
+        with open_socket(f"{host}:{port}", context, host, None) as connection:
             assert closed_by_peer(connection)
 
 

@@ -20,6 +20,7 @@ from trimast.cli.auth.permissions import NOTHING
 from trimast.cli.machines import directories, startup
 from trimast.model.identity import MASTER_HOST
 from trimast.net.enrollment import load_or_create_key, request_for
+from trimast.net.short_http import open_socket
 
 
 @pytest.fixture(scope="module")
@@ -35,8 +36,7 @@ def ask_as_browser(cluster: JoinedCluster, request: str, session: str) -> int:
     context = context_trusting(read_authorities(cluster.machines[0] / "master" / "identity"))
     host = cluster.address(cluster.machines[0])
     head = f"{request} HTTP/1.1\r\nHost: {host}\r\nAuthorization: Bearer {session}\r\n\r\n"
-    plain = socket.create_connection((host, 5050), timeout=60)
-    with context.wrap_socket(plain, server_hostname=MASTER_HOST) as connection:
+    with open_socket(f"{host}:5050", context, MASTER_HOST, 60) as connection:
         connection.sendall(head.encode())
         return int(connection.recv(4096).split()[1])
 

@@ -8,7 +8,6 @@ import os
 import re
 import shutil
 import signal
-import socket
 import ssl
 from base64 import b64encode
 from collections.abc import Iterator
@@ -33,6 +32,7 @@ from trimast.master.recovery.backup import open_backup
 from trimast.model.identity import MASTER_HOST, Identity, IdentityKind
 from trimast.model.join_token import parse_token
 from trimast.net import enrollment
+from trimast.net.short_http import open_socket
 
 pytestmark = pytest.mark.timeout(400)
 
@@ -167,8 +167,7 @@ def assert_grpc_and_raft_refuse(identity: Path, host: str, authorities_pem: byte
                 call(b"", timeout=60)
             assert refusal.value.code() is grpc.StatusCode.UNAVAILABLE
     with (
-        socket.create_connection((host, 5053), timeout=60) as plain,
-        careless_context(identity).wrap_socket(plain) as raft,
+        open_socket(f"{host}:5053", careless_context(identity), host, 60) as raft,
         pytest.raises(ssl.SSLError, match="ALERT"),
     ):
         raft.recv(1)
