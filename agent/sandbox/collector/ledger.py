@@ -157,7 +157,7 @@ class GrowthLedger:
         recent: RecentFiles,
         *,
         default: TreeSize,
-        kind: TreeKind = TreeKind.OLD_SANDBOX,
+        kind: TreeKind,
     ) -> None:
         """Record the new size of a tree, before `SharedBlocks` receives its footprint.
 

@@ -14,7 +14,7 @@ from trimast.agent.sandbox.collector.capacity import (
     UsualCapacity,
 )
 from trimast.agent.sandbox.collector.ceiling import PERIOD_MAX_MS
-from trimast.agent.sandbox.collector.ledger import TreeSize
+from trimast.agent.sandbox.collector.ledger import TreeKind, TreeSize
 from trimast.agent.sandbox.collector.shared_blocks import SharedBlocks
 from trimast.agent.sandbox.contents import Size
 from trimast.agent.sandbox.footprints import NO_FOOTPRINT, NO_GRID
@@ -142,7 +142,14 @@ class Disk:
     def _walk(self, tree: Tree, default: TreeSize) -> None:
         ledger = self.capacity.ledger
         recent = tree.find_recent(ledger.read_began_s())
-        ledger.record_walk(tree.name, Size(tree.size), NO_FOOTPRINT, recent, default=default)
+        ledger.record_walk(
+            tree.name,
+            Size(tree.size),
+            NO_FOOTPRINT,
+            recent,
+            default=default,
+            kind=TreeKind.OLD_SANDBOX,
+        )
         self._count(tree, tree.size)
 
     def _count(self, tree: Tree, size: int) -> None:

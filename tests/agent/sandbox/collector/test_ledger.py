@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from trimast.agent.sandbox.collector.external_blocks import ExternalBlocks
-from trimast.agent.sandbox.collector.ledger import GrowthLedger, Period, TreeSize
+from trimast.agent.sandbox.collector.ledger import GrowthLedger, Period, TreeKind, TreeSize
 from trimast.agent.sandbox.collector.shared_blocks import SharedBlocks
 from trimast.agent.sandbox.contents import Size
 from trimast.agent.sandbox.footprints import (
@@ -29,7 +29,9 @@ def walk_once(before: TreeSize, size: int, changed: int) -> GrowthLedger:
     ledger = GrowthLedger(ExternalBlocks(SharedBlocks(NO_GRID)))
     ledger.begin(Period(BEGAN_S, Size(ROOM_BYTES), Size(), Size(), {"tree": before}))
     recent = RecentFiles(BEGAN_S, changed=Size(changed))
-    ledger.record_walk("tree", Size(size), NO_FOOTPRINT, recent, default=TreeSize())
+    ledger.record_walk(
+        "tree", Size(size), NO_FOOTPRINT, recent, default=TreeSize(), kind=TreeKind.OLD_SANDBOX
+    )
     return ledger
 
 
@@ -61,7 +63,9 @@ def test_a_neighbor_that_takes_the_space_of_a_deleted_tree_causes_no_further_del
 def walk_clones(ledger: GrowthLedger, size: int, shared: int) -> None:
     recent = RecentFiles(BEGAN_S, created=Size(size), changed=Size(size))
     footprint = Footprint(Sample(shared=PackedPoints.pack(range(shared)), counted=shared))
-    ledger.record_walk("tree", Size(size), footprint, recent, default=TreeSize())
+    ledger.record_walk(
+        "tree", Size(size), footprint, recent, default=TreeSize(), kind=TreeKind.OLD_SANDBOX
+    )
 
 
 @pytest.mark.parametrize("seed", range(20))
@@ -105,10 +109,24 @@ def test_a_file_that_is_linked_later_is_new_data() -> None:
 
 def test_a_new_file_that_is_moved_and_linked_stays_new_data() -> None:
     ledger = walk_once(TreeSize(), 0, changed=0)
-    ledger.record_walk("cache", Size(40), NO_FOOTPRINT, RecentFiles(BEGAN_S), default=TreeSize())
+    ledger.record_walk(
+        "cache",
+        Size(40),
+        NO_FOOTPRINT,
+        RecentFiles(BEGAN_S),
+        default=TreeSize(),
+        kind=TreeKind.OLD_SANDBOX,
+    )
     for now_ms in range(1, 5):
         ledger.record_free(Size(60), Size(), now_ms, walked_ms=now_ms)
-    ledger.record_walk("cache", Size(), NO_FOOTPRINT, RecentFiles(BEGAN_S), default=TreeSize())
+    ledger.record_walk(
+        "cache",
+        Size(),
+        NO_FOOTPRINT,
+        RecentFiles(BEGAN_S),
+        default=TreeSize(),
+        kind=TreeKind.OLD_SANDBOX,
+    )
     walk_clones(ledger, 40, shared=40)
     ledger.record_free(Size(60), Size(), now_ms=5, walked_ms=5)
     assert not any(ledger.measure_unexplained(Size(60), unwalked=Size()))
@@ -130,7 +148,9 @@ class Array:
         size = Size(size_bytes)
         recent = RecentFiles(BEGAN_S, created=size, changed=size)
         footprint = Footprint(Sample(shared=PackedPoints.pack(points), counted=size_bytes))
-        self.ledger.record_walk(str(now_ms), size, footprint, recent, default=TreeSize())
+        self.ledger.record_walk(
+            str(now_ms), size, footprint, recent, default=TreeSize(), kind=TreeKind.OLD_SANDBOX
+        )
         self.shared.put(TreeId("ann", now_ms), footprint)
         self.free = self.free.minus(Size(taken_bytes))
         self.ledger.record_free(self.free, Size(), now_ms, walked_ms=now_ms)
@@ -161,6 +181,8 @@ def test_a_new_file_beside_older_clones_is_new_data() -> None:
     new = Size(500_000)
     recent = RecentFiles(BEGAN_S, created=new, changed=new)
     before = TreeSize(cloned, shared=cloned)
-    array.ledger.record_walk("tree", cloned.plus(new), footprint, recent, default=before)
+    array.ledger.record_walk(
+        "tree", cloned.plus(new), footprint, recent, default=before, kind=TreeKind.OLD_SANDBOX
+    )
     array.ledger.record_free(array.free.minus(new), Size(), now_ms=1, walked_ms=1)
     assert array.period.written == new
