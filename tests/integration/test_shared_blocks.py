@@ -104,10 +104,10 @@ def has_at_most(count: int, paths: list[Path]) -> bool:
     return sum(path.exists() for path in paths) <= count
 
 
-def finish_change(scene: Scene, name: str) -> None:
+def finish_change(scene: Scene, name: str, user: str = GREEDY) -> None:
     (scene.markers / "go").touch()
     ready = scene.markers / "ready"
-    assert eventually(lambda: not ready.exists() or scene.has_finished(GREEDY, name))
+    assert eventually(lambda: not ready.exists() or scene.has_finished(user, name))
 
 
 @pytest.mark.parametrize("is_agent_down", [pytest.param(False, marks=pytest.mark.long), True])
@@ -416,8 +416,7 @@ def share_beside_neighbor(scene: Scene, random: Random, free_bytes: int) -> None
     user = random.choice([GREEDY, MODEST])
     name = start_steps(scene, extend, f"{share}; {extend}", user)
     with restart_agent(scene) if random.choice([True, False]) else nullcontext():
-        (scene.markers / "go").touch()
-        assert eventually(lambda: not (scene.markers / "ready").exists())
+        finish_change(scene, name, user)
         scene.leave_free(free_bytes)
     scene.wait(user, name)
     (scene.markers / "go").unlink()

@@ -286,4 +286,11 @@ def response_to(
         return error.code, error.read().decode()
 
 
+def read_agent_counter(cluster: JoinedCluster, user: str, machine: Path, series: str) -> int:
+    """Return a counter of an agent, given its name and labels, or 0 if it does not exist yet."""
+    status, metrics = response_to(cluster, user, f"agent {cluster.address(machine)}:5051 /metrics")
+    assert status == 200, metrics
+    return sum(map(int, re.findall(rf"{re.escape(series)} (\d+)", metrics)))
+
+
 CERTIFICATE_EXPIRY = "trimast_certificate_expiry_timestamp_seconds"

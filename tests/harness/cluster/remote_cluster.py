@@ -19,7 +19,7 @@ from typing import Final
 import psutil
 import pytest
 
-from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster, response_to
+from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster, read_agent_counter
 from tests.harness.faults.dead_machine import kill_tasks_under
 from tests.harness.faults.loop_disk import LoopDisk, loop_disk
 from tests.harness.other_user import NOBODY, as_user
@@ -31,7 +31,7 @@ COMMAND_TIMEOUT_S: Final = 600
 _NETWORK_VARIABLE: Final = re.compile(
     r"HF_HUB_.*|HF_ENDPOINT|SSL_CERT_.*|.*_CA_BUNDLE|(?i:.*_proxy)"
 )
-_BUILDS: Final = re.compile(r'trimast_agent_environment_builds_total\{result="built"\} (\d+)')
+_BUILDS: Final = 'trimast_agent_environment_builds_total{result="built"}'
 
 
 def network_variables() -> dict[str, str]:
@@ -119,10 +119,7 @@ class RemoteCluster:
 
     def count_builds(self, agent: Path) -> int:
         """Return the number of environments that an agent has built since its start."""
-        url = f"agent {self.cluster.address(agent)}:5051 /metrics"
-        status, metrics = response_to(self.cluster, "monitor", url)
-        assert status == 200, metrics
-        return sum(map(int, _BUILDS.findall(metrics)))
+        return read_agent_counter(self.cluster, "monitor", agent, _BUILDS)
 
     def cut_power(self) -> None:
         """Kill all processes of the first agent's machine, and discard its unsynced data."""

@@ -12,7 +12,12 @@ from pathlib import Path
 from typing import Any, Final
 
 from tests.harness.agent.container_node import real_rules
-from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster, response_to
+from tests.harness.cluster.joined_cluster import (
+    TOKEN,
+    JoinedCluster,
+    read_agent_counter,
+    response_to,
+)
 from tests.harness.conditions import eventually
 from tests.harness.faults.loop_disk import loop_disk
 from tests.harness.faults.small_disks import small_disk
@@ -113,10 +118,8 @@ class Scene:
         assert eventually(lambda: self._count_cleanup_rounds() >= last_round, every_s=0.5)
 
     def _count_cleanup_rounds(self) -> int:
-        agent = self.cluster.address(self.cluster.machines[1])
-        _, metrics = response_to(self.cluster, "admin", f"agent {agent}:5051 /metrics")
-        [count] = re.findall(r"trimast_agent_collector_rounds_total (\d+)", metrics)
-        return int(count)
+        series = "trimast_agent_collector_rounds_total"
+        return read_agent_counter(self.cluster, "admin", self.cluster.machines[1], series)
 
     def read_peak_memory_kib(self) -> int:
         pid = self.cluster.pid(self.cluster.machines[1], "agent")
