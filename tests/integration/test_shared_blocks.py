@@ -379,6 +379,7 @@ def test_keeping_a_clone_in_a_checkpoint_and_a_volume_costs_no_result(scene: Sce
     "seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 6))]
 )
 @pytest.mark.parametrize("reserve_mib", [16])
+@pytest.mark.timeout(300)
 def test_data_of_unknown_origin_costs_only_the_oldest_results_of_the_largest_user(
     scene: Scene, seed: int
 ) -> None:
@@ -396,10 +397,16 @@ def test_data_of_unknown_origin_costs_only_the_oldest_results_of_the_largest_use
         scene.wait_for_cleanup()
     (scene.work_dir / "foreign").unlink()
     scene.add_result(1)
+    assert sum(not sandbox.exists() for sandbox in sandboxes.values()) <= 2
+    # Whatever the agent has made of those files, it still makes room for a user's own data.
+    scene.wait_for_cleanup()
+    scene.wait(GREEDY, scene.submit(GREEDY, f"fallocate -l {scene.read_free() - 40 * MIB} result"))
+    assert eventually(lambda: scene.read_free() > 80 * MIB)
+    scene.wait_for_cleanup()
     scene.check_results()
     is_kept = [sandbox.exists() for sandbox in sandboxes.values()]
     assert is_kept == sorted(is_kept)
-    assert is_kept.count(False) <= 2
+    assert not all(is_kept)
     for name, sandbox in sandboxes.items():
         if not sandbox.exists():
             assert "disk was nearly full" in scene.cluster.run("logs", name, user=GREEDY, code=1)
