@@ -57,6 +57,32 @@ def test_beside_a_larger_volume_a_user_replaces_their_own_results() -> None:
     assert (victim.owner, victim.size) == ("bob", Size(400))
 
 
+@given(st.lists(st.integers(1, 999)), st.integers(1, 999), st.integers(0, 999), st.booleans())
+def test_no_growth_costs_a_result_before_a_larger_user_is_stopped(
+    older: list[int], added: int, free: int, is_full: bool
+) -> None:
+    finished = FinishedSandboxes(Limits(99, 99, 0.1, RESERVE))
+    volumes = {"mal": Size(sum(older) + added + 1)}
+    for sizes, room in ((older, Size(free + added)), ([added], Size(free))):
+        add_results(finished, "bob", sizes)
+        use = SandboxUse(room, finished.list_sizes(), {}, are_shares_enforced=False)
+        finished.shortage.record(use)
+        assert not finished.choose_for_disk(room, volumes, Size(), is_full=is_full)
+
+
+@given(st.integers(1_000, 3_000), st.integers(0, 3_000))
+def test_a_suspicion_of_hidden_files_costs_nobody_a_result(suspected: int, hidden: int) -> None:
+    finished = FinishedSandboxes(Limits(99, 99, 0.1, RESERVE))
+    add_results(finished, "bob", [2_000])
+    add_results(finished, "mal", [suspected])
+    use = SandboxUse(RESERVE, finished.list_sizes(), {}, hidden_max={"mal": Size(hidden)})
+    finished.shortage.record(use)
+    victims = finished.choose_for_disk(RESERVE, {}, Size(), is_full=False)
+    owners = {sandbox.owner for sandbox in victims}
+    assert ("mal" in owners) == (suspected > 2_000)
+    assert ("bob" in owners) == (suspected + hidden <= 2_000)
+
+
 def test_an_unfinished_job_that_has_filled_the_disk_gives_way_until_the_agent_resumes() -> None:
     finished = FinishedSandboxes(Limits(99, 99, 0.1, RESERVE))
     add_results(finished, "bob", [RESERVE.bytes] * 9)
