@@ -310,6 +310,7 @@ class DiskAccounts:
             outdated_since_ms=min((item.measured_ms or 0 for item in self._outdated), default=None),
             trees=self._list_trees(live),
             unwalked=unwalked,
+            stoppable={user: accounts[user].pinned_max for user in accounts.keys() - {NOBODY}},
             hidden_max=self._remainder.list_hidden_max(accounts),
         )
 

@@ -23,7 +23,7 @@ from trimast.agent.launcher.disk.block_counters import find_in_sysfs
 from trimast.agent.launcher.messages import Shortage, ShortageReport
 from trimast.agent.runtime.launcher_link import LauncherLink
 from trimast.agent.sandbox.collector.capacity import NOBODY, AccountSum
-from trimast.agent.sandbox.collector.collector import read_disk
+from trimast.agent.sandbox.collector.collector import UNLIMITED, read_disk
 from trimast.agent.sandbox.contents import Size, sum_sizes
 from trimast.agent.sandbox.disk_usage import DiskLimits
 from trimast.agent.sandbox.fetcher.settings import Unavailable
@@ -107,7 +107,6 @@ class DiskGuard:
         self._is_stopping = False
         self._stopped: set[LaunchId] = set()
         """The launches that were stopped for a share, until their sandboxes are released."""
-        self._are_shares_enforced = False
         self._held_events: list[ev.AgentEvent] = []
         self._cleanup_reasons: dict[LaunchId, str] = {}
         self._failed_writes = FailedWrites(
@@ -267,7 +266,11 @@ class DiskGuard:
         """Return what all users hold, or None if the agent cannot tell users apart."""
         if not self._reserve.bytes:
             return None
-        return self._accounts.sum_measured()._replace(are_shares_enforced=self._are_shares_enforced)
+        held = self._accounts.sum_measured()
+        enforced_units = () if self._stopped else self._policy.short_units
+        limit = Size(*(0 if unit in enforced_units else UNLIMITED for unit in (BYTES, FILES)))
+        stoppable = {user: size.at_most(limit) for user, size in held.stoppable.items()}
+        return held._replace(stoppable=stoppable)
 
     def list_unfinished(self, disk_used: Size) -> dict[str, Size]:
         """Return all that each user holds besides the sandboxes of terminated tasks.
@@ -409,8 +412,6 @@ class DiskGuard:
                 self._accounts.settle(user)
         if self._stopped:
             self._stopped.intersection_update(self._sandboxes.live())
-        shares_apply = is_full or bool(self._policy.restrictions)
-        self._are_shares_enforced = shares_apply and not self._stopped
 
     def _enforce_task_limit(self, launch: LaunchId, used_bytes: int | None) -> None:
         task = self._state.tasks.get(launch.key)

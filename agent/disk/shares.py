@@ -130,6 +130,7 @@ class SharePolicy:
 
     Attributes:
         restrictions: By user. It is replaced as a whole, so any thread may read it.
+        short_units: The units for which shares applied at the last review.
     """
 
     def __init__(self, reserve: Size) -> None:
@@ -137,6 +138,7 @@ class SharePolicy:
         self._margin = reserve
         self._totals_with_room: Mapping[str, Size] = {}
         self.restrictions: Mapping[str, Restriction] = {}
+        self.short_units: set[int] = set()
 
     def is_tight(self, free: Size, *, is_full: bool = False) -> bool:
         """Return whether the disk is so full that shares apply. See `review` for `is_full`."""
@@ -172,6 +174,7 @@ class SharePolicy:
         is_shared = len(highest.keys() - {NOBODY}) > 1
         restrictions: dict[str, Restriction] = {}
         margins: list[int] = []
+        self.short_units = set()
         for unit in (BYTES, FILES):
             reserve = self._reserve[unit]
             amounts = [size[unit] for size in highest.values()]
@@ -184,6 +187,8 @@ class SharePolicy:
             shortage = margin + reserve - free[unit]
             share = max(find_share(amounts, shortage), int(_SHARE_MIN * reserve))
             is_short = free[unit] < margin or (is_full and free[unit] < 2 * reserve)
+            if is_short or (self.restrictions and shortage > 0):
+                self.short_units.add(unit)
             for user, account in accounts.items():
                 if user == NOBODY or user in restrictions or account.pinned_max[unit] <= share:
                     continue

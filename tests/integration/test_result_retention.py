@@ -70,6 +70,18 @@ def test_a_larger_task_is_stopped_before_a_smaller_user_loses_a_result(
     scene.check_results()
 
 
+@pytest.mark.long
+def test_new_results_take_nothing_from_a_larger_unfinished_job(scene: Scene) -> None:
+    script = f"[ $TRIMAST_INSTANCE = 10 ] && exec sleep 600; fallocate -l {10 * MIB} part"
+    scene.submit(GREEDY, script, "--count", "11")
+    assert eventually(lambda: scene.read_free() < 28 * MIB)
+    scene.wait_for_cleanup()
+    for _ in range(5):
+        leave_result(scene, 6 * MIB, MODEST)
+        scene.wait_for_cleanup()
+    assert len(list(scene.work_dir.rglob("part"))) == 10
+
+
 def test_beside_a_volume_that_cannot_give_way_new_results_replace_old_ones(scene: Scene) -> None:
     scene.consume(f"fallocate -l {100 * MIB} data/db", "--volume", "v:data:1M")
     scene.add_result(MIB)

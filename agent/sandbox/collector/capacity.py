@@ -48,7 +48,7 @@ class AccountSum(NamedTuple):
         trees: The directory trees in the total by path, except finished sandboxes.
         unwalked: The footprints of checkpoints, and of deleted files that are still open.
         hidden_max: The most that users can hold in files whose size the kernel does not reveal.
-        are_shares_enforced: Whether shares apply, and the tasks that they stop are released.
+        stoppable: What each user holds that the agent cannot delete, until shares are enforced.
     """
 
     total: Size
@@ -61,7 +61,7 @@ class AccountSum(NamedTuple):
     trees: Mapping[str, TreeSize] = MappingProxyType({})
     unwalked: Sequence[Footprint] = ()
     hidden_max: Mapping[str, Size] = MappingProxyType({})
-    are_shares_enforced: bool = True
+    stoppable: Mapping[str, Size] = MappingProxyType({})
 
 
 class Reading(NamedTuple):

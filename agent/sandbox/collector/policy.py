@@ -8,7 +8,6 @@ from enum import StrEnum
 from itertools import islice
 from typing import Final, NamedTuple
 
-from trimast.agent.sandbox.collector.capacity import NOBODY
 from trimast.agent.sandbox.collector.growth import ShortageTracker
 from trimast.agent.sandbox.collector.sandbox_set import SandboxSet
 from trimast.agent.sandbox.contents import Size, sum_by_user
@@ -358,12 +357,11 @@ class FinishedSandboxes:
         if self.shortage.limits is None or use.released[need.unit] >= need.amount:
             return
         totals, deletable = self._find_holdings(own_need, unfinished)
-        del totals[NOBODY]
-        largest_total = max(totals.values(), default=0)
-        # If users have caused the shortage, the larger ones are stopped before a smaller one pays.
-        awaits_shares = own_need.amount > 0 and not use.are_shares_enforced
         for user, excess in self.shortage.limits.list_excess(need.unit, need.urgent).items():
-            if not awaits_shares or totals[user] == largest_total:
+            others = (size[need.unit] for other, size in use.stoppable.items() if other != user)
+            # If users have caused the shortage, a larger one is stopped before a smaller one pays.
+            awaits_shares = own_need.amount > 0 and max(others, default=0) > totals[user]
+            if not awaits_shares:
                 yield from _in_fair_order(deletable, {user: excess}, need.measure)
 
     def _find_holdings(

@@ -183,7 +183,7 @@ class DiskReadings:
             added_max=None if period is None else period.written.minus(disputed),
             released=contents.sum_sizes(sandbox.estimate for sandbox in self._sandboxes.released),
             hidden_max=accounts.hidden_max,
-            are_shares_enforced=accounts.are_shares_enforced,
+            stoppable=accounts.stoppable,
         )
 
     def _record_reading(self, reading: Reading) -> None:

@@ -65,7 +65,7 @@ def test_no_growth_costs_a_result_before_a_larger_user_is_stopped(
     volumes = {"mal": Size(sum(older) + added + 1)}
     for sizes, room in ((older, Size(free + added)), ([added], Size(free))):
         add_results(finished, "bob", sizes)
-        use = SandboxUse(room, finished.list_sizes(), {}, are_shares_enforced=False)
+        use = SandboxUse(room, finished.list_sizes(), {}, stoppable=volumes)
         finished.shortage.record(use)
         assert not finished.choose_for_disk(room, volumes, Size(), is_full=is_full)
 
