@@ -94,6 +94,7 @@ class _Item:
         is_elsewhere: Whether it is on another disk than the work directory.
         is_slow: Whether its last walk has had to continue in the background.
         is_wanted: False once it has left the accounts, which ends its walk.
+        hiding_since_ms: Since when each measurement has set `DeletedFiles.may_be_more`.
     """
 
     size: Size = field(default_factory=Size)
@@ -106,6 +107,7 @@ class _Item:
     is_elsewhere: bool = False
     is_slow: bool = False
     is_wanted: bool = True
+    hiding_since_ms: int | None = None
 
     @property
     def growth(self) -> Size:
@@ -125,7 +127,6 @@ class _Holdings:
         sampled: The trees whose sizes another component reports, but not their footprints.
         requested_bytes: The `disk` that each task has requested.
         items: The measurements. The key of a task's deleted files is its launch.
-        may_hide_files: See `DeletedFiles.may_be_more`.
     """
 
     private: dict[LaunchId, list[Path]] = field(default_factory=dict)
@@ -136,7 +137,6 @@ class _Holdings:
     sampled: list[Path] = field(default_factory=list)
     requested_bytes: dict[LaunchId, int] = field(default_factory=dict)
     items: dict[Path | LaunchId, _Item] = field(default_factory=dict)
-    may_hide_files: bool = False
 
     def list_lasting(self) -> list[Path]:
         """Return the trees that belong to no single launch."""
@@ -311,7 +311,6 @@ class DiskAccounts:
             trees=self._list_trees(live),
             unwalked=unwalked,
             stoppable={user: accounts[user].pinned_max for user in accounts.keys() - {NOBODY}},
-            hidden_max=self._remainder.list_hidden_max(accounts),
         )
 
     def list_launches(self) -> dict[LaunchId, Size]:
@@ -494,7 +493,8 @@ class DiskAccounts:
                 paths.extend(await sources.find_layers(launch))
             open_files = holdings.items[launch] = previous.get(launch, _Item())
             open_files.size, open_files.footprint, may_be_more = deleted.get(launch, DeletedFiles())
-            holdings.may_hide_files |= may_be_more
+            since_ms = open_files.hiding_since_ms or this_round.began_ms
+            open_files.hiding_since_ms = since_ms if may_be_more else None
             items = [await measure(path) for path in paths]
             in_caches = sources.caches.find_excess(launch)
             items += [await measure(path, is_counted=False) for path in in_caches]
@@ -554,7 +554,7 @@ def _sum_holdings(
         items = (holdings.items[key] for key in keys if key in holdings.items)
         return [item for item in items if not item.is_elsewhere]
 
-    account = Account(may_hide_files=holdings.may_hide_files)
+    account = Account()
     pinned = select(*holdings.volumes)
     cached = select(*holdings.caches)
     for launch, paths in holdings.private.items():
@@ -569,6 +569,7 @@ def _sum_holdings(
                 growth=sum_sizes(item.growth for item in writable),
                 is_measured=all(item.is_measured for item in writable),
                 requested_bytes=holdings.requested_bytes.get(launch, 0),
+                hiding_since_ms=holdings.items[launch].hiding_since_ms,
             )
     refilled = Size()
     if account.tasks:

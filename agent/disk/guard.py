@@ -30,6 +30,7 @@ from trimast.agent.sandbox.fetcher.settings import Unavailable
 from trimast.model.disk_use import DiskUse, UserDiskUse, summarize_disk_use
 from trimast.model.ids import JOBS, LaunchId
 from trimast.model.units import MIB
+from trimast.process.clock import monotonic_ms
 
 log = structlog.get_logger()
 
@@ -48,8 +49,14 @@ XFS_UNUSABLE: Final = Size(4 * MIB, 0)
 """XFS reserves this much at a time for a large write, and refuses that write if less is left."""
 CLEANUP_FILE_BYTES_MAX: Final = 64 * 1024
 """The file size limit for tasks of a user who exceeds their share. It permits some output."""
+HIDING_GRACE_MS: Final = 5_000
+"""A program that passes descriptors leaves them in a socket for less than this."""
 _WRITING_PHASES: Final = (Phase.STARTING, Phase.RECOVERING, Phase.RUNNING)
 _Termination = ev.ProcessExited | ev.ProcessVanished
+_HIDES_FILES: Final = (
+    "The agent's disk is nearly full, and the task keeps files that cannot be measured, which count"
+    " as over its user's share; do not leave files in a Unix socket, or deleted ones in an io_uring"
+)
 _UNMEASURABLE: Final = (
     "The sandbox cannot be measured, so it counts as over its disk limit; create fewer files, or"
     " nest them less deeply"
@@ -270,7 +277,7 @@ class DiskGuard:
         enforced_units = () if self._stopped else self._policy.short_units
         limit = Size(*(0 if unit in enforced_units else UNLIMITED for unit in (BYTES, FILES)))
         stoppable = {user: size.at_most(limit) for user, size in held.stoppable.items()}
-        return held._replace(stoppable=stoppable)
+        return held._replace(stoppable=stoppable, suspects=frozenset(self._suspects))
 
     def list_unfinished(self, disk_used: Size) -> dict[str, Size]:
         """Return all that each user holds besides the sandboxes of terminated tasks.
@@ -309,7 +316,6 @@ class DiskGuard:
                 self._assign_blame(accounts, unit)
                 await self._failed_writes.check_deleted_files()
             self._report = self._make_report(accounts)
-            self._report_hidden_files(accounts)
             restrictions = self._policy.restrictions.values()
             self._is_stopping = any(restriction.to_stop for restriction in restrictions)
             if not self._is_stopping:  # Otherwise the writer would take what the ballast gives up.
@@ -321,17 +327,6 @@ class DiskGuard:
             elif is_tight:
                 interval_s = min(interval_s, IDLE_POLL_S)
             self._due_s = asyncio.get_running_loop().time() + interval_s
-
-    def _report_hidden_files(self, accounts: dict[str, Account]) -> None:
-        """Warn once in each shortage about each user who may hold the missing space."""
-        if not self._is_full():
-            self._suspects.clear()
-            return
-        for user, account in accounts.items():
-            if account.may_hide_files and user not in self._suspects:
-                self._suspects.add(user)
-                remedy = "if `du` does not find the missing space, stop the tasks of this user"
-                log.warning("task_may_hide_files", user=user, remedy=remedy)
 
     async def _check_quotas(self) -> None:
         lacks_quotas = not await asyncio.to_thread(can_limit_growth, self._work_dir)
@@ -410,8 +405,20 @@ class DiskGuard:
                 self._stopped.add(launch)
             if not restriction.to_stop:
                 self._accounts.settle(user)
+        self._review_suspects(accounts, free)
         if self._stopped:
             self._stopped.intersection_update(self._sandboxes.live())
+
+    def _review_suspects(self, accounts: dict[str, Account], free: Size) -> None:
+        """Stop the tasks whose files of unknown size may fill the disk, which ends the doubt."""
+        self._suspects = self._policy.find_suspects(accounts, free)
+        if not self._policy.short_units:
+            return
+        latest_ms = monotonic_ms() - HIDING_GRACE_MS
+        for user in self._suspects:
+            for launch, task in accounts[user].tasks.items():
+                if task.hiding_since_ms is not None and task.hiding_since_ms <= latest_ms:
+                    self._stop(launch, _HIDES_FILES)
 
     def _enforce_task_limit(self, launch: LaunchId, used_bytes: int | None) -> None:
         task = self._state.tasks.get(launch.key)

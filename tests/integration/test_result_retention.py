@@ -27,6 +27,15 @@ def leave_result(scene: Scene, size_bytes: int, user: str = GREEDY) -> str:
     return name
 
 
+def hide_file(scene: Scene, holder: str, size_bytes: int) -> str:
+    program = write_holder(scene.directory, holder, size_bytes)
+    marker = scene.markers / "held"
+    name = scene.submit(GREEDY, f"sleep 600 | /usr/bin/python3 {program} > {marker}")
+    assert eventually(lambda: marker.exists() and bool(marker.read_text()))
+    scene.wait_for_cleanup()
+    return name
+
+
 def test_the_largest_user_pays_alone_for_what_they_add(scene: Scene) -> None:
     scene.add_result(58 * MIB)
     for size_mib in (2, 2, 44):
@@ -103,11 +112,37 @@ def test_a_file_without_a_descriptor_makes_no_other_user_the_largest(
     scene: Scene, holder: str
 ) -> None:
     scene.add_result(46 * MIB)
-    program = write_holder(scene.directory, holder, 40 * MIB)
-    scene.submit(GREEDY, f"sleep 600 | /usr/bin/python3 {program}")
-    assert eventually(lambda: scene.read_free() < 45 * MIB)
-    scene.wait_for_cleanup()
+    hide_file(scene, holder, 40 * MIB)
     leave_result(scene, scene.read_free() - 4 * MIB)
     scene.wait_for_cleanup()
     scene.check_results()
     leave_result(scene, MIB, MODEST)
+
+
+@pytest.mark.long
+def test_a_task_that_fills_the_disk_with_hidden_files_is_stopped(scene: Scene) -> None:
+    scene.add_result(8 * MIB)
+    holder = hide_file(scene, "socket", 100 * MIB)
+    scene.add_result(scene.read_free() - 4 * MIB)
+    scene.wait_for_cleanup()
+    scene.add_result(3 * MIB)
+    scene.wait(GREEDY, holder)
+    assert "cannot be measured" in scene.show(GREEDY, holder)["failures"][0]["message"]
+    scene.add_result(20 * MIB)
+    scene.check_results()
+
+
+@pytest.mark.long
+def test_a_queued_descriptor_is_not_blamed_for_older_data_of_other_programs(scene: Scene) -> None:
+    scene.cluster.log_in("ann", "developer")
+    leave_result(scene, 40 * MIB, "ann")
+    holder = hide_file(scene, "socket", 1)
+    with restart_agent(scene):
+        scene.leave_free(20 * MIB)
+    scene.wait(MODEST, scene.submit(MODEST, "true"))
+    for size_mib in (16, 3):
+        scene.wait_for_cleanup()
+        scene.add_result(size_mib * MIB)
+    assert eventually(lambda: scene.read_free() > 30 * MIB)
+    scene.check_results()
+    assert not scene.has_finished(GREEDY, holder)

@@ -336,11 +336,6 @@ class FinishedSandboxes:
             return sandbox.size.minus(self._measure_shared(sandbox))[need.unit]
 
         totals, deletable = self._find_holdings(need, unfinished)
-        for suspect, hidden_max in self.shortage.latest.hidden_max.items():
-            # The suspect may be larger than these users, but does not pay for a mere suspicion.
-            highest = totals[suspect] + hidden_max[need.unit]
-            smaller = {user for user, total in totals.items() if total < highest} - {suspect}
-            deletable = [group for group in deletable if group.key.owner not in smaller]
         if totals:
             # Otherwise, losing a few small results would shift the cost of their growth to others.
             [(largest, _)] = totals.most_common(1)
@@ -376,6 +371,8 @@ class FinishedSandboxes:
             for group in groups
             if results[group.key.owner] > spared and (need.urgent > 0 or not group.is_running)
         ]
+        if suspects := self.shortage.latest.suspects:
+            deletable = [group for group in deletable if group.key.owner in suspects]
         others = Counter({user: size[need.unit] for user, size in unfinished.items()})
         return results + others, deletable
 
