@@ -6,7 +6,7 @@ import stat
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from functools import partial
-from itertools import pairwise
+from itertools import chain, pairwise
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -20,7 +20,7 @@ from trimast.process.system_calls import has_same_descriptors
 
 _REMEMBERED_MAX: Final = 50_000
 """Further files count once for each descriptor, which bounds the memory of the agent."""
-_FILE_HOLDERS: Final = ("socket:", "anon_inode:[io_uring]")
+_RING: Final = "anon_inode:[io_uring]"
 _HELD_FILE: Final = re.compile(rb"^scm_fds:\s+[1-9]|\(deleted\)$")
 """Matches a line in the fdinfo of a socket with queued files, or of a ring with a deleted one."""
 
@@ -107,23 +107,37 @@ def _find_descriptor_tables(main_pids: Mapping[LaunchId, int]) -> Iterator[tuple
 
 
 def _has_other_descriptors(thread: int, other: int) -> bool:
-    try:
+    with suppress(OSError):
         return not has_same_descriptors(thread, other)
-    except OSError:  # Containers forbid that call. Since Linux 6.2, the size counts descriptors.
+    with suppress(OSError):  # Containers forbid that call. Since Linux 6.2, the size is a count.
         return os.stat(f"/proc/{thread}/fd").st_size != os.stat(f"/proc/{other}/fd").st_size
+    return True  # One of them has exited.
 
 
 def _has_hidden_files(pid: int) -> bool:
     """Return whether files are queued in a socket of a process, or deleted but in its io_uring."""
-    with suppress(OSError), os.scandir(f"/proc/{pid}/fd") as links:
+    open_rings: set[int] = set()
+    for link, target in _list_links(pid, "fd"):
+        if target != _RING and not target.startswith("socket:"):
+            continue
+        with suppress(OSError), open(f"/proc/{pid}/fdinfo/{link.name}", "rb") as lines:
+            if any(map(_HELD_FILE.search, lines)):
+                return True
+            if target == _RING:
+                open_rings.add(link.stat().st_ino)
+    for link, target in _list_links(pid, "map_files"):
+        with suppress(OSError):
+            if target == _RING and link.stat().st_ino not in open_rings:
+                return True  # Only a descriptor would list the files of this ring.
+    return False
+
+
+def _list_links(pid: int, table: str) -> Iterator[tuple[os.DirEntry[str], str]]:
+    """Yield each link in a directory of a process, and its target, until the process exits."""
+    with suppress(OSError), os.scandir(f"/proc/{pid}/{table}") as links:
         for link in links:
             with suppress(OSError):
-                if not os.readlink(link.path).startswith(_FILE_HOLDERS):
-                    continue
-                with open(f"/proc/{pid}/fdinfo/{link.name}", "rb") as lines:
-                    if any(map(_HELD_FILE.search, lines)):
-                        return True
-    return False
+                yield link, os.readlink(link.path)
 
 
 def _find_processes(main_pids: Mapping[LaunchId, int]) -> dict[int, LaunchId]:
@@ -160,13 +174,11 @@ def _list_deleted(pid: int, device: int) -> Iterator[tuple[str, os.stat_result, 
         root_device = os.stat(f"/proc/{pid}/root").st_dev
         if root_device != os.stat("/").st_dev:
             devices.add(root_device)
-    for table in ("fd", "map_files"):
-        with suppress(OSError), os.scandir(f"/proc/{pid}/{table}") as links:
-            for link in links:
-                with suppress(OSError):
-                    # The name comes first, because the status of a file on a hung mount blocks.
-                    if not os.readlink(link.path).endswith(" (deleted)"):
-                        continue
-                    info = link.stat()
-                    if info.st_dev in devices and not info.st_nlink:
-                        yield link.path, link.stat(follow_symlinks=False), info
+    for link, target in chain(_list_links(pid, "fd"), _list_links(pid, "map_files")):
+        # The name comes first, because the status of a file on a hung mount blocks.
+        if not target.endswith(" (deleted)"):
+            continue
+        with suppress(OSError):
+            info = link.stat()
+            if info.st_dev in devices and not info.st_nlink:
+                yield link.path, link.stat(follow_symlinks=False), info

@@ -12,6 +12,12 @@ with tempfile.TemporaryFile(dir=".") as file:
 print("held", flush=True)
 sys.stdin.read()
 """
+_REGISTER: Final = """
+    SETUP, REGISTER, REGISTER_FILES = 425, 427, 2
+    ring = libc.syscall(SETUP, 1, ctypes.create_string_buffer(120))
+    files = (ctypes.c_int * 1)(file.fileno())
+    assert libc.syscall(REGISTER, ring, REGISTER_FILES, files, 1) == 0
+"""
 HOLDERS: Final = {
     "socket": """
     sender, receiver = socket.socketpair()
@@ -22,11 +28,11 @@ HOLDERS: Final = {
     threading.Thread(target=threading.Event().wait, daemon=True).start()
     assert libc.unshare(CLONE_FILES) == 0
     """,
-    "io_uring": """
-    SETUP, REGISTER, REGISTER_FILES = 425, 427, 2
-    ring = libc.syscall(SETUP, 1, ctypes.create_string_buffer(120))
-    files = (ctypes.c_int * 1)(file.fileno())
-    assert libc.syscall(REGISTER, ring, REGISTER_FILES, files, 1) == 0
+    "ring": _REGISTER,
+    "mapped-ring": f"""{_REGISTER}
+    PROT_READ, MAP_SHARED = 1, 1
+    assert libc.mmap(None, 4096, PROT_READ, MAP_SHARED, ring, None) != -1
+    os.close(ring)
     """,
 }
 
