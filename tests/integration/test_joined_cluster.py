@@ -5,6 +5,7 @@ import base64
 import json
 import re
 import shutil
+import socket
 import ssl
 import tarfile
 import urllib.error
@@ -62,7 +63,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[JoinedCluster]
         cluster.close()
 
 
-def closed_by_peer(connection: ssl.SSLSocket) -> bool:
+def closed_by_peer(connection: socket.socket) -> bool:
     try:
         return not connection.recv(1)
     except ssl.SSLError as error:
