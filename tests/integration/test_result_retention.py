@@ -81,7 +81,7 @@ def test_a_larger_task_is_stopped_before_a_smaller_user_loses_a_result(
 
 @pytest.mark.long
 def test_new_results_take_nothing_from_a_larger_unfinished_job(scene: Scene) -> None:
-    script = f"[ $TRIMAST_INSTANCE = 10 ] && exec sleep 600; fallocate -l {10 * MIB} part"
+    script = f"[ $TRIMAST_TASK_NUMBER = 10 ] && exec sleep 600; fallocate -l {10 * MIB} part"
     scene.submit(GREEDY, script, "--count", "11")
     assert eventually(lambda: scene.read_free() < 28 * MIB)
     scene.wait_for_cleanup()
