@@ -411,14 +411,18 @@ class DiskGuard:
 
     def _review_suspects(self, accounts: dict[str, Account], free: Size) -> None:
         """Stop the tasks whose files of unknown size may fill the disk, which ends the doubt."""
-        self._suspects = self._policy.find_suspects(accounts, free)
+        suspects = self._policy.find_suspects(accounts, free)
+        # A task that is being stopped no longer shows its files, but may still hold them.
+        stopping = {self._sandboxes.owner_of_launch(*launch) for launch in self._stopped}
+        self._suspects = suspects | (self._suspects & stopping)
         if not self._policy.short_units:
             return
         latest_ms = monotonic_ms() - HIDING_GRACE_MS
-        for user in self._suspects:
+        for user in suspects:
             for launch, task in accounts[user].tasks.items():
                 if task.hiding_since_ms is not None and task.hiding_since_ms <= latest_ms:
                     self._stop(launch, _HIDES_FILES)
+                    self._stopped.add(launch)
 
     def _enforce_task_limit(self, launch: LaunchId, used_bytes: int | None) -> None:
         task = self._state.tasks.get(launch.key)
