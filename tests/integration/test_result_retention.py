@@ -84,10 +84,10 @@ def test_new_results_take_nothing_from_a_larger_unfinished_job(scene: Scene) -> 
     script = f"[ $TRIMAST_TASK_NUMBER = 10 ] && exec sleep 600; fallocate -l {10 * MIB} part"
     scene.submit(GREEDY, script, "--count", "11")
     assert eventually(lambda: scene.read_free() < 28 * MIB)
-    scene.wait_for_cleanup()
-    for _ in range(5):
-        leave_result(scene, 6 * MIB, MODEST)
+    for free_mib in (12, 4):
         scene.wait_for_cleanup()
+        leave_result(scene, scene.read_free() - free_mib * MIB, MODEST)
+    assert eventually(lambda: scene.read_free() > 10 * MIB)
     assert len(list(scene.work_dir.rglob("part"))) == 10
 
 
