@@ -14,11 +14,7 @@ import structlog
 
 from trimast.agent.core.state import AgentState
 from trimast.agent.core.tasks.task import Phase
-from trimast.agent.disk.deleted_files import (
-    DeletedFiles,
-    find_deleted_file_writers,
-    measure_deleted_files,
-)
+from trimast.agent.disk.deleted_files import find_deleted_file_writers, measure_deleted_files
 from trimast.agent.disk.kernel_quotas import limit_growth
 from trimast.agent.disk.remainder import Remainder
 from trimast.agent.disk.shares import Account, TaskUse
@@ -94,7 +90,6 @@ class _Item:
         is_elsewhere: Whether it is on another disk than the work directory.
         is_slow: Whether its last walk has had to continue in the background.
         is_wanted: False once it has left the accounts, which ends its walk.
-        hiding_since_ms: Since when each measurement has set `DeletedFiles.may_be_more`.
     """
 
     size: Size = field(default_factory=Size)
@@ -107,7 +102,6 @@ class _Item:
     is_elsewhere: bool = False
     is_slow: bool = False
     is_wanted: bool = True
-    hiding_since_ms: int | None = None
 
     @property
     def growth(self) -> Size:
@@ -471,7 +465,7 @@ class DiskAccounts:
         pids = {
             run: pid for run, pid in self._list_pids().items() if pid and run in holdings.private
         }
-        deleted: dict[LaunchId, DeletedFiles] = {}
+        deleted: dict[LaunchId, tuple[Size, Footprint]] = {}
         if pids:
             main_pids = await sources.find_main_pids(pids)
             deleted = await self._threads.run(
@@ -492,9 +486,7 @@ class DiskAccounts:
             if launch in pids:
                 paths.extend(await sources.find_layers(launch))
             open_files = holdings.items[launch] = previous.get(launch, _Item())
-            open_files.size, open_files.footprint, may_be_more = deleted.get(launch, DeletedFiles())
-            since_ms = open_files.hiding_since_ms or this_round.began_ms
-            open_files.hiding_since_ms = since_ms if may_be_more else None
+            open_files.size, open_files.footprint = deleted.get(launch, (Size(), NO_FOOTPRINT))
             items = [await measure(path) for path in paths]
             in_caches = sources.caches.find_excess(launch)
             items += [await measure(path, is_counted=False) for path in in_caches]
@@ -569,7 +561,6 @@ def _sum_holdings(
                 growth=sum_sizes(item.growth for item in writable),
                 is_measured=all(item.is_measured for item in writable),
                 requested_bytes=holdings.requested_bytes.get(launch, 0),
-                hiding_since_ms=holdings.items[launch].hiding_since_ms,
             )
     refilled = Size()
     if account.tasks:

@@ -1,45 +1,27 @@
 """Finds the files that tasks have deleted but still hold, which no walk of a directory shows."""
 
 import os
-import re
 import stat
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from functools import partial
-from itertools import chain, pairwise
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
 
 from trimast.agent.disk.failed_writes import estimate_end_of_write
 from trimast.agent.runtime.isolation import cgroup_name
 from trimast.agent.sandbox.contents import Size
-from trimast.agent.sandbox.footprints import NO_FOOTPRINT, Footprint, Grid, Sampler
+from trimast.agent.sandbox.footprints import Footprint, Grid, Sampler
 from trimast.model.ids import LaunchId
 from trimast.model.units import STAT_BLOCK_BYTES
-from trimast.process.system_calls import has_same_descriptors
 
 _REMEMBERED_MAX: Final = 50_000
 """Further files count once for each descriptor, which bounds the memory of the agent."""
-_RING: Final = "anon_inode:[io_uring]"
-_HELD_FILE: Final = re.compile(rb"^scm_fds:\s+[1-9]|\(deleted\)$")
-"""Matches a line in the fdinfo of a socket with queued files, or of a ring with a deleted one."""
-
-
-class DeletedFiles(NamedTuple):
-    """The deleted files of a task.
-
-    Attributes:
-        may_be_more: Whether the kernel holds files for the task whose size it does not reveal.
-    """
-
-    size: Size = Size()
-    footprint: Footprint = NO_FOOTPRINT
-    may_be_more: bool = False
 
 
 def measure_deleted_files(
     main_pids: Mapping[LaunchId, int], device: int, grid: Grid
-) -> dict[LaunchId, DeletedFiles]:
+) -> dict[LaunchId, tuple[Size, Footprint]]:
     """Measure the deleted files on a device that each task has open or mapped.
 
     This blocks. A file that several of these tasks hold counts for one of them.
@@ -47,11 +29,7 @@ def measure_deleted_files(
     sizes: dict[LaunchId, Size] = {}
     samplers = {launch: Sampler(grid) for launch in main_pids}
     seen: set[int] = set()
-    incomplete: set[LaunchId] = set()
-    for pid, launch in _find_descriptor_tables(main_pids):
-        if _has_hidden_files(pid):
-            incomplete.add(launch)
-            sizes.setdefault(launch, Size())
+    for pid, launch in _find_processes(main_pids).items():
         for path, _link, info in _list_deleted(pid, device):
             if info.st_ino in seen:
                 continue
@@ -60,10 +38,7 @@ def measure_deleted_files(
             size = Size(info.st_blocks * STAT_BLOCK_BYTES, 1)
             sizes[launch] = sizes.get(launch, Size()).plus(size)
             samplers[launch].add_file(info, size, partial(_reopen, path, info))
-    return {
-        launch: DeletedFiles(size, samplers[launch].build(), launch in incomplete)
-        for launch, size in sizes.items()
-    }
+    return {launch: (size, samplers[launch].build()) for launch, size in sizes.items()}
 
 
 def find_deleted_file_writers(
@@ -76,7 +51,7 @@ def find_deleted_file_writers(
     """
     return {
         launch
-        for pid, launch in _find_descriptor_tables(main_pids)
+        for pid, launch in _find_processes(main_pids).items()
         for _path, link, info in _list_deleted(pid, device)
         # The mode of a link in /proc is the access mode of its descriptor.
         if link.st_mode & stat.S_IWUSR or estimate_end_of_write(info) >= since_s[launch]
@@ -93,51 +68,6 @@ def _reopen(link: str, info: os.stat_result) -> int:
         return os.open(f"/proc/self/fd/{handle}", os.O_RDONLY | os.O_NONBLOCK)
     finally:
         os.close(handle)
-
-
-def _find_descriptor_tables(main_pids: Mapping[LaunchId, int]) -> Iterator[tuple[int, LaunchId]]:
-    """Yield the ID of each process of the tasks, and of each thread with its own descriptors."""
-    for pid, launch in _find_processes(main_pids).items():
-        yield pid, launch
-        with suppress(OSError):  # The process has exited.
-            threads = map(int, os.listdir(f"/proc/{pid}/task"))  # The main thread comes first.
-            for previous, thread in pairwise(threads):
-                if _has_other_descriptors(thread, previous):
-                    yield thread, launch
-
-
-def _has_other_descriptors(thread: int, other: int) -> bool:
-    with suppress(OSError):
-        return not has_same_descriptors(thread, other)
-    with suppress(OSError):  # Containers forbid that call. Since Linux 6.2, the size is a count.
-        return os.stat(f"/proc/{thread}/fd").st_size != os.stat(f"/proc/{other}/fd").st_size
-    return True  # One of them has exited.
-
-
-def _has_hidden_files(pid: int) -> bool:
-    """Return whether files are queued in a socket of a process, or deleted but in its io_uring."""
-    open_rings: set[int] = set()
-    for link, target in _list_links(pid, "fd"):
-        if target != _RING and not target.startswith("socket:"):
-            continue
-        with suppress(OSError), open(f"/proc/{pid}/fdinfo/{link.name}", "rb") as lines:
-            if any(map(_HELD_FILE.search, lines)):
-                return True
-            if target == _RING:
-                open_rings.add(link.stat().st_ino)
-    for link, target in _list_links(pid, "map_files"):
-        with suppress(OSError):
-            if target == _RING and link.stat().st_ino not in open_rings:
-                return True  # Only a descriptor would list the files of this ring.
-    return False
-
-
-def _list_links(pid: int, table: str) -> Iterator[tuple[os.DirEntry[str], str]]:
-    """Yield each link in a directory of a process, and its target, until the process exits."""
-    with suppress(OSError), os.scandir(f"/proc/{pid}/{table}") as links:
-        for link in links:
-            with suppress(OSError):
-                yield link, os.readlink(link.path)
 
 
 def _find_processes(main_pids: Mapping[LaunchId, int]) -> dict[int, LaunchId]:
@@ -174,11 +104,13 @@ def _list_deleted(pid: int, device: int) -> Iterator[tuple[str, os.stat_result, 
         root_device = os.stat(f"/proc/{pid}/root").st_dev
         if root_device != os.stat("/").st_dev:
             devices.add(root_device)
-    for link, target in chain(_list_links(pid, "fd"), _list_links(pid, "map_files")):
-        # The name comes first, because the status of a file on a hung mount blocks.
-        if not target.endswith(" (deleted)"):
-            continue
-        with suppress(OSError):
-            info = link.stat()
-            if info.st_dev in devices and not info.st_nlink:
-                yield link.path, link.stat(follow_symlinks=False), info
+    for table in ("fd", "map_files"):
+        with suppress(OSError), os.scandir(f"/proc/{pid}/{table}") as links:
+            for link in links:
+                with suppress(OSError):
+                    # The name comes first, because the status of a file on a hung mount blocks.
+                    if not os.readlink(link.path).endswith(" (deleted)"):
+                        continue
+                    info = link.stat()
+                    if info.st_dev in devices and not info.st_nlink:
+                        yield link.path, link.stat(follow_symlinks=False), info

@@ -30,7 +30,6 @@ from trimast.agent.sandbox.fetcher.settings import Unavailable
 from trimast.model.disk_use import DiskUse, UserDiskUse, summarize_disk_use
 from trimast.model.ids import JOBS, LaunchId
 from trimast.model.units import MIB
-from trimast.process.clock import monotonic_ms
 
 log = structlog.get_logger()
 
@@ -49,14 +48,8 @@ XFS_UNUSABLE: Final = Size(4 * MIB, 0)
 """XFS reserves this much at a time for a large write, and refuses that write if less is left."""
 CLEANUP_FILE_BYTES_MAX: Final = 64 * 1024
 """The file size limit for tasks of a user who exceeds their share. It permits some output."""
-HIDING_GRACE_MS: Final = 5_000
-"""A program that passes descriptors leaves them in a socket for less than this."""
 _WRITING_PHASES: Final = (Phase.STARTING, Phase.RECOVERING, Phase.RUNNING)
 _Termination = ev.ProcessExited | ev.ProcessVanished
-_HIDES_FILES: Final = (
-    "The agent's disk is nearly full, and the task keeps files that cannot be measured, which count"
-    " as over its user's share; do not leave files in a Unix socket, or deleted ones in an io_uring"
-)
 _UNMEASURABLE: Final = (
     "The sandbox cannot be measured, so it counts as over its disk limit; create fewer files, or"
     " nest them less deeply"
@@ -124,7 +117,6 @@ class DiskGuard:
         self._had_room_s = 0.0
         """When writes were last seen to be possible, on the wall clock that stamps files."""
         self._lacks_quotas = False
-        self._suspects: set[str] = set()
         self._report = DiskUse()
         self._exceeded = Counter(
             "trimast_agent_disk_quota_exceeded_total",
@@ -277,7 +269,7 @@ class DiskGuard:
         enforced_units = () if self._stopped else self._policy.short_units
         limit = Size(*(0 if unit in enforced_units else UNLIMITED for unit in (BYTES, FILES)))
         stoppable = {user: size.at_most(limit) for user, size in held.stoppable.items()}
-        return held._replace(stoppable=stoppable, suspects=frozenset(self._suspects))
+        return held._replace(stoppable=stoppable)
 
     def list_unfinished(self, disk_used: Size) -> dict[str, Size]:
         """Return all that each user holds besides the sandboxes of terminated tasks.
@@ -405,24 +397,8 @@ class DiskGuard:
                 self._stopped.add(launch)
             if not restriction.to_stop:
                 self._accounts.settle(user)
-        self._review_suspects(accounts, free)
         if self._stopped:
             self._stopped.intersection_update(self._sandboxes.live())
-
-    def _review_suspects(self, accounts: dict[str, Account], free: Size) -> None:
-        """Stop the tasks whose files of unknown size may fill the disk, which ends the doubt."""
-        suspects = self._policy.find_suspects(accounts, free)
-        # A task that is being stopped no longer shows its files, but may still hold them.
-        stopping = {self._sandboxes.owner_of_launch(*launch) for launch in self._stopped}
-        self._suspects = suspects | (self._suspects & stopping)
-        if not self._policy.short_units:
-            return
-        latest_ms = monotonic_ms() - HIDING_GRACE_MS
-        for user in suspects:
-            for launch, task in accounts[user].tasks.items():
-                if task.hiding_since_ms is not None and task.hiding_since_ms <= latest_ms:
-                    self._stop(launch, _HIDES_FILES)
-                    self._stopped.add(launch)
 
     def _enforce_task_limit(self, launch: LaunchId, used_bytes: int | None) -> None:
         task = self._state.tasks.get(launch.key)

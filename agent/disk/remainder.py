@@ -42,8 +42,6 @@ class Remainder:
         self._usual = Size()
         self._foreign = Size()
         """What other programs used when all accounts could last be measured."""
-        self._unhidden: Size | None = None
-        """What other programs used when last no task could have hidden files."""
 
     def update(
         self, accounts: Mapping[str, Account], disk_used: Size, pulled: Size, shared: Size
@@ -79,8 +77,6 @@ class Remainder:
         if is_complete and not unmeasured:
             self._foreign = self._usual
         self._foreign = self._foreign.at_most(self._size)
-        if is_complete and not is_recovering:
-            self._bound_hidden_files(accounts)
         for account in unmeasured:
             # An unprivileged agent cannot read parts of ordinary containers. If their user paid
             # for the whole machine, they would be stopped instead of the one who fills the disk.
@@ -93,16 +89,3 @@ class Remainder:
             accounts[NOBODY].deferred = growth
         if is_recovering:  # Those files are not new, but may be all of the remainder.
             accounts[NOBODY].deferred = accounts[NOBODY].deferred.plus(self._usual)
-
-    def _bound_hidden_files(self, accounts: Mapping[str, Account]) -> None:
-        hiders = [
-            account
-            for account in accounts.values()
-            if any(task.hiding_since_ms is not None for task in account.tasks.values())
-        ]
-        # After a restart, starting from zero would blame a task for the whole operating system.
-        if self._unhidden is None or not hiders:
-            self._unhidden = self._usual
-        self._unhidden = self._unhidden.at_most(self._size)
-        for account in hiders:
-            account.hidden_max = self._size.minus(self._unhidden)

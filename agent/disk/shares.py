@@ -7,7 +7,6 @@ leaves is available to the others, so nobody exceeds a share while the disk has 
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from enum import Enum, auto
-from functools import reduce
 from typing import Final
 
 from trimast.agent.sandbox.collector.capacity import NOBODY
@@ -36,14 +35,12 @@ class TaskUse:
         private: What can be freed once it has exited.
         growth: How much all that it can write to has grown since the last `DiskAccounts.settle`.
         requested_bytes: The `disk` that it has requested, or 0.
-        hiding_since_ms: Since when the kernel holds files of unknown size for it, if it does.
     """
 
     private: Size
     growth: Size
     is_measured: bool = True
     requested_bytes: int = 0
-    hiding_since_ms: int | None = None
 
     @property
     def is_within_request(self) -> bool:
@@ -62,7 +59,6 @@ class Account:
         is_measured: False if a part is unknown. `pinned` then includes the most that it can be.
         deferred: What is not charged to `NOBODY` now, but may be later, as for a second user.
         duplicated: By how much links, clones and moved files inflate the sum. It can be negative.
-        hidden_max: The most that tasks hold in files of unknown size. No total includes it.
     """
 
     pinned: Size = field(default_factory=Size)
@@ -72,7 +68,6 @@ class Account:
     is_measured: bool = True
     deferred: Size = field(default_factory=Size)
     duplicated: Size = field(default_factory=Size)
-    hidden_max: Size = field(default_factory=Size)
 
     @property
     def apparent(self) -> Size:
@@ -206,21 +201,6 @@ class SharePolicy:
             self._totals_with_room = {
                 user: account.total.plus(account.deferred) for user, account in accounts.items()
             }
-
-    def find_suspects(self, accounts: Mapping[str, Account], free: Size) -> set[str]:
-        """Return the users who may be the largest of several because of files of unknown size."""
-        users = accounts.keys() - {NOBODY}
-        if len(users) < 2:
-            return set()
-        largest = reduce(Size.at_least, (accounts[user].total for user in users))
-        # Otherwise, a few inodes would count although only bytes are short, or the reverse.
-        relevant = free.at_least(self._reserve)
-        suspects: set[str] = set()
-        for user in users:
-            gap = largest.minus(accounts[user].total)
-            if any(accounts[user].hidden_max.minus(gap.at_least(relevant))):
-                suspects.add(user)
-        return suspects
 
     def find_victims(
         self, accounts: Mapping[str, Account], unit: int, outdated: Collection[str]

@@ -5,7 +5,6 @@ from random import Random
 
 import pytest
 
-from tests.harness.agent.file_holders import HOLDERS, write_holder
 from tests.harness.cluster.small_disk_scene import GREEDY, MODEST, Scene, restart_agent, start_scene
 from tests.harness.conditions import eventually
 from tests.harness.faults.small_disks import needs_small_disks
@@ -24,15 +23,6 @@ def leave_result(scene: Scene, size_bytes: int, user: str = GREEDY) -> str:
     name = scene.submit(user, f"fallocate -l {size_bytes} result")
     scene.wait(user, name)
     assert scene.show(user, name)["job"]["state"] == "done"
-    return name
-
-
-def hide_file(scene: Scene, holder: str, size_bytes: int) -> str:
-    program = write_holder(scene.directory, holder, size_bytes)
-    marker = scene.markers / "held"
-    name = scene.submit(GREEDY, f"sleep 600 | /usr/bin/python3 {program} > {marker}")
-    assert eventually(lambda: marker.exists() and bool(marker.read_text()))
-    scene.wait_for_cleanup()
     return name
 
 
@@ -102,47 +92,3 @@ def test_beside_a_volume_that_cannot_give_way_new_results_replace_old_ones(scene
     assert "disk was nearly full" in scene.cluster.run("logs", oldest, user="ann", code=1)
     scene.add_result(MIB)
     scene.check_results()
-
-
-@pytest.mark.parametrize(
-    "holder",
-    [pytest.param(name, marks=() if name == "socket" else pytest.mark.long) for name in HOLDERS],
-)
-def test_a_file_without_a_descriptor_makes_no_other_user_the_largest(
-    scene: Scene, holder: str
-) -> None:
-    scene.add_result(46 * MIB)
-    hide_file(scene, holder, 40 * MIB)
-    leave_result(scene, scene.read_free() - 4 * MIB)
-    scene.wait_for_cleanup()
-    scene.check_results()
-    leave_result(scene, MIB, MODEST)
-
-
-@pytest.mark.long
-def test_a_task_that_fills_the_disk_with_hidden_files_is_stopped(scene: Scene) -> None:
-    scene.add_result(8 * MIB)
-    holder = hide_file(scene, "socket", 100 * MIB)
-    scene.add_result(scene.read_free() - 4 * MIB)
-    scene.wait_for_cleanup()
-    scene.add_result(3 * MIB)
-    scene.wait(GREEDY, holder)
-    assert "cannot be measured" in scene.show(GREEDY, holder)["failures"][0]["message"]
-    scene.add_result(20 * MIB)
-    scene.check_results()
-
-
-@pytest.mark.long
-def test_a_queued_descriptor_is_not_blamed_for_older_data_of_other_programs(scene: Scene) -> None:
-    scene.cluster.log_in("ann", "developer")
-    leave_result(scene, 40 * MIB, "ann")
-    holder = hide_file(scene, "socket", 1)
-    with restart_agent(scene):
-        scene.leave_free(20 * MIB)
-    scene.wait(MODEST, scene.submit(MODEST, "true"))
-    for size_mib in (16, 3):
-        scene.wait_for_cleanup()
-        scene.add_result(size_mib * MIB)
-    assert eventually(lambda: scene.read_free() > 30 * MIB)
-    scene.check_results()
-    assert not scene.has_finished(GREEDY, holder)

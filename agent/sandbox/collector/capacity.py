@@ -47,7 +47,6 @@ class AccountSum(NamedTuple):
             review. It is None without such trees, and 0 if one has never been measured.
         trees: The directory trees in the total by path, except finished sandboxes.
         unwalked: The footprints of checkpoints, and of deleted files that are still open.
-        suspects: The users who may be the largest, counting files of unknown size.
         stoppable: What each user holds that the agent cannot delete, until shares are enforced.
     """
 
@@ -60,7 +59,6 @@ class AccountSum(NamedTuple):
     outdated_since_ms: int | None = None
     trees: Mapping[str, TreeSize] = MappingProxyType({})
     unwalked: Sequence[Footprint] = ()
-    suspects: frozenset[str] = frozenset()
     stoppable: Mapping[str, Size] = MappingProxyType({})
 
 

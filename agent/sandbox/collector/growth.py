@@ -24,7 +24,7 @@ class SandboxUse(NamedTuple):
         in_doubt: The users whose sizes may be wrong, so that they say nothing about growth.
         added_max: All that users have added to their trees since the disk had room, if known.
         released: The estimated size of the sandboxes whose tasks have only just terminated.
-        suspects, stoppable: See `AccountSum`.
+        stoppable: See `AccountSum`.
     """
 
     free: Size
@@ -35,7 +35,6 @@ class SandboxUse(NamedTuple):
     in_doubt: Container[str] = ()
     added_max: Size | None = None
     released: Size = Size()
-    suspects: frozenset[str] = frozenset()
     stoppable: Mapping[str, Size] = MappingProxyType({})
 
     def list_totals(self) -> dict[str, Size]:

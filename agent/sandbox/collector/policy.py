@@ -371,8 +371,6 @@ class FinishedSandboxes:
             for group in groups
             if results[group.key.owner] > spared and (need.urgent > 0 or not group.is_running)
         ]
-        if suspects := self.shortage.latest.suspects:
-            deletable = [group for group in deletable if group.key.owner in suspects]
         others = Counter({user: size[need.unit] for user, size in unfinished.items()})
         return results + others, deletable
 

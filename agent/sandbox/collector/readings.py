@@ -182,7 +182,6 @@ class DiskReadings:
             foreign=self._shared.list_foreign(),
             added_max=None if period is None else period.written.minus(disputed),
             released=contents.sum_sizes(sandbox.estimate for sandbox in self._sandboxes.released),
-            suspects=accounts.suspects,
             stoppable=accounts.stoppable,
         )
 

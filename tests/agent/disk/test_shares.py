@@ -70,21 +70,6 @@ def test_no_growth_costs_a_result_before_a_larger_user_is_stopped(
         assert not finished.choose_for_disk(room, volumes, Size(), is_full=is_full)
 
 
-@given(st.integers(1_000, 3_000), st.integers(RESERVE.bytes + 1, 3_000))
-def test_a_suspicion_of_hidden_files_costs_nobody_a_result(suspected: int, hidden: int) -> None:
-    finished = FinishedSandboxes(Limits(99, 99, 0.1, RESERVE))
-    add_results(finished, "bob", [2_000])
-    add_results(finished, "mal", [suspected])
-    accounts = {user: Account(finished=size) for user, size in finished.list_sizes().items()}
-    accounts["mal"].hidden_max = Size(hidden)
-    suspects = frozenset(SharePolicy(RESERVE).find_suspects(accounts, RESERVE))
-    finished.shortage.record(SandboxUse(RESERVE, finished.list_sizes(), {}, suspects=suspects))
-    victims = finished.choose_for_disk(RESERVE, {}, Size(), is_full=False)
-    owners = {sandbox.owner for sandbox in victims}
-    assert ("mal" in owners) == (suspected > 2_000)
-    assert ("bob" in owners) == (suspected + hidden <= 2_000)
-
-
 def test_an_unfinished_job_that_has_filled_the_disk_gives_way_until_the_agent_resumes() -> None:
     finished = FinishedSandboxes(Limits(99, 99, 0.1, RESERVE))
     add_results(finished, "bob", [RESERVE.bytes] * 9)
