@@ -397,7 +397,9 @@ def test_data_of_unknown_origin_costs_only_the_oldest_results_of_the_largest_use
         scene.wait_for_cleanup()
     (scene.work_dir / "foreign").unlink()
     scene.add_result(1)
-    assert sum(not sandbox.exists() for sandbox in sandboxes.values()) <= 2
+    is_kept = [sandbox.exists() for sandbox in sandboxes.values()]
+    assert is_kept == sorted(is_kept)
+    assert is_kept.count(False) <= 2
     # Whatever the agent has made of those files, it still makes room for a user's own data.
     scene.wait_for_cleanup()
     scene.wait(GREEDY, scene.submit(GREEDY, f"fallocate -l {scene.read_free() - 40 * MIB} result"))
@@ -424,6 +426,7 @@ def share_beside_neighbor(scene: Scene, random: Random, free_bytes: int) -> None
     name = start_steps(scene, extend, f"{share}; {extend}", user)
     with restart_agent(scene) if random.choice([True, False]) else nullcontext():
         finish_change(scene, name, user)
+        assert not (scene.markers / "ready").exists()
         scene.leave_free(free_bytes)
     scene.wait(user, name)
     (scene.markers / "go").unlink()
