@@ -1,4 +1,4 @@
-"""Charges the use of a disk that no measurement explains."""
+"""Tracks the disk usage that is not attributed to any user."""
 
 from collections import defaultdict, deque
 from collections.abc import Mapping
@@ -10,7 +10,7 @@ from trimast.agent.sandbox.contents import Size, sum_sizes
 from trimast.process.clock import monotonic_ms
 
 UNEXPLAINED_MS: Final = 3_600_000
-"""How long growth that is in no account may be a user's, before it counts as another program's."""
+"""The time after which unattributed disk usage is assumed to belong to other programs."""
 
 
 class _RecentMinimum:
