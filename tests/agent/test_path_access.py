@@ -58,7 +58,7 @@ REVIEWED: Final = {
         runtime/preparation:_make_tmp
     """,
     "It works relative to a descriptor, and follows no link.": """
-        sandbox/fetcher/sandbox_tree:file sandbox/fetcher/sandbox_tree:symlink
+        sandbox/fetcher/sandbox_tree:_create_file sandbox/fetcher/sandbox_tree:symlink
     """,
     "It runs as the user of the task.": "launcher/relay environments/output_hook",
     "It opens a stream, not a path.": """
