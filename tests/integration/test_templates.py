@@ -200,9 +200,9 @@ def test_a_login_that_knows_no_present_master_finds_the_cluster_by_its_name(
     assert NAME not in cluster.run("prometheus")
     resolve = socket.getaddrinfo
 
-    def resolve_name(host: str, *arguments: Any, **options: Any) -> list[Any]:
+    def resolve_name(host: str | bytes, *arguments: Any, **options: Any) -> list[Any]:
         hosts = [host]
-        if host == NAME:
+        if host in {NAME, NAME.encode()}:
             hosts = [f"{cluster.network}.98", f"{cluster.network}.1"]
         return [record for name in hosts for record in resolve(name, *arguments, **options)]
 
