@@ -32,6 +32,7 @@ from trimast.agent.launcher.proc_stat import (
     ENVIRONMENT_START,
     FLAGS,
     GONE,
+    PF_FORKNOEXEC,
     STATE,
     stat_of,
 )
@@ -41,7 +42,6 @@ from trimast.process.system_calls import pidfd_open
 
 LOADING_MAX_S: Final = 5.0
 _RETRY_S: Final = 0.001
-_PF_FORKNOEXEC: Final = 0x40
 _TASK_PID: Final = "2"
 """The pid of a task in a pid namespace of its own: see `namespaces.py`."""
 
@@ -156,7 +156,7 @@ def _first_task_inside(pid: int) -> int:
 def _is_launcher_fork(pid: int) -> bool:
     """Return whether the process is a fork of the launcher that has not called exec yet."""
     stat = stat_of(pid)
-    return stat is not None and bool(int(stat[FLAGS]) & _PF_FORKNOEXEC)
+    return stat is not None and bool(int(stat[FLAGS]) & PF_FORKNOEXEC)
 
 
 def _children_of(parents: set[int]) -> list[int]:

@@ -32,6 +32,7 @@ from trimast.agent.launcher.proc_stat import (
     FLAGS,
     GONE,
     PARENT,
+    PF_EXITING,
     SESSION,
     START_TICKS,
     STATE,
@@ -50,7 +51,6 @@ _IGNORED: Final = (signal.SIGHUP, signal.SIGINT, signal.SIGTERM)
 """The signals that the keeper ignores. It exits by itself as soon as it can."""
 SHUTDOWN_S: Final = 120.0
 """How long a shutdown may take from SIGTERM to SIGKILL. systemd allows 90 s."""
-_PF_EXITING: Final = 0x4
 _CLEAN_EXITS: Final = (0, 75)
 """The exit codes of a launcher that left no tasks behind; see `__main__.py`."""
 
@@ -160,7 +160,7 @@ def _is_exiting(launcher: int) -> bool:
 
 
 def _has_exited(stat: list[bytes]) -> bool:
-    return stat[STATE] in GONE or bool(int(stat[FLAGS]) & _PF_EXITING)
+    return stat[STATE] in GONE or bool(int(stat[FLAGS]) & PF_EXITING)
 
 
 def _children_except(launcher: int) -> list[Orphan]:

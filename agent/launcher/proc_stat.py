@@ -22,6 +22,8 @@ ENVIRONMENT_START = 47
 ENVIRONMENT_END = 48
 GONE = (b"Z", b"X", b"x")
 """The states of a process that has exited but has not been reaped."""
+PF_EXITING = 0x04
+PF_FORKNOEXEC = 0x40
 
 
 def stat_of(pid: int) -> list[bytes] | None:
