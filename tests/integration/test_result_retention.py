@@ -20,10 +20,7 @@ def scene() -> Iterator[Scene]:
 
 
 def leave_result(scene: Scene, size_bytes: int, user: str = GREEDY) -> str:
-    name = scene.submit(user, f"fallocate -l {size_bytes} result")
-    scene.wait(user, name)
-    assert scene.show(user, name)["job"]["state"] == "done"
-    return name
+    return scene.finish(user, f"fallocate -l {size_bytes} result")
 
 
 def test_the_largest_user_pays_alone_for_what_they_add(scene: Scene) -> None:

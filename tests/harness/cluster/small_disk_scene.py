@@ -83,11 +83,16 @@ class Scene:
         for volume in json.loads(body)["items"]:
             self.cluster.run("volume", "delete", volume["name"], "--yes", user=GREEDY)
 
-    def add_result(self, size_bytes: int) -> None:
-        name = self.submit(MODEST, f"head -c {size_bytes} /dev/zero > result && wc -c < result")
-        self.wait(MODEST, name)
-        details = self.show(MODEST, name)
+    def finish(self, user: str, script: str) -> str:
+        """Run a job that must succeed, and return its name."""
+        name = self.submit(user, script)
+        self.wait(user, name)
+        details = self.show(user, name)
         assert details["job"]["state"] == "done", details["failures"]
+        return name
+
+    def add_result(self, size_bytes: int) -> None:
+        name = self.finish(MODEST, f"head -c {size_bytes} /dev/zero > result && wc -c < result")
         self._results.append(name)
 
     def check_results(self, count: int | None = None) -> None:
