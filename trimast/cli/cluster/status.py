@@ -157,7 +157,8 @@ def _facts(diagnosis: Diagnosis, now_ms: int) -> Iterator[tuple[str, str]]:
             yield "Limits", f"not enforced on {pluralize(unlimited, 'agent')}; see: trimast agents"
         if unprotected := summary.agents.without_disk_quotas:
             agents = pluralize(unprotected, "shared agent")
-            yield "Disk quotas", f"none on {agents}; mount the work directory with usrquota"
+            risk = "so a user can evade their share"
+            yield "Disk quotas", f"none on {agents}, {risk}; mount the work directory with usrquota"
         if unwatched := summary.agents.without_burst_detection:
             agents = pluralize(unwatched, "agent")
             yield (
