@@ -391,7 +391,7 @@ class RunningAgent:
             every_ms=self._config.container_disk_watch_interval_ms,
             registry=registry,
             is_full=self._disk_space.is_short,
-            find_foreign_growth=lambda: self._collector.foreign_growth,
+            cleanup=self._collector,
         )
 
     def _assemble_core(self, stamps: RealStamps, disk_limits: DiskLimits) -> None:

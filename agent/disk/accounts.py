@@ -14,7 +14,11 @@ import structlog
 
 from trimast.agent.core.state import AgentState
 from trimast.agent.core.tasks.task import Phase
-from trimast.agent.disk.deleted_files import find_deleted_file_writers, measure_deleted_files
+from trimast.agent.disk.deleted_files import (
+    DeletedFiles,
+    find_deleted_file_writers,
+    measure_deleted_files,
+)
 from trimast.agent.disk.kernel_quotas import limit_growth
 from trimast.agent.disk.remainder import Remainder
 from trimast.agent.disk.shares import Account, TaskUse
@@ -90,6 +94,7 @@ class _Item:
         is_elsewhere: Whether it is on another disk than the work directory.
         is_slow: Whether its last walk has had to continue in the background.
         is_wanted: False once it has left the accounts, which ends its walk.
+        has_hidden: See `DeletedFiles`.
     """
 
     size: Size = field(default_factory=Size)
@@ -102,6 +107,7 @@ class _Item:
     is_elsewhere: bool = False
     is_slow: bool = False
     is_wanted: bool = True
+    has_hidden: bool = False
 
     @property
     def growth(self) -> Size:
@@ -259,10 +265,11 @@ class DiskAccounts:
         """Return the accounts, given how much of the whole disk is in use."""
         self._publish_footprints(self._sources.sandboxes.live())
         accounts = self._list_measured()
-        pulled = sum_sizes(self._sources.list_pulls().values())
-        self._remainder.update(accounts, disk_used, pulled, self._sources.shared.shared_size)
         self._remainder.charge(
             accounts,
+            disk_used,
+            pulled=sum_sizes(self._sources.list_pulls().values()),
+            shared=self._sources.shared.shared_size,
             is_complete=bool(self._holdings) and self.is_complete,
             is_recovering=bool(self.recovering_users),
         )
@@ -406,6 +413,7 @@ class DiskAccounts:
             # The kernel counts each clone in full.
             unseen = size.minus(accounts[user].total.at_least(accounts[user].apparent))
             accounts[user].pinned = accounts[user].pinned.plus(unseen)
+            accounts[user].has_quota = True
         return accounts
 
     def _list_pids(self) -> dict[LaunchId, int]:
@@ -465,7 +473,7 @@ class DiskAccounts:
         pids = {
             run: pid for run, pid in self._list_pids().items() if pid and run in holdings.private
         }
-        deleted: dict[LaunchId, tuple[Size, Footprint]] = {}
+        deleted: dict[LaunchId, DeletedFiles] = {}
         if pids:
             main_pids = await sources.find_main_pids(pids)
             deleted = await self._threads.run(
@@ -486,7 +494,8 @@ class DiskAccounts:
             if launch in pids:
                 paths.extend(await sources.find_layers(launch))
             open_files = holdings.items[launch] = previous.get(launch, _Item())
-            open_files.size, open_files.footprint = deleted.get(launch, (Size(), NO_FOOTPRINT))
+            found = deleted.get(launch, DeletedFiles())
+            open_files.size, open_files.footprint, open_files.has_hidden = found
             items = [await measure(path) for path in paths]
             in_caches = sources.caches.find_excess(launch)
             items += [await measure(path, is_counted=False) for path in in_caches]
@@ -561,6 +570,7 @@ def _sum_holdings(
                 growth=sum_sizes(item.growth for item in writable),
                 is_measured=all(item.is_measured for item in writable),
                 requested_bytes=holdings.requested_bytes.get(launch, 0),
+                has_hidden_files=holdings.items[launch].has_hidden,
             )
     refilled = Size()
     if account.tasks:

@@ -2,43 +2,48 @@
 
 import os
 import stat
+import time
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from trimast.agent.disk.failed_writes import estimate_end_of_write
+from trimast.agent.disk.open_files import OpenFile, OpenFileScan, remember
 from trimast.agent.runtime.isolation import cgroup_name
 from trimast.agent.sandbox.contents import Size
-from trimast.agent.sandbox.footprints import Footprint, Grid, Sampler
+from trimast.agent.sandbox.footprints import NO_FOOTPRINT, Footprint, Grid, Sampler
 from trimast.model.ids import LaunchId
 from trimast.model.units import STAT_BLOCK_BYTES
 
-_REMEMBERED_MAX: Final = 50_000
-"""Further files count once for each descriptor, which bounds the memory of the agent."""
+SEARCH_CPU_S_MAX: Final = 2.0
+"""The time for a search of many tasks. It suffices for some 100,000 descriptors."""
+TASK_CPU_S_MIN: Final = 0.05
+"""The time that a task gets even if others have used all of `SEARCH_CPU_S_MAX`."""
+
+
+class DeletedFiles(NamedTuple):
+    """The deleted files of a task.
+
+    Attributes:
+        has_hidden: Whether it may hold further files, whose size is unknown.
+    """
+
+    size: Size = Size()
+    footprint: Footprint = NO_FOOTPRINT
+    has_hidden: bool = False
 
 
 def measure_deleted_files(
     main_pids: Mapping[LaunchId, int], device: int, grid: Grid
-) -> dict[LaunchId, tuple[Size, Footprint]]:
+) -> dict[LaunchId, DeletedFiles]:
     """Measure the deleted files on a device that each task has open or mapped.
 
     This blocks. A file that several of these tasks hold counts for one of them.
     """
-    sizes: dict[LaunchId, Size] = {}
-    samplers = {launch: Sampler(grid) for launch in main_pids}
     seen: set[int] = set()
-    for pid, launch in _find_processes(main_pids).items():
-        for path, _link, info in _list_deleted(pid, device):
-            if info.st_ino in seen:
-                continue
-            if len(seen) < _REMEMBERED_MAX:
-                seen.add(info.st_ino)
-            size = Size(info.st_blocks * STAT_BLOCK_BYTES, 1)
-            sizes[launch] = sizes.get(launch, Size()).plus(size)
-            samplers[launch].add_file(info, size, partial(_reopen, path, info))
-    return {launch: (size, samplers[launch].build()) for launch, size in sizes.items()}
+    return {launch: _measure(scan, grid, seen) for launch, scan in _plan_scans(main_pids, device)}
 
 
 def find_deleted_file_writers(
@@ -49,13 +54,52 @@ def find_deleted_file_writers(
     Args:
         since_s: For each task, the time of the wall clock before which writes do not count.
     """
-    return {
-        launch
-        for pid, launch in _find_processes(main_pids).items()
-        for _path, link, info in _list_deleted(pid, device)
+    scans = _plan_scans(main_pids, device)
+    return {launch for launch, scan in scans if _may_have_written(scan, since_s[launch])}
+
+
+def _measure(scan: OpenFileScan, grid: Grid, seen: set[int]) -> DeletedFiles:
+    total = Size()
+    sampler = Sampler(grid)
+
+    def add(file: OpenFile) -> None:
+        nonlocal total
+        if file.info.st_ino in seen:
+            return
+        remember(seen, file.info.st_ino)
+        size = Size(file.info.st_blocks * STAT_BLOCK_BYTES, 1)
+        total = total.plus(size)
+        sampler.add_file(file.info, size, partial(_reopen, file.path, file.info))
+
+    scan.visit_deleted(add)
+    footprint = sampler.build() if any(total) else NO_FOOTPRINT
+    return DeletedFiles(total, footprint, has_hidden=scan.has_hidden or scan.has_timed_out)
+
+
+def _may_have_written(scan: OpenFileScan, since_s: float) -> bool:
+    has_written = False
+
+    def check(file: OpenFile) -> None:
+        nonlocal has_written
         # The mode of a link in /proc is the access mode of its descriptor.
-        if link.st_mode & stat.S_IWUSR or estimate_end_of_write(info) >= since_s[launch]
-    }
+        if file.link.st_mode & stat.S_IWUSR or estimate_end_of_write(file.info) >= since_s:
+            has_written = True
+
+    scan.visit_deleted(check)
+    return has_written or scan.has_timed_out
+
+
+def _plan_scans(
+    main_pids: Mapping[LaunchId, int], device: int
+) -> Iterator[tuple[LaunchId, OpenFileScan]]:
+    """Yield a scan for each task, to be run at once. Small tasks go first, while there is time."""
+    processes: dict[LaunchId, list[int]] = {}
+    for pid, launch in _find_processes(main_pids).items():
+        processes.setdefault(launch, []).append(pid)
+    end_s = time.thread_time() + SEARCH_CPU_S_MAX
+    for launch in sorted(processes, key=lambda launch: len(processes[launch])):
+        deadline_s = max(end_s, time.thread_time() + TASK_CPU_S_MIN)
+        yield launch, OpenFileScan(main_pids[launch], processes[launch], device, deadline_s)
 
 
 def _reopen(link: str, info: os.stat_result) -> int:
@@ -94,23 +138,3 @@ def _find_processes(main_pids: Mapping[LaunchId, int]) -> dict[int, LaunchId]:
             launches.setdefault(child, launches[parent])
             pending.append(child)
     return launches
-
-
-def _list_deleted(pid: int, device: int) -> Iterator[tuple[str, os.stat_result, os.stat_result]]:
-    """Yield each link in /proc to a deleted file on a device, its status, and that of the file."""
-    devices = {device}
-    with suppress(OSError):
-        # The files of a container have the device of its overlay, not that of the disk.
-        root_device = os.stat(f"/proc/{pid}/root").st_dev
-        if root_device != os.stat("/").st_dev:
-            devices.add(root_device)
-    for table in ("fd", "map_files"):
-        with suppress(OSError), os.scandir(f"/proc/{pid}/{table}") as links:
-            for link in links:
-                with suppress(OSError):
-                    # The name comes first, because the status of a file on a hung mount blocks.
-                    if not os.readlink(link.path).endswith(" (deleted)"):
-                        continue
-                    info = link.stat()
-                    if info.st_dev in devices and not info.st_nlink:
-                        yield link.path, link.stat(follow_symlinks=False), info

@@ -5,7 +5,7 @@ import time
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from pathlib import Path
-from typing import Final
+from typing import Final, Protocol
 
 import structlog
 from msgspec.structs import replace
@@ -19,17 +19,19 @@ from trimast.agent.disk.ballast import PIECES, Ballast
 from trimast.agent.disk.failed_writes import FailedWrites, find_finished_launch
 from trimast.agent.disk.kernel_quotas import can_limit_growth
 from trimast.agent.disk.shares import BYTES, FILES, Account, SharePolicy, Stage
+from trimast.agent.disk.suspects import Suspects
 from trimast.agent.launcher.disk.block_counters import find_in_sysfs
 from trimast.agent.launcher.messages import Shortage, ShortageReport
 from trimast.agent.runtime.launcher_link import LauncherLink
 from trimast.agent.sandbox.collector.capacity import NOBODY, AccountSum
 from trimast.agent.sandbox.collector.collector import UNLIMITED, read_disk
-from trimast.agent.sandbox.contents import Size, sum_sizes
+from trimast.agent.sandbox.contents import Size, sum_by_user, sum_sizes
 from trimast.agent.sandbox.disk_usage import DiskLimits
 from trimast.agent.sandbox.fetcher.settings import Unavailable
 from trimast.model.disk_use import DiskUse, UserDiskUse, summarize_disk_use
 from trimast.model.ids import JOBS, LaunchId
 from trimast.model.units import MIB
+from trimast.process.clock import monotonic_ms
 
 log = structlog.get_logger()
 
@@ -56,6 +58,15 @@ _UNMEASURABLE: Final = (
 )
 
 
+class Cleanup(Protocol):
+    """What the guard reads of a `Collector`."""
+
+    @property
+    def foreign_growth(self) -> Size: ...
+
+    def find_shortage(self, free: Size) -> Size: ...
+
+
 class DiskGuard:
     """Reviews the accounts periodically, and at once when the disk becomes nearly full.
 
@@ -63,7 +74,7 @@ class DiskGuard:
         reserve: See `SharePolicy`. It is empty in a cluster that cannot tell users apart.
         every_ms: The interval between reviews while the disk has room.
         is_full: Returns whether the agent has stopped accepting tasks for lack of space.
-        find_foreign_growth: Returns what other programs have added since the disk last had room.
+        cleanup: The garbage collector.
 
     Attributes:
         is_reserve_open: Whether those who have filled the disk are stopped, so that the other
@@ -81,9 +92,9 @@ class DiskGuard:
         every_ms: int,
         registry: CollectorRegistry,
         is_full: Callable[[], bool] = lambda: False,
-        find_foreign_growth: Callable[[], Size] = Size,
+        cleanup: Cleanup,
     ) -> None:
-        self._find_foreign_growth = find_foreign_growth
+        self._cleanup = cleanup
         self._is_full = is_full
         self._work_dir = work_dir
         self._state = sources.state
@@ -97,6 +108,7 @@ class DiskGuard:
         self._every_s = every_ms / 1000
         self._accounts = DiskAccounts(work_dir, sources, self._enforce_task_limit)
         self._policy = SharePolicy(reserve)
+        self._suspects = Suspects(reserve)
         self.ballast: Final = Ballast(work_dir / "ballast", reserve.bytes)
         self.is_reserve_open = False
         self._reviewing = asyncio.Lock()
@@ -269,7 +281,7 @@ class DiskGuard:
         enforced_units = () if self._stopped else self._policy.short_units
         limit = Size(*(0 if unit in enforced_units else UNLIMITED for unit in (BYTES, FILES)))
         stoppable = {user: size.at_most(limit) for user, size in held.stoppable.items()}
-        return held._replace(stoppable=stoppable)
+        return held._replace(stoppable=stoppable, has_suspects=bool(self._suspects.sizes))
 
     def list_unfinished(self, disk_used: Size) -> dict[str, Size]:
         """Return all that each user holds besides the sandboxes of terminated tasks.
@@ -316,7 +328,7 @@ class DiskGuard:
             interval_s = self._every_s
             if self._is_stopping:
                 interval_s = POLL_S
-            elif is_tight:
+            elif is_tight or (self._suspects.sizes and self._is_short(free)):
                 interval_s = min(interval_s, IDLE_POLL_S)
             self._due_s = asyncio.get_running_loop().time() + interval_s
 
@@ -351,7 +363,8 @@ class DiskGuard:
     def _assign_blame(self, accounts: dict[str, Account], unit: int) -> None:
         victims: Collection[str] = ()
         if self._reserve.bytes:
-            victims = self._policy.find_victims(accounts, unit, self._accounts.outdated_users)
+            outdated = self._accounts.outdated_users | self._suspects.sizes.keys()
+            victims = self._policy.find_victims(accounts, unit, outdated)
         # A launcher of an earlier release outlives the upgrade of its agent.
         is_watched = self._launcher is not None and self._launcher.watches_disk
         shortage = Shortage(self._had_room_s, lacks_inodes=unit == FILES)
@@ -379,11 +392,30 @@ class DiskGuard:
             if self._launcher is not None and self._launcher.watches_disk:
                 self._launcher.send(order)
 
+    def _review_shares(self, accounts: dict[str, Account], free: Size, used: Size) -> None:
+        suspects = self._suspects
+        if self._reserve.bytes:
+            suspects.review(
+                accounts,
+                free,
+                monotonic_ms(),
+                is_short=self._is_short(free),
+                foreign_growth=self._cleanup.foreign_growth,
+                killed=self._stopped,
+            )
+        recovering = dict.fromkeys(self._accounts.recovering_users, accounts[NOBODY].deferred)
+        self._policy.review(
+            accounts,
+            free,
+            is_full=self._is_full(),
+            used=used,
+            uncounted=sum_by_user([*recovering.items(), *suspects.sizes.items()]),
+            hiding=suspects.overdue,
+        )
+
     def _enforce_shares(self, accounts: dict[str, Account], free: Size, used: Size) -> None:
         previous = self._policy.restrictions
-        recovering = self._accounts.recovering_users
-        is_full = self._is_full()
-        self._policy.review(accounts, free, is_full=is_full, used=used, recovering=recovering)
+        self._review_shares(accounts, free, used)
         for user in accounts:
             restriction = self._policy.restrictions.get(user)
             if restriction is None:
@@ -433,6 +465,9 @@ class DiskGuard:
         has_shares = self._reserve.bytes > 0
         return has_shares and self._policy.is_tight(free, is_full=self._is_full())
 
+    def _is_short(self, free: Size) -> bool:
+        return self._is_tight(free) or any(self._cleanup.find_shortage(free))
+
     def _has_filled_up(self) -> bool:
         """Return whether the disk is nearly full, and has changed since the last review."""
         if not self._reserve.bytes or not self._is_tight(self._read_free()):
@@ -461,7 +496,7 @@ class DiskGuard:
         totals = {user: account.total for user, account in accounts.items()}
         if self._is_full():  # Otherwise the operator would blame a user for another program.
             unknown = totals.get(NOBODY, Size())
-            foreign = self._find_foreign_growth()
+            foreign = self._cleanup.foreign_growth
             # XFS offers fewer inodes as its space runs out, although nobody has taken those.
             free, total = self.read_disk(self._work_dir)
             of_users = sum_sizes(totals.values()).minus(unknown)

@@ -38,49 +38,43 @@ class Remainder:
     def __init__(self) -> None:
         self._minimum = _RecentMinimum()
         self._minimum_with_shared = _RecentMinimum()
-        self._size = Size()
-        self._usual = Size()
         self._foreign = Size()
         """What other programs used when all accounts could last be measured."""
+        self._before_hiding: dict[str, Size] = {}
+        """For each user with hidden files, what other programs used before those were seen."""
 
-    def update(
-        self, accounts: Mapping[str, Account], disk_used: Size, pulled: Size, shared: Size
+    def charge(
+        self,
+        accounts: defaultdict[str, Account],
+        disk_used: Size,
+        *,
+        pulled: Size,
+        shared: Size,
+        is_complete: bool,
+        is_recovering: bool,
     ) -> None:
-        """Record a reading.
+        """Record a reading, and add its remainder to the accounts.
 
         Args:
             pulled: The part of the accounts that is in incomplete images.
             shared: See `SharedBlocks.shared_size`.
-        """
-        total = sum_sizes(account.total for account in accounts.values())
-        self._size = disk_used.minus(total)
-        # The size of a pull is an estimate, and one that is too high would count for an hour.
-        usual = self._minimum.update(self._size.plus(pulled))
-        # A clone of a foreign file hides that file, which must not look new when it reappears.
-        apparent = sum_sizes(account.apparent for account in accounts.values())
-        with_shared = disk_used.plus(shared).minus(apparent)
-        usual_with_shared = self._minimum_with_shared.update(with_shared.plus(pulled))
-        growth_max = with_shared.minus(usual_with_shared)
-        self._usual = usual.at_least(self._size.minus(growth_max))
-
-    def charge(
-        self, accounts: defaultdict[str, Account], *, is_complete: bool, is_recovering: bool
-    ) -> None:
-        """Add the remainder of the last `update` to the accounts.
-
-        Args:
             is_complete: Whether all users have been measured since the agent started.
             is_recovering: Whether files from before that start are in no account yet.
         """
-        growth = self._size.minus(self._usual)
+        total = sum_sizes(account.total for account in accounts.values())
+        apparent = sum_sizes(account.apparent for account in accounts.values())
+        size = disk_used.minus(total)
+        usual = self._update_usual(size, disk_used.plus(shared).minus(apparent), pulled)
+        growth = size.minus(usual)
         unmeasured = [account for account in accounts.values() if not account.is_measured]
         if is_complete and not unmeasured:
-            self._foreign = self._usual
-        self._foreign = self._foreign.at_most(self._size)
+            self._foreign = usual
+        self._foreign = self._foreign.at_most(size)
+        self._bound_hidden_files(accounts, size, usual)
         for account in unmeasured:
             # An unprivileged agent cannot read parts of ordinary containers. If their user paid
             # for the whole machine, they would be stopped instead of the one who fills the disk.
-            account.pinned = account.pinned.plus(self._size.minus(self._foreign))
+            account.pinned = account.pinned.plus(size.minus(self._foreign))
         if not unmeasured and len(accounts.keys() - {NOBODY}) > 1:
             # Somebody may have written this since they were measured, or where no walk finds it.
             # Without an account for it, the largest of the other users would pay.
@@ -88,4 +82,22 @@ class Remainder:
         else:
             accounts[NOBODY].deferred = growth
         if is_recovering:  # Those files are not new, but may be all of the remainder.
-            accounts[NOBODY].deferred = accounts[NOBODY].deferred.plus(self._usual)
+            accounts[NOBODY].deferred = accounts[NOBODY].deferred.plus(usual)
+
+    def _update_usual(self, size: Size, with_shared: Size, pulled: Size) -> Size:
+        """Record a remainder, and return the part of it that is not recent."""
+        # The size of a pull is an estimate, and one that is too high would count for an hour.
+        usual = self._minimum.update(size.plus(pulled))
+        # A clone of a foreign file hides that file, which must not look new when it reappears.
+        usual_with_shared = self._minimum_with_shared.update(with_shared.plus(pulled))
+        growth_max = with_shared.minus(usual_with_shared)
+        return usual.at_least(size.minus(growth_max))
+
+    def _bound_hidden_files(self, accounts: Mapping[str, Account], size: Size, usual: Size) -> None:
+        self._before_hiding = {
+            user: self._before_hiding.get(user, usual).at_most(usual)
+            for user, account in accounts.items()
+            if user != NOBODY and not account.has_quota and account.list_hiding_tasks()
+        }
+        for user, before in self._before_hiding.items():
+            accounts[user].hidden_max = size.minus(before)

@@ -5,12 +5,13 @@ leaves is available to the others, so nobody exceeds a share while the disk has 
 """
 
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import Enum, auto
+from types import MappingProxyType
 from typing import Final
 
 from trimast.agent.sandbox.collector.capacity import NOBODY
-from trimast.agent.sandbox.contents import Size, sum_sizes
+from trimast.agent.sandbox.contents import Size, sum_by_user, sum_sizes
 from trimast.model.ids import LaunchId
 from trimast.model.units import format_mib
 
@@ -35,12 +36,14 @@ class TaskUse:
         private: What can be freed once it has exited.
         growth: How much all that it can write to has grown since the last `DiskAccounts.settle`.
         requested_bytes: The `disk` that it has requested, or 0.
+        has_hidden_files: Whether it may hold deleted files that `private` lacks.
     """
 
     private: Size
     growth: Size
     is_measured: bool = True
     requested_bytes: int = 0
+    has_hidden_files: bool = False
 
     @property
     def is_within_request(self) -> bool:
@@ -59,6 +62,8 @@ class Account:
         is_measured: False if a part is unknown. `pinned` then includes the most that it can be.
         deferred: What is not charged to `NOBODY` now, but may be later, as for a second user.
         duplicated: By how much links, clones and moved files inflate the sum. It can be negative.
+        has_quota: Whether the kernel counts for this user, so that `pinned` has their hidden files.
+        hidden_max: The most that their hidden files can be otherwise, if any. It is in no total.
     """
 
     pinned: Size = field(default_factory=Size)
@@ -68,6 +73,8 @@ class Account:
     is_measured: bool = True
     deferred: Size = field(default_factory=Size)
     duplicated: Size = field(default_factory=Size)
+    has_quota: bool = False
+    hidden_max: Size | None = None
 
     @property
     def apparent(self) -> Size:
@@ -82,6 +89,9 @@ class Account:
     def pinned_max(self) -> Size:
         """The most space that the pinned files occupy. Their sum can count a block many times."""
         return self.pinned.at_most(self.total)
+
+    def list_hiding_tasks(self) -> frozenset[LaunchId]:
+        return frozenset(launch for launch, task in self.tasks.items() if task.has_hidden_files)
 
 
 class Stage(Enum):
@@ -153,7 +163,8 @@ class SharePolicy:
         *,
         is_full: bool = False,
         used: Size | None = None,
-        recovering: Collection[str] = (),
+        uncounted: Mapping[str, Size] = MappingProxyType({}),
+        hiding: Collection[str] = (),
     ) -> None:
         """Update `restrictions` from new measurements.
 
@@ -161,14 +172,14 @@ class SharePolicy:
             is_full: Whether the agent has stopped accepting tasks. It needs twice the reserve to
                 resume without a delay, so shares apply up to there.
             used: How much of the whole disk is in use. With clones, the accounts can exceed that.
-            recovering: The users who may also hold all that is deferred for `NOBODY`.
+            uncounted: What users may hold beyond their totals. Nobody is stopped for that.
+            hiding: The users whose hidden files count as over their share.
         """
         held = sum_sizes(account.total for account in accounts.values())
         if used is not None:
             held = held.at_most(used)
-        highest = {user: account.total for user, account in accounts.items()}
-        for user in recovering:
-            highest[user] = highest.get(user, Size()).plus(accounts[NOBODY].deferred)
+        totals = ((user, account.total) for user, account in accounts.items())
+        highest = sum_by_user([*totals, *uncounted.items()])
         is_shared = len(highest.keys() - {NOBODY}) > 1
         restrictions: dict[str, Restriction] = {}
         margins: list[int] = []
@@ -194,6 +205,8 @@ class SharePolicy:
                 is_among_largest = 2 * account.total[unit] > max(amounts)
                 if user in self.restrictions or (is_among_largest and is_short):
                     restrictions[user] = self._restrict(user, account, unit, share, is_shared)
+        for user in hiding:
+            restrictions[user] = _stop_hiding(user, accounts[user], restrictions.get(user))
         self._margin = Size(*margins)
         self.restrictions = restrictions
         if not self.is_tight(free):
@@ -208,7 +221,7 @@ class SharePolicy:
         """Return the users who lack room because another user has exhausted a unit.
 
         Args:
-            outdated: The users whose measurement has not finished in time.
+            outdated: The users whose measurement has not finished in time, or lacks hidden files.
         """
         growth = {
             user: account.total[unit] - self._totals_with_room.get(user, Size())[unit]
@@ -249,6 +262,8 @@ class SharePolicy:
         to_stop = self._choose_tasks(beyond_request, unit, excess)
         if not to_stop:
             to_stop = self._choose_tasks(account.tasks, unit, excess)
+        if not to_stop and account.has_quota:
+            to_stop = set(account.list_hiding_tasks())
         if to_stop:
             return Restriction(Stage.STOPPING, reason, frozenset(to_stop), stopped_at)
         return Restriction(Stage.CLEANUP, reason, frozenset(), stopped_at or account.pinned)
@@ -274,6 +289,18 @@ class SharePolicy:
 
     def _exceeds(self, size: Size, factor: float) -> bool:
         return any(size[unit] > factor * self._reserve[unit] for unit in (BYTES, FILES))
+
+
+def _stop_hiding(user: str, account: Account, restriction: Restriction | None) -> Restriction:
+    """Return a user's restriction, if any, extended to their tasks with hidden files."""
+    to_stop = account.list_hiding_tasks()
+    if restriction is not None:
+        return replace(restriction, to_stop=restriction.to_stop | to_stop)
+    reason = (
+        f"The agent's disk is nearly full, and {user} has open files that cannot be measured, which"
+        " count as over their share; see Hidden files in docs/agents-reference.md"
+    )
+    return Restriction(Stage.STOPPING, reason, to_stop, stopped_at=None)
 
 
 def _describe_excess(user: str, account: Account, unit: int, share: int) -> str:

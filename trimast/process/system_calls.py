@@ -29,6 +29,8 @@ _WAITID: Final = {"x86_64": 247, "aarch64": 95, "riscv64": 95, "ppc64le": 272, "
     os.uname().machine
 )
 _SETGROUPS: Final = {"x86_64": 116, "aarch64": 159, "riscv64": 159, "ppc64le": 81, "s390x": 206}
+_KCMP: Final = {"x86_64": 312, "aarch64": 272, "riscv64": 272, "ppc64le": 354, "s390x": 343}
+_KCMP_FILES: Final = 2
 _PERF_EVENT_OPEN: Final = {"x86_64": 298, "aarch64": 241}
 _PERF_FLAG_FD_CLOEXEC: Final = 8
 _SECCOMP: Final = {"x86_64": 317, "aarch64": 277}
@@ -70,6 +72,11 @@ def pidfd_open(pid: int) -> int:
 def pidfd_send_signal(handle: int, number: int) -> None:
     """Send a signal to the process of a pidfd, or raise OSError."""
     _syscall(_PIDFD_SEND_SIGNAL, handle, number, 0, 0)
+
+
+def has_same_descriptors(thread: int, other: int) -> bool:
+    """Return whether two threads share their table of descriptors; see kcmp(2). Raises OSError."""
+    return _syscall(_find_number("kcmp", _KCMP), thread, other, _KCMP_FILES, 0, 0) == 0
 
 
 def memfd_create(name: str) -> int:

@@ -220,6 +220,10 @@ class Collector:
         """What other programs have added since the disk last had room."""
         return self._capacity.loss
 
+    def find_shortage(self, free: Size) -> Size:
+        """Return how much the disk lacks of its headroom with this much free room."""
+        return self._finished.find_shortage(free)
+
     def list_sizes(self) -> dict[str, Size]:
         """Return the size of each user's released sandboxes, as far as they were measured."""
         return self._finished.list_sizes()
@@ -443,11 +447,15 @@ class Collector:
         reading = self._readings.take(free, total)
         unfinished = self._list_unfinished(total.plus(free, -1))
         if uncertainty := self._find_uncertainty(unfinished):
-            return self._choose_in_doubt(uncertainty, free, reading, unfinished)
-        self._readings.record_shortage(free, reading)
-        foreign = self._capacity.estimate_highest_loss()
-        victims = self._finished.choose_for_disk(free, unfinished, foreign, is_full=self._is_full())
-        self._report_spared(free, Size() if victims else foreign)
+            victims = self._choose_in_doubt(uncertainty, free, reading, unfinished)
+        else:
+            self._readings.record_shortage(free, reading)
+            foreign = self._capacity.estimate_highest_loss()
+            is_full = self._is_full()
+            victims = self._finished.choose_for_disk(free, unfinished, foreign, is_full=is_full)
+            self._report_spared(free, Size() if victims else foreign)
+        if reading is not None and reading.accounts.has_suspects:
+            return {}  # Within seconds, the guard ends the doubt about who is the largest.
         return victims
 
     def _report_spared(self, free: Size, foreign: Size) -> None:

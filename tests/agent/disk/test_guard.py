@@ -10,6 +10,7 @@ import threading
 from collections.abc import Callable
 from pathlib import Path
 from subprocess import PIPE
+from types import SimpleNamespace
 
 import pytest
 from prometheus_client import CollectorRegistry
@@ -82,6 +83,7 @@ class Rig:
             reserve=Size(reserve_bytes),
             every_ms=1_000,
             registry=self.registry,
+            cleanup=SimpleNamespace(foreign_growth=Size(), find_shortage=lambda _free: Size()),
         )
 
     def _submit(self, event: AgentEvent) -> None:

@@ -1,0 +1,77 @@
+"""Decides whose hidden files may fill the disk. It reads no clock and no disk.
+
+Without kernel quotas, such files look like the data of other programs. Guessing could delete the
+results of the wrong user, whereas stopping the tasks that hold them ends the doubt.
+"""
+
+from collections.abc import Collection, Mapping
+from typing import Final
+
+from trimast.agent.disk.shares import Account
+from trimast.agent.sandbox.contents import Size
+from trimast.model.ids import LaunchId
+
+GRACE_MS: Final = 5_000
+"""A program that passes descriptors leaves them in a socket for less than this."""
+STEP_MS_MAX: Final = 2_000
+"""A longer pause between two reviews counts as this, since nothing was seen during it."""
+
+
+class Suspects:
+    """The users whose hidden files may exceed both the free room and the agent's reserve.
+
+    Attributes:
+        sizes: The most that each of them hides.
+        overdue: Those whose grace period has expired.
+    """
+
+    def __init__(self, reserve: Size) -> None:
+        self._reserve = reserve
+        self._reviewed_ms = 0
+        self._used_grace_ms: dict[str, int] = {}
+        self.sizes: dict[str, Size] = {}
+        self.overdue: set[str] = set()
+
+    def review(
+        self,
+        accounts: Mapping[str, Account],
+        free: Size,
+        now_ms: int,
+        *,
+        is_short: bool,
+        foreign_growth: Size,
+        killed: Collection[LaunchId] = (),
+    ) -> None:
+        """Update the attributes from new measurements.
+
+        Args:
+            is_short: Whether the disk is short of space. Otherwise, hidden files harm nobody.
+            foreign_growth: See `Collector`. Unlike `Account.hidden_max`, it outlasts a restart.
+            killed: Until these tasks have exited, they may hold files that they no longer show.
+        """
+        harmless = free.at_least(self._reserve)
+        bounds = {
+            user: account.hidden_max.at_least(foreign_growth)
+            for user, account in accounts.items()
+            if account.hidden_max is not None
+        }
+        sizes = {user: size for user, size in bounds.items() if any(size.minus(harmless))}
+        harmful = set(sizes) if is_short else set()
+        self._count_grace(harmful, now_ms)
+        self.overdue = {user for user in harmful if self._used_grace_ms[user] == GRACE_MS}
+        for user in self.sizes.keys() & accounts.keys():
+            if not accounts[user].tasks.keys().isdisjoint(killed):
+                sizes.setdefault(user, self.sizes[user])
+        self.sizes = sizes
+
+    def _count_grace(self, harmful: set[str], now_ms: int) -> None:
+        """Restore a grace period only as fast as it is used, so that brief pauses renew none."""
+        step_ms = min(now_ms - self._reviewed_ms, STEP_MS_MAX)
+        self._reviewed_ms = now_ms
+        updated = dict.fromkeys(harmful, 0)
+        for user, used_ms in self._used_grace_ms.items():
+            if user in harmful:
+                updated[user] = min(used_ms + step_ms, GRACE_MS)
+            elif used_ms > step_ms:
+                updated[user] = used_ms - step_ms
+        self._used_grace_ms = updated
