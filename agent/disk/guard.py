@@ -304,6 +304,7 @@ class DiskGuard:
             is_tight = self._is_tight(free) or bool(self._policy.restrictions)
             # A disk can stay full for days, and large trees are not walked all that time.
             is_urgent = is_tight and (self._is_stopping or self._has_changed())
+            earlier_free = self._reviewed_free.at_least(free)
             self._reviewed_free = free
             await self._accounts.measure(is_urgent=is_urgent, timeout_s=MEASURE_WAIT_S)
             if self._reserve.bytes:
@@ -315,7 +316,8 @@ class DiskGuard:
                 free, total = self.read_disk(self._work_dir)
             used = total.plus(free, -1)
             accounts = self._accounts.summarize(used)
-            self._enforce_shares(accounts, free, used)
+            self._review_shares(accounts, free, used, taken=earlier_free.minus(free))
+            self._enforce_shares(accounts, free)
             if (unit := self._find_exhausted_unit()) is not None:
                 self._assign_blame(accounts, unit)
                 await self._failed_writes.check_deleted_files()
@@ -392,7 +394,11 @@ class DiskGuard:
             if self._launcher is not None and self._launcher.watches_disk:
                 self._launcher.send(order)
 
-    def _review_shares(self, accounts: dict[str, Account], free: Size, used: Size) -> None:
+    def _review_shares(
+        self, accounts: dict[str, Account], free: Size, used: Size, *, taken: Size
+    ) -> None:
+        """Update the restrictions. `taken` is the growth since the previous review began."""
+        previous = self._policy.restrictions
         suspects = self._suspects
         if self._reserve.bytes:
             suspects.review(
@@ -411,19 +417,19 @@ class DiskGuard:
             used=used,
             uncounted=sum_by_user([*recovering.items(), *suspects.sizes.items()]),
             hiding=suspects.overdue,
+            burst=taken.at_most(accounts[NOBODY].pinned),
         )
+        for user, restriction in self._policy.restrictions.items():
+            if user not in previous:
+                log.warning("disk_share_exceeded", user=user, reason=restriction.reason)
 
-    def _enforce_shares(self, accounts: dict[str, Account], free: Size, used: Size) -> None:
-        previous = self._policy.restrictions
-        self._review_shares(accounts, free, used)
+    def _enforce_shares(self, accounts: dict[str, Account], free: Size) -> None:
         for user in accounts:
             restriction = self._policy.restrictions.get(user)
             if restriction is None:
                 if not self._is_tight(free):
                     self._accounts.settle(user)
                 continue
-            if user not in previous:
-                log.warning("disk_share_exceeded", user=user, reason=restriction.reason)
             for launch in restriction.to_stop:
                 self._stop(launch, restriction.reason)
                 self._stopped.add(launch)

@@ -20,6 +20,7 @@ FILES: Final = 1
 """`BYTES` and `FILES` are indexes into a `Size`."""
 MARGIN_FRACTION: Final = 0.02
 """How much of a shared disk is still free when shares apply, since stopping a writer takes time."""
+_NOTHING: Final = Size()
 
 # These are multiples of the agent's reserve.
 _MARGIN_MAX: Final = 16
@@ -165,6 +166,7 @@ class SharePolicy:
         used: Size | None = None,
         uncounted: Mapping[str, Size] = MappingProxyType({}),
         hiding: Collection[str] = (),
+        burst: Size = _NOTHING,
     ) -> None:
         """Update `restrictions` from new measurements.
 
@@ -174,6 +176,7 @@ class SharePolicy:
             used: How much of the whole disk is in use. With clones, the accounts can exceed that.
             uncounted: What users may hold beyond their totals. Nobody is stopped for that.
             hiding: The users whose hidden files count as over their share.
+            burst: Unexplained growth whose user the next measurement may find.
         """
         held = sum_sizes(account.total for account in accounts.values())
         if used is not None:
@@ -203,7 +206,9 @@ class SharePolicy:
                     continue
                 # On a small disk, the shortage alone would put nearly everybody over the share.
                 is_among_largest = 2 * account.total[unit] > max(amounts)
-                if user in self.restrictions or (is_among_largest and is_short):
+                with_burst = _add_to_largest_other(highest, user, burst, unit)
+                is_certain = account.pinned_max[unit] > find_share(with_burst, shortage)
+                if user in self.restrictions or (is_among_largest and is_short and is_certain):
                     restrictions[user] = self._restrict(user, account, unit, share, is_shared)
         for user in hiding:
             restrictions[user] = _stop_hiding(user, accounts[user], restrictions.get(user))
@@ -289,6 +294,16 @@ class SharePolicy:
 
     def _exceeds(self, size: Size, factor: float) -> bool:
         return any(size[unit] > factor * self._reserve[unit] for unit in (BYTES, FILES))
+
+
+def _add_to_largest_other(
+    sizes: Mapping[str, Size], user: str, added: Size, unit: int
+) -> list[int]:
+    """Return all amounts, as they would be if the largest other user had added more."""
+    amounts = {name: size[unit] for name, size in sizes.items()}
+    if others := amounts.keys() - {user, NOBODY}:
+        amounts[max(others, key=amounts.__getitem__)] += added[unit]
+    return list(amounts.values())
 
 
 def _stop_hiding(user: str, account: Account, restriction: Restriction | None) -> Restriction:

@@ -249,6 +249,25 @@ def test_a_restart_on_a_full_disk_stops_a_task_only_once_it_writes(
     assert "bob exceeds their share" in stop.over.reason
 
 
+@pytest.mark.parametrize(("writer", "stopped"), [("ann", OTHER), ("foreign", KEY)])
+def test_a_burst_after_the_measurement_stops_only_whoever_is_then_the_largest(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, writer: str, stopped: TaskKey
+) -> None:
+    rig = Rig(tmp_path, reserve_bytes=4 * MIB)
+    rig.state.tasks[OTHER] = dataclasses.replace(rig.state.tasks[KEY], key=OTHER)
+    other_sandbox = rig.boxes.create(AGENT, OTHER, 7)
+    sizes = {rig.sandbox: Size(100 * MIB), other_sandbox: Size(60 * MIB)}
+    free = Size(60 * MIB)
+    monkeypatch.setattr(guard, "read_disk", lambda _path: (free, Size(230 * MIB)))
+    monkeypatch.setattr(accounts, "measure_tree", lambda path, *_: sizes.get(path, Size()))
+    rig.review()
+    free = Size()
+    rig.review()
+    if writer == "ann":
+        sizes[other_sandbox] = Size(120 * MIB)
+    assert {stop.key for stop in rig.review() if stop.over.reason} == {stopped}
+
+
 def test_a_single_low_reading_stops_no_task(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
