@@ -111,7 +111,7 @@ class GrowthLimits:
     """
 
     def __init__(self, before: SandboxUse, slack: Size) -> None:
-        self._last = before
+        self._last_free = before.free
         self._before = before
         self._slack = slack
         self._users = {
@@ -127,14 +127,14 @@ class GrowthLimits:
 
     def exempt_running(self, name: str, size: Size) -> None:
         """Like `exempt`, but for files of a task that was running when the shortage began."""
-        user = self._users.setdefault(name, _User(self._last.free))
+        user = self._users.setdefault(name, _User(self._last_free))
         user.total_before = user.total_before.plus(size)
 
     def update(self, use: SandboxUse) -> None:
         """Record a reading. The files of a running task get their allowance as they are written."""
         totals = use.list_totals()
         for name in totals:
-            self._users.setdefault(name, _User(self._last.free))
+            self._users.setdefault(name, _User(self._last_free))
         for name, user in self._users.items():
             if name in use.in_doubt:
                 user.growth = Size()
@@ -151,7 +151,7 @@ class GrowthLimits:
             user.growth = use.results.get(name, Size()).minus(user.results_before).at_most(added)
             if use.added_max is not None:
                 user.growth = user.growth.at_most(use.added_max)
-        self._last = use
+        self._last_free = use.free
 
     def list_excess(self, unit: int, urgent: int) -> dict[str, int]:
         """Return how much each user must give up who has exceeded their allowance.
@@ -163,7 +163,7 @@ class GrowthLimits:
         excess: dict[str, int] = {}
         for name, user in self._users.items():
             beyond_allowance = user.growth[unit] - user.allowance[unit]
-            beyond_free = user.growth[unit] - max(self._last.free[unit], self._slack[unit])
+            beyond_free = user.growth[unit] - max(self._last_free[unit], self._slack[unit])
             if beyond_allowance > 0:
                 excess[name] = max(beyond_allowance, min(urgent, beyond_free))
         return excess
