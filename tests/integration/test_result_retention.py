@@ -89,3 +89,13 @@ def test_beside_a_volume_that_cannot_give_way_new_results_replace_old_ones(scene
     assert "disk was nearly full" in scene.cluster.run("logs", oldest, user="ann", code=1)
     scene.add_result(MIB)
     scene.check_results()
+
+
+def test_a_job_that_is_larger_than_the_room_beside_a_volume_learns_why_it_failed(
+    scene: Scene,
+) -> None:
+    scene.consume(f"fallocate -l {100 * MIB} data/db", "--volume", "v:data:1M")
+    scene.add_result(MIB)
+    name = scene.submit(MODEST, "head -c 30M /dev/zero > result")
+    scene.wait(MODEST, name)
+    assert "disk was full" in scene.cluster.run("job", "show", name, user=MODEST)

@@ -119,7 +119,7 @@ class RunSummary(Value):
         run_ms: The time from the start of the process to its exit.
         peak_memory_bytes, cpu_ms: The totals for all processes of the task.
         last_error_line: The line of stderr that describes the failure, if the task has failed.
-            After a success, it can be a warning of the agent.
+            After a success, or without such a line, it can be a warning of the agent.
         checkpoint: What became of its checkpoint directory, or None if that was not taken.
     """
 

@@ -102,8 +102,16 @@ def on_process_exited(state: AgentState, event: ProcessExited, stamps: Stamps) -
             end,
             state=TaskState.FAILED,
             reason=StatusReason.CONTAINER_LIMITATION_DISK,
-            message=f"{message}{_DISK_WAS_FULL}; write less, or free space on the agent",
+            message=f"{message}{_DISK_WAS_FULL}{_DISK_REMEDY}",
             exit_code=None,
+        )
+    elif event.may_have_partial_files and has_exited_by_itself:
+        # The program may have been unable to write its own error.
+        line = summary.last_error_line or f"the agent's disk was full{_DISK_REMEDY}"
+        end = replace(
+            end,
+            message=f"{message}{_DISK_WAS_FULL}{_DISK_REMEDY}",
+            summary=replace(summary, last_error_line=line),
         )
     return conclude(state, stamps, task, end)
 
@@ -170,6 +178,7 @@ def on_process_missing(
 
 
 _DISK_WAS_FULL: Final = ", but the agent's disk was full, so its writes may have failed"
+_DISK_REMEDY: Final = "; write less, or free space on the agent"
 _DISK_MAY_HAVE_BEEN_FULL: Final = (
     ", but the agent's disk may have been full, so its writes may have failed"
 )
