@@ -23,6 +23,7 @@ import psutil
 import pytest
 
 from tests.harness.agent.container_node import why_no_real_podman
+from tests.harness.agent.file_holders import HOLDERS, write_holder
 from tests.harness.agent.python_image import build_python_image
 from tests.harness.cluster.small_disk_scene import (
     DISK_INODES,
@@ -84,6 +85,13 @@ def grow(place: str, shape: str, scene: Scene, random: Random) -> str:
         options = ["--memory", "32M"]
     enter = f"cd $(mktemp -d -p {PLACES[place]})"
     return scene.consume(f"{enter}; {repeat(SHAPES[shape], pause_s)}", *options)
+
+
+def hold_deleted_file(holder: str, scene: Scene, _random: Random) -> str:
+    scene.wait_for_cleanup()  # The free space must be steady.
+    program = write_holder(scene.directory, holder, scene.read_free() - MIB)
+    hold = f"/usr/bin/python3 {program} <> input > output"
+    return scene.consume(f"mkfifo input output; {hold} & read held < output || exit")
 
 
 def print_output(scene: Scene, random: Random) -> str:
@@ -160,6 +168,7 @@ def build_environment(scene: Scene, _random: Random) -> str:
 _DEEP_PATH: Final = "/".join(["d" * 60] * 60)
 WAYS: Final[dict[str, Callable[[Scene, Random], str]]] = {
     **{f"{place}-{shape}": partial(grow, place, shape) for place in PLACES for shape in SHAPES},
+    **{f"held-by-{holder}": partial(hold_deleted_file, holder) for holder in HOLDERS},
     "output": print_output,
     "memory": allocate_memory,
     "outputs": leave_outputs,
@@ -582,3 +591,12 @@ def test_input_that_can_never_fit_fails_once(
 @pytest.mark.parametrize("seed", [1, 2])
 def test_no_greedy_job_costs_another_user_anything(scene: Scene, seed: int) -> None:
     check_ways(scene, list(WAYS), Random(seed))
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("privileges", [AS_IN_A_CONTAINER])
+def test_no_greedy_job_harms_another_user_of_an_agent_in_a_container(scene: Scene) -> None:
+    # Such an agent cannot mount or limit memory, so these ways would load the machine instead.
+    ways = [way for way in WAYS if not way.startswith(("tmp", "var-tmp", "shm", "memory"))]
+    check_ways(scene, ways, Random(3))
