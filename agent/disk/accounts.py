@@ -234,6 +234,7 @@ class DiskAccounts:
         self._lacks_images = self._is_measuring_images
         self._review_trees(began_ms)
         self._record_removed_trees()
+        self._remainder.record_measured(self._list_oldest_ms())
 
     async def limit_growth(self, room: Size) -> None:
         """Let the kernel hold each user to this much more, if the file system has quotas."""
@@ -260,6 +261,10 @@ class DiskAccounts:
         """Count the growth of a user's files from their present size."""
         for item in self._holdings.get(user, _Holdings()).items.values():
             item.settled = item.size
+
+    def record_use(self, disk_used: Size) -> None:
+        """See `Remainder.record_use`."""
+        self._remainder.record_use(disk_used)
 
     def summarize(self, disk_used: Size) -> dict[str, Account]:
         """Return the accounts, given how much of the whole disk is in use."""
@@ -288,13 +293,7 @@ class DiskAccounts:
             for launch, size in self.list_launches().items()
             if launch in live
         )
-        now_ms = monotonic_ms()
-        ages_ms = (
-            now_ms - item.measured_ms
-            for holdings in self._holdings.values()
-            for item in holdings.items.values()
-            if item.measured_ms is not None and not item.is_elsewhere
-        )
+        oldest_ms = min(self._list_oldest_ms().values(), default=monotonic_ms())
         may_be_too_low = self._lacks_images or self._sources.shared.has_assumed
         cached = sum_sizes(
             holdings.items[path].size
@@ -305,7 +304,7 @@ class DiskAccounts:
             total,
             running,
             occupied,
-            age_ms=max(ages_ms, default=0),
+            age_ms=monotonic_ms() - oldest_ms,
             may_be_too_low=may_be_too_low,
             cached=cached,
             outdated_since_ms=min((item.measured_ms or 0 for item in self._outdated), default=None),
@@ -332,6 +331,15 @@ class DiskAccounts:
             if path.parent.name == VOLUME_ROLE and holdings.items[path].is_measured
             if holdings.items[path].measured_ms is not None
         ]
+
+    def _list_oldest_ms(self) -> dict[str, int]:
+        """Return when each user's oldest measurement of a tree began, or else the present time."""
+        oldest_ms = dict.fromkeys(self._holdings, monotonic_ms())
+        for user, holdings in self._holdings.items():
+            for item in holdings.items.values():
+                if item.measured_ms is not None and not item.is_elsewhere:
+                    oldest_ms[user] = min(oldest_ms[user], item.measured_ms)
+        return oldest_ms
 
     def _list_trees(self, live: Mapping[tuple[TaskKey, int], Path]) -> dict[str, TreeSize]:
         """Return the size with which each tree counts, which is nothing before its first walk."""

@@ -117,6 +117,8 @@ class DiskGuard:
         self._wakeup = asyncio.Event()
         self._is_idle = True
         self._is_stopping = False
+        self._is_behind = False
+        """Whether a user may have written much since they were measured."""
         self._stopped: set[LaunchId] = set()
         """The launches that were stopped for a share, until their sandboxes are released."""
         self._held_events: list[ev.AgentEvent] = []
@@ -303,8 +305,7 @@ class DiskGuard:
             free = self._read_free()
             is_tight = self._is_tight(free) or bool(self._policy.restrictions)
             # A disk can stay full for days, and large trees are not walked all that time.
-            is_urgent = is_tight and (self._is_stopping or self._has_changed())
-            earlier_free = self._reviewed_free.at_least(free)
+            is_urgent = is_tight and (self._is_stopping or self._is_behind or self._has_changed())
             self._reviewed_free = free
             await self._accounts.measure(is_urgent=is_urgent, timeout_s=MEASURE_WAIT_S)
             if self._reserve.bytes:
@@ -316,7 +317,9 @@ class DiskGuard:
                 free, total = self.read_disk(self._work_dir)
             used = total.plus(free, -1)
             accounts = self._accounts.summarize(used)
-            self._review_shares(accounts, free, used, taken=earlier_free.minus(free))
+            late = (account.late_max for account in accounts.values())
+            self._is_behind = any(map(self._policy.is_significant, late))
+            self._review_shares(accounts, free, used)
             self._enforce_shares(accounts, free)
             if (unit := self._find_exhausted_unit()) is not None:
                 self._assign_blame(accounts, unit)
@@ -394,10 +397,7 @@ class DiskGuard:
             if self._launcher is not None and self._launcher.watches_disk:
                 self._launcher.send(order)
 
-    def _review_shares(
-        self, accounts: dict[str, Account], free: Size, used: Size, *, taken: Size
-    ) -> None:
-        """Update the restrictions. `taken` is the growth since the previous review began."""
+    def _review_shares(self, accounts: dict[str, Account], free: Size, used: Size) -> None:
         previous = self._policy.restrictions
         suspects = self._suspects
         if self._reserve.bytes:
@@ -417,7 +417,6 @@ class DiskGuard:
             used=used,
             uncounted=sum_by_user([*recovering.items(), *suspects.sizes.items()]),
             hiding=suspects.overdue,
-            burst=taken.at_most(accounts[NOBODY].pinned),
         )
         for user, restriction in self._policy.restrictions.items():
             if user not in previous:
@@ -496,7 +495,9 @@ class DiskGuard:
         return Size(*(max(left // 2, left - reserve // 4) for left, reserve in amounts))
 
     def _read_free(self) -> Size:
-        return self.read_disk(self._work_dir)[0]
+        free, total = self.read_disk(self._work_dir)
+        self._accounts.record_use(total.minus(free))
+        return free
 
     def _make_report(self, accounts: dict[str, Account]) -> DiskUse:
         totals = {user: account.total for user, account in accounts.items()}

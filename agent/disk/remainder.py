@@ -1,7 +1,7 @@
 """Tracks the disk usage that is not attributed to any user."""
 
 from collections import defaultdict, deque
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Final
 
 from trimast.agent.disk.shares import Account
@@ -32,6 +32,33 @@ class _RecentMinimum:
         return Size(min(size.bytes for _, size in history), min(size.files for _, size in history))
 
 
+class _Extreme:
+    """The highest or lowest of the readings since just before a measurement.
+
+    Args:
+        choose: Either `Size.at_least` or `Size.at_most`.
+    """
+
+    def __init__(self, choose: Callable[[Size, Size], Size], first: Size) -> None:
+        self._choose = choose
+        self._began_ms = 0
+        self._earlier = first
+        self._current: Size | None = None
+        """The extreme since `_began_ms`, if there was a reading."""
+
+    def update(self, reading: Size) -> Size:
+        """Record a reading, and return the extreme."""
+        self._current = reading if self._current is None else self._choose(self._current, reading)
+        return self._choose(self._earlier, self._current)
+
+    def expire(self, measured_ms: int) -> None:
+        """Forget the earlier readings once the measurement is newer than all of them."""
+        if self._current is not None and measured_ms >= self._began_ms:
+            self._earlier = self._current
+            self._current = None
+            self._began_ms = monotonic_ms()
+
+
 class Remainder:
     """The data of other programs, and whatever the walks have missed of the users' files."""
 
@@ -42,6 +69,23 @@ class Remainder:
         """What other programs used when all accounts could last be measured."""
         self._before_hiding: dict[str, Size] = {}
         """For each user with hidden files, what other programs used before those were seen."""
+        self._peak_use = _Extreme(Size.at_least, Size())
+        self._latest = Size()
+        self._lowest_by_user: dict[str, _Extreme] = {}
+
+    def record_use(self, disk_used: Size) -> None:
+        """Record a reading between two calls of `charge`, since a walk may see the same files."""
+        self._peak_use.update(disk_used)
+
+    def record_measured(self, oldest_ms: Mapping[str, int]) -> None:
+        """Record when the oldest measurement in the account of each user began."""
+        self._peak_use.expire(min(oldest_ms.values(), default=monotonic_ms()))
+        self._lowest_by_user = {
+            user: self._lowest_by_user.get(user) or _Extreme(Size.at_most, self._latest)
+            for user in oldest_ms.keys() - {NOBODY}
+        }
+        for user, lowest in self._lowest_by_user.items():
+            lowest.expire(oldest_ms[user])
 
     def charge(
         self,
@@ -64,13 +108,17 @@ class Remainder:
         total = sum_sizes(account.total for account in accounts.values())
         apparent = sum_sizes(account.apparent for account in accounts.values())
         size = disk_used.minus(total)
-        usual = self._update_usual(size, disk_used.plus(shared).minus(apparent), pulled)
+        # A deleted file that still counts would make old data of other programs look new.
+        peak_used = self._peak_use.update(disk_used)
+        size_max = peak_used.minus(total)
+        usual = self._update_usual(size_max, peak_used.plus(shared).minus(apparent), pulled)
         growth = size.minus(usual)
         unmeasured = [account for account in accounts.values() if not account.is_measured]
         if is_complete and not unmeasured:
             self._foreign = usual
-        self._foreign = self._foreign.at_most(size)
+        self._foreign = self._foreign.at_most(size_max)
         self._bound_hidden_files(accounts, size, usual)
+        self._bound_late_writes(accounts, size, growth)
         for account in unmeasured:
             # An unprivileged agent cannot read parts of ordinary containers. If their user paid
             # for the whole machine, they would be stopped instead of the one who fills the disk.
@@ -82,7 +130,7 @@ class Remainder:
         else:
             accounts[NOBODY].deferred = growth
         if is_recovering:  # Those files are not new, but may be all of the remainder.
-            accounts[NOBODY].deferred = accounts[NOBODY].deferred.plus(usual)
+            accounts[NOBODY].deferred = accounts[NOBODY].deferred.plus(usual.at_most(size))
 
     def _update_usual(self, size: Size, with_shared: Size, pulled: Size) -> Size:
         """Record a remainder, and return the part of it that is not recent."""
@@ -101,3 +149,9 @@ class Remainder:
         }
         for user, before in self._before_hiding.items():
             accounts[user].hidden_max = size.minus(before)
+
+    def _bound_late_writes(self, accounts: Mapping[str, Account], size: Size, growth: Size) -> None:
+        self._latest = size
+        for user in self._lowest_by_user.keys() & accounts.keys():
+            lowest = self._lowest_by_user[user].update(size)
+            accounts[user].late_max = size.minus(lowest).at_most(growth)

@@ -20,7 +20,6 @@ FILES: Final = 1
 """`BYTES` and `FILES` are indexes into a `Size`."""
 MARGIN_FRACTION: Final = 0.02
 """How much of a shared disk is still free when shares apply, since stopping a writer takes time."""
-_NOTHING: Final = Size()
 
 # These are multiples of the agent's reserve.
 _MARGIN_MAX: Final = 16
@@ -65,6 +64,7 @@ class Account:
         duplicated: By how much links, clones and moved files inflate the sum. It can be negative.
         has_quota: Whether the kernel counts for this user, so that `pinned` has their hidden files.
         hidden_max: The most that their hidden files can be otherwise, if any. It is in no total.
+        late_max: The most that they can have written since they were measured. It is in no total.
     """
 
     pinned: Size = field(default_factory=Size)
@@ -76,6 +76,7 @@ class Account:
     duplicated: Size = field(default_factory=Size)
     has_quota: bool = False
     hidden_max: Size | None = None
+    late_max: Size = field(default_factory=Size)
 
     @property
     def apparent(self) -> Size:
@@ -166,7 +167,6 @@ class SharePolicy:
         used: Size | None = None,
         uncounted: Mapping[str, Size] = MappingProxyType({}),
         hiding: Collection[str] = (),
-        burst: Size = _NOTHING,
     ) -> None:
         """Update `restrictions` from new measurements.
 
@@ -176,7 +176,6 @@ class SharePolicy:
             used: How much of the whole disk is in use. With clones, the accounts can exceed that.
             uncounted: What users may hold beyond their totals. Nobody is stopped for that.
             hiding: The users whose hidden files count as over their share.
-            burst: Unexplained growth whose user the next measurement may find.
         """
         held = sum_sizes(account.total for account in accounts.values())
         if used is not None:
@@ -206,8 +205,10 @@ class SharePolicy:
                     continue
                 # On a small disk, the shortage alone would put nearly everybody over the share.
                 is_among_largest = 2 * account.total[unit] > max(amounts)
-                with_burst = _add_to_largest_other(highest, user, burst, unit)
-                is_certain = account.pinned_max[unit] > find_share(with_burst, shortage)
+                # The next measurement may show that another user has taken the space.
+                late = [(name, other.late_max) for name, other in accounts.items() if name != user]
+                possible = [size[unit] for size in sum_by_user([*highest.items(), *late]).values()]
+                is_certain = account.pinned_max[unit] > find_share(possible, shortage)
                 if user in self.restrictions or (is_among_largest and is_short and is_certain):
                     restrictions[user] = self._restrict(user, account, unit, share, is_shared)
         for user in hiding:
@@ -294,16 +295,6 @@ class SharePolicy:
 
     def _exceeds(self, size: Size, factor: float) -> bool:
         return any(size[unit] > factor * self._reserve[unit] for unit in (BYTES, FILES))
-
-
-def _add_to_largest_other(
-    sizes: Mapping[str, Size], user: str, added: Size, unit: int
-) -> list[int]:
-    """Return all amounts, as they would be if the largest other user had added more."""
-    amounts = {name: size[unit] for name, size in sizes.items()}
-    if others := amounts.keys() - {user, NOBODY}:
-        amounts[max(others, key=amounts.__getitem__)] += added[unit]
-    return list(amounts.values())
 
 
 def _stop_hiding(user: str, account: Account, restriction: Restriction | None) -> Restriction:

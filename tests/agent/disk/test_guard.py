@@ -268,6 +268,25 @@ def test_a_burst_after_the_measurement_stops_only_whoever_is_then_the_largest(
     assert {stop.key for stop in rig.review() if stop.over.reason} == {stopped}
 
 
+def test_a_deleted_file_that_still_counts_makes_no_old_data_look_new(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    rig = Rig(tmp_path, reserve_bytes=4 * MIB)
+    total = Size(1_000 * MIB)
+    temporary = Size(300 * MIB)
+    sizes = {rig.sandbox: temporary}
+    free = Size(100 * MIB)
+    monkeypatch.setattr(guard, "read_disk", lambda _path: (free, total))
+    monkeypatch.setattr(accounts, "measure_tree", lambda path, *_: sizes.get(path, Size()))
+    rig.review()
+    free = free.plus(temporary)
+    rig.review()
+    sizes.clear()
+    rig.review()
+    used = total.minus(rig.guard.read_disk(tmp_path)[0])
+    assert rig.guard.list_unfinished(used)[""].bytes < 4 * MIB
+
+
 def test_a_single_low_reading_stops_no_task(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
