@@ -271,6 +271,8 @@ class DiskGuard:
         """
         if not self._reserve.bytes:
             return True
+        if self._suspects.contested and self._is_short(self._read_free()):
+            is_outdated = True  # The cleanup waits for the end of their grace period.
         if is_outdated or not self._due_s or self._has_changed():
             await self.review()
         return self._accounts.is_complete
@@ -283,7 +285,7 @@ class DiskGuard:
         enforced_units = () if self._stopped else self._policy.short_units
         limit = Size(*(0 if unit in enforced_units else UNLIMITED for unit in (BYTES, FILES)))
         stoppable = {user: size.at_most(limit) for user, size in held.stoppable.items()}
-        return held._replace(stoppable=stoppable, has_suspects=bool(self._suspects.sizes))
+        return held._replace(stoppable=stoppable, is_contested=bool(self._suspects.contested))
 
     def list_unfinished(self, disk_used: Size) -> dict[str, Size]:
         """Return all that each user holds besides the sandboxes of terminated tasks.
@@ -333,7 +335,7 @@ class DiskGuard:
             interval_s = self._every_s
             if self._is_stopping:
                 interval_s = POLL_S
-            elif is_tight or (self._suspects.sizes and self._is_short(free)):
+            elif is_tight:
                 interval_s = min(interval_s, IDLE_POLL_S)
             self._due_s = asyncio.get_running_loop().time() + interval_s
 
@@ -406,6 +408,7 @@ class DiskGuard:
                 free,
                 monotonic_ms(),
                 is_short=self._is_short(free),
+                is_blocked=self._is_full() and previous.keys() <= suspects.sizes.keys(),
                 foreign_growth=self._cleanup.foreign_growth,
                 killed=self._stopped,
             )

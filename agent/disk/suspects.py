@@ -5,9 +5,11 @@ results of the wrong user, whereas stopping the tasks that hold them ends the do
 """
 
 from collections.abc import Collection, Mapping
+from functools import reduce
 from typing import Final
 
 from trimast.agent.disk.shares import Account
+from trimast.agent.sandbox.collector.capacity import NOBODY
 from trimast.agent.sandbox.contents import Size
 from trimast.model.ids import LaunchId
 
@@ -22,6 +24,7 @@ class Suspects:
 
     Attributes:
         sizes: The most that each of them hides.
+        contested: Those for whom the hidden files may decide who is the largest user.
         overdue: Those whose grace period has expired.
     """
 
@@ -30,6 +33,7 @@ class Suspects:
         self._reviewed_ms = 0
         self._used_grace_ms: dict[str, int] = {}
         self.sizes: dict[str, Size] = {}
+        self.contested: set[str] = set()
         self.overdue: set[str] = set()
 
     def review(
@@ -39,13 +43,15 @@ class Suspects:
         now_ms: int,
         *,
         is_short: bool,
+        is_blocked: bool,
         foreign_growth: Size,
         killed: Collection[LaunchId] = (),
     ) -> None:
         """Update the attributes from new measurements.
 
         Args:
-            is_short: Whether the disk is short of space. Otherwise, hidden files harm nobody.
+            is_short: Whether the disk is so short of space that the largest user has to pay.
+            is_blocked: Whether the agent accepts no tasks, and has found nobody else to stop.
             foreign_growth: See `Collector`. Unlike `Account.hidden_max`, it outlasts a restart.
             killed: Until these tasks have exited, they may hold files that they no longer show.
         """
@@ -56,13 +62,27 @@ class Suspects:
             if account.hidden_max is not None
         }
         sizes = {user: size for user, size in bounds.items() if any(size.minus(harmless))}
-        harmful = set(sizes) if is_short else set()
+        exiting = {
+            user: self.sizes[user]
+            for user in self.sizes.keys() & accounts.keys()
+            if not accounts[user].tasks.keys().isdisjoint(killed)
+        }
+        self.sizes = exiting | sizes
+        self.contested = {
+            user for user in self.sizes if self._is_contested(user, accounts, harmless)
+        }
+        harmful = {user for user in sizes if is_blocked or (is_short and user in self.contested)}
         self._count_grace(harmful, now_ms)
         self.overdue = {user for user in harmful if self._used_grace_ms[user] == GRACE_MS}
-        for user in self.sizes.keys() & accounts.keys():
-            if not accounts[user].tasks.keys().isdisjoint(killed):
-                sizes.setdefault(user, self.sizes[user])
-        self.sizes = sizes
+
+    def _is_contested(self, user: str, accounts: Mapping[str, Account], harmless: Size) -> bool:
+        others = [accounts[other].total for other in accounts.keys() - {user, NOBODY}]
+        if not others:
+            return False
+        largest = reduce(Size.at_least, others)
+        # A small lead counts too, since the first deletions would use it up.
+        gap = Size(*map(abs, largest.plus(accounts[user].total, -1)))
+        return any(self.sizes[user].minus(gap.at_least(harmless)))
 
     def _count_grace(self, harmful: set[str], now_ms: int) -> None:
         """Restore a grace period only as fast as it is used, so that brief pauses renew none."""

@@ -48,7 +48,7 @@ class AccountSum(NamedTuple):
         trees: The directory trees in the total by path, except finished sandboxes.
         unwalked: The footprints of checkpoints, and of deleted files that are still open.
         stoppable: What each user holds that the agent cannot delete, until shares are enforced.
-        has_suspects: Whether hidden files may make any of this wrong; see `Suspects`.
+        is_contested: Whether hidden files may decide who is the largest user; see `Suspects`.
     """
 
     total: Size
@@ -61,7 +61,7 @@ class AccountSum(NamedTuple):
     trees: Mapping[str, TreeSize] = MappingProxyType({})
     unwalked: Sequence[Footprint] = ()
     stoppable: Mapping[str, Size] = MappingProxyType({})
-    has_suspects: bool = False
+    is_contested: bool = False
 
 
 class Reading(NamedTuple):

@@ -454,7 +454,7 @@ class Collector:
             is_full = self._is_full()
             victims = self._finished.choose_for_disk(free, unfinished, foreign, is_full=is_full)
             self._report_spared(free, Size() if victims else foreign)
-        if reading is not None and reading.accounts.has_suspects:
+        if reading is not None and reading.accounts.is_contested:
             return {}  # Within seconds, the guard ends the doubt about who is the largest.
         return victims
 

@@ -15,11 +15,28 @@ STEP_MS: Final = 100
 GRACE_STEPS: Final = GRACE_MS // STEP_MS
 
 
-def is_stopped(sightings: Iterable[bool], *, free: Size = RESERVE, is_short: bool = True) -> bool:
+def is_stopped(
+    sightings: Iterable[bool],
+    *,
+    free: Size = RESERVE,
+    is_short: bool = True,
+    is_blocked: bool = False,
+    other_bytes: int = 500,
+) -> bool:
     suspects = Suspects(RESERVE)
     for step, is_seen in enumerate(sightings):
-        accounts = {"mal": Account(hidden_max=Size(1_000) if is_seen else None)}
-        suspects.review(accounts, free, step * STEP_MS, is_short=is_short, foreign_growth=Size())
+        accounts = {
+            "mal": Account(hidden_max=Size(1_000) if is_seen else None),
+            "bob": Account(finished=Size(other_bytes)),
+        }
+        suspects.review(
+            accounts,
+            free,
+            step * STEP_MS,
+            is_short=is_short,
+            is_blocked=is_blocked,
+            foreign_growth=Size(),
+        )
         if suspects.overdue:
             return True
     return False
@@ -40,3 +57,5 @@ def test_nobody_is_stopped_while_hidden_files_do_no_harm() -> None:
     always = [True] * (2 * GRACE_STEPS)
     assert not is_stopped(always, is_short=False)
     assert not is_stopped(always, free=Size(1_000, 10))
+    assert not is_stopped(always, other_bytes=2_000)
+    assert is_stopped(always, other_bytes=2_000, is_blocked=True)
