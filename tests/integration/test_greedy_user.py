@@ -230,6 +230,14 @@ def test_a_sample_of_greedy_jobs_costs_another_user_nothing(scene: Scene) -> Non
     check_ways(scene, ["volume-files", "archive-deep", "tmp-wide"], Random(0))
 
 
+@pytest.mark.parametrize("privileges", [AS_IN_A_CONTAINER])
+def test_an_agent_in_a_container_unpacks_after_it_has_acted_as_a_user(scene: Scene) -> None:
+    scene.consume("true")
+    scene.wait_for_cleanup()  # By then, the agent has inspected that task.
+    name = unpack(["large"], 80 * MIB, scene, Random(0))
+    assert scene.show(GREEDY, name)["failures"] == []
+
+
 @contextmanager
 def pause_process(pid: int) -> Iterator[None]:
     os.kill(pid, signal.SIGSTOP)

@@ -100,7 +100,7 @@ class Fetcher:
         # Each slot has a thread, so that no user waits for the archives of another.
         self._pool = ThreadPoolExecutor(rules.parallel_max, thread_name_prefix="fetch")
         self._downloader = Downloader(rules, self._pool)
-        self._unpacker = Unpacker(directory, rules, self._pool, run_step)
+        self._unpacker = Unpacker(self._cache.directory, rules, self._pool, run_step)
         self._slots = FairSlots("downloads", rules.parallel_max)
 
     def open(self) -> None:

@@ -1,8 +1,9 @@
 """The process that unpacks one large archive, as the task's user and within limits.
 
 It starts as the agent's user, since others may be unable to read the agent's installation, and
-gives up those rights before it reads the archive. Its argument names a file in the agent's memory,
-in which it replaces the request with the response. So it can also report that the disk is full.
+gives up those rights before it reads the archive. Its argument names a socket, from which it
+receives the archive and a file in memory. There it replaces the request with the response, so it
+can also report that the disk is full.
 """
 
 import codecs
@@ -10,10 +11,11 @@ import math
 import os
 import resource
 import signal
+import socket
 import sys
 from pathlib import Path
 
-from msgspec import Struct, json, msgpack
+from msgspec import Struct, msgpack
 
 from trimast.agent.sandbox.fetcher.archives import unpack
 from trimast.agent.sandbox.fetcher.sandbox_tree import Owner, SandboxTree
@@ -24,31 +26,9 @@ from trimast.model.command import ArchiveKind
 from trimast.model.units import MIB
 
 
-class SharedFile(Struct, frozen=True):
-    """An open file of the agent. The inode shows whether its descriptor was reused meanwhile."""
-
-    path: str
-    device: int
-    inode: int
-
-    @classmethod
-    def from_descriptor(cls, file: int) -> "SharedFile":
-        info = os.fstat(file)
-        return cls(f"/proc/{os.getpid()}/fd/{file}", info.st_dev, info.st_ino)
-
-    def reopen(self, flags: int) -> int:
-        """Return a descriptor in this process, or exit if the agent has closed the file."""
-        file = os.open(self.path, flags | os.O_NONBLOCK | os.O_NOCTTY)
-        info = os.fstat(file)
-        if (info.st_dev, info.st_ino) != (self.device, self.inode):
-            sys.exit("the agent no longer waits for this archive")
-        return file
-
-
 class UnpackRequest(Struct, frozen=True, kw_only=True):
     """An archive, the state of its `SandboxTree`, and the `FetchRules` that apply to it."""
 
-    archive: SharedFile
     kind: ArchiveKind
     name: str
     sandbox: bytes
@@ -71,18 +51,21 @@ class UnpackResponse(Struct, frozen=True):
 
 
 def main() -> None:
-    shared = json.decode(sys.argv[1], type=SharedFile)
-    with os.fdopen(shared.reopen(os.O_RDWR), "r+b") as channel:
+    with socket.socket(socket.AF_UNIX) as agent:
+        agent.connect(sys.argv[1])
+        _, (archive, memory_file), _, _ = socket.recv_fds(agent, 1, 2)
+    with os.fdopen(memory_file, "r+b") as channel:
+        channel.seek(0)
         request = msgpack.decode(channel.read(), type=UnpackRequest)
-        response = _respond(request)
+        response = _respond(request, archive)
         channel.seek(0)
         channel.write(msgpack.encode(response))
         channel.truncate()
 
 
-def _respond(request: UnpackRequest) -> UnpackResponse:
+def _respond(request: UnpackRequest, archive: int) -> UnpackResponse:
     try:
-        return UnpackResponse(_unpack(request))
+        return UnpackResponse(_unpack(request, archive))
     except FetchFailed as error:
         return UnpackResponse(FileSet(), str(error).encode(errors="replace").decode())
     except OSError as error:
@@ -96,8 +79,10 @@ def _respond(request: UnpackRequest) -> UnpackResponse:
     return UnpackResponse(FileSet(), reason)
 
 
-def _unpack(request: UnpackRequest) -> FileSet:
-    source = request.archive.reopen(os.O_RDONLY)
+def _unpack(request: UnpackRequest, archive: int) -> FileSet:
+    # The user must share neither the agent's offset nor its right to write.
+    source = os.open(f"/proc/self/fd/{archive}", os.O_RDONLY)
+    os.close(archive)
     tree = SandboxTree(Path(os.fsdecode(request.sandbox)), request.owner)
     tree.is_bundle = request.is_bundle
     tree.created = request.created

@@ -5,15 +5,17 @@ See docs/decisions/0128-work-whose-size-a-user-chooses.md.
 
 import asyncio
 import os
+import secrets
 import signal
-from collections.abc import Awaitable, Callable
+import socket
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from concurrent.futures import Executor
-from contextlib import suppress
+from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import Final
 
-from msgspec import json, msgpack
+from msgspec import msgpack
 
 from trimast.agent.environments.steps import new_step_id, plan_step_bounds
 from trimast.agent.launcher.cgroups.interface import Bounds
@@ -25,11 +27,12 @@ from trimast.agent.sandbox.fetcher.archives import NotSmall, unpack
 from trimast.agent.sandbox.fetcher.sandbox_tree import SandboxTree
 from trimast.agent.sandbox.fetcher.settings import FetchFailed, FetchRules, Unavailable
 from trimast.agent.sandbox.fetcher.transfer import StopFlag, run_stoppable
-from trimast.agent.sandbox.fetcher.unpack_worker import SharedFile, UnpackRequest, UnpackResponse
+from trimast.agent.sandbox.fetcher.unpack_worker import UnpackRequest, UnpackResponse
 from trimast.model.command import Uri
 from trimast.process.fair_slots import FairSlots
 from trimast.process.modules import isolated_module_command
 from trimast.process.system_calls import memfd_create
+from trimast.process.user_paths import open_directory
 
 WORKERS_MAX: Final = 8
 _INTERRUPTED: Final = "unpacking it was interrupted"
@@ -44,7 +47,8 @@ class Unpacker:
     """Unpacks the archives of all tasks.
 
     Args:
-        directory: The working directory of the processes, which belongs to the agent.
+        directory: The working directory of the processes, which has a socket for each. It must be
+            private to the agent, and be emptied when that starts.
     """
 
     def __init__(
@@ -76,7 +80,6 @@ class Unpacker:
             return
         # The process starts from the beginning, and replaces the files that the thread has written.
         request = UnpackRequest(
-            archive=SharedFile.from_descriptor(source),
             kind=kind,
             name=uri.path,
             sandbox=bytes(tree.path),
@@ -90,31 +93,33 @@ class Unpacker:
             timeout_ms=rules.timeout_ms,
         )
         async with self._slots.hold(user):
-            response = await self._call_worker(request, bounds)
+            response = await self._call_worker(request, source, bounds)
         if response.errno is not None:
             raise OSError(response.errno, response.error)
         if response.error:
             raise FetchFailed(response.error)
         tree.created = response.created
 
-    async def _call_worker(self, request: UnpackRequest, bounds: Bounds | None) -> UnpackResponse:
+    async def _call_worker(
+        self, request: UnpackRequest, source: int, bounds: Bounds | None
+    ) -> UnpackResponse:
         with os.fdopen(memfd_create("unpack"), "r+b") as channel:
             channel.write(msgpack.encode(request))
             channel.flush()
-            step = self._plan_step(SharedFile.from_descriptor(channel.fileno()), bounds)
             try:
                 # The alarm of the process is not enough, since its user can suspend it.
                 async with asyncio.timeout(request.timeout_ms / 1000):
-                    report = await self._run_step(step)
+                    with _offer_files(self._directory, [source, channel.fileno()]) as socket_name:
+                        report = await self._run_step(self._plan_step(socket_name, bounds))
             except Unavailable:
                 raise Unavailable(_INTERRUPTED) from None
             _check_exit(report)
             channel.seek(0)
             return msgpack.decode(channel.read(), type=UnpackResponse)
 
-    def _plan_step(self, channel: SharedFile, bounds: Bounds | None) -> StartTask:
+    def _plan_step(self, socket_name: str, bounds: Bounds | None) -> StartTask:
         launch = new_step_id()
-        command = (*isolated_module_command(unpack_worker.__name__), json.encode(channel).decode())
+        command = (*isolated_module_command(unpack_worker.__name__), socket_name)
         variables = {name: os.environ[name] for name in _INHERITED_VARIABLES if name in os.environ}
         return StartTask(
             launch=launch,
@@ -131,6 +136,33 @@ class Unpacker:
             bounds=plan_step_bounds(bounds, mem_bytes=None),
             oom_score_adj=OOM_SCORE_WITHOUT_REQUEST,
         )
+
+
+@contextmanager
+def _offer_files(directory: Path, files: Sequence[int]) -> Iterator[str]:
+    """Yield the name of a socket that passes open files to its first client. Raises OSError.
+
+    The process cannot open them in /proc: once a thread of the agent has acted as a user, that
+    needs CAP_SYS_PTRACE, which containers lack.
+    """
+    loop = asyncio.get_running_loop()
+    name = secrets.token_hex(8)
+
+    def send_files() -> None:
+        with suppress(OSError), listener.accept()[0] as worker:  # Its exit reports a failure.
+            socket.send_fds(worker, [b"\0"], files)
+        loop.remove_reader(listener)
+
+    with socket.socket(socket.AF_UNIX) as listener, ExitStack() as cleanup:
+        parent = open_directory(directory)
+        cleanup.callback(os.close, parent)
+        listener.bind(f"/proc/self/fd/{parent}/{name}")  # The path is limited to 107 bytes.
+        cleanup.callback(os.unlink, name, dir_fd=parent)
+        listener.listen()
+        listener.setblocking(False)
+        loop.add_reader(listener, send_files)
+        cleanup.callback(loop.remove_reader, listener)
+        yield name
 
 
 def _check_exit(report: TaskReport) -> None:
