@@ -19,6 +19,7 @@ from trimast.agent.disk.deleted_files import (
     find_deleted_file_writers,
     measure_deleted_files,
 )
+from trimast.agent.disk.hidden_files import HiddenFiles
 from trimast.agent.disk.kernel_quotas import limit_growth
 from trimast.agent.disk.remainder import Remainder
 from trimast.agent.disk.shares import Account, TaskUse
@@ -94,7 +95,7 @@ class _Item:
         is_elsewhere: Whether it is on another disk than the work directory.
         is_slow: Whether its last walk has had to continue in the background.
         is_wanted: False once it has left the accounts, which ends its walk.
-        has_hidden: See `DeletedFiles`.
+        hidden: See `DeletedFiles`.
     """
 
     size: Size = field(default_factory=Size)
@@ -107,7 +108,7 @@ class _Item:
     is_elsewhere: bool = False
     is_slow: bool = False
     is_wanted: bool = True
-    has_hidden: bool = False
+    hidden: HiddenFiles | None = None
 
     @property
     def growth(self) -> Size:
@@ -503,7 +504,7 @@ class DiskAccounts:
                 paths.extend(await sources.find_layers(launch))
             open_files = holdings.items[launch] = previous.get(launch, _Item())
             found = deleted.get(launch, DeletedFiles())
-            open_files.size, open_files.footprint, open_files.has_hidden = found
+            open_files.size, open_files.footprint, open_files.hidden = found
             items = [await measure(path) for path in paths]
             in_caches = sources.caches.find_excess(launch)
             items += [await measure(path, is_counted=False) for path in in_caches]
@@ -578,7 +579,7 @@ def _sum_holdings(
                 growth=sum_sizes(item.growth for item in writable),
                 is_measured=all(item.is_measured for item in writable),
                 requested_bytes=holdings.requested_bytes.get(launch, 0),
-                has_hidden_files=holdings.items[launch].has_hidden,
+                hidden=holdings.items[launch].hidden,
             )
     refilled = Size()
     if account.tasks:

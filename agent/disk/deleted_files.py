@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from trimast.agent.disk.failed_writes import estimate_end_of_write
+from trimast.agent.disk.hidden_files import HiddenFiles
 from trimast.agent.disk.open_files import OpenFile, OpenFileScan, remember
 from trimast.agent.runtime.isolation import cgroup_name
 from trimast.agent.sandbox.contents import Size
@@ -27,12 +28,12 @@ class DeletedFiles(NamedTuple):
     """The deleted files of a task.
 
     Attributes:
-        has_hidden: Whether it may hold further files, whose size is unknown.
+        hidden: How it may hold further files, if at all.
     """
 
     size: Size = Size()
     footprint: Footprint = NO_FOOTPRINT
-    has_hidden: bool = False
+    hidden: HiddenFiles | None = None
 
 
 def measure_deleted_files(
@@ -73,7 +74,7 @@ def _measure(scan: OpenFileScan, grid: Grid, seen: set[int]) -> DeletedFiles:
 
     scan.visit_deleted(add)
     footprint = sampler.build() if any(total) else NO_FOOTPRINT
-    return DeletedFiles(total, footprint, has_hidden=scan.has_hidden or scan.has_timed_out)
+    return DeletedFiles(total, footprint, hidden=min(scan.hidden, default=None))
 
 
 def _may_have_written(scan: OpenFileScan, since_s: float) -> bool:
@@ -86,7 +87,7 @@ def _may_have_written(scan: OpenFileScan, since_s: float) -> bool:
             has_written = True
 
     scan.visit_deleted(check)
-    return has_written or scan.has_timed_out
+    return has_written or HiddenFiles.TOO_MANY in scan.hidden
 
 
 def _plan_scans(

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from itertools import chain, pairwise
 from typing import Final, NamedTuple, Self, TypeVar
 
+from trimast.agent.disk.hidden_files import HiddenFiles
 from trimast.agent.launcher.proc_stat import FLAGS, PF_EXITING, PF_FORKNOEXEC, stat_of
 from trimast.process.system_calls import has_same_descriptors
 from trimast.process.user_paths import access_as
@@ -80,8 +81,7 @@ class OpenFileScan:
         deadline_s: A `time.thread_time`, so that a busy machine ends no search early.
 
     Attributes:
-        has_hidden: Whether the kernel holds files for the task whose size it does not reveal.
-        has_timed_out: Whether the task has too many descriptors, mappings or threads to search.
+        hidden: The reasons why the search may have missed files.
     """
 
     def __init__(self, main_pid: int, pids: Iterable[int], device: int, deadline_s: float) -> None:
@@ -90,8 +90,7 @@ class OpenFileScan:
         self._device = device
         self._deadline_s = deadline_s
         self._sockets: set[str] = set()
-        self.has_hidden = False
-        self.has_timed_out = False
+        self.hidden: set[HiddenFiles] = set()
 
     def visit_deleted(self, visit: Callable[[OpenFile], None]) -> None:
         """Call `visit` for each deleted file that is open or mapped. This blocks."""
@@ -103,7 +102,8 @@ class OpenFileScan:
                     for file in chain(self._search_descriptors(table), self._search_maps(table)):
                         visit(file)
             except PermissionError:
-                self.has_hidden |= self._runs_user_code(thread)
+                if self._runs_user_code(thread):
+                    self.hidden.add(HiddenFiles.UNDUMPABLE)
             except OSError:
                 continue  # The thread has exited.
 
@@ -144,14 +144,15 @@ class OpenFileScan:
                         yield file
                     elif target == _RING:
                         remember(table.inodes, link.stat().st_ino)
-                        self._check_holder(table, link.name)
+                        self._check_holder(table, link.name, HiddenFiles.RING)
                     elif target.startswith("socket:") and target not in self._sockets:
                         remember(self._sockets, target)
-                        self._check_holder(table, link.name)
+                        self._check_holder(table, link.name, HiddenFiles.SOCKET)
 
-    def _check_holder(self, table: _Table, descriptor: str) -> None:
+    def _check_holder(self, table: _Table, descriptor: str, kind: HiddenFiles) -> None:
         lines = self._read_lines(f"{table.directory}/fdinfo/{descriptor}")
-        self.has_hidden |= any(map(_HELD_FILE.search, lines))
+        if any(map(_HELD_FILE.search, lines)):
+            self.hidden.add(kind)
 
     def _search_maps(self, table: _Table) -> Iterator[OpenFile]:
         # This is much faster than reading each link in `map_files`.
@@ -161,7 +162,7 @@ class OpenFileScan:
             mapping = _Mapping.parse(line)
             has_descriptor = mapping.inode in table.inodes
             if mapping.target == _RING and not has_descriptor:
-                self.has_hidden = True  # Only a descriptor would list the files of this ring.
+                self.hidden.add(HiddenFiles.RING)  # Only a descriptor would list its files.
             if not mapping.target.endswith(_DELETED):
                 continue
             try:
@@ -170,7 +171,8 @@ class OpenFileScan:
             except PermissionError:  # The agent lacks CAP_SYS_ADMIN.
                 # Private mappings are libraries, which many programs unpack, load and delete.
                 is_data = mapping.is_shared and mapping.device in table.devices
-                self.has_hidden |= is_data and not has_descriptor
+                if is_data and not has_descriptor:
+                    self.hidden.add(HiddenFiles.MAPPING)
             except OSError:
                 continue  # The mapping has changed.
 
@@ -183,7 +185,7 @@ class OpenFileScan:
     def _take_until_deadline(self, items: Iterable[T]) -> Iterator[T]:
         for item in items:
             if time.thread_time() > self._deadline_s:
-                self.has_timed_out = True
+                self.hidden.add(HiddenFiles.TOO_MANY)
                 return
             yield item
 

@@ -10,6 +10,7 @@ from enum import Enum, auto
 from types import MappingProxyType
 from typing import Final
 
+from trimast.agent.disk.hidden_files import HiddenFiles
 from trimast.agent.sandbox.collector.capacity import NOBODY
 from trimast.agent.sandbox.contents import Size, sum_by_user, sum_sizes
 from trimast.model.ids import LaunchId
@@ -36,14 +37,14 @@ class TaskUse:
         private: What can be freed once it has exited.
         growth: How much all that it can write to has grown since the last `DiskAccounts.settle`.
         requested_bytes: The `disk` that it has requested, or 0.
-        has_hidden_files: Whether it may hold deleted files that `private` lacks.
+        hidden: How it may hold deleted files that `private` lacks, if at all.
     """
 
     private: Size
     growth: Size
     is_measured: bool = True
     requested_bytes: int = 0
-    has_hidden_files: bool = False
+    hidden: HiddenFiles | None = None
 
     @property
     def is_within_request(self) -> bool:
@@ -93,7 +94,7 @@ class Account:
         return self.pinned.at_most(self.total)
 
     def list_hiding_tasks(self) -> frozenset[LaunchId]:
-        return frozenset(launch for launch, task in self.tasks.items() if task.has_hidden_files)
+        return frozenset(launch for launch, task in self.tasks.items() if task.hidden)
 
 
 class Stage(Enum):
@@ -302,9 +303,10 @@ def _stop_hiding(user: str, account: Account, restriction: Restriction | None) -
     to_stop = account.list_hiding_tasks()
     if restriction is not None:
         return replace(restriction, to_stop=restriction.to_stop | to_stop)
+    remedies = sorted({task.hidden for task in account.tasks.values() if task.hidden})
     reason = (
         f"The agent's disk is nearly full, and {user} has open files that cannot be measured, which"
-        " count as over their share; see Hidden files in docs/agents-reference.md"
+        f" count as over their share; {'; '.join(remedies)}"
     )
     return Restriction(Stage.STOPPING, reason, to_stop, stopped_at=None)
 

@@ -36,7 +36,7 @@ def test_a_file_is_measured_or_reported_as_hidden(
 ) -> None:
     with hold_file(tmp_path, holder) as pids:
         found = measure_deleted_files(pids, tmp_path.stat().st_dev, NO_GRID)[LAUNCH]
-    assert (found.size.bytes // MIB, found.has_hidden) == (size_mib, size_mib == 0)
+    assert (found.size.bytes // MIB, bool(found.hidden)) == (size_mib, size_mib == 0)
 
 
 def test_a_search_that_runs_out_of_time_decides_against_its_task(
@@ -46,5 +46,5 @@ def test_a_search_that_runs_out_of_time_decides_against_its_task(
     monkeypatch.setattr(deleted_files, "TASK_CPU_S_MIN", -1)
     device = tmp_path.stat().st_dev
     with hold_file(tmp_path, "descriptor") as pids:
-        assert measure_deleted_files(pids, device, NO_GRID)[LAUNCH].has_hidden
+        assert measure_deleted_files(pids, device, NO_GRID)[LAUNCH].hidden
         assert find_deleted_file_writers(pids, device, {LAUNCH: 0}) == {LAUNCH}

@@ -6,6 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.harness.agent.one_agent import KEY
+from trimast.agent.disk.hidden_files import HiddenFiles
 from trimast.agent.disk.shares import BYTES, Account, SharePolicy, Stage, TaskUse, find_share
 from trimast.agent.sandbox.collector.capacity import NOBODY
 from trimast.agent.sandbox.collector.growth import SandboxUse
@@ -136,6 +137,15 @@ def test_a_user_is_stopped_may_clean_up_and_is_barred_if_they_write_instead() ->
     assert review(8_500) == (Stage.BARRED, {IDLER})
     assert review(8_000) == (Stage.CLEANUP, set())
     assert review(7_000) is None
+
+
+def test_hidden_files_that_the_kernel_counts_stop_only_their_task() -> None:
+    idle = TaskUse(Size(), Size())
+    tasks = {HOLDER: TaskUse(Size(), Size(), hidden=HiddenFiles.SOCKET), IDLER: idle}
+    mal = Account(pinned=Size(9_000), tasks=tasks, has_quota=True)
+    policy = SharePolicy(RESERVE)
+    policy.review({"mal": mal, "bob": BOB}, Size())
+    assert policy.restrictions["mal"].to_stop == {HOLDER}
 
 
 def test_a_task_within_its_request_is_stopped_last() -> None:
