@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 import structlog
 
 from trimast.agent.core.state import AgentState
+from trimast.agent.core.tasks.sandbox_lookup import sandboxes_in_use
 from trimast.agent.core.tasks.task import Phase
 from trimast.agent.disk.deleted_files import (
     DeletedFiles,
@@ -193,7 +194,7 @@ class DiskAccounts:
         self._is_measuring_images = False
         self._lacks_images = False
         self._kernel_counts: dict[str, Size] = {}
-        self._remainder = Remainder()
+        self._remainder = Remainder(inherited=frozenset(sandboxes_in_use(sources.state)))
         self._counted_paths: set[Path] = set()
         self._outdated: set[_Item] = set()
 

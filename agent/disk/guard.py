@@ -409,7 +409,6 @@ class DiskGuard:
                 monotonic_ms(),
                 is_short=self._is_short(free),
                 is_blocked=self._is_full() and previous.keys() <= suspects.sizes.keys(),
-                foreign_growth=self._cleanup.foreign_growth,
                 killed=self._stopped,
             )
         recovering = dict.fromkeys(self._accounts.recovering_users, accounts[NOBODY].deferred)

@@ -7,6 +7,7 @@ from typing import Final
 from trimast.agent.disk.shares import Account
 from trimast.agent.sandbox.collector.capacity import NOBODY
 from trimast.agent.sandbox.contents import Size, sum_sizes
+from trimast.model.ids import TaskKey
 from trimast.process.clock import monotonic_ms
 
 UNEXPLAINED_MS: Final = 3_600_000
@@ -60,9 +61,14 @@ class _Extreme:
 
 
 class Remainder:
-    """The data of other programs, and whatever the walks have missed of the users' files."""
+    """The data of other programs, and whatever the walks have missed of the users' files.
 
-    def __init__(self) -> None:
+    Args:
+        inherited: The launches from before the agent's start.
+    """
+
+    def __init__(self, inherited: frozenset[tuple[TaskKey, int]]) -> None:
+        self._inherited = inherited
         self._minimum = _RecentMinimum()
         self._minimum_with_shared = _RecentMinimum()
         self._foreign = Size()
@@ -148,7 +154,9 @@ class Remainder:
             if user != NOBODY and not account.has_quota and account.list_hiding_tasks()
         }
         for user, before in self._before_hiding.items():
-            accounts[user].hidden_max = size.minus(before)
+            # No reading shows what other programs used before an inherited launch began.
+            is_inherited = not self._inherited.isdisjoint(accounts[user].list_hiding_tasks())
+            accounts[user].hidden_max = size if is_inherited else size.minus(before)
 
     def _bound_late_writes(self, accounts: Mapping[str, Account], size: Size, growth: Size) -> None:
         self._latest = size

@@ -64,7 +64,7 @@ class Account:
         deferred: What is not charged to `NOBODY` now, but may be later, as for a second user.
         duplicated: By how much links, clones and moved files inflate the sum. It can be negative.
         has_quota: Whether the kernel counts for this user, so that `pinned` has their hidden files.
-        hidden_max: The most that their hidden files can be otherwise, if any. It is in no total.
+        hidden_max: The most that their hidden files can be otherwise. It is in no total.
         late_max: The most that they can have written since they were measured. It is in no total.
     """
 
@@ -76,7 +76,7 @@ class Account:
     deferred: Size = field(default_factory=Size)
     duplicated: Size = field(default_factory=Size)
     has_quota: bool = False
-    hidden_max: Size | None = None
+    hidden_max: Size = field(default_factory=Size)
     late_max: Size = field(default_factory=Size)
 
     @property

@@ -44,7 +44,6 @@ class Suspects:
         *,
         is_short: bool,
         is_blocked: bool,
-        foreign_growth: Size,
         killed: Collection[LaunchId] = (),
     ) -> None:
         """Update the attributes from new measurements.
@@ -52,16 +51,14 @@ class Suspects:
         Args:
             is_short: Whether the disk is so short of space that the largest user has to pay.
             is_blocked: Whether the agent accepts no tasks, and has found nobody else to stop.
-            foreign_growth: See `Collector`. Unlike `Account.hidden_max`, it outlasts a restart.
             killed: Until these tasks have exited, they may hold files that they no longer show.
         """
         harmless = free.at_least(self._reserve)
-        bounds = {
-            user: account.hidden_max.at_least(foreign_growth)
+        sizes = {
+            user: account.hidden_max
             for user, account in accounts.items()
-            if account.hidden_max is not None
+            if any(account.hidden_max.minus(harmless))
         }
-        sizes = {user: size for user, size in bounds.items() if any(size.minus(harmless))}
         exiting = {
             user: self.sizes[user]
             for user in self.sizes.keys() & accounts.keys()

@@ -67,12 +67,20 @@ def test_the_holder_is_stopped_although_another_user_has_more_visible_files(
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("holder", ["socket", "thread"])
-def test_new_results_of_the_holder_replace_none_of_another_user(scene: Scene, holder: str) -> None:
+@pytest.mark.parametrize(
+    ("holder", "restarts"), [("socket", False), ("thread", False), ("ring", True)]
+)
+def test_new_results_of_the_holder_replace_none_of_another_user(
+    scene: Scene, holder: str, restarts: bool
+) -> None:
     scene.add_result(46 * MIB)
     hide_file(scene, holder, 40 * MIB)
     wait_until_held(scene)
     scene.wait_for_cleanup()
+    if restarts:
+        with restart_agent(scene):
+            pass
+        scene.add_result(1)
     scene.finish(GREEDY, f"fallocate -l {scene.read_free() - 4 * MIB} result")
     assert eventually(lambda: scene.read_free() > 30 * MIB)
     scene.wait_for_cleanup()

@@ -26,17 +26,10 @@ def is_stopped(
     suspects = Suspects(RESERVE)
     for step, is_seen in enumerate(sightings):
         accounts = {
-            "mal": Account(hidden_max=Size(1_000) if is_seen else None),
+            "mal": Account(hidden_max=Size(1_000 if is_seen else 0)),
             "bob": Account(finished=Size(other_bytes)),
         }
-        suspects.review(
-            accounts,
-            free,
-            step * STEP_MS,
-            is_short=is_short,
-            is_blocked=is_blocked,
-            foreign_growth=Size(),
-        )
+        suspects.review(accounts, free, step * STEP_MS, is_short=is_short, is_blocked=is_blocked)
         if suspects.overdue:
             return True
     return False
