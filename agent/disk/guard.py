@@ -25,7 +25,7 @@ from trimast.agent.launcher.messages import Shortage, ShortageReport
 from trimast.agent.runtime.launcher_link import LauncherLink
 from trimast.agent.sandbox.collector.capacity import NOBODY, AccountSum
 from trimast.agent.sandbox.collector.collector import UNLIMITED, read_disk
-from trimast.agent.sandbox.contents import Size, sum_by_user, sum_sizes
+from trimast.agent.sandbox.contents import Size, sum_sizes
 from trimast.agent.sandbox.disk_usage import DiskLimits
 from trimast.agent.sandbox.fetcher.settings import Unavailable
 from trimast.model.disk_use import DiskUse, UserDiskUse, summarize_disk_use
@@ -411,13 +411,13 @@ class DiskGuard:
                 is_blocked=self._is_full() and previous.keys() <= suspects.sizes.keys(),
                 killed=self._stopped,
             )
-        recovering = dict.fromkeys(self._accounts.recovering_users, accounts[NOBODY].deferred)
         self._policy.review(
             accounts,
             free,
             is_full=self._is_full(),
             used=used,
-            uncounted=sum_by_user([*recovering.items(), *suspects.sizes.items()]),
+            recovering=self._accounts.recovering_users,
+            suspected=suspects.sizes,
             hiding=suspects.overdue,
         )
         for user, restriction in self._policy.restrictions.items():

@@ -12,7 +12,7 @@ from typing import Final
 
 from trimast.agent.disk.hidden_files import HiddenFiles
 from trimast.agent.sandbox.collector.capacity import NOBODY
-from trimast.agent.sandbox.contents import Size, sum_by_user, sum_sizes
+from trimast.agent.sandbox.contents import Size, sum_sizes
 from trimast.model.ids import LaunchId
 from trimast.model.units import format_mib
 
@@ -166,7 +166,8 @@ class SharePolicy:
         *,
         is_full: bool = False,
         used: Size | None = None,
-        uncounted: Mapping[str, Size] = MappingProxyType({}),
+        recovering: Collection[str] = (),
+        suspected: Mapping[str, Size] = MappingProxyType({}),
         hiding: Collection[str] = (),
     ) -> None:
         """Update `restrictions` from new measurements.
@@ -175,14 +176,20 @@ class SharePolicy:
             is_full: Whether the agent has stopped accepting tasks. It needs twice the reserve to
                 resume without a delay, so shares apply up to there.
             used: How much of the whole disk is in use. With clones, the accounts can exceed that.
-            uncounted: What users may hold beyond their totals. Nobody is stopped for that.
+            recovering: The users who may also hold all that is deferred for `NOBODY`.
+            suspected: See `Suspects.sizes`. Nobody is stopped in place of these users.
             hiding: The users whose hidden files count as over their share.
         """
         held = sum_sizes(account.total for account in accounts.values())
         if used is not None:
             held = held.at_most(used)
-        totals = ((user, account.total) for user, account in accounts.items())
-        highest = sum_by_user([*totals, *uncounted.items()])
+        highest = {user: account.total for user, account in accounts.items()}
+        for user in recovering:
+            highest[user] = highest.get(user, Size()).plus(accounts[NOBODY].deferred)
+        with_unseen = dict(highest)
+        for user, account in accounts.items():
+            unseen = account.late_max.at_least(suspected.get(user, Size()))
+            with_unseen[user] = highest[user].plus(unseen)
         is_shared = len(highest.keys() - {NOBODY}) > 1
         restrictions: dict[str, Restriction] = {}
         margins: list[int] = []
@@ -206,9 +213,8 @@ class SharePolicy:
                     continue
                 # On a small disk, the shortage alone would put nearly everybody over the share.
                 is_among_largest = 2 * account.total[unit] > max(amounts)
-                # The next measurement may show that another user has taken the space.
-                late = [(name, other.late_max) for name, other in accounts.items() if name != user]
-                possible = [size[unit] for size in sum_by_user([*highest.items(), *late]).values()]
+                # It may yet turn out that another user has taken the space.
+                possible = [size[unit] for size in (with_unseen | {user: highest[user]}).values()]
                 is_certain = account.pinned_max[unit] > find_share(possible, shortage)
                 if user in self.restrictions or (is_among_largest and is_short and is_certain):
                     restrictions[user] = self._restrict(user, account, unit, share, is_shared)

@@ -148,6 +148,14 @@ def test_hidden_files_that_the_kernel_counts_stop_only_their_task() -> None:
     assert policy.restrictions["mal"].to_stop == {HOLDER}
 
 
+@given(st.integers(5_000, 20_000), st.sampled_from(["mal", "bob"]))
+def test_a_suspicion_spares_only_the_other_users(hidden_bytes: int, suspect: str) -> None:
+    accounts = {"mal": Account(pinned=Size(4_000)), "bob": BOB}
+    policy = SharePolicy(RESERVE)
+    policy.review(accounts, Size(), suspected={suspect: Size(hidden_bytes)})
+    assert policy.restrictions.keys() == {suspect} & {"mal"}
+
+
 def test_a_task_within_its_request_is_stopped_last() -> None:
     policy = SharePolicy(RESERVE)
     tasks = {
