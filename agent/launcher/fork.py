@@ -27,7 +27,7 @@ from trimast.agent.launcher.restrictions import (
     limit_resources,
     limit_rss,
 )
-from trimast.agent.launcher.terminal import listen_for_agents, run_in_terminal
+from trimast.agent.launcher.terminal import listen_on_unix_socket, run_in_terminal
 from trimast.model.jobs.start_error import StartError
 from trimast.process.user_paths import open_task_file
 
@@ -125,7 +125,7 @@ class Spawner:
             served = wanted or order.streams
             listener = None
             if served and served.socket:
-                listener = listen_for_agents(served.socket)
+                listener = listen_on_unix_socket(served.socket)
             if order.bridge is not None:
                 join_bridge(order.bridge)
             enter_new_namespaces(

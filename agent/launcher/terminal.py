@@ -53,7 +53,7 @@ def resize_frame(rows: int, columns: int) -> bytes:
     return to_frame(TerminalResize(rows, columns))
 
 
-def listen_for_agents(path: str) -> socket.socket:
+def listen_on_unix_socket(path: str) -> socket.socket:
     """Listen on a socket in a directory that only the launcher's user can open. Raises OSError."""
     place, name = os.path.split(path)
     directory = os.open(place, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)

@@ -20,6 +20,7 @@ from msgspec import msgpack
 from trimast.agent.environments.steps import new_step_id, plan_step_bounds
 from trimast.agent.launcher.cgroups.interface import Bounds
 from trimast.agent.launcher.messages import Restrictions, StartTask, TaskReport
+from trimast.agent.launcher.terminal import listen_on_unix_socket
 from trimast.agent.runtime.isolation import cgroup_name
 from trimast.agent.runtime.job_size import OOM_SCORE_WITHOUT_REQUEST
 from trimast.agent.sandbox.fetcher import unpack_worker
@@ -32,7 +33,6 @@ from trimast.model.command import Uri
 from trimast.process.fair_slots import FairSlots
 from trimast.process.modules import isolated_module_command
 from trimast.process.system_calls import memfd_create
-from trimast.process.user_paths import open_directory
 
 WORKERS_MAX: Final = 8
 _INTERRUPTED: Final = "unpacking it was interrupted"
@@ -146,23 +146,18 @@ def _offer_files(directory: Path, files: Sequence[int]) -> Iterator[str]:
     needs CAP_SYS_PTRACE, which containers lack.
     """
     loop = asyncio.get_running_loop()
-    name = secrets.token_hex(8)
+    path = directory / secrets.token_hex(8)
 
     def send_files() -> None:
         with suppress(OSError), listener.accept()[0] as worker:  # Its exit reports a failure.
             socket.send_fds(worker, [b"\0"], files)
         loop.remove_reader(listener)
 
-    with socket.socket(socket.AF_UNIX) as listener, ExitStack() as cleanup:
-        parent = open_directory(directory)
-        cleanup.callback(os.close, parent)
-        listener.bind(f"/proc/self/fd/{parent}/{name}")  # The path is limited to 107 bytes.
-        cleanup.callback(os.unlink, name, dir_fd=parent)
-        listener.listen()
-        listener.setblocking(False)
+    with listen_on_unix_socket(str(path)) as listener, ExitStack() as cleanup:
+        cleanup.callback(path.unlink)
         loop.add_reader(listener, send_files)
         cleanup.callback(loop.remove_reader, listener)
-        yield name
+        yield path.name
 
 
 def _check_exit(report: TaskReport) -> None:

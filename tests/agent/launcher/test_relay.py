@@ -6,12 +6,12 @@ from contextlib import closing
 from pathlib import Path
 
 from trimast.agent.launcher.relay import INPUT_HEADER, INPUT_RECEIPT, InputFeed
-from trimast.agent.launcher.terminal import listen_for_agents
+from trimast.agent.launcher.terminal import listen_on_unix_socket
 
 
 def test_repeated_truncated_and_misplaced_chunks_do_not_change_the_input(tmp_path: Path) -> None:
     stdin, target = os.pipe()
-    with closing(listen_for_agents(str(tmp_path / "s"))) as listener, open(stdin, "rb") as task:
+    with closing(listen_on_unix_socket(str(tmp_path / "s"))) as listener, open(stdin, "rb") as task:
         feed, directory = InputFeed(listener, target), os.open(tmp_path, os.O_RDONLY)
 
         def send(offset: int, data: bytes, *, is_last: bool, missing: int = 0) -> tuple[int, ...]:
