@@ -128,7 +128,12 @@ class OpenFileScan:
 
     def _list_devices(self, directory: str) -> set[int]:
         # The files of a container have the device of its overlay, not that of the disk.
-        root_device = os.stat(f"{directory}/root").st_dev
+        try:
+            root_device = os.stat(f"{directory}/root").st_dev
+        except PermissionError:
+            raise
+        except OSError:  # A broken root directory must not hide the descriptors.
+            return {self._device}
         if root_device != os.stat("/").st_dev:
             return {self._device, root_device}
         return {self._device}

@@ -81,7 +81,7 @@ def _respond(request: UnpackRequest, archive: int) -> UnpackResponse:
 
 def _unpack(request: UnpackRequest, archive: int) -> FileSet:
     # The user must share neither the agent's offset nor its right to write.
-    source = os.open(f"/proc/self/fd/{archive}", os.O_RDONLY)
+    source = os.open(f"/proc/self/fd/{archive}", os.O_RDONLY | os.O_NONBLOCK | os.O_NOCTTY)
     os.close(archive)
     tree = SandboxTree(Path(os.fsdecode(request.sandbox)), request.owner)
     tree.is_bundle = request.is_bundle
