@@ -19,7 +19,7 @@ from trimast.model.ids import LaunchId
 from trimast.model.units import STAT_BLOCK_BYTES
 
 SEARCH_CPU_S_MAX: Final = 2.0
-"""The time for a search of many tasks. It suffices for some 100,000 descriptors."""
+"""The CPU time budget that all tasks of one search share."""
 TASK_CPU_S_MIN: Final = 0.05
 """The time that a task gets even if others have used all of `SEARCH_CPU_S_MAX`."""
 

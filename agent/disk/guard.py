@@ -59,7 +59,7 @@ _UNMEASURABLE: Final = (
 
 
 class Cleanup(Protocol):
-    """What the guard reads of a `Collector`."""
+    """The subset of the `Collector` interface that `DiskGuard` uses."""
 
     @property
     def foreign_growth(self) -> Size: ...
