@@ -66,9 +66,15 @@ def test_the_holder_is_stopped_although_another_user_has_more_visible_files(
     assert not scene.has_finished(MODEST, idle)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
-    ("holder", "restarts"), [("socket", False), ("thread", False), ("ring", True)]
+    ("holder", "restarts"),
+    [
+        ("socket", False),
+        pytest.param("thread", False, marks=pytest.mark.long),
+        pytest.param("ring", False, marks=pytest.mark.long),
+        pytest.param("mapped-ring", False, marks=pytest.mark.long),
+        pytest.param("ring", True, marks=pytest.mark.long),
+    ],
 )
 def test_new_results_of_the_holder_replace_none_of_another_user(
     scene: Scene, holder: str, restarts: bool
@@ -84,6 +90,22 @@ def test_new_results_of_the_holder_replace_none_of_another_user(
     scene.finish(GREEDY, f"fallocate -l {scene.read_free() - 4 * MIB} result")
     assert eventually(lambda: scene.read_free() > 30 * MIB)
     scene.wait_for_cleanup()
+    scene.check_results()
+    scene.add_result(MIB)
+
+
+@pytest.mark.long
+def test_a_task_that_fills_the_disk_with_hidden_files_is_stopped(scene: Scene) -> None:
+    scene.add_result(8 * MIB)
+    holder = hide_file(scene, "socket", 100 * MIB)
+    wait_until_held(scene)
+    scene.wait_for_cleanup()
+    scene.add_result(scene.read_free() - 4 * MIB)
+    scene.wait_for_cleanup()
+    scene.add_result(3 * MIB)
+    scene.wait(GREEDY, holder)
+    assert "cannot be measured" in scene.show(GREEDY, holder)["failures"][0]["message"]
+    scene.add_result(20 * MIB)
     scene.check_results()
 
 
