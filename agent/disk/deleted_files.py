@@ -6,6 +6,7 @@ import time
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from functools import partial
+from itertools import accumulate
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -118,7 +119,13 @@ def _reopen(link: str, info: os.stat_result) -> int:
 def _find_processes(main_pids: Mapping[LaunchId, int]) -> dict[int, LaunchId]:
     """Return the processes in the session or the cgroup of each task, and their descendants."""
     by_session = {pid: launch for launch, pid in main_pids.items()}
-    by_cgroup = {os.fsencode(cgroup_name(launch)): launch for launch in main_pids}
+    # The name alone could also be that of a task of another cluster on this machine.
+    by_cgroup = {
+        path: launch
+        for launch, pid in main_pids.items()
+        for path in _list_cgroups(pid)
+        if os.path.basename(path) == os.fsencode(cgroup_name(launch))
+    }
     launches = dict(by_session)
     children: dict[int, list[int]] = {}
     for pid in map(int, filter(str.isdecimal, os.listdir("/proc"))):
@@ -129,9 +136,8 @@ def _find_processes(main_pids: Mapping[LaunchId, int]) -> dict[int, LaunchId]:
             if session in by_session:
                 launches[pid] = by_session[session]
             elif session:  # Threads of the kernel have none.
-                names = Path(f"/proc/{pid}/cgroup").read_bytes().replace(b"/", b" ").split()
-                for name in by_cgroup.keys() & names:
-                    launches[pid] = by_cgroup[name]
+                for path in by_cgroup.keys() & _list_cgroups(pid):
+                    launches[pid] = by_cgroup[path]
     pending = list(launches)
     while pending:
         parent = pending.pop()
@@ -139,3 +145,10 @@ def _find_processes(main_pids: Mapping[LaunchId, int]) -> dict[int, LaunchId]:
             launches.setdefault(child, launches[parent])
             pending.append(child)
     return launches
+
+
+def _list_cgroups(pid: int) -> Iterator[bytes]:
+    """Yield the hierarchy and path of each cgroup of a process, and of their ancestors."""
+    with suppress(OSError):  # The process has exited.
+        for line in Path(f"/proc/{pid}/cgroup").read_bytes().splitlines():
+            yield from accumulate(line.split(b"/"), lambda parent, name: parent + b"/" + name)

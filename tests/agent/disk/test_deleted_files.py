@@ -14,6 +14,7 @@ from tests.harness.agent.file_holders import write_holder
 from tests.harness.agent.one_agent import KEY
 from trimast.agent.disk import deleted_files
 from trimast.agent.disk.deleted_files import find_deleted_file_writers, measure_deleted_files
+from trimast.agent.runtime.isolation import cgroup_name
 from trimast.agent.sandbox.footprints import NO_GRID
 from trimast.model.ids import LaunchId
 from trimast.model.units import MIB
@@ -24,7 +25,9 @@ LAUNCH: Final = LaunchId(KEY, 7)
 @contextmanager
 def hold_file(directory: Path, holder: str) -> Iterator[dict[LaunchId, int]]:
     command = [sys.executable, str(write_holder(directory, holder, MIB))]
-    with subprocess.Popen(command, cwd=directory, stdin=PIPE, stdout=PIPE, stderr=PIPE) as process:
+    with subprocess.Popen(
+        command, cwd=directory, stdin=PIPE, stdout=PIPE, stderr=PIPE, start_new_session=True
+    ) as process:
         assert process.stdout is not None
         assert process.stdout.readline()
         yield {LAUNCH: process.pid}
@@ -48,3 +51,20 @@ def test_a_search_that_runs_out_of_time_decides_against_its_task(
     with hold_file(tmp_path, "descriptor") as pids:
         assert measure_deleted_files(pids, device, NO_GRID)[LAUNCH].hidden
         assert find_deleted_file_writers(pids, device, {LAUNCH: 0}) == {LAUNCH}
+
+
+@pytest.mark.parametrize(("agent", "size_mib"), [("own", 2), ("other", 1)])
+def test_a_cgroup_of_the_same_name_counts_only_below_the_same_agent(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, agent: str, size_mib: int
+) -> None:
+    read_bytes = Path.read_bytes
+    with hold_file(tmp_path, "descriptor") as pids, hold_file(tmp_path, "descriptor") as others:
+        cgroups = {
+            f"/proc/{pids[LAUNCH]}/cgroup": f"0::/own/{cgroup_name(LAUNCH)}".encode(),
+            f"/proc/{others[LAUNCH]}/cgroup": f"0::/{agent}/{cgroup_name(LAUNCH)}/child".encode(),
+        }
+        monkeypatch.setattr(
+            Path, "read_bytes", lambda path: cgroups.get(str(path)) or read_bytes(path)
+        )
+        found = measure_deleted_files(pids, tmp_path.stat().st_dev, NO_GRID)[LAUNCH]
+    assert found.size.bytes // MIB == size_mib
