@@ -151,11 +151,10 @@ class _Holdings:
 
 
 class _Round(NamedTuple):
-    """The arguments of `DiskAccounts.measure`, its start, and whether that is its first call."""
+    """The arguments of `DiskAccounts.measure`, and whether this is its first call."""
 
     is_urgent: bool
     timeout_s: float
-    began_ms: int
     is_first: bool
 
 
@@ -225,7 +224,7 @@ class DiskAccounts:
         for user in self._holdings.keys() - holdings.keys():
             del self._holdings[user]
         has_started = bool(self._holdings or self._in_progress)
-        this_round = _Round(is_urgent, timeout_s, began_ms, is_first=not has_started)
+        this_round = _Round(is_urgent, timeout_s, is_first=not has_started)
         for user in holdings.keys() - self._in_progress.keys():
             if has_started:  # All files of a user who appears later are new, and so are growth.
                 self._holdings.setdefault(user, _Holdings())
