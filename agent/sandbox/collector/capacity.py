@@ -28,7 +28,7 @@ NOBODY: Final = ""
 """The account of all that has no known user. It is never restricted."""
 READINGS_MAX: Final = 3
 """The highest of these counts, since a reading can miss a task that writes or has just exited."""
-TOLERANCE: Final = 0.001
+NEGLIGIBLE_CHANGE: Final = 0.001
 """A smaller change of the capacity, as a fraction, is worth no measurement and no write."""
 UNSAVED_S_MAX: Final = 60
 """After a restart, the period of the ledger can begin this much earlier than it did."""
@@ -328,7 +328,7 @@ class UsualCapacity:
         if usual.clones.points:
             changed_bytes += abs(usual.explained_bytes - saved.explained_bytes)
             changed_bytes += abs(usual.free_bytes - saved.free_bytes)
-        has_same_clones = changed_bytes <= TOLERANCE * usual.capacity.bytes
+        has_same_clones = changed_bytes <= NEGLIGIBLE_CHANGE * usual.capacity.bytes
         return has_same_clones and is_close(usual.capacity, saved.capacity)
 
     def _add_error(self, loss: Size) -> Size:
@@ -423,4 +423,6 @@ class UsualCapacity:
 
 def is_close(size: Size, reference: Size) -> bool:
     amounts = zip(size, reference, strict=True)
-    return all(abs(amount - expected) <= TOLERANCE * expected for amount, expected in amounts)
+    return all(
+        abs(amount - expected) <= NEGLIGIBLE_CHANGE * expected for amount, expected in amounts
+    )

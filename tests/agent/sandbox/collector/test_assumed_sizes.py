@@ -21,7 +21,7 @@ from trimast.agent.sandbox.footprints import NO_FOOTPRINT, NO_GRID
 from trimast.agent.sandbox.recent_files import RecentFiles
 
 DISK_BYTES = 900
-"""This is so little that `TOLERANCE` hides no change."""
+"""This is so little that `NEGLIGIBLE_CHANGE` hides no change."""
 STEP_BYTES_MAX = 20
 
 
