@@ -399,7 +399,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, cluster: c}
             exp_annotations:
-              summary: "c lost 3 tasks in ten minutes."
+              summary: "c lost or could not start 3 tasks in ten minutes."
               runbook_url: "docs/runbook.md#trimasttaskslost"
   - interval: 1m
     input_series:

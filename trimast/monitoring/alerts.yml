@@ -550,7 +550,7 @@ groups:
         expr: trimast:problem{alertname="TrimastTasksLost"} or trimast:held{alertname="TrimastTasksLost"}
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.cluster }} lost {{ $value | printf \"%.0f\" }} tasks in ten minutes."
+          summary: "{{ $labels.cluster }} lost or could not start {{ $value | printf \"%.0f\" }} tasks in ten minutes."
           runbook_url: "docs/runbook.md#trimasttaskslost"
       - record: trimast:problem
         labels: {alertname: TrimastJobsWaitTooLong}
