@@ -73,7 +73,9 @@ class Server:
 
 
 async def run_without_launcher(step: StartTask) -> TaskReport:
-    process = await asyncio.create_subprocess_exec(*step.arguments, env=step.environment)
+    process = await asyncio.create_subprocess_exec(
+        *step.arguments, env=step.environment, cwd=step.directory
+    )
     try:
         return TaskReport(
             step.launch,
