@@ -27,7 +27,8 @@ from trimast.agent.launcher.restrictions import (
     limit_resources,
     limit_rss,
 )
-from trimast.agent.launcher.terminal import listen_on_unix_socket, run_in_terminal
+from trimast.agent.launcher.terminal import run_in_terminal
+from trimast.agent.launcher.unix_sockets import listen_on_unix_socket
 from trimast.model.jobs.start_error import StartError
 from trimast.process.user_paths import open_task_file
 

@@ -40,7 +40,6 @@ DRAIN_TIMEOUT_S: Final = 1.0
 """Limits on draining output after the task exits, since its other processes may write forever."""
 
 _CHUNK_BYTES: Final = 32 * 1024
-_BACKLOG: Final = 16
 
 
 def input_frame(data: bytes) -> bytes:
@@ -51,24 +50,6 @@ def input_frame(data: bytes) -> bytes:
 def resize_frame(rows: int, columns: int) -> bytes:
     """Return the frame that resizes the terminal."""
     return to_frame(TerminalResize(rows, columns))
-
-
-def listen_on_unix_socket(path: str) -> socket.socket:
-    """Listen on a socket in a directory that only the launcher's user can open. Raises OSError."""
-    place, name = os.path.split(path)
-    directory = os.open(place, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-    try:
-        # The path of a socket is limited to 107 bytes, that of a directory to 4095.
-        listener.bind(f"/proc/self/fd/{directory}/{name}")
-        listener.listen(_BACKLOG)
-        listener.setblocking(False)
-    except OSError:
-        listener.close()
-        raise
-    finally:
-        os.close(directory)
-    return listener
 
 
 def run_in_terminal(size: tuple[int, int], listener: socket.socket, errors: int) -> None:

@@ -11,12 +11,12 @@ import math
 import os
 import resource
 import signal
-import socket
 import sys
 from pathlib import Path
 
 from msgspec import Struct, msgpack
 
+from trimast.agent.launcher.unix_sockets import receive_files
 from trimast.agent.sandbox.fetcher.archives import unpack
 from trimast.agent.sandbox.fetcher.sandbox_tree import Owner, SandboxTree
 from trimast.agent.sandbox.fetcher.settings import FetchFailed, FetchRules
@@ -51,9 +51,7 @@ class UnpackResponse(Struct, frozen=True):
 
 
 def main() -> None:
-    with socket.socket(socket.AF_UNIX) as agent:
-        agent.connect(sys.argv[1])
-        _, (archive, memory_file), _, _ = socket.recv_fds(agent, 1, 2)
+    archive, memory_file = receive_files(sys.argv[1], count=2)
     with os.fdopen(memory_file, "r+b") as channel:
         channel.seek(0)
         request = msgpack.decode(channel.read(), type=UnpackRequest)

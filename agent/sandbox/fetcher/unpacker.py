@@ -5,12 +5,10 @@ See docs/decisions/0128-work-whose-size-a-user-chooses.md.
 
 import asyncio
 import os
-import secrets
 import signal
-import socket
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable
 from concurrent.futures import Executor
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -20,7 +18,7 @@ from msgspec import msgpack
 from trimast.agent.environments.steps import new_step_id, plan_step_bounds
 from trimast.agent.launcher.cgroups.interface import Bounds
 from trimast.agent.launcher.messages import Restrictions, StartTask, TaskReport
-from trimast.agent.launcher.terminal import listen_on_unix_socket
+from trimast.agent.runtime.file_offers import offer_files
 from trimast.agent.runtime.isolation import cgroup_name
 from trimast.agent.runtime.job_size import OOM_SCORE_WITHOUT_REQUEST
 from trimast.agent.sandbox.fetcher import unpack_worker
@@ -109,17 +107,17 @@ class Unpacker:
             try:
                 # The alarm of the process is not enough, since its user can suspend it.
                 async with asyncio.timeout(request.timeout_ms / 1000):
-                    with _offer_files(self._directory, [source, channel.fileno()]) as socket_name:
-                        report = await self._run_step(self._plan_step(socket_name, bounds))
+                    with offer_files(self._directory, [source, channel.fileno()]) as socket_path:
+                        report = await self._run_step(self._plan_step(socket_path, bounds))
             except Unavailable:
                 raise Unavailable(_INTERRUPTED) from None
             _check_exit(report)
             channel.seek(0)
             return msgpack.decode(channel.read(), type=UnpackResponse)
 
-    def _plan_step(self, socket_name: str, bounds: Bounds | None) -> StartTask:
+    def _plan_step(self, socket_path: str, bounds: Bounds | None) -> StartTask:
         launch = new_step_id()
-        command = (*isolated_module_command(unpack_worker.__name__), socket_name)
+        command = (*isolated_module_command(unpack_worker.__name__), socket_path)
         variables = {name: os.environ[name] for name in _INHERITED_VARIABLES if name in os.environ}
         return StartTask(
             launch=launch,
@@ -136,28 +134,6 @@ class Unpacker:
             bounds=plan_step_bounds(bounds, mem_bytes=None),
             oom_score_adj=OOM_SCORE_WITHOUT_REQUEST,
         )
-
-
-@contextmanager
-def _offer_files(directory: Path, files: Sequence[int]) -> Iterator[str]:
-    """Yield the name of a socket that passes open files to its first client. Raises OSError.
-
-    The process cannot open them in /proc: once a thread of the agent has acted as a user, that
-    needs CAP_SYS_PTRACE, which containers lack.
-    """
-    loop = asyncio.get_running_loop()
-    path = directory / secrets.token_hex(8)
-
-    def send_files() -> None:
-        with suppress(OSError), listener.accept()[0] as worker:  # Its exit reports a failure.
-            socket.send_fds(worker, [b"\0"], files)
-        loop.remove_reader(listener)
-
-    with listen_on_unix_socket(str(path)) as listener, ExitStack() as cleanup:
-        cleanup.callback(path.unlink)
-        loop.add_reader(listener, send_files)
-        cleanup.callback(loop.remove_reader, listener)
-        yield path.name
 
 
 def _check_exit(report: TaskReport) -> None:

@@ -6,7 +6,7 @@ from contextlib import closing
 from pathlib import Path
 
 from trimast.agent.launcher.relay import INPUT_HEADER, INPUT_RECEIPT, InputFeed
-from trimast.agent.launcher.terminal import listen_on_unix_socket
+from trimast.agent.launcher.unix_sockets import listen_on_unix_socket
 
 
 def test_repeated_truncated_and_misplaced_chunks_do_not_change_the_input(tmp_path: Path) -> None:
