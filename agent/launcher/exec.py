@@ -16,7 +16,7 @@ import resource
 import selectors
 import signal
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any, Final, NoReturn
@@ -37,6 +37,7 @@ from trimast.agent.launcher.proc_stat import (
     stat_of,
 )
 from trimast.agent.launcher.processes import process_facts
+from trimast.agent.launcher.unix_sockets import receive_files
 from trimast.model.ids import LaunchId
 from trimast.process.system_calls import pidfd_open
 
@@ -346,11 +347,7 @@ class ExecProcesses:
             os.setsid()
             if launch.cgroup:
                 self._enter(launch.cgroup)
-            files: list[int] = []
-            for agent_file, mode in zip(order.files, _OPEN_MODES, strict=True):
-                path = os.devnull if agent_file is None else f"/proc/{agent_pid}/fd/{agent_file}"
-                files.append(os.open(path, mode))
-            for target, file in enumerate(files):
+            for target, file in enumerate(_open_streams(order, agent_pid)):
                 os.dup2(file, target)
             os.closerange(3, errors)
             os.closerange(errors + 1, resource.getrlimit(resource.RLIMIT_NOFILE)[1])
@@ -373,6 +370,21 @@ class ExecProcesses:
             os.write(errors, json.dumps(_failure(error, at)).encode("ascii"))
         finally:
             os._exit(_FAILED)
+
+
+def _open_streams(order: StartExec, agent_pid: int) -> list[int]:
+    """Return stdin, stdout and stderr. Call this only in a forked process. Raises OSError."""
+    holder_pid = agent_pid
+    descriptors: Sequence[int | None] = order.files
+    if order.files_socket:
+        holder_pid = os.getpid()
+        descriptors = receive_files(order.files_socket, len(order.files))
+    files: list[int] = []
+    # Opening a terminal again makes it the controlling one, and a pipe gets flags of its own.
+    for descriptor, mode in zip(descriptors, _OPEN_MODES, strict=True):
+        path = os.devnull if descriptor is None else f"/proc/{holder_pid}/fd/{descriptor}"
+        files.append(os.open(path, mode))
+    return files
 
 
 def _inspect_task(launch: Launch) -> tuple[ProcessContext, TaskNamespaces]:

@@ -241,6 +241,7 @@ class StartExec(Value, tag=True):
         environment, user: None to use the task's.
         files: The agent's file descriptors for stdin, stdout and stderr; None for /dev/null.
         inherited: The variables for which the task's values override those in `environment`.
+        files_socket: Where the agent offers all three `files`. With "", they are opened in /proc.
     """
 
     number: int
@@ -252,6 +253,7 @@ class StartExec(Value, tag=True):
     user: User | None
     files: tuple[int | None, int | None, int | None]
     inherited: tuple[str, ...] = ()
+    files_socket: str = ""
 
 
 class SignalExec(Value, tag=True):

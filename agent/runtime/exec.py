@@ -3,12 +3,14 @@
 import asyncio
 import os
 import signal
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
 from trimast.agent.launcher import messages as msg
+from trimast.agent.runtime.file_offers import offer_files
 from trimast.agent.runtime.pipes import Pipes, open_pipes, open_terminal
 from trimast.model.ids import LaunchId
 
@@ -81,10 +83,14 @@ class ExecProcesses:
 
     Args:
         send: Sends an order to the launcher, if one is connected.
+        directory: A private directory of the agent, for the sockets that pass the pipes.
     """
 
-    def __init__(self, send: Callable[[msg.StartExec | msg.SignalExec], None]) -> None:
+    def __init__(
+        self, send: Callable[[msg.StartExec | msg.SignalExec], None], directory: Path
+    ) -> None:
         self._send = send
+        self._directory = directory
         self._number = 0
         self._running: dict[int, ExecProcess] = {}
 
@@ -96,8 +102,9 @@ class ExecProcesses:
         self._running[process.number] = process
         try:
             process.pipes = await _open_files(order, process.remote_files)
-            self._send(_start_order(process, order))
-            await process.started
+            with self._offer_remote_files(process) as files_socket:
+                self._send(_start_order(process, order, files_socket))
+                await process.started
         except BaseException:
             await self.end(process)
             raise
@@ -139,6 +146,17 @@ class ExecProcesses:
             if not process.ended.done():
                 _fail(process, ExecFailed("the task's launcher has exited"))
 
+    @contextmanager
+    def _offer_remote_files(self, process: ExecProcess) -> Iterator[str]:
+        """Yield the value for `StartExec.files_socket`."""
+        with ExitStack() as offer:
+            path = ""
+            if process.remote_files:
+                # A full disk may have no room for a socket, and most launchers also work without.
+                with suppress(OSError):
+                    path = offer.enter_context(offer_files(self._directory, process.remote_files))
+            yield path
+
 
 def _fail(process: ExecProcess, failure: ExecFailed) -> None:
     if not process.started.done():
@@ -146,7 +164,7 @@ def _fail(process: ExecProcess, failure: ExecFailed) -> None:
     process.ended.set_result(KILLED)
 
 
-def _start_order(process: ExecProcess, order: ExecOrder) -> msg.StartExec:
+def _start_order(process: ExecProcess, order: ExecOrder, files_socket: str) -> msg.StartExec:
     stdin, stdout, stderr = process.remote_files or (None, None, None)
     return msg.StartExec(
         number=process.number,
@@ -158,6 +176,7 @@ def _start_order(process: ExecProcess, order: ExecOrder) -> msg.StartExec:
         user=order.user,
         files=(stdin, stdout, stderr),
         inherited=order.inherited,
+        files_socket=files_socket,
     )
 
 

@@ -187,7 +187,7 @@ class LauncherContainerizer:
             idle_s=idle_s,
             cgroups_root=isolation.root_for(directory),
         )
-        self.exec_processes = ExecProcesses(self.link.send)
+        self.exec_processes = ExecProcesses(self.link.send, directory)
 
     def _has_cgroups(self) -> bool:
         return self.link.isolation != PROCESS and self._isolation.mode is not Isolation.PROCESS

@@ -24,8 +24,7 @@ REVIEWED: Final = {
         launcher/fork:reset_oom_score launcher/fork:is_protected_from_oom launcher/log
         launcher/meter launcher/namespaces:__init__ launcher/oom_kills launcher/orphans
         launcher/proc_stat launcher/processes launcher/restrictions launcher/server
-        launcher/shared_memory launcher/task_cgroups launcher/terminal launcher/vfork:__init__
-        launcher/unix_sockets
+        launcher/shared_memory launcher/task_cgroups launcher/unix_sockets launcher/vfork:__init__
         launcher/disk/shortage_file results/syncfs runtime/task_ports environments/hook_directory
         runtime/bridge runtime/gpu_monitor runtime/isolation runtime/launcher_link
         runtime/podman/containers:_read_text runtime/podman/containers:_has_argument

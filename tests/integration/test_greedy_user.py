@@ -231,11 +231,27 @@ def test_a_sample_of_greedy_jobs_costs_another_user_nothing(scene: Scene) -> Non
 
 
 @pytest.mark.parametrize("privileges", [AS_IN_A_CONTAINER])
-def test_an_agent_in_a_container_unpacks_after_it_has_acted_as_a_user(scene: Scene) -> None:
-    scene.consume("true")
+def test_an_agent_in_a_container_passes_files_after_it_has_acted_as_a_user(scene: Scene) -> None:
+    running = scene.consume("true")
     scene.wait_for_cleanup()  # By then, the agent has inspected that task.
+    output = scene.cluster.run("task", "exec", f"{running}.0", "--", "echo", "piped", user=GREEDY)
+    assert output == "piped\n"
     name = unpack(["large"], 80 * MIB, scene, Random(0))
     assert scene.show(GREEDY, name)["failures"] == []
+
+
+def test_a_command_runs_in_a_task_while_the_disk_has_no_inodes(scene: Scene) -> None:
+    name = scene.submit(MODEST, f"touch {scene.markers}/ready; exec sleep 600")
+    assert eventually((scene.markers / "ready").exists)
+    with pytest.raises(OSError, match="No space"):
+        create_files(scene.work_dir, DISK_INODES)
+    output = scene.cluster.run("task", "exec", f"{name}.0", "--", "echo", "piped", user=MODEST)
+    assert output == "piped\n"
+
+
+def create_files(directory: Path, count: int) -> None:
+    for number in range(count):
+        (directory / f"foreign-{number}").touch()
 
 
 @contextmanager

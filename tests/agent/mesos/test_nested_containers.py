@@ -37,7 +37,7 @@ class Launcher:
         self.outputs: dict[int, int] = {}
         self.counted: list[str] = []
         self.fails = False
-        self.exec_processes = ExecProcesses(self.hear)
+        self.exec_processes = ExecProcesses(self.hear, Path(os.devnull))
         self.containers = NestedContainers(self.exec_processes, self.counted.append)
 
     def hear(self, message: StartExec | SignalExec) -> None:
@@ -48,7 +48,7 @@ class Launcher:
         if self.fails:
             report = ExecReport(number, LaunchPhase.FAILED, reason="no such", errno=2, at="program")
         else:
-            # Opened again, as the launcher does.
+            # Opened again, as the launcher does if the agent cannot create a socket.
             self.outputs[number] = os.open(f"/proc/self/fd/{message.files[1]}", os.O_WRONLY)
             report = ExecReport(number, LaunchPhase.RUNNING, 42)
         self.exec_processes.on_report(report)

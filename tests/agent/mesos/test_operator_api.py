@@ -1,6 +1,7 @@
 """Responses of an agent's operator API, in JSON and protobuf."""
 
 import asyncio
+import os
 import threading
 from pathlib import Path
 from typing import Any
@@ -76,7 +77,7 @@ def ask(
     if root is not None:
         (boxes.create(AGENT, KEY, 7) / "out").write_bytes(b"0123456789")
     files = FileCalls(PathLookup(boxes, place), threading.Lock())
-    nested = NestedContainers(ExecProcesses(lambda message: None), print)
+    nested = NestedContainers(ExecProcesses(lambda message: None, Path(os.devnull)), print)
     parents = Parents(state, boxes, lambda key, fence: False)
     api = OperatorApi(
         state,

@@ -13,10 +13,10 @@ from trimast.agent.runtime.exec import ExecFailed, ExecOrder, ExecProcesses
 ORDER = ExecOrder(launch_id("t"), "sh", ["sh"], Path("/box"), has_pipes=True)
 
 
-def test_start_and_exit_are_reported() -> None:
+def test_start_and_exit_are_reported(tmp_path: Path) -> None:
     async def main() -> None:
         sent: list[StartExec | SignalExec] = []
-        exec_processes = ExecProcesses(sent.append)
+        exec_processes = ExecProcesses(sent.append, tmp_path)
         starting = asyncio.create_task(exec_processes.start(ORDER))
         await until(lambda: bool(sent))
         exec_processes.on_report(ExecReport(1, LaunchPhase.RUNNING, 42))
@@ -28,12 +28,13 @@ def test_start_and_exit_are_reported() -> None:
         assert [type(order) for order in sent] == [StartExec]
 
     asyncio.run(main())
+    assert list(tmp_path.iterdir()) == []
 
 
-def test_a_failed_start_raises_the_reason() -> None:
+def test_a_failed_start_raises_the_reason(tmp_path: Path) -> None:
     async def main() -> None:
         sent: list[StartExec | SignalExec] = []
-        exec_processes = ExecProcesses(sent.append)
+        exec_processes = ExecProcesses(sent.append, tmp_path)
         starting = asyncio.create_task(exec_processes.start(ORDER))
         await until(lambda: bool(sent))
         exec_processes.on_report(
@@ -46,14 +47,32 @@ def test_a_failed_start_raises_the_reason() -> None:
     asyncio.run(main())
 
 
-def test_exec_processes_fail_when_the_launcher_is_lost() -> None:
+def test_exec_processes_fail_when_the_launcher_is_lost(tmp_path: Path) -> None:
     async def main() -> None:
         sent: list[StartExec | SignalExec] = []
-        exec_processes = ExecProcesses(sent.append)
+        exec_processes = ExecProcesses(sent.append, tmp_path)
         starting = asyncio.create_task(exec_processes.start(ORDER))
         await until(lambda: bool(sent))
         exec_processes.on_launcher_lost()
         with pytest.raises(ExecFailed, match="launcher"):
             await starting
+
+    asyncio.run(main())
+
+
+def test_without_room_for_a_socket_the_order_names_only_descriptors(tmp_path: Path) -> None:
+    async def main() -> None:
+        sent: list[StartExec | SignalExec] = []
+        exec_processes = ExecProcesses(sent.append, tmp_path / "missing")
+        starting = asyncio.create_task(exec_processes.start(ORDER))
+        await until(lambda: bool(sent))
+        exec_processes.on_report(ExecReport(1, LaunchPhase.RUNNING, 42))
+        process = await starting
+        [order] = sent
+        assert isinstance(order, StartExec)
+        assert order.files_socket == ""
+        assert None not in order.files
+        exec_processes.on_report(ExecReport(1, LaunchPhase.ENDED))
+        await exec_processes.end(process)
 
     asyncio.run(main())

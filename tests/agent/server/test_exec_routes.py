@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import os
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -21,7 +22,7 @@ from trimast.model.access import Grant, Level
 from trimast.model.identity import IdentityKind
 from trimast.net.http_server import HttpServer, new_application
 
-NO_BESIDES = ExecProcesses(lambda message: None)
+NO_BESIDES = ExecProcesses(lambda message: None, Path(os.devnull))
 
 
 def post(root: Path, path: str, *, is_allowed: bool, **headers: str) -> tuple[int, str]:
