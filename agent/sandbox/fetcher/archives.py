@@ -15,7 +15,7 @@ import tarfile
 import time
 import zipfile
 from collections.abc import Iterator
-from typing import IO, Any, Final
+from typing import IO, Any, Final, Self
 
 from trimast.agent.sandbox.fetcher.sandbox_tree import SandboxTree, set_mtime
 from trimast.agent.sandbox.fetcher.settings import FetchFailed, FetchRules
@@ -218,7 +218,17 @@ class _BoundedReads:
         return getattr(self._file, name)
 
 
-class _BoundedTarInfo(tarfile.TarInfo):
+class _StrictTarInfo(tarfile.TarInfo):
+    """Refuses headers that are too large or damaged."""
+
+    @classmethod
+    def fromtarfile(cls, archive: tarfile.TarFile) -> Self:
+        try:
+            return super().fromtarfile(archive)
+        except (tarfile.InvalidHeaderError, tarfile.TruncatedHeaderError) as error:  # type: ignore[attr-defined]
+            # `TarFile` would take these errors for the end of the archive.
+            raise tarfile.ReadError(f"{error} at byte {archive.offset}") from None
+
     def _proc_pax(self, archive: tarfile.TarFile) -> Any:
         if not 0 <= self.size <= EXTENDED_HEADER_BYTES_MAX:
             limit = EXTENDED_HEADER_BYTES_MAX
@@ -231,7 +241,7 @@ def _unpack_tar(file: IO[bytes] | _Decompressed, tree: SandboxTree, budget: _Bud
     bounded: Any = _BoundedReads(file, budget)
     directories: list[tuple[str, float]] = []
     directory_chars = 0
-    with tarfile.open(fileobj=bounded, mode="r:", tarinfo=_BoundedTarInfo) as archive:
+    with tarfile.open(fileobj=bounded, mode="r:", tarinfo=_StrictTarInfo) as archive:
         for member in _members(archive, bounded):
             budget.entry(tree)
             if member.isreg():
@@ -258,6 +268,10 @@ def _unpack_tar(file: IO[bytes] | _Decompressed, tree: SandboxTree, budget: _Bud
                 raise FetchFailed(
                     f"{member.name[:200]!r} is a device, a pipe or another special file"
                 )
+        # Some programs omit the end marker. Only a compression format can show that none is lost.
+        has_end_marker = file.tell() > archive.offset
+        if not has_end_marker and not isinstance(file, _Decompressed):
+            raise tarfile.ReadError("it has no end marker, and so may be truncated")
     for path, mtime_s in directories:  # Creating their files has changed these times.
         tree.set_directory_mtime(path, mtime_s)
 

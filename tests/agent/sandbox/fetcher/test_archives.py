@@ -5,8 +5,11 @@ import os
 import tarfile
 import zlib
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import pytest
+from hypothesis import example, given
+from hypothesis import strategies as st
 
 from tests.harness.agent.hostile_archives import TARS, ZIPS, a_file, hard, sym, tar, zipped
 from trimast.agent.sandbox.fetcher.archives import unpack
@@ -118,6 +121,34 @@ def test_a_decompression_bomb_or_an_incomplete_file_is_refused(
     tmp_path: Path, kind: ArchiveKind, data: bytes, fault: str
 ) -> None:
     refuse(tmp_path, data, kind, fault)
+
+
+MEMBERS = 4
+MEMBER_BYTES = 2 * tarfile.BLOCKSIZE
+UNIFORM = tar(*(a_file(str(number), b"data") for number in range(MEMBERS)))
+
+
+@given(st.integers(0, MEMBERS * MEMBER_BYTES + tarfile.BLOCKSIZE - 1))
+@example(MEMBER_BYTES)
+@example(MEMBER_BYTES + 1)
+def test_a_truncated_tar_is_refused(size_bytes: int) -> None:
+    with TemporaryDirectory() as directory:
+        refuse(Path(directory), UNIFORM[:size_bytes], ArchiveKind.TAR, "cannot be unpacked")
+
+
+@given(st.integers(0, MEMBERS - 1), st.integers(0, tarfile.LENGTH_NAME), st.booleans())
+def test_a_tar_with_a_damaged_header_is_refused(member: int, offset: int, is_gzip: bool) -> None:
+    damaged = bytearray(UNIFORM)
+    damaged[member * MEMBER_BYTES + offset] ^= 1
+    data = gzip.compress(damaged) if is_gzip else bytes(damaged)
+    kind = ArchiveKind.TAR_GZ if is_gzip else ArchiveKind.TAR
+    with TemporaryDirectory() as directory:
+        refuse(Path(directory), data, kind, "cannot be unpacked")
+
+
+def test_an_intact_compressed_tar_needs_no_end_marker(tmp_path: Path) -> None:
+    data = gzip.compress(UNIFORM[: MEMBERS * MEMBER_BYTES])
+    assert len(os.listdir(unpack_into(tmp_path, data, ArchiveKind.TAR_GZ))) == MEMBERS
 
 
 def test_unpacking_stops_when_it_is_cancelled(tmp_path: Path) -> None:
