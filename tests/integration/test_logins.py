@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import secrets
 import shutil
 import signal
@@ -133,12 +134,20 @@ def start_rejected_agent(cluster: JoinedCluster) -> str:
         return cluster.run("start", "--dir", str(cluster.machines[1]), code=1)
 
 
-def test_a_removed_agent_needs_a_new_token(cluster: JoinedCluster) -> None:
+def test_a_removed_agent_needs_a_new_token_and_its_remaining_data_is_named(
+    cluster: JoinedCluster,
+) -> None:
     directory = ("--dir", str(cluster.machines[1]))
+    cluster.run("run", "--volume", "notes:data:1M", "--", "touch", "data/private")
     os.kill(cluster.pid(cluster.machines[1], "agent"), signal.SIGUSR1)
     assert eventually(lambda: '"stopped"' in cluster.run("agents", "--json"))
     cluster.run("stop", *directory)
-    cluster.run("agent", "remove", "a1")
+    cluster.run("volume", "delete", "--agent", "a1", "--yes")
+    with cluster.begin("agent", "remove", "a1") as removal:
+        _, warning = removal.communicate()
+    assert removal.returncode == 0
+    [left] = re.findall(r"WORK_DIR/(\S+)", warning)
+    assert list((cluster.machines[1] / "agent/data" / left).rglob("private"))
     assert "was revoked or removed" in start_rejected_agent(cluster)
     assert json.loads(cluster.run("agents", "--json")) == []
     cluster.run("join", cluster.token("agent"), *directory)

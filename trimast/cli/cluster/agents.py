@@ -12,7 +12,8 @@ from trimast.cli.errors import InvalidUsage, cli_errors
 from trimast.cli.output import json_option, print_rows
 from trimast.model.strings import pluralize, printable
 from trimast.net.api_client import ABSENT_AGENT_STATES, ApiClient, Document, quote_name
-from trimast.net.responses import AgentDetails, AgentRow, Brake, MachineUsage, Trust
+from trimast.net.errors import NotFound
+from trimast.net.responses import AgentDetails, AgentRow, Brake, MachineUsage, Trust, VolumeRow
 
 OPTIONAL_COLUMNS = (
     "gpus",
@@ -198,8 +199,10 @@ def remove(agent_id: str, target: Target) -> None:
                 return False
             return {}
 
+        volumes = _list_volumes(api, agent_id)
         removal = api.write("DELETE", _path(agent_id), find_outcome=find_outcome)
     click.echo(f"{agent_id} has been removed", err=True)
+    _warn_about_remaining_data(volumes)
     # A leader of an earlier release keeps every key, and does not send the field.
     has_valid_key = removal.get("has_valid_key", True)
     if has_valid_key and resolve_masters(target).own_identity() is not None:
@@ -208,6 +211,29 @@ def remove(agent_id: str, target: Target) -> None:
             f"return; run: trimast revoke agent {agent_id}",
             err=True,
         )
+
+
+def _list_volumes(api: ApiClient, agent_id: str) -> list[VolumeRow]:
+    """Return the volumes on an agent, including those whose deletion it has not confirmed."""
+    try:
+        details: AgentDetails = api.get(_path(agent_id))
+    except NotFound:
+        return []  # The removal reports this.
+    return details["volumes"]
+
+
+def _warn_about_remaining_data(volumes: list[VolumeRow]) -> None:
+    """Name the volumes of a removed agent, since the masters forget even a pending deletion."""
+    if not volumes:
+        return
+    click.echo(
+        f"warning: the data of {pluralize(len(volumes), 'volume')} stays on its disk, also if it "
+        "joins again; to get rid of it, delete these directories there:",
+        err=True,
+    )
+    for volume in volumes:
+        role = volume["role"].replace("/", " ")
+        click.echo(printable(f"  WORK_DIR/volumes/roles/{role}/{volume['id']}"), err=True)
 
 
 @click.command("release-brake")
