@@ -193,7 +193,9 @@ class DiskAccounts:
         self._is_measuring_images = False
         self._lacks_images = False
         self._kernel_counts: dict[str, Size] = {}
-        self._remainder = Remainder(inherited=frozenset(sandboxes_in_use(sources.state)))
+        self._remainder = Remainder(
+            work_dir / "foreign-use.json", inherited=frozenset(sandboxes_in_use(sources.state))
+        )
         self._counted_paths: set[Path] = set()
         self._outdated: set[_Item] = set()
 
@@ -266,6 +268,14 @@ class DiskAccounts:
     def record_use(self, disk_used: Size) -> None:
         """See `Remainder.record_use`."""
         self._remainder.record_use(disk_used)
+
+    async def save_baseline(self, is_significant: Callable[[Size], bool]) -> None:
+        """Store `Remainder.baseline`, unless `is_significant` denies that for its change."""
+        remainder = self._remainder
+        if self.recovering_users:
+            return  # Their files still count as those of other programs.
+        if remainder.saved is None or is_significant(remainder.baseline.plus(remainder.saved, -1)):
+            await asyncio.to_thread(remainder.save, remainder.baseline)
 
     def summarize(self, disk_used: Size) -> dict[str, Account]:
         """Return the accounts, given how much of the whole disk is in use."""

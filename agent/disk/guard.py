@@ -327,6 +327,8 @@ class DiskGuard:
                 self._assign_blame(accounts, unit)
                 await self._failed_writes.check_deleted_files()
             self._report = self._make_report(accounts)
+            if self._reserve.bytes:
+                await self._accounts.save_baseline(self._policy.is_significant)
             restrictions = self._policy.restrictions.values()
             self._is_stopping = any(restriction.to_stop for restriction in restrictions)
             if not self._is_stopping:  # Otherwise the writer would take what the ballast gives up.

@@ -2,13 +2,19 @@
 
 from collections import defaultdict, deque
 from collections.abc import Callable, Mapping
+from contextlib import suppress
+from functools import reduce
+from pathlib import Path
 from typing import Final
+
+from msgspec import DecodeError, json
 
 from trimast.agent.disk.shares import Account
 from trimast.agent.sandbox.collector.capacity import NOBODY
 from trimast.agent.sandbox.contents import Size, sum_sizes
 from trimast.model.ids import TaskKey
 from trimast.process.clock import monotonic_ms
+from trimast.process.durable_files import replace_file
 
 UNEXPLAINED_MS: Final = 3_600_000
 """The time after which unattributed disk usage is assumed to belong to other programs."""
@@ -64,11 +70,21 @@ class Remainder:
     """The data of other programs, and whatever the walks have missed of the users' files.
 
     Args:
+        path: The file that keeps the `baseline` across a restart. The constructor reads it.
         inherited: The launches from before the agent's start.
+
+    Attributes:
+        baseline: The use of other programs, before any files that are hidden now.
+        saved: The baseline in the file, or None if there is no valid one.
     """
 
-    def __init__(self, inherited: frozenset[tuple[TaskKey, int]]) -> None:
+    def __init__(self, path: Path, inherited: frozenset[tuple[TaskKey, int]]) -> None:
+        self._path = path
         self._inherited = inherited
+        self._started_ms = monotonic_ms()
+        self.baseline = Size()
+        self.saved = _read_baseline(path)
+        self._before_restart = self.saved
         self._minimum = _RecentMinimum()
         self._minimum_with_shared = _RecentMinimum()
         self._foreign = Size()
@@ -78,6 +94,14 @@ class Remainder:
         self._peak_use = _Extreme(Size.at_least, Size())
         self._latest = Size()
         self._lowest_by_user: dict[str, _Extreme] = {}
+
+    def save(self, baseline: Size) -> None:
+        """Write the file, if the disk permits. This blocks."""
+        # No task outlasts a crash of the machine, so the file need not either.
+        with suppress(OSError):
+            draft = self._path.with_suffix(".new")
+            replace_file(self._path, json.encode(baseline), draft=draft, sync=False)
+            self.saved = baseline
 
     def record_use(self, disk_used: Size) -> None:
         """Record a reading between two calls of `charge`, since a walk may see the same files."""
@@ -149,17 +173,32 @@ class Remainder:
 
     def _bound_hidden_files(self, accounts: Mapping[str, Account], size: Size, usual: Size) -> None:
         self._before_hiding = {
-            user: self._before_hiding.get(user, usual).at_most(usual)
+            user: self._find_use_before_hiding(user, account, usual)
             for user, account in accounts.items()
             if user != NOBODY and not account.has_quota and account.list_hiding_tasks()
         }
         for user, before in self._before_hiding.items():
-            # No reading shows what other programs used before an inherited launch began.
-            is_inherited = not self._inherited.isdisjoint(accounts[user].list_hiding_tasks())
-            accounts[user].hidden_max = size if is_inherited else size.minus(before)
+            accounts[user].hidden_max = size.minus(before)
+        self.baseline = reduce(Size.at_most, self._before_hiding.values(), usual)
+
+    def _find_use_before_hiding(self, user: str, account: Account, usual: Size) -> Size:
+        before = self._before_hiding.get(user, usual).at_most(usual)
+        # The readings since a restart already contain what an inherited launch hid before it.
+        is_inherited = not self._inherited.isdisjoint(account.list_hiding_tasks())
+        is_recent = monotonic_ms() - self._started_ms < UNEXPLAINED_MS
+        if is_inherited and is_recent and self._before_restart is not None:
+            return before.at_most(self._before_restart)
+        return before
 
     def _bound_late_writes(self, accounts: Mapping[str, Account], size: Size, growth: Size) -> None:
         self._latest = size
         for user in self._lowest_by_user.keys() & accounts.keys():
             lowest = self._lowest_by_user[user].update(size)
             accounts[user].late_max = size.minus(lowest).at_most(growth)
+
+
+def _read_baseline(path: Path) -> Size | None:
+    try:
+        return json.decode(path.read_bytes(), type=Size)
+    except (OSError, DecodeError):
+        return None

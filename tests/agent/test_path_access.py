@@ -18,7 +18,7 @@ _FUNCTIONS: Final = {
 REVIEWED: Final = {
     "It uses only /proc, /sys, /dev and the agent's own files.": """
         auth/guard auth/join checkpoints/segments checkpoints/storage
-        disk/ballast disk/deleted_files disk/open_files launcher/disk/block_counters
+        disk/ballast disk/deleted_files disk/open_files disk/remainder launcher/disk/block_counters
         launcher/bridge launcher/cgroups/detection launcher/cgroups/files
         launcher/cgroups/v1 launcher/cgroups/v2 launcher/exec launcher/journal launcher/keeper
         launcher/fork:reset_oom_score launcher/fork:is_protected_from_oom launcher/log

@@ -124,6 +124,29 @@ def test_files_that_are_hidden_while_the_agent_and_the_master_are_down_count(sce
     check_stopped(scene, name)
 
 
+@pytest.mark.parametrize(
+    ("scene", "holder"),
+    [("root", "socket"), pytest.param("container", "undumpable", marks=pytest.mark.long)],
+    indirect=["scene"],
+)
+def test_a_restart_does_not_make_old_data_of_other_programs_count_as_hidden(
+    scene: Scene, holder: str
+) -> None:
+    with restart_agent(scene):  # Otherwise this data would be new for an hour.
+        scene.leave_free(50 * MIB)
+    scene.wait_for_cleanup()
+    harmless = hide_file(scene, holder, 4096)
+    wait_until_held(scene)
+    with restart_agent(scene):
+        pass
+    writer = scene.submit(MODEST, f"fallocate -l {scene.read_free() - MIB} data; exec sleep 600")
+    scene.wait(MODEST, writer)
+    for _ in range(2):
+        scene.wait_for_cleanup()
+    assert "exceeds their share" in scene.show(MODEST, writer)["failures"][0]["message"]
+    assert scene.show(GREEDY, harmless)["failures"] == []
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("scene", AGENTS, indirect=True)
 def test_ordinary_tasks_are_not_blamed_for_another_program(scene: Scene) -> None:
