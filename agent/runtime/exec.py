@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from trimast.agent.launcher import messages as msg
-from trimast.agent.runtime.file_offers import offer_files
+from trimast.agent.runtime.file_offers import offer_files, remove_stale_offers
 from trimast.agent.runtime.pipes import Pipes, open_pipes, open_terminal
 from trimast.model.ids import LaunchId
 
@@ -93,6 +93,10 @@ class ExecProcesses:
         self._directory = directory
         self._number = 0
         self._running: dict[int, ExecProcess] = {}
+
+    def open(self) -> None:
+        """Clean up after an earlier agent."""
+        remove_stale_offers(self._directory)
 
     async def start(self, order: ExecOrder) -> ExecProcess:
         """Start a command. The caller must call `end` afterwards. Raises ExecFailed."""

@@ -10,8 +10,11 @@ import socket
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
+from typing import Final
 
 from trimast.agent.launcher.unix_sockets import listen_on_unix_socket
+
+_PREFIX: Final = "offer-"
 
 
 @contextmanager
@@ -25,7 +28,7 @@ def offer_files(directory: Path, files: Sequence[int]) -> Iterator[str]:
         OSError: The socket cannot be created, as on a disk without free inodes.
     """
     loop = asyncio.get_running_loop()
-    path = directory.absolute() / f"offer-{secrets.token_hex(8)}"
+    path = directory.absolute() / f"{_PREFIX}{secrets.token_hex(8)}"
 
     def send_files() -> None:
         with suppress(OSError), listener.accept()[0] as client:  # The client reports a failure.
@@ -37,3 +40,10 @@ def offer_files(directory: Path, files: Sequence[int]) -> Iterator[str]:
         loop.add_reader(listener, send_files)
         cleanup.callback(loop.remove_reader, listener)
         yield str(path)
+
+
+def remove_stale_offers(directory: Path) -> None:
+    """Delete the sockets that a killed agent has left. Call this before `offer_files`."""
+    with suppress(OSError):
+        for path in directory.glob(f"{_PREFIX}*"):
+            path.unlink()

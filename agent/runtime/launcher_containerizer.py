@@ -211,6 +211,7 @@ class LauncherContainerizer:
     async def open(self) -> None:
         self._containers.open()
         self._bridges.open()
+        self.exec_processes.open()
         await self.link.open()
         if self._isolation.mode is Isolation.CGROUP and self.link.isolation == PROCESS:
             # The next attempt needs a new launcher, so let this one exit.

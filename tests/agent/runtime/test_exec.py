@@ -8,7 +8,9 @@ import pytest
 from tests.harness.conditions import until
 from tests.harness.launcher.rig import launch_id
 from trimast.agent.launcher.messages import ExecReport, LaunchPhase, SignalExec, StartExec
+from trimast.agent.launcher.unix_sockets import receive_files
 from trimast.agent.runtime.exec import ExecFailed, ExecOrder, ExecProcesses
+from trimast.agent.runtime.file_offers import offer_files
 
 ORDER = ExecOrder(launch_id("t"), "sh", ["sh"], Path("/box"), has_pipes=True)
 
@@ -76,3 +78,15 @@ def test_without_room_for_a_socket_the_order_names_only_descriptors(tmp_path: Pa
         await exec_processes.end(process)
 
     asyncio.run(main())
+
+
+def test_the_sockets_of_a_killed_agent_are_removed(tmp_path: Path) -> None:
+    async def main() -> None:
+        with offer_files(tmp_path, [0]) as path:
+            ExecProcesses(lambda _order: None, tmp_path).open()
+            with pytest.raises(FileNotFoundError):
+                receive_files(path, count=1)
+
+    (tmp_path / "journal").touch()
+    asyncio.run(main())
+    assert [path.name for path in tmp_path.iterdir()] == ["journal"]
