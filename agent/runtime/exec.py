@@ -1,10 +1,11 @@
 """Runs commands in tasks: the launcher starts them, and the agent connects to their pipes."""
 
 import asyncio
+import errno
 import os
 import signal
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
@@ -153,13 +154,28 @@ class ExecProcesses:
     @contextmanager
     def _offer_remote_files(self, process: ExecProcess) -> Iterator[str]:
         """Yield the value for `StartExec.files_socket`."""
+        if not process.remote_files:
+            yield ""
+            return
         with ExitStack() as offer:
-            path = ""
-            if process.remote_files:
+            try:
+                path = offer.enter_context(offer_files(self._directory, process.remote_files))
+            except OSError as error:
                 # A full disk may have no room for a socket, and most launchers also work without.
-                with suppress(OSError):
-                    path = offer.enter_context(offer_files(self._directory, process.remote_files))
+                path = offer.enter_context(_explain_denial(error))
             yield path
+
+
+@contextmanager
+def _explain_denial(socket_error: OSError) -> Iterator[str]:
+    """Yield no socket, and name the reason for that if the launcher is then denied the files."""
+    try:
+        yield ""
+    except ExecFailed as failure:
+        if failure.errno != errno.EACCES or failure.is_program:
+            raise
+        reason = f"the agent cannot create a socket on its disk: {socket_error.strerror}"
+        raise ExecFailed(f"{failure}; {reason}", failure.errno) from None
 
 
 def _fail(process: ExecProcess, failure: ExecFailed) -> None:

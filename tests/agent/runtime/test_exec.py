@@ -1,6 +1,7 @@
 """Exec processes report their start, their exit, and the loss of the launcher."""
 
 import asyncio
+import errno
 from pathlib import Path
 
 import pytest
@@ -76,6 +77,19 @@ def test_without_room_for_a_socket_the_order_names_only_descriptors(tmp_path: Pa
         assert None not in order.files
         exec_processes.on_report(ExecReport(1, LaunchPhase.ENDED))
         await exec_processes.end(process)
+
+    asyncio.run(main())
+
+
+def test_a_launcher_that_needs_the_socket_makes_the_error_name_the_disk(tmp_path: Path) -> None:
+    async def main() -> None:
+        sent: list[StartExec | SignalExec] = []
+        exec_processes = ExecProcesses(sent.append, tmp_path / "missing")
+        starting = asyncio.create_task(exec_processes.start(ORDER))
+        await until(lambda: bool(sent))
+        exec_processes.on_report(ExecReport(1, LaunchPhase.FAILED, errno=errno.EACCES, at="start"))
+        with pytest.raises(ExecFailed, match="cannot create a socket on its disk: No such file"):
+            await starting
 
     asyncio.run(main())
 
