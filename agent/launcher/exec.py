@@ -360,7 +360,10 @@ class ExecProcesses:
             elif os.getppid() != own_pid:
                 os._exit(_FAILED)
             reset_signals()
-            adopt_context(order.directory, context.restrictions, _user_of(order, context))
+            user = _user_of(order, context)
+            if user is not None:
+                _hand_over_streams(order, user)
+            adopt_context(order.directory, context.restrictions, user)
             if namespaces.join_task_created():
                 os.chdir(order.directory)
             _die_with_parent()
@@ -385,6 +388,15 @@ def _open_streams(order: StartExec, agent_pid: int) -> list[int]:
         path = os.devnull if descriptor is None else f"/proc/{holder_pid}/fd/{descriptor}"
         files.append(os.open(path, mode))
     return files
+
+
+def _hand_over_streams(order: StartExec, user: User) -> None:
+    """Give the user the pipes or the terminal, so that /dev/stdout and its like can be opened."""
+    uid, gid, _groups = user
+    for stream, agent_file in enumerate(order.files):
+        if agent_file is not None:  # The others are /dev/null.
+            with suppress(OSError):  # The descriptors themselves work in any case.
+                os.fchown(stream, uid, gid)
 
 
 def _inspect_task(launch: Launch) -> tuple[ProcessContext, TaskNamespaces]:

@@ -234,7 +234,8 @@ def test_a_sample_of_greedy_jobs_costs_another_user_nothing(scene: Scene) -> Non
 def test_an_agent_in_a_container_passes_files_after_it_has_acted_as_a_user(scene: Scene) -> None:
     running = scene.consume("true")
     scene.wait_for_cleanup()  # By then, the agent has inspected that task.
-    output = scene.cluster.run("task", "exec", f"{running}.0", "--", "echo", "piped", user=GREEDY)
+    command = ("sh", "-c", "echo piped > /dev/stdout")
+    output = scene.cluster.run("task", "exec", f"{running}.0", "--", *command, user=GREEDY)
     assert output == "piped\n"
     name = unpack(["large"], 80 * MIB, scene, Random(0))
     assert scene.show(GREEDY, name)["failures"] == []
