@@ -19,6 +19,7 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from stat import S_ISFIFO
 from typing import Any, Final, NoReturn
 
 from trimast.agent.launcher.fork import adopt_context, reset_oom_score, reset_signals
@@ -362,7 +363,7 @@ class ExecProcesses:
             reset_signals()
             user = _user_of(order, context)
             if user is not None:
-                _hand_over_streams(order, user)
+                _hand_over_streams(user)
             adopt_context(order.directory, context.restrictions, user)
             if namespaces.join_task_created():
                 os.chdir(order.directory)
@@ -390,11 +391,12 @@ def _open_streams(order: StartExec, agent_pid: int) -> list[int]:
     return files
 
 
-def _hand_over_streams(order: StartExec, user: User) -> None:
+def _hand_over_streams(user: User) -> None:
     """Give the user the pipes or the terminal, so that /dev/stdout and its like can be opened."""
     uid, gid, _groups = user
-    for stream, agent_file in enumerate(order.files):
-        if agent_file is not None:  # The others are /dev/null.
+    for stream in range(len(_OPEN_MODES)):
+        # Any other file, such as /dev/null, does not belong to this command alone.
+        if S_ISFIFO(os.fstat(stream).st_mode) or os.isatty(stream):
             with suppress(OSError):  # The descriptors themselves work in any case.
                 os.fchown(stream, uid, gid)
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from tests.harness.launcher.exec_commands import output
+from tests.harness.launcher.exec_commands import begin, output
 from tests.harness.launcher.reports import next_exit
 from tests.harness.launcher.rig import Rig, await_that
 from tests.harness.other_user import as_user
@@ -59,6 +59,18 @@ def test_the_processes_of_a_task_are_visible_to_commands_in_it(
     seen = output(shared_rig, LIST_COMMANDS, directory="/")
     assert "600.5" in seen
     assert secret_of_ann not in seen
+
+
+def test_a_command_is_given_its_pipes_but_no_other_file(shared_rig: Rig, tmp_path: Path) -> None:
+    shared_rig.start("t", "echo started; sleep 600; exit", **task_of(BOB))
+    assert shared_rig.next()["phase"] == "running"
+    await_that(lambda: said_by(shared_rig, "t") == "started\n")
+    reading, writing = os.pipe()
+    with (tmp_path / "file").open("w") as file, open(reading), open(writing, "w"):
+        files = [file.fileno(), writing, file.fileno()]
+        assert begin(shared_rig, "true", directory="/", files=files)["phase"] == "running"
+        assert shared_rig.next()["phase"] == "ended"
+        assert [os.fstat(stream).st_uid for stream in files] == [0, BOB, 0]
 
 
 def test_the_machine_itself_shows_all_processes(shared_rig: Rig, secret_of_ann: str) -> None:
