@@ -226,6 +226,7 @@ def check_ways(scene: Scene, ways: Sequence[str], random: Random) -> None:
     scene.check_results()
 
 
+@pytest.mark.timeout(400)
 def test_a_sample_of_greedy_jobs_costs_another_user_nothing(scene: Scene) -> None:
     check_ways(scene, ["volume-files", "archive-deep", "tmp-wide"], Random(0))
 
