@@ -171,6 +171,9 @@ class DiskAccounts:
     Args:
         on_task_measured: Receives the bytes that count toward a task's own limit, or None if its
             sandbox cannot be measured.
+
+    Attributes:
+        remainder: The use of the disk that is in no user's account.
     """
 
     def __init__(
@@ -193,7 +196,7 @@ class DiskAccounts:
         self._is_measuring_images = False
         self._lacks_images = False
         self._kernel_counts: dict[str, Size] = {}
-        self._remainder = Remainder(
+        self.remainder: Final = Remainder(
             work_dir / "foreign-use.json", inherited=frozenset(sandboxes_in_use(sources.state))
         )
         self._counted_paths: set[Path] = set()
@@ -237,7 +240,7 @@ class DiskAccounts:
         self._lacks_images = self._is_measuring_images
         self._review_trees(began_ms)
         self._record_removed_trees()
-        self._remainder.record_measured(self._list_oldest_ms())
+        self.remainder.record_measured(self._list_oldest_ms())
 
     async def limit_growth(self, room: Size) -> None:
         """Let the kernel hold each user to this much more, if the file system has quotas."""
@@ -265,23 +268,11 @@ class DiskAccounts:
         for item in self._holdings.get(user, _Holdings()).items.values():
             item.settled = item.size
 
-    def record_use(self, disk_used: Size) -> None:
-        """See `Remainder.record_use`."""
-        self._remainder.record_use(disk_used)
-
-    async def save_baseline(self, is_significant: Callable[[Size], bool]) -> None:
-        """Store `Remainder.baseline`, unless `is_significant` denies that for its change."""
-        remainder = self._remainder
-        if self.recovering_users:
-            return  # Their files still count as those of other programs.
-        if remainder.saved is None or is_significant(remainder.baseline.plus(remainder.saved, -1)):
-            await asyncio.to_thread(remainder.save, remainder.baseline)
-
     def summarize(self, disk_used: Size) -> dict[str, Account]:
         """Return the accounts, given how much of the whole disk is in use."""
         self._publish_footprints(self._sources.sandboxes.live())
         accounts = self._list_measured()
-        self._remainder.charge(
+        self.remainder.charge(
             accounts,
             disk_used,
             pulled=sum_sizes(self._sources.list_pulls().values()),

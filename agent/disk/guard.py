@@ -328,7 +328,7 @@ class DiskGuard:
                 await self._failed_writes.check_deleted_files()
             self._report = self._make_report(accounts)
             if self._reserve.bytes:
-                await self._accounts.save_baseline(self._policy.is_significant)
+                await self._accounts.remainder.save_baseline(self._policy.is_significant)
             restrictions = self._policy.restrictions.values()
             self._is_stopping = any(restriction.to_stop for restriction in restrictions)
             if not self._is_stopping:  # Otherwise the writer would take what the ballast gives up.
@@ -500,7 +500,7 @@ class DiskGuard:
 
     def _read_free(self) -> Size:
         free, total = self.read_disk(self._work_dir)
-        self._accounts.record_use(total.minus(free))
+        self._accounts.remainder.record_use(total.minus(free))
         return free
 
     def _make_report(self, accounts: dict[str, Account]) -> DiskUse:

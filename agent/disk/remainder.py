@@ -1,5 +1,6 @@
 """Tracks the disk usage that is not attributed to any user."""
 
+import asyncio
 from collections import defaultdict, deque
 from collections.abc import Callable, Mapping
 from contextlib import suppress
@@ -70,21 +71,18 @@ class Remainder:
     """The data of other programs, and whatever the walks have missed of the users' files.
 
     Args:
-        path: The file that keeps the `baseline` across a restart. The constructor reads it.
+        path: The file that keeps the baseline across a restart. The constructor reads it.
         inherited: The launches from before the agent's start.
-
-    Attributes:
-        baseline: The use of other programs, before any files that are hidden now.
-        saved: The baseline in the file, or None if there is no valid one.
     """
 
     def __init__(self, path: Path, inherited: frozenset[tuple[TaskKey, int]]) -> None:
         self._path = path
         self._inherited = inherited
         self._started_ms = monotonic_ms()
-        self.baseline = Size()
-        self.saved = _read_baseline(path)
-        self._before_restart = self.saved
+        self._baseline: Size | None = None
+        """The use of other programs before any files that are hidden now, if that is known."""
+        self._saved_baseline = _read_baseline(path)
+        self._before_restart = self._saved_baseline
         self._minimum = _RecentMinimum()
         self._minimum_with_shared = _RecentMinimum()
         self._foreign = Size()
@@ -95,13 +93,18 @@ class Remainder:
         self._latest = Size()
         self._lowest_by_user: dict[str, _Extreme] = {}
 
-    def save(self, baseline: Size) -> None:
-        """Write the file, if the disk permits. This blocks."""
+    async def save_baseline(self, is_significant: Callable[[Size], bool]) -> None:
+        """Write the file if the disk permits, unless `is_significant` denies that for a change."""
+        baseline = self._baseline
+        saved = self._saved_baseline
+        if baseline is None or (saved is not None and not is_significant(baseline.plus(saved, -1))):
+            return
+        draft = self._path.with_suffix(".new")
         # No task outlasts a crash of the machine, so the file need not either.
         with suppress(OSError):
-            draft = self._path.with_suffix(".new")
-            replace_file(self._path, json.encode(baseline), draft=draft, sync=False)
-            self.saved = baseline
+            data = json.encode(baseline)
+            await asyncio.to_thread(replace_file, self._path, data, draft=draft, sync=False)
+            self._saved_baseline = baseline
 
     def record_use(self, disk_used: Size) -> None:
         """Record a reading between two calls of `charge`, since a walk may see the same files."""
@@ -148,6 +151,9 @@ class Remainder:
             self._foreign = usual
         self._foreign = self._foreign.at_most(size_max)
         self._bound_hidden_files(accounts, size, usual)
+        self._baseline = None
+        if not is_recovering:  # Otherwise the files of users count as those of other programs.
+            self._baseline = reduce(Size.at_most, self._before_hiding.values(), usual)
         self._bound_late_writes(accounts, size, growth)
         for account in unmeasured:
             # An unprivileged agent cannot read parts of ordinary containers. If their user paid
@@ -179,7 +185,6 @@ class Remainder:
         }
         for user, before in self._before_hiding.items():
             accounts[user].hidden_max = size.minus(before)
-        self.baseline = reduce(Size.at_most, self._before_hiding.values(), usual)
 
     def _find_use_before_hiding(self, user: str, account: Account, usual: Size) -> Size:
         before = self._before_hiding.get(user, usual).at_most(usual)
