@@ -434,7 +434,7 @@ class DiskGuard:
                     self._accounts.settle(user)
                 continue
             for launch in restriction.to_stop:
-                self._stop(launch, restriction.reason)
+                self._stop(launch, restriction.reason, is_excused=restriction.is_excused)
                 self._stopped.add(launch)
             if not restriction.to_stop:
                 self._accounts.settle(user)
@@ -453,8 +453,8 @@ class DiskGuard:
             self._exceeded.inc()
             self._submit(ev.DiskExceeded(*launch, OverDisk(used_bytes, limit_bytes)))
 
-    def _stop(self, launch: LaunchId, reason: str) -> None:
-        self._submit(ev.DiskExceeded(*launch, OverDisk(0, 0, reason)))
+    def _stop(self, launch: LaunchId, reason: str, *, is_excused: bool = False) -> None:
+        self._submit(ev.DiskExceeded(*launch, OverDisk(0, 0, reason, is_excused)))
 
     async def _resize_ballast(self) -> None:
         stages = {restriction.stage for restriction in self._policy.restrictions.values()}

@@ -89,6 +89,8 @@ class Remainder:
         """What other programs used when all accounts could last be measured."""
         self._before_hiding: dict[str, Size] = {}
         """For each user with hidden files, what other programs used before those were seen."""
+        self._without_baseline: frozenset[tuple[TaskKey, int]] = frozenset()
+        """The inherited launches with hidden files, if the file was missing or invalid."""
         self._peak_use = _Extreme(Size.at_least, Size())
         self._latest = Size()
         self._lowest_by_user: dict[str, _Extreme] = {}
@@ -152,7 +154,8 @@ class Remainder:
         self._foreign = self._foreign.at_most(size_max)
         self._bound_hidden_files(accounts, size, usual)
         self._baseline = None
-        if not is_recovering:  # Otherwise the files of users count as those of other programs.
+        # Otherwise the files of users would be saved as those of other programs.
+        if not is_recovering and not self._without_baseline:
             self._baseline = reduce(Size.at_most, self._before_hiding.values(), usual)
         self._bound_late_writes(accounts, size, growth)
         for account in unmeasured:
@@ -183,17 +186,32 @@ class Remainder:
             for user, account in accounts.items()
             if user != NOBODY and not account.has_quota and account.list_hiding_tasks()
         }
+        self._without_baseline = self._list_without_baseline(accounts)
         for user, before in self._before_hiding.items():
-            accounts[user].hidden_max = size.minus(before)
+            account = accounts[user]
+            account.lacks_baseline = not self._without_baseline.isdisjoint(account.tasks)
+            account.hidden_max = size if account.lacks_baseline else size.minus(before)
+
+    def _list_without_baseline(
+        self, accounts: Mapping[str, Account]
+    ) -> frozenset[tuple[TaskKey, int]]:
+        if self._before_restart is not None:
+            return frozenset()
+        candidates = self._inherited if self._is_start_recent() else self._without_baseline
+        return candidates.intersection(
+            launch for user in self._before_hiding for launch in accounts[user].list_hiding_tasks()
+        )
 
     def _find_use_before_hiding(self, user: str, account: Account, usual: Size) -> Size:
         before = self._before_hiding.get(user, usual).at_most(usual)
         # The readings since a restart already contain what an inherited launch hid before it.
         is_inherited = not self._inherited.isdisjoint(account.list_hiding_tasks())
-        is_recent = monotonic_ms() - self._started_ms < UNEXPLAINED_MS
-        if is_inherited and is_recent and self._before_restart is not None:
+        if is_inherited and self._is_start_recent() and self._before_restart is not None:
             return before.at_most(self._before_restart)
         return before
+
+    def _is_start_recent(self) -> bool:
+        return monotonic_ms() - self._started_ms < UNEXPLAINED_MS
 
     def _bound_late_writes(self, accounts: Mapping[str, Account], size: Size, growth: Size) -> None:
         self._latest = size

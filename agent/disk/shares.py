@@ -65,6 +65,7 @@ class Account:
         duplicated: By how much links, clones and moved files inflate the sum. It can be negative.
         has_quota: Whether the kernel counts for this user, so that `pinned` has their hidden files.
         hidden_max: The most that their hidden files can be otherwise. It is in no total.
+        lacks_baseline: Whether `hidden_max` includes all data of other programs, however old.
         late_max: The most that they can have written since they were measured. It is in no total.
     """
 
@@ -77,6 +78,7 @@ class Account:
     duplicated: Size = field(default_factory=Size)
     has_quota: bool = False
     hidden_max: Size = field(default_factory=Size)
+    lacks_baseline: bool = False
     late_max: Size = field(default_factory=Size)
 
     @property
@@ -113,12 +115,14 @@ class Restriction:
     Attributes:
         reason: A message for the user, with the remedy.
         stopped_at: The user's pinned size when `Stage.STOPPING` first ended, or None before that.
+        is_excused: Whether nothing shows that the user is at fault, so that no retry is used.
     """
 
     stage: Stage
     reason: str
     to_stop: frozenset[LaunchId]
     stopped_at: Size | None
+    is_excused: bool = False
 
 
 def find_share(amounts: Collection[int], shortage: int) -> int:
@@ -309,6 +313,12 @@ def _stop_hiding(user: str, account: Account, restriction: Restriction | None) -
     to_stop = account.list_hiding_tasks()
     if restriction is not None:
         return replace(restriction, to_stop=restriction.to_stop | to_stop)
+    if account.lacks_baseline:
+        reason = (
+            f"The agent's disk is nearly full, and {user} has open files that cannot be measured"
+            " and date from before the agent's upgrade or restart"
+        )
+        return Restriction(Stage.STOPPING, reason, to_stop, stopped_at=None, is_excused=True)
     remedies = sorted({task.hidden for task in account.tasks.values() if task.hidden})
     reason = (
         f"The agent's disk is nearly full, and {user} has open files that cannot be measured, which"

@@ -94,6 +94,34 @@ def test_new_results_of_the_holder_replace_none_of_another_user(
     scene.add_result(MIB)
 
 
+@pytest.mark.parametrize("damage", ["missing", pytest.param("corrupt", marks=pytest.mark.long)])
+def test_files_that_were_hidden_before_an_upgrade_cost_no_result_and_no_retry(
+    scene: Scene, damage: str
+) -> None:
+    scene.add_result(46 * MIB)
+    only_once = f"[ -e {scene.markers}/started ] && exit; touch {scene.markers}/started"
+    holder = hide_file(scene, "socket", 40 * MIB, only_once)
+    wait_until_held(scene)
+    scene.wait_for_cleanup()
+    baseline = scene.work_dir / "foreign-use.json"
+    with restart_agent(scene):
+        baseline.unlink()  # Release 1.1 did not write it.
+        if damage == "corrupt":
+            baseline.write_text("{")
+    scene.add_result(1)
+    scene.wait_for_cleanup()
+    with restart_agent(scene):
+        pass
+    scene.add_result(1)
+    scene.finish(GREEDY, f"fallocate -l {scene.read_free() - 4 * MIB} result")
+    assert eventually(lambda: scene.read_free() > 30 * MIB)
+    scene.wait_for_cleanup()
+    scene.check_results()
+    scene.wait(GREEDY, holder)
+    assert scene.show(GREEDY, holder)["job"]["state"] == "done"
+    assert "cannot be measured" in scene.cluster.run("job", "attempts", holder, user=GREEDY)
+
+
 @pytest.mark.long
 def test_a_task_that_fills_the_disk_with_hidden_files_is_stopped(scene: Scene) -> None:
     scene.add_result(8 * MIB)

@@ -88,15 +88,9 @@ def on_process_exited(state: AgentState, event: ProcessExited, stamps: Stamps) -
     has_exited_by_itself = task.kill is None and task.over_disk is None and event.memory is None
     if event.is_excused and has_exited_by_itself:
         message += _DISK_MAY_HAVE_BEEN_FULL if event.disk_warning else _DISK_WAS_FULL
-        end = replace(
-            end,
-            state=TaskState.LOST,
-            reason=None,
-            message=message,
-            exit_code=None,
-            signal=None,
-            may_have_partial_files=True,
-        )
+        end = _excuse(end, message)
+    elif task.kill is None and task.over_disk is not None and task.over_disk.is_excused:
+        end = _excuse(end, message)
     elif event.may_have_partial_files and end.state is TaskState.FINISHED:
         end = replace(
             end,
@@ -114,6 +108,19 @@ def on_process_exited(state: AgentState, event: ProcessExited, stamps: Stamps) -
             summary=replace(summary, last_error_line=line),
         )
     return conclude(state, stamps, task, end)
+
+
+def _excuse(end: Exit, message: str) -> Exit:
+    """Return the exit as a loss, after which a job's instance runs again without using a retry."""
+    return replace(
+        end,
+        state=TaskState.LOST,
+        reason=None,
+        message=message,
+        exit_code=None,
+        signal=None,
+        may_have_partial_files=True,
+    )
 
 
 def on_process_vanished(

@@ -173,11 +173,13 @@ class OverDisk(Value):
 
     Attributes:
         reason: The whole message, if the task is killed for something else than these sizes.
+        is_excused: True if it is killed only as a precaution, and so is lost instead of failed.
     """
 
     used_bytes: int
     limit_bytes: int
     reason: str = ""
+    is_excused: bool = False
 
 
 class TaskMetadata(Value):
