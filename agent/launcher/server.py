@@ -23,6 +23,7 @@ from trimast.agent.launcher.messages import BadMessage, LaunchPhase, Order, Repo
 from trimast.agent.launcher.prefetch import PrefetchQueues, has_succeeded
 from trimast.agent.launcher.supervisor import Supervisor
 from trimast.agent.launcher.task_cgroups import TaskCgroups
+from trimast.agent.launcher.unix_sockets import shorten_socket_path
 from trimast.agent.launcher.wire import ORDERS, SOCKET_NAME, FrameReader, to_frame
 from trimast.model.ids import LaunchId
 
@@ -527,22 +528,20 @@ def listen(path: str) -> socket.socket:
 
     The caller must hold the lock. The socket gets its final name only once it accepts connections.
     """
-    directory = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    # The path of a socket is limited to 107 bytes, that of a directory to 4095.
-    short = f"/proc/self/fd/{directory}/{SOCKET_NAME}"
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     umask = os.umask(0o177)
     try:
-        if os.path.lexists(f"{short}.new"):
-            os.unlink(f"{short}.new")
-        listener.bind(f"{short}.new")
-        listener.listen(_BACKLOG)
-        listener.setblocking(False)
-        os.rename(f"{short}.new", short)
+        with shorten_socket_path(f"{path}/{SOCKET_NAME}") as final_path:
+            draft_path = f"{final_path}.new"
+            if os.path.lexists(draft_path):
+                os.unlink(draft_path)
+            listener.bind(draft_path)
+            listener.listen(_BACKLOG)
+            listener.setblocking(False)
+            os.rename(draft_path, final_path)
     except OSError:
         listener.close()
         raise
     finally:
         os.umask(umask)
-        os.close(directory)
     return listener

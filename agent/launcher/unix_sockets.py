@@ -14,7 +14,7 @@ def listen_on_unix_socket(path: str) -> socket.socket:
     """Listen on a socket in a directory that only the launcher's user can open. Raises OSError."""
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
-        with _shorten(path) as short_path:
+        with shorten_socket_path(path) as short_path:
             listener.bind(short_path)
         listener.listen(_BACKLOG)
         listener.setblocking(False)
@@ -27,7 +27,7 @@ def listen_on_unix_socket(path: str) -> socket.socket:
 def receive_files(path: str, count: int) -> list[int]:
     """Wait for the descriptors that the agent passes with `offer_files`. Raises OSError."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as agent:
-        with _shorten(path) as short_path:
+        with shorten_socket_path(path) as short_path:
             agent.connect(short_path)
         _, files, _, _ = socket.recv_fds(agent, 1, count)
     if len(files) != count:
@@ -36,8 +36,12 @@ def receive_files(path: str, count: int) -> list[int]:
 
 
 @contextmanager
-def _shorten(path: str) -> Iterator[str]:
-    """Yield an equivalent path. That of a socket may have 107 bytes, that of a directory 4095."""
+def shorten_socket_path(path: str) -> Iterator[str]:
+    """Yield an equivalent path that fits into the 107 bytes of a socket's address.
+
+    Raises:
+        OSError: The directory cannot be opened.
+    """
     parent, name = os.path.split(path)
     directory = os.open(parent, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:

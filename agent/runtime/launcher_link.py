@@ -12,6 +12,7 @@ import structlog
 from trimast.agent.launcher import messages as msg
 from trimast.agent.launcher.cgroups.interface import PROCESS
 from trimast.agent.launcher.server import peer_pid
+from trimast.agent.launcher.unix_sockets import shorten_socket_path
 from trimast.agent.launcher.wire import IGNORE_DISK, REPORTS, SOCKET_NAME, FrameReader, to_frame
 from trimast.model.ids import FrameworkId, LaunchId, TaskId, TaskKey
 from trimast.process.fatal import start_critical_task
@@ -215,14 +216,8 @@ class LauncherLink:
         raise LauncherUnusable(f"no launcher can be reached: {reason}; its log is {log_path}")
 
     async def _dial(self) -> tuple[asyncio.StreamReader, FrameReader[msg.Report]]:
-        # A socket path is limited to 107 bytes, and the directory's path may be longer. The path
-        # through a file descriptor is always short enough.
-        directory = os.open(self._directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-        try:
-            path = f"/proc/self/fd/{directory}/{SOCKET_NAME}"
+        with shorten_socket_path(f"{self._directory}/{SOCKET_NAME}") as path:
             reader, writer = await asyncio.open_unix_connection(path)
-        finally:
-            os.close(directory)
         try:
             writer.write(to_frame(self._hello))
             async with asyncio.timeout(RESPONSE_TIMEOUT_S):

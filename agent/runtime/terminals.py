@@ -9,6 +9,7 @@ from typing import Final
 from trimast.agent.launcher.messages import Terminal
 from trimast.agent.launcher.relay import INPUT_HEADER, INPUT_RECEIPT
 from trimast.agent.launcher.terminal import input_frame, resize_frame
+from trimast.agent.launcher.unix_sockets import shorten_socket_path
 from trimast.agent.runtime.isolation import cgroup_name
 from trimast.agent.runtime.pipes import END_OF_INPUT, read_some
 from trimast.model.ids import LaunchId
@@ -111,16 +112,10 @@ class Terminals:
 
     async def _connect(self, name: str) -> tuple[asyncio.StreamReader, asyncio.StreamWriter] | None:
         try:
-            # A socket path is limited to 107 bytes, but a directory path to 4095.
-            directory = os.open(self._directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-        except FileNotFoundError:
-            return None
-        try:
-            return await asyncio.open_unix_connection(f"/proc/self/fd/{directory}/{name}")
+            with shorten_socket_path(f"{self._directory}/{name}") as path:
+                return await asyncio.open_unix_connection(path)
         except OSError:
             return None  # There is no socket, or the task has just terminated.
-        finally:
-            os.close(directory)
 
     def forget(self, launch: LaunchId) -> None:
         """Delete the socket of a task that has terminated."""

@@ -29,7 +29,7 @@ REVIEWED: Final = {
         runtime/bridge runtime/gpu_monitor runtime/isolation runtime/launcher_link
         runtime/podman/containers:_read_text runtime/podman/containers:_has_argument
         runtime/podman/images runtime/podman/mounts runtime/podman/records runtime/secrets
-        runtime/podman/image_collector runtime/podman/pull_journal runtime/terminals runtime/uids
+        runtime/podman/image_collector runtime/podman/pull_journal runtime/uids
         sandbox/collector/deletions sandbox/collector/trash:empty_trash sandbox/fetcher/cache
         sandbox/checksums:recover sandbox/compat/crash_marker:mark_unsynced
         sandbox/collector/capacity runtime/podman/client:_read_io runtime/podman/puller
