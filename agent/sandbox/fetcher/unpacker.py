@@ -45,8 +45,8 @@ class Unpacker:
     """Unpacks the archives of all tasks.
 
     Args:
-        directory: The working directory of the processes, which has a socket for each. It must be
-            private to the agent, and be emptied when that starts.
+        directory: It gets a socket for each process. It must be private to the agent, and be
+            emptied when that starts.
     """
 
     def __init__(
@@ -124,7 +124,7 @@ class Unpacker:
             program=command[0],
             arguments=command,
             environment=variables,
-            directory=str(self._directory),
+            directory="/",
             stdout=os.devnull,
             stderr=os.devnull,
             user=None,
