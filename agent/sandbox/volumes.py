@@ -34,7 +34,7 @@ from trimast.auth.principal import current_user, working_for
 from trimast.model.agent import HeldVolume, VolumeRecord
 from trimast.model.jobs.process_options import VolumeMount
 from trimast.model.jobs.volumes import VOLUME_ROLE, parse_volume_id
-from trimast.model.resource_kind import VolumeName
+from trimast.model.resource_kind import VolumeName, locate_volume
 from trimast.process.durable_files import DISK_FULL_ERRNOS, replace_file, sync_directory
 from trimast.process.fair_threads import FairThreads
 from trimast.process.fatal import start_critical_task
@@ -385,7 +385,7 @@ class Volumes:
         return not any(map(os.path.lexists, paths))
 
     def _path(self, where: str, role: str, persistence_id: str) -> Path:
-        return self._root / where / role.replace("/", " ") / persistence_id
+        return self._root / locate_volume(role, persistence_id, tree=where)
 
 
 def list_job_volumes(root: Path) -> tuple[str, ...]:

@@ -27,6 +27,15 @@ class VolumeName(Value, order=True):
     container_path: str
 
 
+def locate_volume(role: str, persistence_id: str, *, tree: str = "roles") -> str:
+    """Return a volume's path relative to the `volumes` directory of its agent, as in Mesos.
+
+    Args:
+        tree: The default holds the data. The agent keeps its own records in parallel trees.
+    """
+    return f"{tree}/{role.replace('/', ' ')}/{persistence_id}"
+
+
 class Kind(Value):
     """A resource name together with its reservation and volume.
 

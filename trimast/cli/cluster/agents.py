@@ -224,6 +224,8 @@ def _list_volumes(api: ApiClient, agent_id: str) -> list[VolumeRow]:
 
 def _warn_about_remaining_data(volumes: list[VolumeRow]) -> None:
     """Name the volumes of a removed agent, since the masters forget even a pending deletion."""
+    from trimast.model.resource_kind import locate_volume  # `trimast agents` must start fast.
+
     if not volumes:
         return
     click.echo(
@@ -232,8 +234,8 @@ def _warn_about_remaining_data(volumes: list[VolumeRow]) -> None:
         err=True,
     )
     for volume in volumes:
-        role = volume["role"].replace("/", " ")
-        click.echo(printable(f"  WORK_DIR/volumes/roles/{role}/{volume['id']}"), err=True)
+        path = locate_volume(volume["role"], volume["id"])
+        click.echo(printable(f"  WORK_DIR/volumes/{path}"), err=True)
 
 
 @click.command("release-brake")
