@@ -252,8 +252,8 @@ class GrowthLedger:
             self._new_distinct = self._new_distinct.plus(distinct)
             # Beside older clones, `added_shared` also covers new files that are private.
             private = size.minus(found.shared).at_most(increase)
-            mistaken = private.minus(increase.minus(new_shared))
-            self._written_shared_max = self._written_shared_max.plus(mistaken)
+            private_counted_as_shared = private.minus(increase.minus(new_shared))
+            self._written_shared_max = self._written_shared_max.plus(private_counted_as_shared)
 
     def _charge_new_shared(self, period: Period, free: Size, unwalked: Size) -> None:
         """Count new clones and hard links only as far as room has recently gone missing.
