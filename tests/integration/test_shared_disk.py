@@ -119,7 +119,8 @@ def test_an_image_that_is_too_large_fails_its_job_and_leaves_the_disk_free(
     scene.add_result(32 * MIB)
     registry.parts = build_image([ROOM_BYTES // layer_count] * layer_count)
     name = scene.submit(GREEDY, "true", "--image", registry.image)
-    scene.wait(GREEDY, name)
+    # Each of the two pulls writes most of the disk, which takes a busy machine over half a minute.
+    assert eventually(lambda: scene.has_finished(GREEDY, name), within_s=240)
     [failure] = scene.show(GREEDY, name)["failures"]
     assert "the agent's disk has room for" in failure["message"]
     assert scene.read_free() > ROOM_BYTES - 40 * MIB
