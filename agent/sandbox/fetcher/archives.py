@@ -15,7 +15,7 @@ import tarfile
 import time
 import zipfile
 from collections.abc import Iterator
-from typing import IO, Any, Final, Self
+from typing import IO, Any, Final, Self, cast
 
 from trimast.agent.sandbox.fetcher.sandbox_tree import SandboxTree, set_mtime
 from trimast.agent.sandbox.fetcher.settings import FetchFailed, FetchRules
@@ -32,6 +32,11 @@ LINK_BYTES_MAX: Final = 4096
 _ZIP_TRAILER_BYTES_MAX: Final = 65 * 1024
 """Only the trailer of a zip file, with its comment, is read without a size."""
 _SPECIAL_BITS: Final = stat.S_ISUID | stat.S_ISGID
+# `tarfile` has no names for these types of members.
+_GNU_LABEL: Final = b"V"
+_GNU_INCREMENTAL_DIRECTORY: Final = b"D"
+_NAME_FIELD: Final = slice(0, tarfile.LENGTH_NAME)
+_MAGIC_FIELD: Final = slice(257, 265)
 
 # The budget of a small archive, which keeps the memory for unpacking it at a few MiB.
 SMALL_ENTRIES_MAX: Final = 10_000
@@ -193,6 +198,7 @@ class _BoundedReads:
         self._file = file
         self._budget = budget
         self._header_bytes: int | None = 0
+        self.last_read = b""
 
     def begin_header(self) -> None:
         """Count all further reads together, since a header can have any number of parts."""
@@ -207,7 +213,8 @@ class _BoundedReads:
         if self._header_bytes is not None:
             self._header_bytes += size
             self._budget.check_header(self._header_bytes)
-        return self._file.read(size)
+        self.last_read = self._file.read(size)
+        return self.last_read
 
     def seek(self, offset: int, whence: int = os.SEEK_SET) -> int:
         if whence == os.SEEK_SET and offset < 0:
@@ -219,7 +226,7 @@ class _BoundedReads:
 
 
 class _StrictTarInfo(tarfile.TarInfo):
-    """Refuses headers that are too large or damaged."""
+    """Refuses headers that are too large or damaged, and corrects how others are read."""
 
     @classmethod
     def fromtarfile(cls, archive: tarfile.TarFile) -> Self:
@@ -229,11 +236,21 @@ class _StrictTarInfo(tarfile.TarInfo):
             # `TarFile` would take these errors for the end of the archive.
             raise tarfile.ReadError(f"{error} at byte {archive.offset}") from None
 
+    def _proc_member(self, archive: tarfile.TarFile) -> Any:
+        header = cast(_BoundedReads, archive.fileobj).last_read
+        if header[_MAGIC_FIELD] == tarfile.GNU_MAGIC:
+            # This format can have times where `TarInfo` expects the directory of a name.
+            name, _, _ = header[_NAME_FIELD].partition(b"\0")
+            self.name = os.fsdecode(name).rstrip("/")
+        return super()._proc_member(archive)  # type: ignore[misc]
+
     def _proc_pax(self, archive: tarfile.TarFile) -> Any:
         if not 0 <= self.size <= EXTENDED_HEADER_BYTES_MAX:
             limit = EXTENDED_HEADER_BYTES_MAX
             raise FetchFailed(f"one of its headers is larger than {limit} bytes")
-        archive.pax_headers = {}  # Global headers would be copied for every later member.
+        if self.type == tarfile.XGLTYPE:
+            # `TarFile` would copy it for every later member, and fail if there is none.
+            return self._proc_builtin(archive)  # type: ignore[attr-defined]
         return super()._proc_pax(archive)  # type: ignore[misc]
 
 
@@ -254,7 +271,7 @@ def _unpack_tar(file: IO[bytes] | _Decompressed, tree: SandboxTree, budget: _Bud
                     budget=budget,
                     mtime_s=member.mtime,
                 )
-            elif member.isdir():
+            elif member.isdir() or member.type == _GNU_INCREMENTAL_DIRECTORY:
                 tree.directory(member.name, member.mode)
                 if tree.is_bundle:
                     directory_chars += len(member.name)
@@ -264,7 +281,7 @@ def _unpack_tar(file: IO[bytes] | _Decompressed, tree: SandboxTree, budget: _Bud
                 tree.symlink(member.name, member.linkname)
             elif member.islnk():
                 tree.hard_link(member.name, member.linkname)
-            else:
+            elif member.type not in {tarfile.XGLTYPE, _GNU_LABEL}:
                 raise FetchFailed(
                     f"{member.name[:200]!r} is a device, a pipe or another special file"
                 )

@@ -2,6 +2,7 @@ import bz2
 import gzip
 import lzma
 import os
+import subprocess
 import tarfile
 import zlib
 from pathlib import Path
@@ -149,6 +150,30 @@ def test_a_tar_with_a_damaged_header_is_refused(member: int, offset: int, is_gzi
 def test_an_intact_compressed_tar_needs_no_end_marker(tmp_path: Path) -> None:
     data = gzip.compress(UNIFORM[: MEMBERS * MEMBER_BYTES])
     assert len(os.listdir(unpack_into(tmp_path, data, ArchiveKind.TAR_GZ))) == MEMBERS
+
+
+@pytest.mark.parametrize("option", ["--label=backup", "--listed-incremental=snapshot"])
+@pytest.mark.parametrize("name", ["data", "long" * 40])
+@pytest.mark.parametrize("has_directory", [True, False])
+def test_the_extensions_of_gnu_tar_change_no_path(
+    tmp_path: Path, option: str, name: str, has_directory: bool
+) -> None:
+    (tmp_path / "source").mkdir()
+    (tmp_path / "source" / name).write_text("content")
+    member = "source" if has_directory else f"source/{name}"
+    data = subprocess.check_output(["tar", option, "-cf", "-", member], cwd=tmp_path)
+    box = unpack_into(tmp_path, data, ArchiveKind.TAR)
+    assert os.listdir(box) == ["source"]
+    assert (box / "source" / name).read_text() == "content"
+
+
+@pytest.mark.parametrize("names", [[], ["data"]])
+def test_a_tar_may_begin_with_a_comment_as_those_of_git_do(
+    tmp_path: Path, names: list[str]
+) -> None:
+    comment = tarfile.TarInfo.create_pax_global_header({"comment": "0" * 40})
+    data = comment + tar(*map(a_file, names))
+    assert os.listdir(unpack_into(tmp_path, data, ArchiveKind.TAR)) == names
 
 
 def test_unpacking_stops_when_it_is_cancelled(tmp_path: Path) -> None:
