@@ -251,7 +251,10 @@ class _StrictTarInfo(tarfile.TarInfo):
         if self.type == tarfile.XGLTYPE:
             # `TarFile` would copy it for every later member, and fail if there is none.
             return self._proc_builtin(archive)  # type: ignore[attr-defined]
-        return super()._proc_pax(archive)  # type: ignore[misc]
+        member = super()._proc_pax(archive)  # type: ignore[misc]
+        # `TarInfo` prefers a later `path`, which is only for readers that know no sparse files.
+        member.name = member.pax_headers.get("GNU.sparse.name", member.name)
+        return member
 
 
 def _unpack_tar(file: IO[bytes] | _Decompressed, tree: SandboxTree, budget: _Budget) -> None:

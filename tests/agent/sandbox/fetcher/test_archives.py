@@ -167,6 +167,25 @@ def test_the_extensions_of_gnu_tar_change_no_path(
     assert (box / "source" / name).read_text() == "content"
 
 
+@pytest.mark.parametrize("version", ["0.0", "0.1", "1.0"])
+@pytest.mark.parametrize("name", ["data", "daté", "long" * 40])
+def test_a_sparse_file_keeps_its_name(tmp_path: Path, version: str, name: str) -> None:
+    with (tmp_path / name).open("wb") as file:
+        file.seek(100_000)
+        file.write(b"end")
+    command = ["tar", "--format=posix", f"--sparse-version={version}", "-cf", "-", name]
+    box = unpack_into(tmp_path, subprocess.check_output(command, cwd=tmp_path), ArchiveKind.TAR)
+    assert os.listdir(box) == [name]
+    assert (box / name).read_bytes() == bytes(100_000) + b"end"
+
+
+@pytest.mark.parametrize("first_name", ["data", "./data"])
+def test_a_tar_may_list_a_file_twice(tmp_path: Path, first_name: str) -> None:
+    (tmp_path / "data").write_text("content")
+    data = subprocess.check_output(["tar", "-cf", "-", first_name, "data"], cwd=tmp_path)
+    assert (unpack_into(tmp_path, data, ArchiveKind.TAR) / "data").read_text() == "content"
+
+
 @pytest.mark.parametrize("names", [[], ["data"]])
 def test_a_tar_may_begin_with_a_comment_as_those_of_git_do(
     tmp_path: Path, names: list[str]
