@@ -1,5 +1,6 @@
 """A user who fills a disk with deleted files costs another user no result and no task."""
 
+import re
 from collections.abc import Iterator
 from random import Random
 from typing import Final
@@ -119,7 +120,8 @@ def test_files_that_were_hidden_before_an_upgrade_cost_no_result_and_no_retry(
     scene.check_results()
     scene.wait(GREEDY, holder)
     assert scene.show(GREEDY, holder)["job"]["state"] == "done"
-    assert "cannot be measured" in scene.cluster.run("job", "attempts", holder, user=GREEDY)
+    attempts = scene.cluster.run("job", "attempts", holder, user=GREEDY)
+    assert re.search("lost .* cannot be measured", attempts), attempts
 
 
 @pytest.mark.long

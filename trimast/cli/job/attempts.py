@@ -28,6 +28,14 @@ COLUMNS: Final = (
     "resumed",
     "error",
 )
+_FOUND_BY_CLUSTER: Final = (
+    "never_started",
+    "upload_failed",
+    "output_missing",
+    "out_of_disk",
+    "lost",
+)
+"""The reasons whose cause is in the message, since the program's stderr does not name it."""
 
 
 @click.command()
@@ -66,8 +74,8 @@ def _row(attempt: AttemptRow) -> Row:
     if attempt["signal"] is not None:
         exit_status = f"signal {attempt['signal']}"
     error = attempt["last_error_line"]
-    if attempt["reason"] in ("never_started", "upload_failed", "output_missing"):
-        error = attempt["message"]  # The agent has found the problem, so stderr does not name it.
+    if attempt["reason"] in _FOUND_BY_CLUSTER:
+        error = attempt["message"] or error
     return {
         "task": attempt["task_id"],
         "version": attempt.get("version"),
