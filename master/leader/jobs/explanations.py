@@ -252,7 +252,7 @@ def _explain_agents(
         yield "  no agent can ever run it, unless a larger or matching one is added"
     if survey.able and not job.policy.is_gang and starts_soon:
         yield f"  {_agents(len(survey.able), _HAVE)} room: instances will start shortly"
-    for reason in sorted(survey.unable, key=lambda reason: reason.name.lower()):
+    for reason in sorted(survey.unable, key=_rank_reason):
         unable = survey.unable[reason]
         if isinstance(reason, Unavailability):
             verb = _ARE
@@ -263,6 +263,11 @@ def _explain_agents(
         yield f"  {_agents(unable.count, verb)} {text}: {_listed(names)}"
         if reason.is_permanent:
             yield from _explain_distrust(unable.distrusted)
+
+
+def _rank_reason(reason: UnschedulableReason | Unavailability) -> tuple[bool, str]:
+    """Sort the agents that the user has excluded last, since listings show only the first line."""
+    return reason is UnschedulableReason.CONSTRAINT, reason.name.lower()
 
 
 def _explain_distrust(rooms: list[Room]) -> Iterator[str]:

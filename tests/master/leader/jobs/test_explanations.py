@@ -15,6 +15,7 @@ from trimast.master.leader.jobs.feasibility import Room
 from trimast.master.registry.jobs.cron import EARLIER_RUN
 from trimast.master.registry.jobs.records import CronState, JobRecord
 from trimast.master.registry.records import AgentRecord, AgentState, Drain
+from trimast.model.attributes import Attribute
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.parser import job_from_fields
 from trimast.model.ports import as_resources
@@ -52,6 +53,16 @@ def test_agents_are_grouped_by_the_reason_and_named() -> None:
         "  2 agents lack free resources: a1 (cpus:1 free), a2 (cpus:0 free)",
         "  1 agent is draining: a4",
         "  1 agent is too small: a3 (cpus:1 total)",
+    ]
+
+
+def test_the_agents_that_constraints_exclude_are_named_last() -> None:
+    matching = a_room("a1", 1, cpus=1)
+    info = replace(matching.agent.info, attributes=(Attribute("rack", "r1"),))
+    matching.agent = replace(matching.agent, info=info)
+    assert explained(a_job(constraints=["rack=r1"]), matching, a_room("a2", 4))[2:] == [
+        "  1 agent is too small: a1 (cpus:1 total)",
+        "  1 agent does not match `constraints`: a2",
     ]
 
 
