@@ -33,8 +33,8 @@ def test_the_attempts_say_what_they_resumed_from(served: ServedCluster) -> None:
     served.core.end("job.0.1", state=TaskState.LOST, wait_ms=2_000)
     served.core.end("job.0.2")
     _, first, second, third = map(str.strip, run("attempts", "job").stdout.splitlines())
-    assert first.endswith("no: no earlier attempt has run")
-    assert second.endswith("from attempt 0")
+    assert "  no: no earlier attempt has run  " in first
+    assert "  from attempt 0  " in second
     assert third.endswith("from attempt 0: attempt 1 left no checkpoint (lost)")
 
 

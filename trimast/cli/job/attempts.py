@@ -28,14 +28,6 @@ COLUMNS: Final = (
     "resumed",
     "error",
 )
-_FOUND_BY_CLUSTER: Final = (
-    "never_started",
-    "upload_failed",
-    "output_missing",
-    "out_of_disk",
-    "lost",
-)
-"""The reasons whose cause is in the message, since the program's stderr does not name it."""
 
 
 @click.command()
@@ -73,9 +65,6 @@ def _row(attempt: AttemptRow) -> Row:
     exit_status: int | str | None = attempt["exit_code"]
     if attempt["signal"] is not None:
         exit_status = f"signal {attempt['signal']}"
-    error = attempt["last_error_line"]
-    if attempt["reason"] in _FOUND_BY_CLUSTER:
-        error = attempt["message"] or error
     return {
         "task": attempt["task_id"],
         "version": attempt.get("version"),
@@ -89,8 +78,18 @@ def _row(attempt: AttemptRow) -> Row:
         "cpu": None if cpu_ms is None else format_elapsed(cpu_ms),
         "memory": None if peak is None else format_mib(peak),
         "resumed": _describe_resumption(attempt),
-        "error": error,
+        "error": _describe_error(attempt),
     }
+
+
+def _describe_error(attempt: AttemptRow) -> str:
+    """Return the last line of stderr, or the message if the program cannot know the cause."""
+    if attempt["reason"] in ("never_started", "upload_failed", "output_missing"):
+        return attempt["message"]
+    if attempt["reason"] in ("lost", "out_of_disk"):
+        # The line can be a warning of the agent about the attempt's checkpoint.
+        return "; ".join(filter(None, (attempt["message"], attempt["last_error_line"])))
+    return attempt["last_error_line"]
 
 
 def _describe_resumption(attempt: AttemptRow) -> str:
