@@ -84,6 +84,8 @@ class ExternalBlocks:
         """Record the footprint of a new or running sandbox, before `SharedBlocks` receives it."""
         counts = Counter(self.shared.omit_private(self.shared.find_newly_shared(footprint)))
         points = {point for point, count in counts.items() if count == 1}
+        # The task that has written these may have terminated just before this one has cloned them.
+        points -= self.shared.departed
         self._recently_presumed[-1] |= points - self._presumed
         self._presumed |= points
 
@@ -130,7 +132,10 @@ class ExternalBlocks:
         Args:
             is_complete: Whether every tree has a footprint.
         """
-        is_due = max(len(self._proven), len(self._presumed)) > POINTS_MAX
+        departed = self.shared.departed
+        is_due = max(len(self._proven), len(self._presumed), len(departed)) > POINTS_MAX
+        if is_due or is_complete:
+            departed.clear()
         if is_complete:
             freed_bytes = 0 if self._free_bytes is None else free.bytes - self._free_bytes
             is_due |= has_room or freed_bytes > self.shared.tolerance.bytes

@@ -181,6 +181,9 @@ class SharedBlocks:
     Attributes:
         shared_size: The sum of `Footprint.shared_size`.
         tolerance: A smaller amount of shared data may be a sampling error.
+        departed: The points of the blocks that have left the accounts with an unfinished tree. A
+            sandbox does that when its task terminates, and returns once it is measured again.
+            `ExternalBlocks` empties this set.
     """
 
     def __init__(self, grid: Grid) -> None:
@@ -196,6 +199,7 @@ class SharedBlocks:
         self._unfinished: dict[TreeId, Footprint] = {}
         """The footprints before trimming, in the order in which they were added."""
         self._packed_bytes = 0
+        self.departed: Final[set[int]] = set()
         self.shared_size = Size()
         self.tolerance: Final = Size().plus(stride, TOLERATED_POINTS)
 
@@ -213,8 +217,9 @@ class SharedBlocks:
         """Replace the trees of the previous call, which are all but the finished sandboxes."""
         unfinished = self._unfinished
         for tree in unfinished.keys() - footprints.keys():
-            del unfinished[tree]
+            blocks = unfinished.pop(tree).blocks
             self._trim_and_store(tree, NO_FOOTPRINT)
+            self.departed.update(blocks.private, self._all.blocks.find_newly_shared(blocks))
         for tree in list(islice(filter(self._is_trimmed, unfinished), RETRIMMED_PER_READING)):
             del unfinished[tree]
         for tree, footprint in footprints.items():
@@ -311,7 +316,10 @@ class SharedBlocks:
         return removed_bytes - max(0, added_bytes)
 
     def measure_foreign(self, excluded: frozenset[int] = frozenset()) -> int:
-        """Return the bytes shared only with files outside all trees, without the given points."""
+        """Return the bytes shared only with files outside all trees, without the given points.
+
+        Unlike `ExternalBlocks`, this includes results that a backup has cloned.
+        """
         spaces = (self._all.blocks, self._all.contents)
         return sum(len(space.find_unmatched() - excluded) for space in spaces) * self._stride.bytes
 

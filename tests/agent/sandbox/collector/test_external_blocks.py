@@ -59,9 +59,13 @@ class Disk:
     def run_task(self, files: list[int]) -> None:
         name = next(self._clock)
         self.sandboxes[name] = files
-        self.external.record_sandbox(self.walk(files))
-        self._shared.put(TreeId("ann", name), self.walk(files))
+        self.measure(name)
         self.take_reading()
+
+    def measure(self, name: int) -> None:
+        footprint = self.walk(self.sandboxes[name])
+        self.external.record_sandbox(footprint)
+        self._shared.put(TreeId("ann", name), footprint)
 
     def delete(self, name: int) -> None:
         del self.sandboxes[name]
@@ -130,6 +134,33 @@ def test_a_file_is_not_external_once_its_original_is_found() -> None:
     assert disk.external.measure_finished() == disk.size
     disk.external.record_own(disk.walk([50]))
     assert not any(disk.external.measure_finished())
+
+
+@pytest.mark.parametrize("seen", [[50], [50, 50]], ids=["private", "cloned"])
+@pytest.mark.parametrize("is_clone_first", [False, True])
+def test_a_result_is_not_external_while_its_sandbox_awaits_a_measurement(
+    seen: list[int], is_clone_first: bool
+) -> None:
+    disk = Disk()
+    disk.sandboxes[1] = seen
+    disk.external.shared.replace_unfinished({TreeId("ann", "running"): disk.walk(seen)})
+    disk.external.shared.replace_unfinished({})
+    disk.external.forget_missing(Size(), is_complete=False, has_room=True)
+    disk.sandboxes[2] = [50]
+    for name in sorted(disk.sandboxes, reverse=is_clone_first):
+        disk.measure(name)
+    disk.take_reading()
+    assert disk.size.minus(disk.external.measure_finished()).bytes == FILE_BYTES
+
+
+def test_a_data_set_may_have_the_blocks_of_a_file_that_a_task_has_deleted() -> None:
+    disk = Disk()
+    disk.external.shared.replace_unfinished({TreeId("ann", "running"): disk.walk([0])})
+    disk.external.shared.replace_unfinished({})
+    disk.take_reading()
+    disk.sandboxes[1] = [0]
+    disk.measure(1)
+    assert disk.external.measure_finished() == disk.size
 
 
 @pytest.mark.parametrize("is_late", [False, True])
