@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 from trimast.master.leader.jobs.agent_survey import NAMED_MAX, AgentSurvey
 from trimast.master.leader.jobs.feasibility import Room, UnschedulableReason
-from trimast.master.leader.liveness.availability import Unavailability
+from trimast.master.leader.liveness.availability import UNAVAILABILITY_NAMES, Unavailability
 from trimast.master.registry.jobs.cron import EARLIER_RUN, format_utc_time
 from trimast.master.registry.jobs.images import awaits_digest
 from trimast.master.registry.jobs.records import CronState, JobRecord
@@ -265,9 +265,9 @@ def _explain_agents(
             yield from _explain_distrust(unable.distrusted)
 
 
-def _rank_reason(reason: UnschedulableReason | Unavailability) -> tuple[bool, str]:
-    """Sort the agents that the user has excluded last, since listings show only the first line."""
-    return reason is UnschedulableReason.CONSTRAINT, reason.name.lower()
+def _rank_reason(reason: UnschedulableReason | Unavailability) -> int:
+    name = reason.name if isinstance(reason, Unavailability) else reason.value
+    return _ORDER.index(name)
 
 
 def _explain_distrust(rooms: list[Room]) -> Iterator[str]:
@@ -279,6 +279,20 @@ def _explain_distrust(rooms: list[Room]) -> Iterator[str]:
         )
 
 
+_ORDER = (
+    UnschedulableReason.BUSY,
+    UnschedulableReason.RESERVED,
+    UnschedulableReason.MAX_PER_AGENT,
+    UnschedulableReason.FAILING,
+    UnschedulableReason.NO_DATA,
+    *UNAVAILABILITY_NAMES,
+    UnschedulableReason.TOO_OLD,
+    UnschedulableReason.NO_BRIDGE,
+    UnschedulableReason.NO_VOLUME,
+    UnschedulableReason.TOO_SMALL,
+    UnschedulableReason.CONSTRAINT,
+)
+"""The agents that are closest to running the job come first, since listings show only one line."""
 _ARE = ("is", "are")
 _HAVE = ("has", "have")
 _TEXTS = {
