@@ -36,6 +36,16 @@ from trimast.net.short_http import open_socket
 
 pytestmark = pytest.mark.timeout(400)
 
+FRAMEWORK = """
+import asyncio
+from trimast.framework import DriverSettings, NoLeader, Scheduler, SchedulerDriver
+
+settings = DriverSettings(leader_timeout_ms=5_000)
+try:
+    asyncio.run(SchedulerDriver(Scheduler(), "idle", "{address}", settings=settings).run())
+except NoLeader as error:
+    print(error)
+"""
 GRPC_METHODS = {
     *permissions.FOR_ALL,
     *permissions.FOR_AGENTS,
@@ -318,6 +328,10 @@ def test_an_old_login_is_told_to_log_in_again_while_the_stolen_master_runs(
     assert printed.count("does not trust") == 2
     assert remedy in error
     assert "no master is reachable" not in error
+    address = f"{cluster.address(cluster.machines[0])}:5052"
+    with cluster.begin_python(FRAMEWORK.format(address=address), user="vera") as framework:
+        printed, _ = framework.communicate()
+    assert remedy in printed
 
     cluster.kill(cluster.machines[0])
     with cluster.begin("status", "--json", "--timeout", "60", user="vera") as status:

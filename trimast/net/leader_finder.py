@@ -14,6 +14,7 @@ import grpc
 import grpc.aio
 
 from trimast.auth.allowed_users import PortOwners
+from trimast.auth.certificate_errors import UNTRUSTED_REMEDY
 from trimast.auth.cluster_names import look_up_masters
 from trimast.auth.known_clusters import identity_for, list_master_addresses, save_masters
 from trimast.model.addresses import split_host_port
@@ -89,7 +90,11 @@ class NoLeader(Exception):
     """
 
     def __init__(
-        self, responses: Mapping[str, MasterResponse], certificate: MasterResponse | None = None
+        self,
+        responses: Mapping[str, MasterResponse],
+        certificate: MasterResponse | None = None,
+        *,
+        has_login: bool = False,
     ) -> None:
         """Describe the responses or, if it is their cause, the error of this user's certificate."""
         details = "; ".join(f"{address} {response.text}" for address, response in responses.items())
@@ -99,9 +104,13 @@ class NoLeader(Exception):
         else:
             what = "no master leads"
         text = f"{what}: {details or 'no master has been asked'}"
-        if certificate is not None and not _has(ResponseKind.SERVES, responses):
+        is_served = _has(ResponseKind.SERVES, responses)
+        if certificate is not None and not is_served:
             self.is_refusal = certificate.kind is ResponseKind.REFUSES
             text = certificate.text
+        elif has_login and is_served and _has(ResponseKind.FAILS, responses):
+            # An old login trusts only a stolen master, and gRPC reports the others as unreachable.
+            text += f"; {UNTRUSTED_REMEDY}"
         super().__init__(text)
         self.responses = {address: response.text for address, response in responses.items()}
 
@@ -169,7 +178,8 @@ class LeaderFinder:
         """Return a `NoLeader` error with each master's last response, in a stable order."""
         addresses = dict.fromkeys([*self._known, *self._responses])
         responses = {a: self._responses[a] for a in addresses if a in self._responses}
-        return NoLeader(responses, self._certificate_error)
+        has_login = self.identity is not None and not self.agent
+        return NoLeader(responses, self._certificate_error, has_login=has_login)
 
     def channel(self, address: str) -> grpc.aio.Channel:
         """Return the shared channel to a master. Do not close it."""
