@@ -50,6 +50,7 @@ class AttemptRow:
         agent_name: The host name of the agent's machine if that is known, and otherwise `hostname`.
         is_failure: Whether it neither succeeded nor was stopped on purpose, as by a drain.
         start_error: Why it has failed to start, or null. Releases before 1.2 do not record this.
+        has_lacked_disk_space: Whether its agent has rejected it for a full disk or a disk limit.
         version: The version of the job that it ran, or null for a service that has been updated.
         resumed_from: The attempt whose checkpoint it was given, or null.
         resume_note: Why it was given no checkpoint, an older one or an empty one. It is "" in a
@@ -79,6 +80,7 @@ class AttemptRow:
     agent_name: str
     is_failure: bool
     start_error: StartError | None = None
+    has_lacked_disk_space: bool = False
     version: int | None = None
     resumed_from: int | None = None
     resume_note: str = ""
@@ -218,7 +220,6 @@ def first_successes(registry: RegistryState, job: JobRecord) -> list[Attempt]:
 def attempt_row(
     registry: RegistryState, job: JobRecord, attempt: Attempt, *, is_deciding: bool
 ) -> AttemptRow:
-    is_measured = bool(attempt.cpu_ms or attempt.peak_memory_bytes)
     resumption = UNKNOWN_RESUMPTION
     if job.info.run.checkpoint and job.info.name in registry.jobs.records:
         lineage = registry.jobs.checkpoints.of(job.info.name, attempt.number)
@@ -235,7 +236,7 @@ def attempt_row(
         exit_code=attempt.exit_code,
         signal=attempt.signal,
         peak_memory_bytes=attempt.peak_memory_bytes or None,
-        cpu_ms=attempt.cpu_ms if is_measured else None,
+        cpu_ms=attempt.cpu_ms if attempt.is_measured else None,
         message=attempt.message,
         last_error_line=attempt.last_error_line,
         is_stored=attempt.is_stored,
@@ -243,6 +244,7 @@ def attempt_row(
         agent_name=agent_name_of(registry, attempt.agent_id),
         is_failure=attempt.is_failure,
         start_error=attempt.start_error,
+        has_lacked_disk_space=attempt.has_lacked_disk_space,
         version=version_of_attempt(job, attempt.attempt),
         resumed_from=resumption.source,
         resume_note=resumption.note,

@@ -44,6 +44,7 @@ ADDED_KEYS: Final[Mapping[str, set[str]]] = {
     },
     "AttemptRow": {
         "agent_name",
+        "has_lacked_disk_space",
         "item",
         "may_lack_earlier",
         "parameters",

@@ -143,6 +143,18 @@ class Attempt(Value):
         return not self.is_success and BLAME[self.reason] is not Blame.REQUEST
 
     @property
+    def has_lacked_disk_space(self) -> bool:
+        """Whether its agent has rejected it for a full disk or for a disk limit."""
+        if self.reason is not EndReason.LOST:
+            return self.reason is EndReason.OUT_OF_DISK
+        # Only then does an agent report the measurements of a process without its exit status.
+        return self.is_measured and self.exit_code is None and self.signal is None
+
+    @property
+    def is_measured(self) -> bool:
+        return bool(self.cpu_ms or self.peak_memory_bytes)
+
+    @property
     def shell_status(self) -> int:
         """The exit code as in a shell: 128 + the signal number, and never 0 after a failure."""
         if self.signal is not None:

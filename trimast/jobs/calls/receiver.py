@@ -19,7 +19,7 @@ from trimast.jobs.outputs import collect, read_files
 from trimast.model.jobs.patterns import escape_pattern
 from trimast.net.api_client import ELECTION_MAX_S
 from trimast.net.errors import ClusterError, NoLeader, OutcomeUnknown
-from trimast.net.responses import AttemptRow, JobRow
+from trimast.net.responses import JobRow
 from trimast.output.protocol import Entry
 
 POLL_FIRST_S: Final = 0.05
@@ -141,7 +141,9 @@ class Receiver:
         if self._unconfirmed:
             for row in cluster.attempts(name):
                 attempt = (row["number"], row["attempt"])
-                if attempt in self._unconfirmed and _has_lacked_disk_space(row):
+                is_out_of_disk = row["reason"] == "out_of_disk"  # Masters before 1.2 say no more.
+                has_lacked_disk_space = row.get("has_lacked_disk_space", is_out_of_disk)
+                if attempt in self._unconfirmed and has_lacked_disk_space:
                     self._rejected.add(row["number"])
                 self._unconfirmed.discard(attempt)
         if self._row is not None and not has_finished(self._row):
@@ -232,12 +234,3 @@ class Receiver:
 def _attempts_in(found: JobLocations, state: str) -> set[tuple[int, int | None]]:
     locations = found.in_states(state).locations
     return {(number, location.attempt) for location in locations for number in location.numbers}
-
-
-def _has_lacked_disk_space(row: AttemptRow) -> bool:
-    """Return whether an agent has rejected an attempt for a full disk or for its disk limit."""
-    if row["reason"] != "lost":
-        return row["reason"] == "out_of_disk"
-    # An agent that has seen a process exit withholds the status only because of a full disk; see
-    # `on_process_exited`. The attempts of a lost agent have no measurements.
-    return row["cpu_ms"] is not None and row["exit_code"] is None and row["signal"] is None
