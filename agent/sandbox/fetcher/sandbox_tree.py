@@ -129,13 +129,13 @@ class SandboxTree:
         source_parent, old = self._open_parent(target)
         try:
             info = os.stat(old, dir_fd=source_parent, follow_symlinks=False)
-            if not stat.S_ISREG(info.st_mode):
-                raise FetchFailed(f"{path!r} is a hard link to something other than a file")
             parent, name = self._open_parent(path)
             try:
                 self._record(path)
                 if parts_of(path) == parts_of(target):
-                    return  # GNU tar stores a file that is listed twice as a link to itself.
+                    return  # GNU tar stores an entry that is listed twice as a link to itself.
+                if not stat.S_ISREG(info.st_mode):
+                    raise FetchFailed(f"{path!r} is a hard link to something other than a file")
                 _remove(parent, name)
                 os.link(
                     old, name, src_dir_fd=source_parent, dst_dir_fd=parent, follow_symlinks=False

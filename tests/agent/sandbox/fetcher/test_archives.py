@@ -186,6 +186,14 @@ def test_a_tar_may_list_a_file_twice(tmp_path: Path, first_name: str) -> None:
     assert (unpack_into(tmp_path, data, ArchiveKind.TAR) / "data").read_text() == "content"
 
 
+def test_a_tar_may_list_a_symbolic_link_twice(tmp_path: Path) -> None:
+    (tmp_path / "tree").mkdir()
+    (tmp_path / "tree/data").write_text("content")
+    (tmp_path / "tree/link").symlink_to("data")
+    data = subprocess.check_output(["tar", "-cf", "-", "tree", "tree"], cwd=tmp_path)
+    assert os.readlink(unpack_into(tmp_path, data, ArchiveKind.TAR) / "tree/link") == "data"
+
+
 @pytest.mark.parametrize("names", [[], ["data"]])
 def test_a_tar_may_begin_with_a_comment_as_those_of_git_do(
     tmp_path: Path, names: list[str]
