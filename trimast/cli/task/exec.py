@@ -164,7 +164,7 @@ async def use_terminal(
     try:
         async with (
             aiohttp.ClientSession(timeout=timeout) as session,
-            session.ws_connect(server.url(path), max_msg_size=0, **server.options) as agent,
+            await _open_socket(session, server, path) as agent,
         ):
             first = {} if command is None else {"command": command}
             with _raw_mode():  # Enter raw mode before the other side can prompt for input.
@@ -175,6 +175,18 @@ async def use_terminal(
     if "error" in last:
         raise Failed(f"the agent refused: {last['error']}")
     return last
+
+
+async def _open_socket(
+    session: aiohttp.ClientSession, server: HttpPeer, path: str
+) -> aiohttp.ClientWebSocketResponse:
+    url = server.url(path)
+    try:
+        return await session.ws_connect(url, max_msg_size=0, **server.options)
+    except aiohttp.WSServerHandshakeError as error:
+        # The error lacks the body of the response, which has the reason.
+        async with session.get(url, **server.options) as response:
+            raise Failed(f"the agent returned {error.status}: {await _detail(response)}") from None
 
 
 async def _connect(agent: aiohttp.ClientWebSocketResponse) -> dict[str, Any]:

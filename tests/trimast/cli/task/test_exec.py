@@ -24,11 +24,15 @@ CLIENT = (
 )
 
 
-def with_client(story: Callable[[web.WebSocketResponse, int], Awaitable[None]]) -> tuple[int, str]:
+def with_client(
+    story: Callable[[web.WebSocketResponse, int], Awaitable[None]] | None,
+) -> tuple[int, str]:
     """Runs the story with the agent's end of the connection and the user's terminal. Returns the
-    exit code and output of the client."""
+    exit code and output of the client. Without a story, the agent denies access."""
 
     async def page(request: web.Request) -> web.StreamResponse:
+        if story is None:
+            return web.json_response({"error": "the task belongs to bob"}, status=403)
         agent = web.WebSocketResponse()
         await agent.prepare(request)
         await story(agent, terminal)
@@ -92,6 +96,12 @@ def test_a_refusal_is_an_error() -> None:
     code, shown = with_client(story)
     assert code == 1
     assert "the agent refused: no such task" in shown
+
+
+def test_a_denial_is_reported_with_its_reason() -> None:
+    code, shown = with_client(None)
+    assert code == 1
+    assert "the agent returned 403: the task belongs to bob" in shown
 
 
 def test_a_session_that_is_cut_is_no_success() -> None:
