@@ -11,7 +11,7 @@ import signal
 import ssl
 from base64 import b64encode
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import ExitStack, closing
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from http.client import HTTPSConnection
@@ -38,13 +38,19 @@ pytestmark = pytest.mark.timeout(400)
 
 FRAMEWORK = """
 import asyncio
-from trimast.framework import DriverSettings, NoLeader, Scheduler, SchedulerDriver
+from trimast.framework import Scheduler, SchedulerDriver
 
-settings = DriverSettings(leader_timeout_ms=5_000)
-try:
-    asyncio.run(SchedulerDriver(Scheduler(), "idle", "{address}", settings=settings).run())
-except NoLeader as error:
-    print(error)
+class Reporter(Scheduler):
+    def subscribed(self, driver, framework_id):
+        print("subscribed", flush=True)
+
+    def not_subscribed(self, driver, reason):
+        print(reason, flush=True)
+
+    def resubscribed(self, driver):
+        print("resubscribed", flush=True)
+
+asyncio.run(SchedulerDriver(Reporter(), "idle", "{address}").run())
 """
 GRPC_METHODS = {
     *permissions.FOR_ALL,
@@ -328,10 +334,6 @@ def test_an_old_login_is_told_to_log_in_again_while_the_stolen_master_runs(
     assert printed.count("does not trust") == 2
     assert remedy in error
     assert "no master is reachable" not in error
-    address = f"{cluster.address(cluster.machines[0])}:5052"
-    with cluster.begin_python(FRAMEWORK.format(address=address), user="vera") as framework:
-        printed, _ = framework.communicate()
-    assert remedy in printed
 
     cluster.kill(cluster.machines[0])
     with cluster.begin("status", "--json", "--timeout", "60", user="vera") as status:
@@ -341,6 +343,24 @@ def test_an_old_login_is_told_to_log_in_again_while_the_stolen_master_runs(
 
     cluster.log_in("vera", "viewer")
     cluster.run("jobs", user="vera")
+
+
+def test_a_framework_continues_with_a_new_login_while_the_stolen_master_runs(
+    cluster: JoinedCluster,
+) -> None:
+    for_masters, _ = TOKEN.findall(cluster.set_up("init", "--cluster", "prod"))
+    cluster.set_up("join", for_masters)
+    cluster.set_up("join", for_masters)
+    cluster.log_in("otto", "operator")
+    program = FRAMEWORK.format(address=f"{cluster.address(cluster.machines[0])}:5052")
+    with cluster.begin_python(program, user="otto") as framework, ExitStack() as stack:
+        stack.callback(framework.kill)
+        assert framework.stdout is not None
+        assert framework.stdout.readline() == "subscribed\n"
+        cluster.run("lockout", "m1", "--since", "1h", "--yes", "--keep", "m2", "--keep", "m3")
+        assert any("such as an outdated login" in line for line in framework.stdout)
+        cluster.log_in("otto", "operator")
+        assert "resubscribed\n" in framework.stdout
 
 
 @pytest.mark.long

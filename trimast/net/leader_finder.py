@@ -14,7 +14,6 @@ import grpc
 import grpc.aio
 
 from trimast.auth.allowed_users import PortOwners
-from trimast.auth.certificate_errors import UNTRUSTED_REMEDY
 from trimast.auth.cluster_names import look_up_masters
 from trimast.auth.known_clusters import identity_for, list_master_addresses, save_masters
 from trimast.model.addresses import split_host_port
@@ -104,13 +103,12 @@ class NoLeader(Exception):
         else:
             what = "no master leads"
         text = f"{what}: {details or 'no master has been asked'}"
-        is_served = _has(ResponseKind.SERVES, responses)
-        if certificate is not None and not is_served:
+        if certificate is not None and not _has(ResponseKind.SERVES, responses):
             self.is_refusal = certificate.kind is ResponseKind.REFUSES
             text = certificate.text
-        elif has_login and is_served and _has(ResponseKind.FAILS, responses):
-            # An old login trusts only a stolen master, and gRPC reports the others as unreachable.
-            text += f"; {UNTRUSTED_REMEDY}"
+        elif has_login:
+            # gRPC reports a master that this login does not trust like one that is down.
+            text += "; for the cause, such as an outdated login, see: trimast status"
         super().__init__(text)
         self.responses = {address: response.text for address, response in responses.items()}
 
@@ -294,6 +292,8 @@ class LeaderFinder:
                     raise self.no_leader()
                 left_s = max(left_s, 0.001)  # Even a search without time has one round.
                 if self.identity is not None:
+                    if rounds and not self.agent:  # The user may have logged in again.
+                        self.identity.refresh()
                     self._switch_channels(self.identity)
                 pace = plan_grpc_round(rounds, self._overdue_s(), left_s)
                 leader = await self._search_once(self._addresses_to_query(rounds), pace, epoch_min)
