@@ -50,7 +50,7 @@ class AttemptRow:
         agent_name: The host name of the agent's machine if that is known, and otherwise `hostname`.
         is_failure: Whether it neither succeeded nor was stopped on purpose, as by a drain.
         start_error: Why it has failed to start, or null. Releases before 1.2 do not record this.
-        has_lacked_disk_space: Whether its agent has rejected it for a full disk or a disk limit.
+        is_rejected_for_disk: Whether its agent has rejected it for a full disk or a disk limit.
         version: The version of the job that it ran, or null for a service that has been updated.
         resumed_from: The attempt whose checkpoint it was given, or null.
         resume_note: Why it was given no checkpoint, an older one or an empty one. It is "" in a
@@ -80,7 +80,7 @@ class AttemptRow:
     agent_name: str
     is_failure: bool
     start_error: StartError | None = None
-    has_lacked_disk_space: bool = False
+    is_rejected_for_disk: bool = False
     version: int | None = None
     resumed_from: int | None = None
     resume_note: str = ""
@@ -244,7 +244,7 @@ def attempt_row(
         agent_name=agent_name_of(registry, attempt.agent_id),
         is_failure=attempt.is_failure,
         start_error=attempt.start_error,
-        has_lacked_disk_space=attempt.has_lacked_disk_space,
+        is_rejected_for_disk=attempt.is_rejected_for_disk,
         version=version_of_attempt(job, attempt.attempt),
         resumed_from=resumption.source,
         resume_note=resumption.note,

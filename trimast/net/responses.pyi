@@ -116,7 +116,7 @@ class AttemptRow(TypedDict):
     agent_name: NotRequired[str]
     is_failure: bool
     start_error: NotRequired[str | None]
-    has_lacked_disk_space: NotRequired[bool]
+    is_rejected_for_disk: NotRequired[bool]
     version: NotRequired[int | None]
     resumed_from: NotRequired[int | None]
     resume_note: NotRequired[str]

@@ -44,7 +44,7 @@ ADDED_KEYS: Final[Mapping[str, set[str]]] = {
     },
     "AttemptRow": {
         "agent_name",
-        "has_lacked_disk_space",
+        "is_rejected_for_disk",
         "item",
         "may_lack_earlier",
         "parameters",

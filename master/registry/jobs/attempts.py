@@ -143,7 +143,7 @@ class Attempt(Value):
         return not self.is_success and BLAME[self.reason] is not Blame.REQUEST
 
     @property
-    def has_lacked_disk_space(self) -> bool:
+    def is_rejected_for_disk(self) -> bool:
         """Whether its agent has rejected it for a full disk or for a disk limit."""
         if self.reason is not EndReason.LOST:
             return self.reason is EndReason.OUT_OF_DISK
