@@ -164,7 +164,7 @@ async def use_terminal(
     try:
         async with (
             aiohttp.ClientSession(timeout=timeout) as session,
-            await _open_socket(session, server, path) as agent,
+            _open_socket(session, server, path) as agent,
         ):
             first = {} if command is None else {"command": command}
             with _raw_mode():  # Enter raw mode before the other side can prompt for input.
@@ -177,12 +177,14 @@ async def use_terminal(
     return last
 
 
+@contextlib.asynccontextmanager
 async def _open_socket(
     session: aiohttp.ClientSession, server: HttpPeer, path: str
-) -> aiohttp.ClientWebSocketResponse:
+) -> AsyncIterator[aiohttp.ClientWebSocketResponse]:
     url = server.url(path)
     try:
-        return await session.ws_connect(url, max_msg_size=0, **server.options)
+        async with session.ws_connect(url, max_msg_size=0, **server.options) as agent:
+            yield agent
     except aiohttp.WSServerHandshakeError as error:
         # The error lacks the body of the response, which has the reason.
         async with session.get(url, **server.options) as response:
