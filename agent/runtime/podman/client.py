@@ -544,11 +544,15 @@ def _parse_writable(container: Any) -> Iterator[Path]:
             yield Path(mount["Source"])
 
 
+_UNSET_TIME: Final = "0001-"
+
+
 def _parse_state(container: Any) -> ContainerState:
     state = container["State"]
     address = container["NetworkSettings"].get("IPAddress") or ""
-    has_exited = state["Status"] in {"exited", "stopped"}
-    has_run = not str(state["StartedAt"]).startswith("0001-")
+    # The status does not tell: a reboot resets that of a stopped container to "created".
+    has_exited = not str(state["FinishedAt"]).startswith(_UNSET_TIME)
+    has_run = not str(state["StartedAt"]).startswith(_UNSET_TIME)
     is_oom = bool(state.get("OOMKilled", False))
     exit_code = int(state["ExitCode"]) if has_exited else None
     return ContainerState(

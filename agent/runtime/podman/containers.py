@@ -599,6 +599,8 @@ def events_after_exit(
                 reason = last_error or f"it exited with status {event.exit_code}"
                 return [ev.StartFailed(event.key, event.fence, (NOT_RUN + reason)[:1000])]
             exited = replace(event, memory=_memory(state, mem_bytes, event.memory))
+            if event.exit_code == 0 and state is not None:
+                exited = _confirm_success(exited, state)
             if unreported is None:
                 return [exited]
             return [unreported, exited]
@@ -613,6 +615,18 @@ def events_after_exit(
             return [unreported, exited]
         case _:
             return [event]
+
+
+def _confirm_success(exited: ProcessExited, state: ContainerState) -> ProcessExited:
+    """Replace the exit code 0 of `podman run` by the way in which its container has ended.
+
+    `podman run` also exits with 0 if it receives SIGTERM before it forwards signals. The container
+    is then killed, with the task's cgroup or by its removal.
+    """
+    # podman records -1 if the container was killed together with its monitor.
+    if state.exit_code is None or state.exit_code < 0:
+        return replace(exited, exit_code=None, signal=signal.SIGKILL.value)
+    return replace(exited, exit_code=state.exit_code)
 
 
 def _has_exit_code(state: ContainerState | None, has_started: bool) -> bool:

@@ -83,8 +83,11 @@ inspect_container() {
         started_at=2026-01-01
     fi
     exit_code=0
+    finished_at=0001-01-01T00:00:00Z
     if has "$name/exit"; then
         status=exited
+        finished_at=$started_at
+        if has rebooted; then status=created; fi
         read -r exit_code < "$store/$name/exit"
     fi
     is_oom=false
@@ -92,6 +95,7 @@ inspect_container() {
     read -r address < "$store/$name/address"
     read -r image < "$store/$name/image"
     printf '[{"State": {"Status": "%s", "StartedAt": "%s",' $status $started_at
+    printf ' "FinishedAt": "%s",' "$finished_at"
     printf ' "ExitCode": %d, "OOMKilled": %s},' "$exit_code" $is_oom
     printf ' "NetworkSettings": {"IPAddress": "%s"},' "$address"
     printf ' "Image": "%s", "ImageName": "%s"}]\n' "$image" "$library/$image:latest"

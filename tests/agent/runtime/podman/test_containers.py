@@ -3,6 +3,7 @@
 import asyncio
 import os
 import re
+import shutil
 import signal
 import stat
 import subprocess
@@ -185,6 +186,34 @@ def test_sigterm_reaches_the_container(tell: Tell) -> None:
         assert not node.has_container()
 
     tell(story)
+
+
+@pytest.mark.parametrize("isolation", [Isolation.PROCESS, Isolation.AUTO])
+def test_a_container_that_is_terminated_while_podman_starts_it_does_not_succeed(
+    tmp_path: Path, isolation: Isolation
+) -> None:
+    if why_no_real_podman():
+        pytest.skip(why_no_real_podman())
+    _, runtime = real_rules().args
+    # podman forwards signals only once the runtime has returned from starting the container.
+    slow_runtime = tmp_path / runtime
+    slow_runtime.write_text(
+        f'#!/bin/sh\n{shutil.which(runtime)} "$@" || exit\ntrap "" TERM\n'
+        'case " $* " in *" start "*) timeout 10 tail --pid=$PPID -s 0.05 -f /dev/null; esac\n'
+        "exit 0\n"
+    )
+    slow_runtime.chmod(0o755)
+
+    async def story(node: ContainerNode) -> None:
+        node.start("trap 'exit 5' TERM; touch ready; while :; do sleep 0.05; done")
+        await node.next(ev.ProcessStarted)
+        await until(lambda: any(tmp_path.glob("boxes/**/ready")))
+        node.processes.terminate(KEY, 7, reports_killed=True)
+        assert await node.exit_code() != 0
+        assert not node.has_container()
+
+    rules = PodmanRules("podman", ("--runtime", str(slow_runtime)))
+    play(tmp_path, rules, isolation, REAL_IMAGE, story)
 
 
 @always_with_real_podman
@@ -446,10 +475,32 @@ def test_the_exit_code_is_that_of_podman_run() -> None:
     assert told(EXITED, unreported=STARTED) == [STARTED, EXITED]
 
 
+@pytest.mark.parametrize(
+    ("recorded", "exit_code", "signal_number"),
+    [(0, 0, None), (5, 5, None), (None, None, 9), (-1, None, 9)],
+)
+def test_podman_run_succeeds_only_with_its_container(
+    recorded: int | None, exit_code: int | None, signal_number: int | None
+) -> None:
+    events = told(ev.ProcessExited(KEY, 7, 0, None), ContainerState(True, recorded, False))
+    assert events == [ev.ProcessExited(KEY, 7, exit_code, signal_number)]
+
+
 def test_without_a_container_the_start_has_failed() -> None:
     assert told(EXITED, None, STARTED, has_started=False) == [
         ev.StartFailed(KEY, 7, "Cannot start the task: podman run: no such thing")
     ]
+
+
+def test_a_success_counts_although_a_reboot_has_reset_the_status_of_the_container(
+    tell_fake: Tell, tmp_path: Path
+) -> None:
+    async def story(node: ContainerNode) -> None:
+        (tmp_path / "home/podman/rebooted").touch()
+        node.start("true")
+        assert await node.exit_code() == 0
+
+    tell_fake(story)
 
 
 def test_podman_reports_an_exceeded_memory_limit() -> None:
