@@ -76,7 +76,7 @@ def run(words: list[str]) -> int:
         own = ("monitor", place.name, given["--pidfile"])
         os.execv(PROGRAM, [str(PROGRAM), *own, *entry, *arguments])
     Path(given["--conmon-pidfile"]).write_text(str(monitor_pid))
-    for number in (signal.SIGTERM, signal.SIGHUP):
+    for number in (signal.SIGTERM, signal.SIGHUP, signal.SIGWINCH):
         signal.signal(number, lambda number, _: signal_all(place.name, number))
     with suppress(FileNotFoundError):  # The container was removed.
         wait_for(RUNTIME / place.name, place)

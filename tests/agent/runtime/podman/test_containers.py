@@ -25,7 +25,7 @@ from tests.harness.agent.container_node import (
     why_no_real_podman,
 )
 from tests.harness.agent.one_agent import KEY, OTHER
-from tests.harness.conditions import until
+from tests.harness.conditions import WAIT_MAX_S, until
 from tests.harness.launcher.rig import is_alive
 from tests.harness.other_user import own_name
 from trimast.agent.core import events as ev
@@ -50,7 +50,7 @@ from trimast.model.status_update import RunSummary
 
 Tell = Callable[[Story], None]
 STUBBORN = "trap '' TERM; while :; do sleep 1; done"
-POLITE = "trap 'exit 5' TERM; echo ready; while :; do sleep 0.05; done"
+POLITE = "trap 'exit 5' TERM; trap 'echo forwarded' WINCH; while :; do sleep 0.05; done"
 
 
 def play(root: Path, rules: PodmanRules, isolation: Isolation, image: str, story: Story) -> None:
@@ -179,8 +179,12 @@ def test_a_sandbox_is_open_to_the_user_of_the_image_and_not_to_the_machine(
 def test_sigterm_reaches_the_container(tell: Tell) -> None:
     async def story(node: ContainerNode) -> None:
         node.start(POLITE)
-        await node.next(ev.ProcessStarted)
-        await until(lambda: "ready" in node.written())
+        started = await node.next(ev.ProcessStarted)
+        # podman begins to forward signals only after the container has started.
+        async with asyncio.timeout(WAIT_MAX_S):
+            while "forwarded" not in node.written():
+                os.kill(started.pid, signal.SIGWINCH)
+                await asyncio.sleep(0.2)
         node.processes.terminate(KEY, 7, reports_killed=True)
         assert await node.exit_code() == 5
         assert not node.has_container()
