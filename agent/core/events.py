@@ -232,6 +232,7 @@ class VanishReason(StrEnum):
     LAUNCHER_DIED = "launcher_died"
     MACHINE_RESTARTED = "machine_restarted"
     RECORDS_DAMAGED = "records_damaged"
+    CONTAINER_UNKNOWN = "container_unknown"
 
 
 class ProcessVanished(Value):

@@ -146,7 +146,7 @@ def on_process_vanished(
         task_state = TaskState.FAILED
         reason = StatusReason.EXECUTOR_TERMINATED
     message = _VANISH_MESSAGES[event.reason]
-    has_intact_files = task.pid != 0 and event.reason is VanishReason.LAUNCHER_DIED
+    has_intact_files = task.pid != 0 and event.reason in _REASONS_WITH_INTACT_FILES
     if not has_intact_files:
         return finish_task(state, stamps, task, task_state, reason=reason, message=message)
     end = Exit(
@@ -189,6 +189,7 @@ _DISK_REMEDY: Final = "; write less, or free space on the agent"
 _DISK_MAY_HAVE_BEEN_FULL: Final = (
     ", but the agent's disk may have been full, so its writes may have failed"
 )
+_REASONS_WITH_INTACT_FILES: Final = (VanishReason.LAUNCHER_DIED, VanishReason.CONTAINER_UNKNOWN)
 _VANISH_MESSAGES: Final = {
     VanishReason.LAUNCHER_DIED: (
         "The task has exited, but its exit status is unknown because its launcher crashed"
@@ -196,6 +197,10 @@ _VANISH_MESSAGES: Final = {
     VanishReason.MACHINE_RESTARTED: "The task was terminated by a reboot of the machine",
     VanishReason.RECORDS_DAMAGED: (
         "The outcome of the task is unknown because the launcher's journal is damaged"
+    ),
+    VanishReason.CONTAINER_UNKNOWN: (
+        "The task has exited, but its exit status is unknown because podman has failed, or another"
+        " program has removed its container; see the agent's log"
     ),
 }
 

@@ -28,6 +28,7 @@ from trimast.agent.runtime.podman.error_messages import summarize
 from trimast.agent.runtime.podman.settings import PodmanRules
 from trimast.model.jobs.image_reference import is_local
 from trimast.model.units import MIB
+from trimast.model.value import Value
 
 COMMAND_TIMEOUT_S: Final = 60.0
 PING_TIMEOUT_S: Final = 330.0
@@ -112,23 +113,32 @@ class Progress:
                 os.kill(self.process.pid, number)
 
 
+class ContainerOutcome(Value):
+    """Whether a container has run, and how it has exited.
+
+    Attributes:
+        has_run: The container has been started at some point.
+        exit_code: None if it is still running, or was killed together with its monitor.
+        is_oom: The kernel has killed one of its processes for exceeding the memory limit.
+    """
+
+    has_run: bool
+    exit_code: int | None
+    is_oom: bool
+
+
 @dataclass(frozen=True, slots=True)
 class ContainerState:
     """The state of a container, as podman reports it.
 
     Attributes:
-        has_run: The container has been started at some point.
-        exit_code: None while the container is running.
-        is_oom: The kernel has killed one of its processes for exceeding the memory limit.
         address: The container's own IP address; "" if it has none.
         writable: The directories with its changes to the image, and its anonymous volumes.
         gateway: The IP address of its gateway; "" if it has none.
         image_name, image_id: Its image. The name is a full name.
     """
 
-    has_run: bool
-    exit_code: int | None
-    is_oom: bool
+    outcome: ContainerOutcome
     address: str = ""
     writable: tuple[Path, ...] = ()
     gateway: str = ""
@@ -547,19 +557,22 @@ def _parse_writable(container: Any) -> Iterator[Path]:
 _UNSET_TIME: Final = "0001-"
 
 
-def _parse_state(container: Any) -> ContainerState:
-    state = container["State"]
-    address = container["NetworkSettings"].get("IPAddress") or ""
+def _parse_outcome(state: Any) -> ContainerOutcome:
     # The status does not tell: a reboot resets that of a stopped container to "created".
     has_exited = not str(state["FinishedAt"]).startswith(_UNSET_TIME)
-    has_run = not str(state["StartedAt"]).startswith(_UNSET_TIME)
-    is_oom = bool(state.get("OOMKilled", False))
-    exit_code = int(state["ExitCode"]) if has_exited else None
+    # podman records -1 if the container was killed together with its monitor.
+    exit_code = int(state["ExitCode"])
+    return ContainerOutcome(
+        has_run=not str(state["StartedAt"]).startswith(_UNSET_TIME),
+        exit_code=exit_code if has_exited and exit_code >= 0 else None,
+        is_oom=bool(state.get("OOMKilled", False)),
+    )
+
+
+def _parse_state(container: Any) -> ContainerState:
     return ContainerState(
-        has_run=has_run,
-        exit_code=exit_code,
-        is_oom=is_oom,
-        address=address,
+        outcome=_parse_outcome(container["State"]),
+        address=container["NetworkSettings"].get("IPAddress") or "",
         writable=tuple(_parse_writable(container)),
         gateway=container["NetworkSettings"].get("Gateway") or "",
         image_name=container.get("ImageName", ""),

@@ -130,6 +130,7 @@ def run_arguments(
         *(["--tty", "--interactive"] if container.terminal is not None else []),
         *(["--interactive"] if order.options.has_stdin else []),
         *rules.run_args,
+        "--rm=false",  # The agent has to inspect the container, whatever the options above say.
         *options,
         *_program(order.task.command, image),
     ]

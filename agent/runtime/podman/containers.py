@@ -5,7 +5,6 @@ is running once its container is, and has terminated once its container is remov
 """
 
 import asyncio
-import dataclasses
 import os
 import signal
 from collections.abc import Callable, Coroutine, Mapping
@@ -27,12 +26,19 @@ from trimast.agent.runtime.containerizer import ContainerEvent
 from trimast.agent.runtime.errors import report_internal_error
 from trimast.agent.runtime.launch_pipeline import plan_instance_wait, requeued_event, start_failed
 from trimast.agent.runtime.podman.client import (
+    ContainerOutcome,
     ContainerState,
     Podman,
     PodmanFailed,
     RegistryUnavailable,
 )
 from trimast.agent.runtime.podman.command import add_output_hook
+from trimast.agent.runtime.podman.exits import (
+    events_after_exit,
+    is_success,
+    needs_outcome,
+    with_user_hint,
+)
 from trimast.agent.runtime.podman.gateways import Gateways
 from trimast.agent.runtime.podman.images import Images, ProvidedImage
 from trimast.agent.runtime.podman.mounts import pin_volumes, unpin_volumes
@@ -45,11 +51,9 @@ from trimast.agent.runtime.podman.records import (
     remove_empty_cgroups,
 )
 from trimast.agent.runtime.preparation import ContainerSpec
-from trimast.agent.sandbox.error_line import is_permission_error
 from trimast.agent.sandbox.fetcher.settings import FetchFailed, NoSpace, ReserveReached, Unavailable
 from trimast.auth.principal import working_for
 from trimast.model.ids import JOBS, LaunchId
-from trimast.model.status_update import ERROR_LINE_CHARS_MAX
 from trimast.process.fatal import start_critical_task
 
 log = structlog.get_logger()
@@ -57,10 +61,13 @@ log = structlog.get_logger()
 RECORDS: Final = "containers"
 START_POLL_S: Final = 0.05
 BACKOFF_FIRST_S: Final = 0.25
-BACKOFF_MAX_S: Final = 30.0
+BACKOFF_DOUBLINGS_MAX: Final = 7
 TRIES_MAX: Final = 6
 """The number of attempts to remove a container whose processes were killed with their cgroup."""
+INSPECT_TRIES_MAX: Final = 9
+"""The number of attempts to learn an exit code from podman. The waits add up to a minute."""
 CANCELLED: Final = "it was killed while its image was being pulled"
+_GONE: Final = "the container no longer exists"
 
 
 @dataclass(slots=True)
@@ -325,7 +332,8 @@ class Containers:
     async def _set_up(self, wanted: ContainerSpec) -> None:
         """Record a container, and then pin its volumes, so that a restarted agent finds them."""
         try:
-            self._records.add(wanted.record, wanted.env_file)
+            await asyncio.to_thread(self._records.store, wanted.record)
+            self._records.add_run_files(wanted.record.name, wanted.env_file)
         except (OSError, ValueError) as error:
             raise CannotStart(f"its container cannot be recorded: {error}") from None
         if not wanted.volumes.sources:
@@ -385,16 +393,14 @@ class Containers:
                 return
 
     async def _end(self, container: _Container, event: ContainerEvent) -> None:
-        name = container.record.name
-        state = await self._inspect(name)
-        if state is not None and self._records.has_oom_file(name):
-            state = dataclasses.replace(state, is_oom=True)
-        if state and container.record.survives_oom and not is_killed(state.exit_code, None):
-            state = dataclasses.replace(state, is_oom=False)
-        if state is None:
-            has_started = self._records.has_started(name)
+        outcome = container.record.outcome
+        if outcome is None:
+            outcome = await self._find_outcome(container.record, event)
+            await self._store_outcome(container.record, outcome)
+        if outcome is None:
+            has_started = self._records.has_started(container.record.name)
         else:
-            has_started = state.has_run
+            has_started = outcome.has_run
         last_error = read_last_error(container.record.stderr)
         has_cgroup = bool(container.record.group) or container.record.is_split
         was_killed = not isinstance(event, ProcessExited) or event.exit_code is None
@@ -402,13 +408,49 @@ class Containers:
         await self._remove(container.record, tries_max, was_killed=was_killed)
         for task_event in events_after_exit(
             event,
-            state,
+            outcome,
             unreported=container.unreported,
             has_started=has_started,
             mem_bytes=container.record.mem_bytes,
             last_error=last_error,
         ):
             self._on_event(task_event)
+
+    async def _find_outcome(
+        self, record: ContainerRecord, event: ContainerEvent
+    ) -> ContainerOutcome | None:
+        """Ask podman for the outcome after `event`. Return None if it does not tell."""
+        # After a kill, the container may run until its removal, so that must not be delayed.
+        tries_max = INSPECT_TRIES_MAX if needs_outcome(event) else 1
+        try:
+            state = await self._inspect_with_retries(record.name, tries_max)
+        except PodmanFailed as error:
+            log.warning("container_outcome_unknown", name=record.name, reason=str(error))
+            return None
+        if state is not None:
+            outcome = state.outcome
+        elif record.is_from_before_1_2 and is_success(event):
+            # An upgrade must not cost the success that the earlier release was about to report.
+            outcome = ContainerOutcome(has_run=True, exit_code=0, is_oom=False)
+        else:
+            if needs_outcome(event):
+                log.warning("container_outcome_unknown", name=record.name, reason=_GONE)
+            return None
+        is_oom = outcome.is_oom or self._records.has_oom_file(record.name)
+        has_survived = record.survives_oom and not is_killed(outcome.exit_code, None)
+        return replace(outcome, is_oom=is_oom and not has_survived)
+
+    async def _store_outcome(
+        self, record: ContainerRecord, outcome: ContainerOutcome | None
+    ) -> None:
+        """Keep the outcome for the next agent, since podman forgets it with the container."""
+        if outcome is None:
+            return
+        try:
+            await asyncio.to_thread(self._records.store, replace(record, outcome=outcome))
+        except OSError as error:
+            # The removal goes on, because it may be what frees the disk.
+            log.warning("container_outcome_not_stored", name=record.name, reason=str(error))
 
     async def _complete_network(self, record: ContainerRecord) -> str:
         """Pin the gateway of a started container, and return its own IP address, or ""."""
@@ -431,6 +473,16 @@ class Containers:
             log.warning("container_not_inspected", name=name, reason=str(error))
             return None
 
+    async def _inspect_with_retries(self, name: str, tries_max: int) -> ContainerState | None:
+        """Return the state of a container, or None if it does not exist. Raises PodmanFailed."""
+        for tries in range(1, tries_max):
+            try:
+                return await self._podman.inspect(name)
+            except PodmanFailed as error:
+                log.warning("container_not_inspected", name=name, tries=tries, reason=str(error))
+            await _back_off(tries)
+        return await self._podman.inspect(name)
+
     async def _remove(
         self, record: ContainerRecord, tries_max: int | None = None, *, was_killed: bool = True
     ) -> bool:
@@ -440,7 +492,6 @@ class Containers:
             was_killed: `podman run` did not exit by itself, or that is unknown.
         """
         tries = 0
-        wait_s = BACKOFF_FIRST_S
         while True:
             tries += 1
             try:
@@ -454,8 +505,7 @@ class Containers:
                     log.error("container_not_removed", name=record.name, tries=tries, reason=reason)
             if tries == tries_max:
                 return False
-            await asyncio.sleep(wait_s)
-            wait_s = min(BACKOFF_MAX_S, 2 * wait_s)
+            await _back_off(tries)
         if record.group:
             await asyncio.to_thread(remove_empty_cgroups, record.group)
         return True
@@ -520,6 +570,12 @@ class Containers:
         return task
 
 
+async def _back_off(tries: int) -> None:
+    """Wait before the next call of podman, after `tries` calls have failed."""
+    doublings = min(tries - 1, BACKOFF_DOUBLINGS_MAX)
+    await asyncio.sleep(BACKOFF_FIRST_S * 2**doublings)
+
+
 async def clean_up_leftovers(podman: Podman, id_file: Path, monitor_file: Path) -> None:
     """Clean up after a killed `podman run`. Call this after `Podman.remove`.
 
@@ -556,91 +612,3 @@ def _has_argument(pid: str, value: str) -> bool:
         return value.encode() in Path("/proc", pid, "cmdline").read_bytes().split(b"\0")
     except OSError:
         return False
-
-
-_USER_HINT: Final = " (if the image needs its own user or root, the agent needs --image-uids)"
-_OWN_FAILURES: Final = range(1, 128)
-"""The exit codes that do not stand for a signal."""
-
-
-def with_user_hint(event: ProcessExited, record: ContainerRecord) -> ProcessExited:
-    """Name the missing setting in a failure that may come from running as the wrong user."""
-    if not record.lacks_image_uids or event.exit_code not in _OWN_FAILURES:
-        return event
-    line = event.summary.last_error_line or event.last_output_line
-    if not (is_permission_error(line) or record.runs_entrypoint):
-        return event
-    line = line[: ERROR_LINE_CHARS_MAX - len(_USER_HINT)] + _USER_HINT
-    return replace(event, summary=replace(event.summary, last_error_line=line.lstrip()))
-
-
-NOT_RUN: Final = "Cannot start the task: podman run: "
-
-
-def events_after_exit(
-    event: ContainerEvent,
-    state: ContainerState | None,
-    *,
-    unreported: ev.ProcessStarted | None,
-    has_started: bool,
-    mem_bytes: int | None,
-    last_error: str,
-) -> list[ContainerEvent]:
-    """Return the task's events that replace `event`, the termination of `podman run`.
-
-    Args:
-        state: None if podman no longer knows the container.
-        unreported: The task's start event, if the core does not know that it ran.
-        has_started: Whether the container has run.
-    """
-    match event:
-        case ev.ProcessExited():
-            if not has_started and unreported is not None:
-                reason = last_error or f"it exited with status {event.exit_code}"
-                return [ev.StartFailed(event.key, event.fence, (NOT_RUN + reason)[:1000])]
-            exited = replace(event, memory=_memory(state, mem_bytes, event.memory))
-            if event.exit_code == 0 and state is not None:
-                exited = _confirm_success(exited, state)
-            if unreported is None:
-                return [exited]
-            return [unreported, exited]
-        case ev.ProcessVanished(reason=ev.VanishReason.LAUNCHER_DIED) if _has_exit_code(
-            state, has_started
-        ):
-            assert state is not None
-            memory = _memory(state, mem_bytes, None)
-            exited = ev.ProcessExited(event.key, event.fence, state.exit_code, None, memory)
-            if unreported is None:
-                return [exited]
-            return [unreported, exited]
-        case _:
-            return [event]
-
-
-def _confirm_success(exited: ProcessExited, state: ContainerState) -> ProcessExited:
-    """Replace the exit code 0 of `podman run` by the way in which its container has ended.
-
-    `podman run` also exits with 0 if it receives SIGTERM before it forwards signals. The container
-    is then killed, with the task's cgroup or by its removal.
-    """
-    # podman records -1 if the container was killed together with its monitor.
-    if state.exit_code is None or state.exit_code < 0:
-        return replace(exited, exit_code=None, signal=signal.SIGKILL.value)
-    return replace(exited, exit_code=state.exit_code)
-
-
-def _has_exit_code(state: ContainerState | None, has_started: bool) -> bool:
-    """Return whether podman knows the container's exit code, when that of `podman run` is lost."""
-    return state is not None and state.has_run and state.exit_code is not None and has_started
-
-
-def _memory(
-    state: ContainerState | None, mem_bytes: int | None, seen: ev.MemoryExceeded | None
-) -> ev.MemoryExceeded | None:
-    """Return the figures of a kill for memory that podman or the launcher has `seen`."""
-    if seen is None and (state is None or not state.is_oom):
-        return None
-    if mem_bytes is None:
-        return seen or ev.MemoryExceeded(None, 0, 0)
-    # podman does not report the usage. At the moment of the kill it equals the limit.
-    return ev.MemoryExceeded(mem_bytes, mem_bytes, mem_bytes)

@@ -14,6 +14,7 @@ from typing import Final
 from trimast.agent.launcher.cgroups.detection import cgroup_mounts, hierarchies
 from trimast.agent.launcher.json_codec import DecodeError, Decoder, encode
 from trimast.agent.runtime.podman import error_messages
+from trimast.agent.runtime.podman.client import ContainerOutcome
 from trimast.agent.runtime.podman.mounts import unpin_volumes
 from trimast.agent.sandbox.last_line import read_last_line
 from trimast.model.ids import LaunchId
@@ -40,6 +41,9 @@ class ContainerRecord(Value):
         is_unpinned: Its version may lack a pin, so the masters are told which image it runs.
         lacks_image_uids: It would run as the user of its image if the agent had `image_uids`.
         runs_entrypoint: The image has chosen the program.
+        is_from_before_1_2: An earlier release has started it, and may have removed it without
+            storing its outcome.
+        outcome: What podman has reported after the exit of `podman run`; None until then.
     """
 
     name: str
@@ -54,6 +58,8 @@ class ContainerRecord(Value):
     lacks_image_uids: bool = False
     runs_entrypoint: bool = False
     is_unpinned: bool = True
+    is_from_before_1_2: bool = True
+    outcome: ContainerOutcome | None = None
 
 
 _DECODER: Final = Decoder[ContainerRecord](ContainerRecord)
@@ -126,18 +132,26 @@ class ContainerRecords:
                 pids[record.launch] = int(self.pid_file(record.name).read_bytes())
         return pids
 
-    def add(self, record: ContainerRecord, environment: str) -> None:
-        """Write the record and the environment file of a container.
+    def store(self, record: ContainerRecord) -> None:
+        """Write or replace a record. This waits for the disk.
+
+        The launcher's record of an exit survives a power failure. Without this one, the next agent
+        would take the exit code of `podman run` for that of the task.
+        """
+        self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        path = self._directory / f"{record.name}{_SUFFIX}"
+        replace_file(path, encode(record), draft=self._draft_file(record.name), sync=True)
+
+    def add_run_files(self, name: str, environment: str) -> None:
+        """Create the working directory and the environment file for `podman run`.
+
+        Call this after `store`: otherwise a crash in between would leave the secrets on disk.
 
         Args:
             environment: The contents of the environment file, which may contain secrets.
         """
-        self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-        path = self._directory / f"{record.name}{_SUFFIX}"
-        replace_file(path, encode(record), draft=path.with_suffix(".new"), sync=False)
-        self.work_directory(record.name).mkdir(exist_ok=True)
-        # Written after the record: otherwise a crash in between would leave the secrets on disk.
-        env_file = os.open(self.env_file(record.name), _NEW_FILE, 0o600)
+        self.work_directory(name).mkdir(exist_ok=True)
+        env_file = os.open(self.env_file(name), _NEW_FILE, 0o600)
         with open(env_file, "w", encoding="utf-8", errors="surrogateescape") as file:
             file.write(environment)
 
@@ -149,9 +163,13 @@ class ContainerRecords:
             self.id_file(name),
             self.monitor_file(name),
             self.pid_file(name),
+            self._draft_file(name),
             self._directory / f"{name}{_SUFFIX}",  # Last, because the others are found through it.
         ):
             path.unlink(missing_ok=True)
+
+    def _draft_file(self, name: str) -> Path:
+        return self._directory / f"{name}.new"
 
 
 def read_last_error(path: str) -> str:

@@ -133,6 +133,7 @@ def test_a_task_that_was_never_started_is_dropped() -> None:
     [
         (ev.VanishReason.LAUNCHER_DIED, TaskState.FAILED, StatusReason.EXECUTOR_TERMINATED),
         (ev.VanishReason.RECORDS_DAMAGED, TaskState.FAILED, StatusReason.EXECUTOR_TERMINATED),
+        (ev.VanishReason.CONTAINER_UNKNOWN, TaskState.FAILED, StatusReason.EXECUTOR_TERMINATED),
         (ev.VanishReason.MACHINE_RESTARTED, TaskState.LOST, StatusReason.AGENT_RESTARTED),
     ],
 )

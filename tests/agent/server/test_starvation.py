@@ -56,8 +56,8 @@ def test_a_container_is_examined_once_it_has_started(
     [task] = state.tasks.values()
     launch = LaunchId(task.key, task.fence)
     records = ContainerRecords(tmp_path / RECORDS)
-    records.add(
-        ContainerRecord("box", launch, group="", is_split=False, mem_bytes=None, stderr=""), ""
+    records.store(
+        ContainerRecord("box", launch, group="", is_split=False, mem_bytes=None, stderr="")
     )
     records.pid_file("box").write_text(pid_text)
     podman = Podman(NO_PODMAN)

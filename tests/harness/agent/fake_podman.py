@@ -81,6 +81,8 @@ def run(words: list[str]) -> int:
     with suppress(FileNotFoundError):  # The container was removed.
         wait_for(RUNTIME / place.name, place)
         (place / "started").touch()
+        if (HOME / "terminated_early").exists():
+            return 0  # As podman 4.3 does on a SIGTERM before it forwards signals.
         wait_for(place / "exit", place)
         return int((place / "exit").read_text())
     return 137

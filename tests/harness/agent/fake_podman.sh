@@ -75,6 +75,7 @@ save() {
 }
 
 inspect_container() {
+    if has uninspectable; then fail "database is locked"; fi
     has "$name" || fail "no such container $name"
     status=created
     started_at=0001-01-01T00:00:00Z

@@ -58,7 +58,10 @@ def run(agent: Agent, *events: ev.AgentEvent) -> list[TakeCheckpoint]:
         (PLAN, None, [FAILURE], TaskState.FAILED),
         (PLAN, None, [STOP, SUCCESS], TaskState.LOST),
         (PLAN, None, [FAILURE, STOP], TaskState.FAILED),
-        (PLAN, None, [ev.ProcessVanished(KEY, 7, ev.VanishReason.LAUNCHER_DIED)], TaskState.FAILED),
+        *(
+            (PLAN, None, [ev.ProcessVanished(KEY, 7, reason)], TaskState.FAILED)
+            for reason in (ev.VanishReason.LAUNCHER_DIED, ev.VanishReason.CONTAINER_UNKNOWN)
+        ),
         (PLAN, STORE, [SUCCESS, ev.UploadEnded(KEY, 7, "full")], TaskState.FAILED),
         (replace(PLAN, is_taken_after_success=True), None, [SUCCESS], TaskState.FINISHED),
     ],

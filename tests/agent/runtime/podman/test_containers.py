@@ -1,6 +1,7 @@
 """Tasks in containers, with a fake podman, and with the real one where it is installed."""
 
 import asyncio
+import json
 import os
 import re
 import shutil
@@ -30,15 +31,11 @@ from tests.harness.launcher.rig import is_alive
 from tests.harness.other_user import own_name
 from trimast.agent.core import events as ev
 from trimast.agent.core.limits import Isolation
+from trimast.agent.launcher.json_codec import encode
 from trimast.agent.runtime import launch_pipeline
-from trimast.agent.runtime.containerizer import ContainerEvent
-from trimast.agent.runtime.podman.client import ContainerState, Podman, PodmanFailed
-from trimast.agent.runtime.podman.containers import (
-    RECORDS,
-    clean_up_leftovers,
-    events_after_exit,
-    with_user_hint,
-)
+from trimast.agent.runtime.podman import containers
+from trimast.agent.runtime.podman.client import ContainerOutcome, Podman, PodmanFailed
+from trimast.agent.runtime.podman.containers import RECORDS, clean_up_leftovers
 from trimast.agent.runtime.podman.images import Images
 from trimast.agent.runtime.podman.records import ContainerRecord, ContainerRecords
 from trimast.agent.runtime.podman.settings import PodmanRules
@@ -46,10 +43,11 @@ from trimast.agent.sandbox.contents import Note
 from trimast.local.lifecycle import free_ports
 from trimast.model.container import PortMapping
 from trimast.model.ids import JOBS, LaunchId, TaskId, TaskKey
-from trimast.model.status_update import RunSummary
 
 Tell = Callable[[Story], None]
 STUBBORN = "trap '' TERM; while :; do sleep 1; done"
+WAITING = "until test -e go; do sleep 0.05; done"
+UNCONFIRMED = ev.ProcessVanished(KEY, 7, ev.VanishReason.CONTAINER_UNKNOWN)
 POLITE = "trap 'exit 5' TERM; trap 'echo forwarded' WINCH; while :; do sleep 0.05; done"
 
 
@@ -64,6 +62,13 @@ def play(root: Path, rules: PodmanRules, isolation: Isolation, image: str, story
         assert node.left_cgroups() == []
 
     asyncio.run(main())
+
+
+def release(node: ContainerNode) -> None:
+    """Let the task get past `WAITING`."""
+    box = node.boxes.find(KEY)
+    assert box is not None
+    (box / "go").touch()
 
 
 _LONG_VARIANTS = [pytest.param(name, marks=pytest.mark.long) for name in ("fake-cgroup", "podman")]
@@ -307,12 +312,10 @@ def test_unknown_containers_are_removed(tell: Tell) -> None:
 
 def test_the_exit_code_is_known_even_if_the_launcher_has_died(tell: Tell) -> None:
     async def story(node: ContainerNode) -> None:
-        node.start("until test -e go; do sleep 0.05; done; exit 4")
+        node.start(f"{WAITING}; exit 4")
         await node.next(ev.ProcessStarted)
         os.kill(node.processes.link.pid, signal.SIGKILL)
-        box = node.boxes.find(KEY)
-        assert box is not None
-        (box / "go").touch()
+        release(node)
         assert await node.exit_code() == 4
         assert not node.has_container()
 
@@ -394,15 +397,139 @@ def test_the_exit_of_a_task_waits_for_the_removal_of_its_container(
     async def story(node: ContainerNode) -> None:
         broken = tmp_path / "home/podman/broken"
         calls = tmp_path / "home/podman/calls"
-        node.start("sleep 0.3")
+        node.start(f"{WAITING}; exit 3")
         await node.next(ev.ProcessStarted)
         broken.touch()
+        release(node)
         await until(lambda: calls.read_text().count('"rm"') >= 2)
         assert [type(event) for event in node.events] == [ev.ProcessStarted, ev.ContainerExited]
         broken.unlink()
+        assert await node.exit_code() == 3
+
+    tell_fake(story)
+
+
+@pytest.mark.parametrize(("flags", "exit_code"), [((), 0), (("terminated_early",), None)])
+def test_exit_code_0_waits_until_podman_can_confirm_it(
+    tell_fake: Tell, tmp_path: Path, flags: tuple[str, ...], exit_code: int | None
+) -> None:
+    async def story(node: ContainerNode) -> None:
+        store = tmp_path / "home/podman"
+        for flag in ("uninspectable", *flags):
+            (store / flag).touch()
+        node.start(WAITING)
+        await node.next(ev.ProcessStarted)
+        if exit_code == 0:
+            release(node)
+        await until(lambda: (store / "calls").read_text().count('"container", "inspect"') >= 2)
+        (store / "uninspectable").unlink()
+        assert await node.exit_code() == exit_code
+
+    tell_fake(story)
+
+
+def test_exit_code_0_is_not_reported_if_podman_never_confirms_it(
+    tell_fake: Tell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(containers, "BACKOFF_FIRST_S", 0.0)
+
+    async def story(node: ContainerNode) -> None:
+        for flag in ("uninspectable", "terminated_early"):
+            (tmp_path / "home/podman" / flag).touch()
+        node.start(WAITING)
+        assert await node.next((ev.ProcessExited, ev.ProcessVanished)) == UNCONFIRMED
+        assert not node.has_container()
+
+    tell_fake(story)
+
+
+@pytest.mark.parametrize(
+    ("flag", "line"), [("terminated_early", WAITING), ("oom", "true"), ("no_fault", "true")]
+)
+def test_the_next_agent_reports_the_same_outcome_for_a_removed_container(
+    tell_fake: Tell, tmp_path: Path, flag: str, line: str
+) -> None:
+    async def story(node: ContainerNode) -> None:
+        (tmp_path / "home/podman" / flag).touch()
+        node.start(line)
+        first = await node.next(ev.ProcessExited)
+        await node.restart()
+        node.find()
+        assert await node.next((ev.ProcessExited, ev.ProcessVanished)) == first
+
+    tell_fake(story)
+
+
+@pytest.mark.parametrize("is_from_release_1_1", [False, True])
+def test_a_container_that_is_gone_without_an_outcome_succeeds_only_after_an_upgrade(
+    tell_fake: Tell, is_from_release_1_1: bool
+) -> None:
+    async def story(node: ContainerNode) -> None:
+        node.start("true")
+        await node.next(ev.ProcessExited)
+        [record] = ContainerRecords(node.root / "launcher" / RECORDS).all()
+        fields = json.loads(encode(replace(record, outcome=None)))
+        if is_from_release_1_1:
+            del fields[ContainerRecord.__struct_fields__.index("is_unpinned") + 1 :]
+        (node.root / "launcher" / RECORDS / f"{record.name}.json").write_text(json.dumps(fields))
+        await node.restart()
+        node.find()
+        end = await node.next((ev.ProcessExited, ev.ProcessVanished))
+        if is_from_release_1_1:
+            assert await node.exit_code() == 0
+        else:
+            assert end == UNCONFIRMED
+
+    tell_fake(story)
+
+
+def test_a_success_counts_if_its_outcome_cannot_be_stored(tell_fake: Tell) -> None:
+    async def story(node: ContainerNode) -> None:
+        node.start(WAITING)
+        await node.next(ev.ProcessStarted)
+        [record_file] = (node.root / "launcher" / RECORDS).glob("*.json")
+        record_file.with_suffix(".new").symlink_to("/dev/full")
+        release(node)
         assert await node.exit_code() == 0
 
     tell_fake(story)
+
+
+def test_a_success_counts_if_the_operator_has_podman_remove_containers(tmp_path: Path) -> None:
+    if why_no_real_podman():
+        pytest.skip(why_no_real_podman())
+
+    async def story(node: ContainerNode) -> None:
+        node.start("true")
+        assert isinstance(await node.next((ev.ProcessExited, ev.ProcessVanished)), ev.ProcessExited)
+        assert await node.exit_code() == 0
+
+    rules = PodmanRules("podman", real_rules().args, run_args=("--rm",))
+    play(tmp_path, rules, Isolation.PROCESS, REAL_IMAGE, story)
+
+
+def test_a_success_counts_although_a_reboot_has_reset_the_status_of_the_container(
+    tell_fake: Tell, tmp_path: Path
+) -> None:
+    async def story(node: ContainerNode) -> None:
+        (tmp_path / "home/podman/rebooted").touch()
+        node.start("true")
+        assert await node.exit_code() == 0
+
+    tell_fake(story)
+
+
+def test_a_container_that_was_killed_with_its_monitor_has_no_exit_code(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    podman = Podman(fake_rules(tmp_path / "home", monkeypatch))
+    container = tmp_path / "home/podman/box"
+    container.mkdir()
+    for name, contents in {"started": "", "exit": "-1", "address": "", "image": "good"}.items():
+        (container / name).write_text(contents)
+    state = asyncio.run(podman.inspect("box"))
+    assert state is not None
+    assert state.outcome == ContainerOutcome(has_run=True, exit_code=None, is_oom=False)
 
 
 def test_without_podman_a_task_with_an_image_fails(tmp_path: Path) -> None:
@@ -451,99 +578,6 @@ def test_only_the_monitor_of_the_container_is_killed(
     assert (process.returncode == -9) is is_killed
 
 
-STARTED = ev.ProcessStarted(KEY, 7, 50, 1)
-EXITED = ev.ProcessExited(KEY, 7, 125, None)
-VANISHED = ev.ProcessVanished(KEY, 7, ev.VanishReason.LAUNCHER_DIED)
-OVER = ContainerState(True, 4, False)
-
-
-def told(
-    event: ContainerEvent,
-    state: ContainerState | None = OVER,
-    unreported: ev.ProcessStarted | None = None,
-    has_started: bool = True,
-) -> list[ContainerEvent]:
-    return events_after_exit(
-        event,
-        state,
-        unreported=unreported,
-        has_started=has_started,
-        mem_bytes=64,
-        last_error="no such thing",
-    )
-
-
-def test_the_exit_code_is_that_of_podman_run() -> None:
-    assert told(EXITED) == [EXITED]
-    assert told(EXITED, None) == [EXITED]
-    assert told(EXITED, unreported=STARTED) == [STARTED, EXITED]
-
-
-@pytest.mark.parametrize(
-    ("recorded", "exit_code", "signal_number"),
-    [(0, 0, None), (5, 5, None), (None, None, 9), (-1, None, 9)],
-)
-def test_podman_run_succeeds_only_with_its_container(
-    recorded: int | None, exit_code: int | None, signal_number: int | None
-) -> None:
-    events = told(ev.ProcessExited(KEY, 7, 0, None), ContainerState(True, recorded, False))
-    assert events == [ev.ProcessExited(KEY, 7, exit_code, signal_number)]
-
-
-def test_without_a_container_the_start_has_failed() -> None:
-    assert told(EXITED, None, STARTED, has_started=False) == [
-        ev.StartFailed(KEY, 7, "Cannot start the task: podman run: no such thing")
-    ]
-
-
-def test_a_success_counts_although_a_reboot_has_reset_the_status_of_the_container(
-    tell_fake: Tell, tmp_path: Path
-) -> None:
-    async def story(node: ContainerNode) -> None:
-        (tmp_path / "home/podman/rebooted").touch()
-        node.start("true")
-        assert await node.exit_code() == 0
-
-    tell_fake(story)
-
-
-def test_podman_reports_an_exceeded_memory_limit() -> None:
-    [end] = told(EXITED, ContainerState(True, 137, True))
-    assert end == ev.ProcessExited(KEY, 7, 125, None, ev.MemoryExceeded(64, 64, 64))
-
-
-def test_podman_knows_the_exit_code_if_the_launcher_has_died() -> None:
-    assert told(VANISHED) == [ev.ProcessExited(KEY, 7, 4, None)]
-    assert told(VANISHED, unreported=STARTED) == [STARTED, ev.ProcessExited(KEY, 7, 4, None)]
-    assert told(VANISHED, ContainerState(True, None, False)) == [VANISHED]
-    assert told(VANISHED, None) == [VANISHED]
-
-
-def test_all_other_events_are_unchanged() -> None:
-    restarted = ev.ProcessVanished(KEY, 7, ev.VanishReason.MACHINE_RESTARTED)
-    for event in (restarted, ev.ProcessMissing(KEY, 7), ev.StartFailed(KEY, 7, "why")):
-        assert told(event, unreported=STARTED) == [event]
-
-
-@pytest.mark.parametrize(
-    ("line", "has_hint"), [("mkdir /data: Permission denied", True), ("no such table", False)]
-)
-def test_a_failure_for_lack_of_rights_names_the_setting(line: str, has_hint: bool) -> None:
-    record = ContainerRecord(
-        "box",
-        LaunchId(KEY, 7),
-        "",
-        is_split=False,
-        mem_bytes=None,
-        stderr="",
-        lacks_image_uids=True,
-    )
-    exited = ev.ProcessExited(KEY, 7, 1, None, summary=RunSummary(last_error_line=line))
-    shown = with_user_hint(exited, record).summary.last_error_line
-    assert shown.startswith(line)
-    assert ("--image-uids" in shown) is has_hint
-
-
 def test_the_image_of_a_container_from_release_1_0_is_identified_for_its_owner(
     tell_fake: Tell,
 ) -> None:
@@ -553,7 +587,7 @@ def test_the_image_of_a_container_from_release_1_0_is_identified_for_its_owner(
         await node.next(ev.ProcessStarted, key)
         records = ContainerRecords(node.root / "launcher" / RECORDS)
         [record] = records.all()
-        records.add(replace(record, is_unpinned=True), "")
+        records.store(replace(record, is_unpinned=True))
         owner_note = Path(f"{node.boxes.find(key)}{Note.OWNER}")
         await asyncio.to_thread(owner_note.write_text, "ann")
         (node.root / "home/podman/offline").touch()

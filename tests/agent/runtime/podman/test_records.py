@@ -24,7 +24,8 @@ RECORD = ContainerRecord(
 def test_a_record_exists_until_it_is_dropped(tmp_path: Path) -> None:
     records = ContainerRecords(tmp_path / "containers")
     assert records.all() == []
-    records.add(RECORD, "A=1\n")
+    records.store(RECORD)
+    records.add_run_files(RECORD.name, "A=1\n")
     env_file = records.env_file(RECORD.name)
     assert (env_file.read_text(), stat.S_IMODE(env_file.stat().st_mode)) == ("A=1\n", 0o600)
     assert ContainerRecords(tmp_path / "containers").all() == [RECORD]
