@@ -25,7 +25,7 @@ from urllib.request import urlopen
 from tests.harness.cluster.adopted_rules import READ_TRIES, read_rules_version
 from tests.harness.cluster.long_task import TASK_SCRIPT, read_ledger
 from tests.harness.conditions import eventually
-from tests.upgrade.builds import ROOT, Build, CommandFailed, earlier_build, this_build
+from tests.upgrade.builds import ROOT, Build, earlier_build, this_build
 from tests.upgrade.logs import ClusterLogs
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.lifecycle import bring_down, cluster_in
@@ -102,14 +102,6 @@ class Update:
         build.trimast("revive", "--dir", self.directory)
         self.upgraded.add(member_id)
         say(f"{member_id} is replaced")
-
-    def transfers_leadership(self, master_id: str) -> None:
-        try:
-            self.runs("transfer-leader", "--to", master_id)
-        except CommandFailed as failure:
-            # A leader gives up after one election timeout, which a busy machine can exceed.
-            say(f"the transfer is repeated once: {failure}")
-            self.runs("transfer-leader", "--to", master_id)
 
     def stops(self, member_id: str) -> None:
         member = self.cluster.member(member_id)
@@ -221,10 +213,10 @@ def update_while_it_works(update: Update, old: Build, new: Build) -> None:
         update.works("the earlier build")
         old_rules = update.rules_version()
         update.replaces("m1", new)
-        update.transfers_leadership("m2")
+        update.runs("transfer-leader", "--to", "m2")
         update.works("a new master follows an old leader")
         update.checks_forwarding("m1")
-        update.transfers_leadership("m1")
+        update.runs("transfer-leader", "--to", "m1")
         update.works("a new master leads old ones")
         update.stops("m3")
         written = update.metric("m1", SNAPSHOTS)
@@ -233,9 +225,9 @@ def update_while_it_works(update: Update, old: Build, new: Build) -> None:
         assert update.metric("m3", "snapshots_installed_total") > 0
         update.works("an old master has the snapshot of a new one")
         update.replaces("m2", new)
-        update.transfers_leadership("m2")
+        update.runs("transfer-leader", "--to", "m2")
         update.works("a new master leads a new and an old one")
-        update.transfers_leadership("m3")
+        update.runs("transfer-leader", "--to", "m3")
         update.works("the last old master leads new ones")
         assert update.rules_version() == old_rules, "not all masters know the new rules"
         update.replaces("m3", new)

@@ -4,7 +4,7 @@ import re
 import shutil
 import subprocess
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -16,6 +16,9 @@ PACKAGES: Final = ("agent", "master", "protos", "replication", "trimast")
 OFTEN: Final = {"digest_every_entries": 20, "snapshot_after_entries": 50, "trailing_entries": 5}
 """Defaults of the replicated log that are changed in both copies. Otherwise, masters would compare
 their states and send each other snapshots only after thousands of entries."""
+PATIENT: Final = {"election_timeout_min_ms": 2000, "election_timeout_max_ms": 2400}
+"""Defaults of the master that are changed in both copies. A transfer of leadership fails after one
+election timeout, and a busy machine can exceed the usual one."""
 
 TIMEOUT_S: Final = 300
 _VERSIONS: Final = Path("master", "registry", "versions.py")
@@ -62,7 +65,7 @@ def earlier_build(commit: str, directory: Path) -> Build:
     output_of(sys.executable, "-m", "venv", directory / ".venv")
     python = directory / ".venv" / "bin" / "python"
     output_of(python, "-m", "pip", "install", "-q", "--no-compile", "-e", directory)
-    return _comparing_often(Build(directory, python))
+    return _adjust_for_test(Build(directory, python))
 
 
 def this_build(directory: Path, earlier: Build) -> Build:
@@ -73,7 +76,7 @@ def this_build(directory: Path, earlier: Build) -> Build:
     version = max(_command_version(directory), _command_version(earlier.directory) + 1)
     text = (directory / _VERSIONS).read_text(encoding="utf-8")
     (directory / _VERSIONS).write_text(_VERSION.sub(rf"\g<1>{version}", text), encoding="utf-8")
-    return _comparing_often(Build(directory, Path(sys.executable)))
+    return _adjust_for_test(Build(directory, Path(sys.executable)))
 
 
 def output_of(*command: str | Path, environment: dict[str, str] | None = None) -> str:
@@ -98,11 +101,15 @@ def _command_version(directory: Path) -> int:
     return int(version)
 
 
-def _comparing_often(build: Build) -> Build:
-    config = build.directory / "replication" / "config.py"
+def _adjust_for_test(build: Build) -> Build:
+    _change_defaults(build.directory / "replication" / "config.py", OFTEN)
+    _change_defaults(build.directory / "master" / "config.py", PATIENT)
+    return build
+
+
+def _change_defaults(config: Path, defaults: Mapping[str, int]) -> None:
     text = config.read_text(encoding="utf-8")
-    for name, value in OFTEN.items():
-        text, count = re.subn(rf"(?m)^(    {name}: int = )\S+$", rf"\g<1>{value}", text)
+    for name, value in defaults.items():
+        text, count = re.subn(rf"(?m)^(    {name}: .+ = )\S+$", rf"\g<1>{value}", text)
         assert count == 1, name
     config.write_text(text, encoding="utf-8")
-    return build

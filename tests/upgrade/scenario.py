@@ -201,9 +201,7 @@ class _Scenario:
 
     def _transfer_leadership(self, master_id: str) -> None:
         if self._status()["leader"] != master_id:
-            transfer = f"trimast transfer-leader --to {master_id}"
-            # A leader gives up after one election timeout, which a busy machine can exceed.
-            self._workstation.run(ADMIN, f"{transfer} || {transfer}")
+            self._workstation.run(ADMIN, f"trimast transfer-leader --to {master_id}")
 
     def _check(self, step: str, *, upgraded: int) -> None:
         self._wait_for_versions(upgraded=upgraded)
