@@ -73,7 +73,7 @@ from trimast.agent.core.state import (
 from trimast.agent.core.tasks.checks import on_probe_completed, on_probe_due, on_time_up
 from trimast.agent.core.tasks.exceeded_limits import on_disk_exceeded
 from trimast.agent.core.tasks.exits import (
-    on_container_exited,
+    on_exit_observed,
     on_process_exited,
     on_process_missing,
     on_process_vanished,
@@ -180,8 +180,8 @@ class Agent:
                 return on_start_postponed(state, event, stamps)
             case ev.ImageIdentified():
                 return on_image_identified(state, event, stamps)
-            case ev.ContainerExited():
-                return on_container_exited(state, event, stamps)
+            case ev.ExitObserved():
+                return on_exit_observed(state, event, stamps)
             case ev.ProcessPaused():
                 return on_process_paused(state, event, stamps)
             case ExecutorSubscribed():

@@ -120,11 +120,18 @@ class ImageIdentified(Value):
     image: str
 
 
-class ContainerExited(Value):
-    """The container of a task has exited. The task terminates once it is removed."""
+class ExitObserved(Value):
+    """The processes of a task have exited, but its termination must wait, as for a cleanup.
+
+    The event may be repeated, and has no effect unless the task is known to run.
+
+    Attributes:
+        has_layer: True if it has a container, whose writable layer is about to be removed.
+    """
 
     key: TaskKey
     fence: int
+    has_layer: bool = False
 
 
 class ProcessPaused(Value):
@@ -383,7 +390,7 @@ AgentEvent = (
     | RecordsWritten
     | ProcessStarted
     | ImageIdentified
-    | ContainerExited
+    | ExitObserved
     | ProcessPaused
     | StartPostponed
     | StartFailed

@@ -10,6 +10,7 @@ from typing import Final
 
 from trimast.agent.core.events import AgentEvent, ProcessExited, ProcessVanished
 from trimast.agent.core.state import AgentState
+from trimast.agent.core.tasks.checks import stop_watching
 from trimast.agent.core.timers import Timer, TimerKind
 
 HOLD_MS: Final = 30_000
@@ -26,9 +27,8 @@ def hold_exit(state: AgentState, event: AgentEvent) -> bool:
     if not isinstance(event, ProcessExited | ProcessVanished) or not _is_holding(state):
         return False
     state.held_exits.append(event)
-    # The process is gone, so it can no longer exceed its time limit or fail a check.
-    state.timers.cancel(Timer(TimerKind.COMPLETION, event.key))
-    state.timers.cancel(Timer(TimerKind.HEALTH_CHECK, event.key))
+    if (task := state.tasks.get(event.key)) is not None:
+        stop_watching(state, task)
     return True
 
 

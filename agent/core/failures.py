@@ -33,7 +33,7 @@ def tasks_of(event: ev.AgentEvent, state: AgentState) -> list[LaunchId]:
         case (
             ev.ProcessStarted()
             | ev.ImageIdentified()
-            | ev.ContainerExited()
+            | ev.ExitObserved()
             | ev.ProcessPaused()
             | ev.ProcessExited()
             | ev.UploadDelayed()

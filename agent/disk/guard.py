@@ -215,7 +215,7 @@ class DiskGuard:
         A fast writer fails before it is measured, and may be unable to write why. Later events
         wait too, because the core relies on their order.
         """
-        if isinstance(event, ev.ContainerExited):  # Its layer is about to be removed.
+        if isinstance(event, ev.ExitObserved) and event.has_layer:
             self._failed_writes.assume_written(LaunchId(event.key, event.fence))
         is_failure = isinstance(event, ev.ProcessExited) and event.exit_code != 0
         needs_review = is_failure and self._has_filled_up()
@@ -226,6 +226,8 @@ class DiskGuard:
             needs_review |= launch in self._failed_writes or self._find_exhausted_unit() is not None
         if self._held_events or needs_review:
             self._held_events.append(event)
+            if isinstance(event, _Termination | ev.ExitObserved):
+                self._submit(ev.ExitObserved(event.key, event.fence))
         else:
             self._submit(event)
         if self._held_events or self._is_idle:

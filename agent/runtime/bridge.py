@@ -17,7 +17,13 @@ from typing import Any, Final
 import structlog
 from msgspec.structs import replace
 
-from trimast.agent.core.events import ProcessPaused, ProcessStarted
+from trimast.agent.core.events import (
+    ExitObserved,
+    ProcessExited,
+    ProcessPaused,
+    ProcessStarted,
+    ProcessVanished,
+)
 from trimast.agent.launcher.bridge import Bridge, release
 from trimast.agent.launcher.json_codec import Decoder, encode
 from trimast.agent.runtime.command_line import CannotStart
@@ -103,6 +109,8 @@ class Bridges:
             self._on_event(event)
         else:
             self._known.discard(name)
+            if isinstance(event, ProcessExited | ProcessVanished):
+                self._on_event(ExitObserved(*run))
             self._spawn(self._release(name, event))
 
     @property

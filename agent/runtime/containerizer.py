@@ -10,7 +10,7 @@ from trimast.model.ids import TaskKey
 ContainerEvent = (
     ev.ProcessStarted
     | ev.ImageIdentified
-    | ev.ContainerExited
+    | ev.ExitObserved
     | ev.ProcessPaused
     | ev.StartPostponed
     | ev.StartFailed

@@ -45,6 +45,15 @@ def begin_watching(state: AgentState, task: Task, now_ms: int, *, is_recovered: 
             state.timers.set(Timer(TIMER_OF[purpose], task.key), now_ms + delay_ms)
 
 
+def stop_watching(state: AgentState, task: Task) -> None:
+    """End the checks and the time limit of a task whose process has exited.
+
+    Otherwise, they could turn its success into a failure while its termination is delayed.
+    """
+    state.timers.cancel(Timer(TimerKind.COMPLETION, task.key))
+    task.probes.clear()  # This also discards the result of a probe in progress.
+
+
 def on_time_up(state: AgentState, task: Task, stamps: Stamps, now_ms: int) -> list[AgentEffect]:
     """Kill a task that has reached its maximum run time."""
     effects = kill_task(state, task, grace_of(state, task), stamps, now_ms, reports_killed=False)

@@ -7,13 +7,14 @@ from msgspec.structs import replace
 
 from trimast.agent.core.effects import AgentEffect
 from trimast.agent.core.events import (
-    ContainerExited,
+    ExitObserved,
     ProcessExited,
     ProcessMissing,
     ProcessVanished,
     VanishReason,
 )
 from trimast.agent.core.state import AgentState, Stamps
+from trimast.agent.core.tasks.checks import stop_watching
 from trimast.agent.core.tasks.exceeded_limits import (
     disk_limitation,
     disk_message,
@@ -31,12 +32,11 @@ from trimast.model.status_update import NO_SUMMARY, StatusReason, StatusSource
 from trimast.model.task_lifecycle import TaskState
 
 
-def on_container_exited(
-    state: AgentState, event: ContainerExited, stamps: Stamps
-) -> list[AgentEffect]:
+def on_exit_observed(state: AgentState, event: ExitObserved, stamps: Stamps) -> list[AgentEffect]:
     task = state.tasks.get(event.key)
     if task is None or task.fence != event.fence or task.phase is not Phase.RUNNING:
         return []  # The container of an executor has no task.
+    stop_watching(state, task)
     return announce_exit(state, stamps, task)
 
 
@@ -199,8 +199,8 @@ _VANISH_MESSAGES: Final = {
         "The outcome of the task is unknown because the launcher's journal is damaged"
     ),
     VanishReason.CONTAINER_UNKNOWN: (
-        "The task has exited, but its exit status is unknown because podman has failed, or another"
-        " program has removed its container; see the agent's log"
+        "The exit status of the task is unknown because podman has failed or was interrupted, or"
+        " another program has removed its container"
     ),
 }
 

@@ -388,7 +388,7 @@ class Containers:
                 self._on_event(event)
             else:
                 if container.is_reported or self._records.has_started(container.record.name):
-                    self._on_event(ev.ContainerExited(*run))
+                    self._on_event(ev.ExitObserved(*run, has_layer=True))
                 await self._end(container, event)
                 return
 

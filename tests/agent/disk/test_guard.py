@@ -19,7 +19,7 @@ from tests.harness.agent.one_agent import AGENT, KEY, OTHER, agent_with_running_
 from tests.harness.agent.sandbox_files import make_deep, wait_for_next_timestamp
 from tests.harness.conditions import eventually
 from tests.harness.faults.small_disks import fill_up, needs_small_disks, small_disk
-from trimast.agent.core.events import AgentEvent, ContainerExited, DiskExceeded, ProcessExited
+from trimast.agent.core.events import AgentEvent, DiskExceeded, ExitObserved, ProcessExited
 from trimast.agent.disk import accounts, failed_writes, guard, kernel_quotas
 from trimast.agent.disk.failed_writes import FailedWrites
 from trimast.agent.disk.shares import BYTES
@@ -324,6 +324,17 @@ def test_a_temporary_file_counts_as_a_write(
     assert succeed(writes, LAUNCH).may_have_partial_files == (place in places)
 
 
+def test_the_core_learns_at_once_of_an_exit_that_waits_for_a_review(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    submitted: list[object] = []
+    monkeypatch.setattr(Rig, "_submit", lambda _rig, event: submitted.append(event))
+    rig = Rig(tmp_path)
+    rig.guard._failed_writes.add(LAUNCH, math.inf, is_traceable=True)
+    rig.guard.forward(ProcessExited(*LAUNCH, 0, None))
+    assert submitted == [ExitObserved(*LAUNCH)]
+
+
 @pytest.mark.parametrize("is_searched", [False, True])
 def test_a_container_that_is_removed_before_the_search_may_have_written(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_searched: bool
@@ -335,7 +346,7 @@ def test_a_container_that_is_removed_before_the_search_may_have_written(
     writes.assign_blame(LAUNCH, is_innocent=True)
     if is_searched:
         asyncio.run(writes.find_unharmed())
-    rig.guard.forward(ContainerExited(*LAUNCH))
+    rig.guard.forward(ExitObserved(*LAUNCH, has_layer=True))
     assert succeed(writes, LAUNCH).may_have_partial_files != is_searched
 
 

@@ -15,7 +15,7 @@ from tests.harness.agent.one_agent import AGENT, KEY
 from tests.harness.conditions import until
 from trimast.agent.config import BRIDGE_SUBNET
 from trimast.agent.core.effects import FindProcess
-from trimast.agent.core.events import ProcessExited, ProcessStarted
+from trimast.agent.core.events import ExitObserved, ProcessExited, ProcessStarted
 from trimast.agent.runtime.bridge import ADDRESSES, Bridges, validate_bridge_support
 from trimast.agent.runtime.containerizer import ContainerEvent
 from trimast.agent.runtime.podman.records import container_name, owner_of
@@ -62,8 +62,9 @@ def test_a_task_is_reached_at_its_address_and_its_port_until_it_exits(tmp_path: 
         assert events[1] == started, "also after a restart of the agent"
         assert taken(tmp_path, range(7, 8))
         processes.kill(KEY, 7)
-        await until(lambda: len(events) == 3)
-        assert isinstance(events[2], ProcessExited)
+        await until(lambda: len(events) == 4)
+        assert events[2] == ExitObserved(KEY, 7)
+        assert isinstance(events[3], ProcessExited)
         assert taken(tmp_path, range(7, 8)) == [], "another task may get the port now"
         await processes.close(end=True)
 

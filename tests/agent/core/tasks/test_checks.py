@@ -274,6 +274,24 @@ def test_a_task_signalled_before_a_restart_fails_only_if_its_time_is_up(
     assert last_report(agent).state is state
 
 
+def test_a_task_that_has_exited_in_time_succeeds_after_a_slow_cleanup() -> None:
+    agent = agent_with(LIMITED)
+    agent.handle(ev.ExitObserved(KEY, FENCE), 499)
+    feed(agent, ev.DeadlinePassed(), ev.ProcessExited(KEY, FENCE, 0, None), now_ms=2_000)
+    assert last_report(agent).state is TaskState.FINISHED
+
+
+def test_a_task_that_has_exited_fails_no_health_check() -> None:
+    health_check = HealthCheck(CHECK, failures_max=1, grace_ms=0)
+    agent = agent_with(replace(task_info(), health_check=health_check))
+    assert len(tries(agent, 1_000)) == 1
+    agent.handle(ev.ExitObserved(KEY, FENCE), 1_001)
+    result = CheckResult(ProbeKind.HTTP)
+    failure = ProbeCompleted(KEY, FENCE, ProbePurpose.HEALTH, 1, result, is_healthy=False)
+    feed(agent, failure, ev.ProcessExited(KEY, FENCE, 0, None), now_ms=1_100)
+    assert last_report(agent).state is TaskState.FINISHED
+
+
 def test_a_time_limit_is_not_blamed_for_an_earlier_kill() -> None:
     agent = agent_with(LIMITED)
     said(agent, ev.KillTasks((KillTask(*KEY, 60_000),)))

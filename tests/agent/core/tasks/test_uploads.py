@@ -17,8 +17,8 @@ from tests.harness.agent.one_agent import (
 from trimast.agent.core.dispatch import Agent
 from trimast.agent.core.effects import LimitUpload, ReleaseSandbox, UploadResults
 from trimast.agent.core.events import (
-    ContainerExited,
     DeadlinePassed,
+    ExitObserved,
     ImageIdentified,
     KillTasks,
     MemoryExceeded,
@@ -155,10 +155,10 @@ def test_a_sandbox_is_released_as_stored_only_after_a_successful_upload(error: s
     assert not agent.state.held_reports
 
 
-@pytest.mark.parametrize("event", [ProcessExited(KEY, 7, 1, None), ContainerExited(KEY, 7)])
+@pytest.mark.parametrize("event", [ProcessExited(KEY, 7, 1, None), ExitObserved(KEY, 7)])
 @pytest.mark.parametrize(("is_service", "message"), [(True, EXITED), (False, "")])
 def test_the_exit_of_a_service_is_announced_before_its_terminal_report(
-    event: ProcessExited | ContainerExited, is_service: bool, message: str
+    event: ProcessExited | ExitObserved, is_service: bool, message: str
 ) -> None:
     agent = running()
     task = agent.state.tasks[KEY]

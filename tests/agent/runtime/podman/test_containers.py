@@ -103,7 +103,7 @@ def test_a_container_is_removed_before_the_exit_of_its_task_is_reported(tell: Te
         assert await node.exit_code() == 3
         assert not node.has_container()
         kinds = [type(event) for event in node.events]
-        kinds.remove(ev.ContainerExited)  # A quick exit is seen before the start.
+        kinds.remove(ev.ExitObserved)  # A quick exit is seen before the start.
         assert kinds == [ev.ProcessStarted, ev.ProcessExited]
         assert (node.written(), node.written("stderr")) == ("out\n", "err\n")
 
@@ -402,7 +402,7 @@ def test_the_exit_of_a_task_waits_for_the_removal_of_its_container(
         broken.touch()
         release(node)
         await until(lambda: calls.read_text().count('"rm"') >= 2)
-        assert [type(event) for event in node.events] == [ev.ProcessStarted, ev.ContainerExited]
+        assert [type(event) for event in node.events] == [ev.ProcessStarted, ev.ExitObserved]
         broken.unlink()
         assert await node.exit_code() == 3
 
