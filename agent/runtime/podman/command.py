@@ -129,6 +129,7 @@ def run_arguments(
         *([f"--workdir={os.path.join(SANDBOX, workdir)}"] if workdir else []),
         *(["--tty", "--interactive"] if container.terminal is not None else []),
         *(["--interactive"] if order.options.has_stdin else []),
+        "--detach-keys=",  # Otherwise, Ctrl-P Ctrl-Q in the input would make `podman run` exit.
         *rules.run_args,
         "--rm=false",  # The agent has to inspect the container, whatever the options above say.
         *options,

@@ -483,6 +483,30 @@ def test_a_container_that_is_gone_without_an_outcome_succeeds_only_after_an_upgr
     tell_fake(story)
 
 
+@pytest.mark.parametrize("tell", ["podman"], indirect=True)
+def test_the_detach_keys_of_podman_reach_the_task(tell: Tell) -> None:
+    async def story(node: ContainerNode) -> None:
+        script = "busybox stty raw; echo ready; busybox head -c 3 >typed; exit 3"
+        node.start(script, terminal=(24, 80))
+        await node.next(ev.ProcessStarted)
+        terminal = await node.processes.terminals.attach(LaunchId(KEY, 7))
+        assert terminal is not None
+        await until(lambda: "ready" in node.written())
+        # podman recognizes the keys only if it reads them one by one, which the echo ensures.
+        for key, echo in ((b"\x10", b"^P"), (b"\x11", b"^Q")):
+            await terminal.write(key)
+            shown = b""
+            async with asyncio.timeout(WAIT_MAX_S):
+                while echo not in shown:
+                    shown += await terminal.read()
+        await terminal.write(b"x")
+        assert await node.exit_code() == 3
+        terminal.close()
+        assert node.written("typed") == "\x10\x11x"
+
+    tell(story)
+
+
 def test_a_success_counts_if_its_outcome_cannot_be_stored(tell_fake: Tell) -> None:
     async def story(node: ContainerNode) -> None:
         node.start(WAITING)
