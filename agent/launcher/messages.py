@@ -89,11 +89,16 @@ class Streams:
 
 
 class Totals(Value):
-    """What a task has used; see `meter.py`. A value that is not known is 0."""
+    """What a task has used; see `meter.py`. A value that is not known is 0.
+
+    Attributes:
+        exited_s: The Unix time at which the launcher saw the exit of the main process.
+    """
 
     run_ms: int = 0
     peak_bytes: int = 0
     cpu_ms: int = 0
+    exited_s: float = 0.0
 
 
 NO_TOTALS: Final = Totals()

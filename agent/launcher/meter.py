@@ -10,6 +10,8 @@ import time
 from dataclasses import dataclass
 from typing import Final
 
+from msgspec.structs import replace
+
 from trimast.agent.launcher.cgroups.interface import Groups
 from trimast.agent.launcher.launch import Launch
 from trimast.agent.launcher.messages import Totals
@@ -45,6 +47,7 @@ class Meter:
     def measure(self, launch: Launch, *, has_just_exited: bool) -> Totals:
         """Return the totals of a task whose main process has exited but is not reaped."""
         run_ms = _measure_run_ms(launch) if has_just_exited else 0
+        exited_s = time.time() if has_just_exited else 0.0
         peak_bytes, cpu_us = self._read_cgroup(launch)
         if cpu_us is None:
             cpu_ms = launch.totals.cpu_ms
@@ -57,7 +60,7 @@ class Meter:
                 cpu_ms = max(cpu_ms, child_us // 1000)
             if peak_bytes is None and self._exceeds_launcher(child_bytes):
                 peak_bytes = child_bytes
-        return Totals(run_ms, peak_bytes or 0, cpu_ms)
+        return Totals(run_ms, peak_bytes or 0, cpu_ms, exited_s)
 
     def sample_cpu(self, launch: Launch) -> None:
         """Note the CPU time of processes before a signal, since nobody may wait for them."""
@@ -65,7 +68,7 @@ class Meter:
             with contextlib.suppress(OSError):
                 ticks = sum(sum(cpu_ticks(pid)) for pid in self._groups.members(launch.cgroup))
                 cpu_ms = max(launch.totals.cpu_ms, ticks * _TICK_MS)
-                launch.totals = Totals(launch.totals.run_ms, launch.totals.peak_bytes, cpu_ms)
+                launch.totals = replace(launch.totals, cpu_ms=cpu_ms)
 
     def reset(self, cgroup: str) -> None:
         """Prepare for the next task in a cgroup. Before Linux 6.12, v2 cannot reset the peak."""

@@ -481,6 +481,7 @@ class LauncherContainerizer:
 
     def _submit_end(self, run: LaunchId, held: HeldTask, report: msg.TaskReport) -> None:
         end = termination_event(run, report, held.order.directory, self._secrets)
+        self._containers.set_exit_time(run, report.totals.exited_s)
         if held.is_reported or not report.pid:
             self._submit(run, end)
             return

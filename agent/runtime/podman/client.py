@@ -15,6 +15,7 @@ import time
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from datetime import datetime
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, Final
@@ -132,6 +133,7 @@ class ContainerState:
     """The state of a container, as podman reports it.
 
     Attributes:
+        finished_s: The Unix time of its exit; negative if it has not exited.
         address: The container's own IP address; "" if it has none.
         writable: The directories with its changes to the image, and its anonymous volumes.
         gateway: The IP address of its gateway; "" if it has none.
@@ -139,6 +141,7 @@ class ContainerState:
     """
 
     outcome: ContainerOutcome
+    finished_s: float
     address: str = ""
     writable: tuple[Path, ...] = ()
     gateway: str = ""
@@ -572,6 +575,7 @@ def _parse_outcome(state: Any) -> ContainerOutcome:
 def _parse_state(container: Any) -> ContainerState:
     return ContainerState(
         outcome=_parse_outcome(container["State"]),
+        finished_s=datetime.fromisoformat(container["State"]["FinishedAt"]).timestamp(),
         address=container["NetworkSettings"].get("IPAddress") or "",
         writable=tuple(_parse_writable(container)),
         gateway=container["NetworkSettings"].get("Gateway") or "",

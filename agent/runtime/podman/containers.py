@@ -33,12 +33,7 @@ from trimast.agent.runtime.podman.client import (
     RegistryUnavailable,
 )
 from trimast.agent.runtime.podman.command import add_output_hook
-from trimast.agent.runtime.podman.exits import (
-    events_after_exit,
-    is_success,
-    needs_outcome,
-    with_user_hint,
-)
+from trimast.agent.runtime.podman.exits import events_after_exit, needs_outcome, with_user_hint
 from trimast.agent.runtime.podman.gateways import Gateways
 from trimast.agent.runtime.podman.images import Images, ProvidedImage
 from trimast.agent.runtime.podman.mounts import pin_volumes, unpin_volumes
@@ -65,9 +60,10 @@ BACKOFF_DOUBLINGS_MAX: Final = 7
 TRIES_MAX: Final = 6
 """The number of attempts to remove a container whose processes were killed with their cgroup."""
 INSPECT_TRIES_MAX: Final = 9
-"""The number of attempts to learn an exit code from podman. The waits add up to a minute."""
+"""The number of attempts to learn an exit code from podman. The waits add up to a minute.
+
+There is no deadline, because the pull of a large image can lock podman's store for minutes."""
 CANCELLED: Final = "it was killed while its image was being pulled"
-_GONE: Final = "the container no longer exists"
 
 
 @dataclass(slots=True)
@@ -79,6 +75,7 @@ class _Container:
         is_reported: The core knows that the task is running.
         unreported: The start event of `podman run`, held back until the container runs.
         writable: See `ContainerState`; None until podman has been asked.
+        exited_s: The Unix time at which `podman run` has exited, or 0 if that is unknown.
     """
 
     record: ContainerRecord
@@ -87,6 +84,7 @@ class _Container:
     is_reported: bool = False
     is_paused: bool = False
     writable: tuple[Path, ...] | None = None
+    exited_s: float = 0.0
     unreported: ProcessStarted | None = None
     events: "asyncio.Queue[ContainerEvent]" = field(default_factory=asyncio.Queue)
     event_handler: "asyncio.Task[None] | None" = None
@@ -184,6 +182,11 @@ class Containers:
             return False
         self._end_launch(run)
         return True
+
+    def set_exit_time(self, run: LaunchId, exited_s: float) -> None:
+        """Note the Unix time at which the process of a task has exited, if it has a container."""
+        if run in self._containers:
+            self._containers[run].exited_s = exited_s
 
     def on_podman_event(
         self, run: LaunchId, event: ContainerEvent, unreported: ProcessStarted | None = None
@@ -395,7 +398,7 @@ class Containers:
     async def _end(self, container: _Container, event: ContainerEvent) -> None:
         outcome = container.record.outcome
         if outcome is None:
-            outcome = await self._find_outcome(container.record, event)
+            outcome = await self._find_outcome(container, event)
             await self._store_outcome(container.record, outcome)
         if outcome is None:
             has_started = self._records.has_started(container.record.name)
@@ -403,9 +406,12 @@ class Containers:
             has_started = outcome.has_run
         last_error = read_last_error(container.record.stderr)
         has_cgroup = bool(container.record.group) or container.record.is_split
-        was_killed = not isinstance(event, ProcessExited) or event.exit_code is None
+        has_exited = isinstance(event, ProcessExited) and event.exit_code is not None
+        has_exit_code = outcome is not None and outcome.exit_code is not None
         tries_max = TRIES_MAX if has_cgroup else None
-        await self._remove(container.record, tries_max, was_killed=was_killed)
+        await self._remove(
+            container.record, tries_max, was_killed=not (has_exited and has_exit_code)
+        )
         for task_event in events_after_exit(
             event,
             outcome,
@@ -417,9 +423,10 @@ class Containers:
             self._on_event(task_event)
 
     async def _find_outcome(
-        self, record: ContainerRecord, event: ContainerEvent
+        self, container: _Container, event: ContainerEvent
     ) -> ContainerOutcome | None:
-        """Ask podman for the outcome after `event`. Return None if it does not tell."""
+        """Ask podman for the outcome at the time of `event`. Return None if it does not tell."""
+        record = container.record
         # After a kill, the container may run until its removal, so that must not be delayed.
         tries_max = INSPECT_TRIES_MAX if needs_outcome(event) else 1
         try:
@@ -427,15 +434,12 @@ class Containers:
         except PodmanFailed as error:
             log.warning("container_outcome_unknown", name=record.name, reason=str(error))
             return None
-        if state is not None:
-            outcome = state.outcome
-        elif record.is_from_before_1_2 and is_success(event):
-            # An upgrade must not cost the success that the earlier release was about to report.
-            outcome = ContainerOutcome(has_run=True, exit_code=0, is_oom=False)
-        else:
-            if needs_outcome(event):
-                log.warning("container_outcome_unknown", name=record.name, reason=_GONE)
-            return None
+        if state is None:
+            return _assume_outcome(record, event)
+        outcome = state.outcome
+        if 0 < container.exited_s < state.finished_s:
+            # It has outlived `podman run`, which copies its output, so a part of that is missing.
+            outcome = replace(outcome, exit_code=None)
         is_oom = outcome.is_oom or self._records.has_oom_file(record.name)
         has_survived = record.survives_oom and not is_killed(outcome.exit_code, None)
         return replace(outcome, is_oom=is_oom and not has_survived)
@@ -489,7 +493,7 @@ class Containers:
         """Remove a container, with retries. Return False if it exists after `tries_max` attempts.
 
         Args:
-            was_killed: `podman run` did not exit by itself, or that is unknown.
+            was_killed: `podman run` or the monitor did not exit by itself, or that is unknown.
         """
         tries = 0
         while True:
@@ -568,6 +572,18 @@ class Containers:
         self._background_tasks.add(task)
         task.add_done_callback(self._background_tasks.discard)
         return task
+
+
+def _assume_outcome(record: ContainerRecord, event: ContainerEvent) -> ContainerOutcome | None:
+    """Return the outcome of a container that no longer exists, or None if it is unknown."""
+    if not needs_outcome(event):
+        return None
+    if record.is_from_before_1_2 and isinstance(event, ProcessExited):
+        # An upgrade must not cost the success that the earlier release was about to report.
+        log.warning("container_exit_code_unconfirmed", name=record.name, exit_code=event.exit_code)
+        return ContainerOutcome(has_run=True, exit_code=event.exit_code, is_oom=False)
+    log.warning("container_outcome_unknown", name=record.name, reason="it no longer exists")
+    return None
 
 
 async def _back_off(tries: int) -> None:

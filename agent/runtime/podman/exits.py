@@ -30,6 +30,9 @@ def with_user_hint(event: ProcessExited, record: ContainerRecord) -> ProcessExit
 
 
 NOT_RUN: Final = "Cannot start the task: podman run: "
+_AMBIGUOUS_EXIT_CODES: Final = (0, 127)
+"""`podman run` also exits with 0 if it receives SIGTERM before it forwards signals, and with 127 if
+the container's monitor is killed."""
 
 
 def events_after_exit(
@@ -51,11 +54,13 @@ def events_after_exit(
     termination: ContainerEvent
     match event:
         case ev.ProcessExited() if not has_started and unreported is not None:
-            reason = last_error or f"it exited with status {event.exit_code}"
+            reason = last_error or _describe_exit(event)
             return [ev.StartFailed(event.key, event.fence, (NOT_RUN + reason)[:1000])]
+        case ev.ProcessExited() if _is_confirmed(event, outcome):
+            termination = replace(event, memory=_memory(outcome, mem_bytes, event.memory))
         case ev.ProcessExited():
-            exited = replace(event, memory=_memory(outcome, mem_bytes, event.memory))
-            termination = _confirm_success(exited, outcome) if event.exit_code == 0 else exited
+            unknown = ev.VanishReason.CONTAINER_UNKNOWN
+            termination = ev.ProcessVanished(event.key, event.fence, unknown)
         case ev.ProcessVanished(reason=ev.VanishReason.LAUNCHER_DIED) if _has_exit_code(outcome):
             assert outcome is not None
             memory = _memory(outcome, mem_bytes, None)
@@ -67,31 +72,26 @@ def events_after_exit(
     return [unreported, termination]
 
 
-def is_success(event: ContainerEvent) -> bool:
-    """Return whether the event is an exit with code 0."""
-    return isinstance(event, ProcessExited) and event.exit_code == 0
-
-
 def needs_outcome(event: ContainerEvent) -> bool:
-    """Return whether only podman can tell if the task has succeeded."""
+    """Return whether only podman can tell how the task has exited."""
     if isinstance(event, ev.ProcessVanished):
         return event.reason is ev.VanishReason.LAUNCHER_DIED
-    return is_success(event)
+    return isinstance(event, ProcessExited) and event.exit_code in _AMBIGUOUS_EXIT_CODES
 
 
-def _confirm_success(
-    exited: ProcessExited, outcome: ContainerOutcome | None
-) -> ProcessExited | ev.ProcessVanished:
-    """Replace the exit code 0 of `podman run` by the way in which its container has ended.
+def _is_confirmed(event: ProcessExited, outcome: ContainerOutcome | None) -> bool:
+    """Return whether the exit of `podman run` stands for that of the task."""
+    return not needs_outcome(event) or (
+        outcome is not None and outcome.exit_code == event.exit_code
+    )
 
-    `podman run` also exits with 0 if it receives SIGTERM before it forwards signals. The container
-    is then killed, with the task's cgroup or by its removal.
-    """
-    if outcome is None:
-        return ev.ProcessVanished(exited.key, exited.fence, ev.VanishReason.CONTAINER_UNKNOWN)
-    if outcome.exit_code is None:
-        return replace(exited, exit_code=None, signal=signal.SIGKILL.value)
-    return replace(exited, exit_code=outcome.exit_code)
+
+def _describe_exit(event: ProcessExited) -> str:
+    if event.signal is not None:
+        return f"it was terminated by the signal {signal.strsignal(event.signal)}"
+    if event.exit_code == 0:
+        return "it was terminated before the container had started"
+    return f"it exited with status {event.exit_code}"
 
 
 def _has_exit_code(outcome: ContainerOutcome | None) -> bool:

@@ -23,7 +23,7 @@ def test_totals_are_measured_without_cgroups_and_outlive_the_launcher(without_cg
     rig.start("small", "true")
     assert report(rig, "small")["totals"][1] == 0, "the kernel reports the launcher's own peak"
     rig.start("large", f"{sys.executable} -S -c \"x = b'x' * (100 << 20)\"; true")
-    run_ms, peak_bytes, cpu_ms = totals = report(rig, "large")["totals"]
+    run_ms, peak_bytes, cpu_ms, _ = totals = report(rig, "large")["totals"]
     assert (run_ms > 0, 100 << 20 < peak_bytes < 130 << 20, cpu_ms > 0) == (True, True, True)
     rig.kill()
     rig.run()

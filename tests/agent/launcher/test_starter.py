@@ -222,8 +222,8 @@ def test_the_totals_of_a_task_exclude_its_predecessor_in_the_same_cgroup(line: R
     work = "import time\nx = b'x' * (40 << 20)\nwhile time.process_time() < 0.1: pass"
     bounds = BOUNDS | {"mem_bytes": 128 << 20}
     prefetch(line, f'{sys.executable} -S -c "{work}"; true', WHERE, bounds=bounds)
-    run_ms, peak_bytes, cpu_ms = go(line, until="a")["totals"]
+    run_ms, peak_bytes, cpu_ms, _ = go(line, until="a")["totals"]
     assert (run_ms >= 90, peak_bytes >= 40 << 20, cpu_ms >= 100) == (True, True, True)
-    _, successor_peak_bytes, successor_cpu_ms = report(line, "b")["totals"]
+    _, successor_peak_bytes, successor_cpu_ms, _ = report(line, "b")["totals"]
     assert successor_peak_bytes < 8 << 20
     assert successor_cpu_ms < cpu_ms

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from tests.harness.agent import fake_podman
 from tests.harness.agent.one_agent import AGENT, KEY, task_info
 from trimast.agent.core.effects import FindProcess, StartProcess
-from trimast.agent.core.events import ProcessExited
+from trimast.agent.core.events import ProcessExited, ProcessVanished
 from trimast.agent.core.limits import Isolation
 from trimast.agent.launcher.cgroups.detection import cgroup_mounts, hierarchies
 from trimast.agent.runtime.containerizer import ContainerEvent
@@ -113,6 +113,10 @@ class ContainerNode:
                         return event
                 self._changed.clear()
                 await self._changed.wait()
+
+    async def termination(self) -> ContainerEvent:
+        kinds: tuple[type[ContainerEvent], ...] = (ProcessExited, ProcessVanished)
+        return await self.next(kinds)
 
     async def exit_code(self, key: TaskKey = KEY) -> int | None:
         return (await self.next(ProcessExited, key)).exit_code

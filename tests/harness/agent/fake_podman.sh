@@ -81,13 +81,13 @@ inspect_container() {
     started_at=0001-01-01T00:00:00Z
     if has "$name/started"; then
         status=running
-        started_at=2026-01-01
+        started_at=2026-01-01T00:00:00Z
     fi
     exit_code=0
     finished_at=0001-01-01T00:00:00Z
     if has "$name/exit"; then
         status=exited
-        finished_at=$started_at
+        finished_at=$(date -u -r "$store/$name/exit" +%FT%T.%NZ)
         if has rebooted; then status=created; fi
         read -r exit_code < "$store/$name/exit"
     fi

@@ -33,6 +33,7 @@ from trimast.agent.core import events as ev
 from trimast.agent.core.limits import Isolation
 from trimast.agent.launcher.json_codec import encode
 from trimast.agent.runtime import launch_pipeline
+from trimast.agent.runtime.containerizer import ContainerEvent
 from trimast.agent.runtime.podman import containers
 from trimast.agent.runtime.podman.client import ContainerOutcome, Podman, PodmanFailed
 from trimast.agent.runtime.podman.containers import RECORDS, clean_up_leftovers
@@ -47,6 +48,7 @@ from trimast.model.ids import JOBS, LaunchId, TaskId, TaskKey
 Tell = Callable[[Story], None]
 STUBBORN = "trap '' TERM; while :; do sleep 1; done"
 WAITING = "until test -e go; do sleep 0.05; done"
+SUCCESS = ev.ProcessExited(KEY, 7, 0, None)
 UNCONFIRMED = ev.ProcessVanished(KEY, 7, ev.VanishReason.CONTAINER_UNKNOWN)
 POLITE = "trap 'exit 5' TERM; trap 'echo forwarded' WINCH; while :; do sleep 0.05; done"
 
@@ -218,7 +220,8 @@ def test_a_container_that_is_terminated_while_podman_starts_it_does_not_succeed(
         await node.next(ev.ProcessStarted)
         await until(lambda: any(tmp_path.glob("boxes/**/ready")))
         node.processes.terminate(KEY, 7, reports_killed=True)
-        assert await node.exit_code() != 0
+        end = await node.termination()
+        assert not isinstance(end, ev.ProcessExited) or end.exit_code != 0
         assert not node.has_container()
 
     rules = PodmanRules("podman", ("--runtime", str(slow_runtime)))
@@ -409,9 +412,11 @@ def test_the_exit_of_a_task_waits_for_the_removal_of_its_container(
     tell_fake(story)
 
 
-@pytest.mark.parametrize(("flags", "exit_code"), [((), 0), (("terminated_early",), None)])
+@pytest.mark.parametrize(
+    ("flags", "end"), [((), SUCCESS), (("terminated_early",), UNCONFIRMED)], ids=["done", "early"]
+)
 def test_exit_code_0_waits_until_podman_can_confirm_it(
-    tell_fake: Tell, tmp_path: Path, flags: tuple[str, ...], exit_code: int | None
+    tell_fake: Tell, tmp_path: Path, flags: tuple[str, ...], end: ContainerEvent
 ) -> None:
     async def story(node: ContainerNode) -> None:
         store = tmp_path / "home/podman"
@@ -419,11 +424,11 @@ def test_exit_code_0_waits_until_podman_can_confirm_it(
             (store / flag).touch()
         node.start(WAITING)
         await node.next(ev.ProcessStarted)
-        if exit_code == 0:
+        if end == SUCCESS:
             release(node)
         await until(lambda: (store / "calls").read_text().count('"container", "inspect"') >= 2)
         (store / "uninspectable").unlink()
-        assert await node.exit_code() == exit_code
+        assert await node.termination() == end
 
     tell_fake(story)
 
@@ -437,7 +442,7 @@ def test_exit_code_0_is_not_reported_if_podman_never_confirms_it(
         for flag in ("uninspectable", "terminated_early"):
             (tmp_path / "home/podman" / flag).touch()
         node.start(WAITING)
-        assert await node.next((ev.ProcessExited, ev.ProcessVanished)) == UNCONFIRMED
+        assert await node.termination() == UNCONFIRMED
         assert not node.has_container()
 
     tell_fake(story)
@@ -452,10 +457,10 @@ def test_the_next_agent_reports_the_same_outcome_for_a_removed_container(
     async def story(node: ContainerNode) -> None:
         (tmp_path / "home/podman" / flag).touch()
         node.start(line)
-        first = await node.next(ev.ProcessExited)
+        first = await node.termination()
         await node.restart()
         node.find()
-        assert await node.next((ev.ProcessExited, ev.ProcessVanished)) == first
+        assert await node.termination() == first
 
     tell_fake(story)
 
@@ -474,13 +479,46 @@ def test_a_container_that_is_gone_without_an_outcome_succeeds_only_after_an_upgr
         (node.root / "launcher" / RECORDS / f"{record.name}.json").write_text(json.dumps(fields))
         await node.restart()
         node.find()
-        end = await node.next((ev.ProcessExited, ev.ProcessVanished))
-        if is_from_release_1_1:
-            assert await node.exit_code() == 0
-        else:
-            assert end == UNCONFIRMED
+        end = await node.termination()
+        assert end == (SUCCESS if is_from_release_1_1 else UNCONFIRMED)
 
     tell_fake(story)
+
+
+def test_a_container_that_outlives_podman_run_does_not_succeed_without_its_output(
+    tell_fake: Tell, tmp_path: Path
+) -> None:
+    async def story(node: ContainerNode) -> None:
+        store = tmp_path / "home/podman"
+        for flag in ("uninspectable", "terminated_early"):
+            (store / flag).touch()
+        node.start(WAITING)
+        await until(lambda: '"container", "exists"' in (store / "calls").read_text())
+        release(node)
+        await until(lambda: any(store.glob("*/exit")))
+        (store / "uninspectable").unlink()
+        assert await node.termination() == UNCONFIRMED
+
+    (tmp_path / "home/podman/calls").touch()
+    tell_fake(story)
+
+
+@pytest.mark.parametrize("tell", ["podman", "podman-cgroup"], indirect=True)
+def test_the_exit_status_is_unknown_after_the_monitor_was_killed(tell: Tell) -> None:
+    async def story(node: ContainerNode) -> None:
+        node.start(WAITING)
+        await node.next(ev.ProcessStarted)
+        directory = node.root / "launcher" / RECORDS
+        [id_file], [monitor_file] = directory.glob("*.id"), directory.glob("*.monitor")
+        container_id = id_file.read_text()
+        os.kill(int(monitor_file.read_text()), signal.SIGKILL)
+        release(node)
+        assert await node.termination() == UNCONFIRMED
+        _, runtime = real_rules().args
+        listed = await asyncio.to_thread(subprocess.check_output, [runtime, "list"], text=True)
+        assert container_id not in listed
+
+    tell(story)
 
 
 @pytest.mark.parametrize("tell", ["podman"], indirect=True)
@@ -525,8 +563,7 @@ def test_a_success_counts_if_the_operator_has_podman_remove_containers(tmp_path:
 
     async def story(node: ContainerNode) -> None:
         node.start("true")
-        assert isinstance(await node.next((ev.ProcessExited, ev.ProcessVanished)), ev.ProcessExited)
-        assert await node.exit_code() == 0
+        assert await node.termination() == SUCCESS
 
     rules = PodmanRules("podman", real_rules().args, run_args=("--rm",))
     play(tmp_path, rules, Isolation.PROCESS, REAL_IMAGE, story)

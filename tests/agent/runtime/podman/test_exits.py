@@ -39,15 +39,34 @@ def test_the_exit_code_is_that_of_podman_run() -> None:
     assert told(EXITED, unreported=STARTED) == [STARTED, EXITED]
 
 
-@pytest.mark.parametrize(
-    ("recorded", "exit_code", "signal_number"),
-    [(0, 0, None), (5, 5, None), (None, None, 9)],
-)
-def test_podman_run_succeeds_only_with_its_container(
-    recorded: int | None, exit_code: int | None, signal_number: int | None
+@pytest.mark.parametrize("exit_code", [0, 127])
+@pytest.mark.parametrize("recorded", [0, 5, 127, None])
+def test_an_ambiguous_exit_code_counts_only_if_the_container_has_the_same(
+    exit_code: int, recorded: int | None
 ) -> None:
-    events = told(ev.ProcessExited(KEY, 7, 0, None), ContainerOutcome(True, recorded, False))
-    assert events == [ev.ProcessExited(KEY, 7, exit_code, signal_number)]
+    exited = ev.ProcessExited(KEY, 7, exit_code, None)
+    unknown = ev.ProcessVanished(KEY, 7, ev.VanishReason.CONTAINER_UNKNOWN)
+    expected = exited if recorded == exit_code else unknown
+    assert told(exited, ContainerOutcome(True, recorded, False)) == [expected]
+    assert told(exited, None, unreported=STARTED) == [STARTED, unknown]
+
+
+@pytest.mark.parametrize(
+    ("exit_code", "signal_number", "reason"),
+    [
+        (0, None, "it was terminated before the container had started"),
+        (None, 15, "it was terminated by the signal Terminated"),
+        (125, None, "it exited with status 125"),
+    ],
+)
+def test_a_start_that_fails_without_a_message_is_explained(
+    exit_code: int | None, signal_number: int | None, reason: str
+) -> None:
+    exited = ev.ProcessExited(KEY, 7, exit_code, signal_number)
+    events = events_after_exit(
+        exited, None, unreported=STARTED, has_started=False, mem_bytes=None, last_error=""
+    )
+    assert events == [ev.StartFailed(KEY, 7, f"Cannot start the task: podman run: {reason}")]
 
 
 def test_without_a_container_the_start_has_failed() -> None:
