@@ -191,7 +191,8 @@ def _record_exit(directory: str, end: Any, *, is_at_shutdown: bool) -> None:
             code = end.si_status
         else:
             code = -end.si_status
-        _write(directory, mark_of(end.si_pid), OrphanExit(boot_id(), code, is_at_shutdown))
+        status = OrphanExit(boot_id(), code, is_at_shutdown, time.time())
+        _write(directory, mark_of(end.si_pid), status)
 
 
 def _write(directory: str, name: str, value: OrphanExit | list[Orphan]) -> None:

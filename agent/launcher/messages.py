@@ -92,7 +92,7 @@ class Totals(Value):
     """What a task has used; see `meter.py`. A value that is not known is 0.
 
     Attributes:
-        exited_s: The Unix time at which the launcher saw the exit of the main process.
+        exited_s: The Unix time at which the exit of the main process was seen.
     """
 
     run_ms: int = 0

@@ -32,11 +32,13 @@ class OrphanExit(Value):
 
     Attributes:
         is_at_shutdown: True if all processes of the machine had just got SIGTERM.
+        exited_s: The Unix time at which the keeper saw the exit, or 0 if that is unknown.
     """
 
     boot_id: str
     code: int
     is_at_shutdown: bool = False
+    exited_s: float = 0.0
 
 
 class Orphan(Value):

@@ -452,6 +452,7 @@ def set_orphan_exit(launch: Launch, status: OrphanExit | None) -> None:
         return
     launch.phase = LaunchPhase.ENDED
     launch.reason = ""
+    launch.totals = replace(launch.totals, exited_s=status.exited_s or launch.totals.exited_s)
     code = status.code
     if code < 0:
         launch.signal = -code

@@ -7,6 +7,7 @@ is running once its container is, and has terminated once its container is remov
 import asyncio
 import os
 import signal
+import time
 from collections.abc import Callable, Coroutine, Mapping
 from dataclasses import dataclass, field
 from functools import partial
@@ -427,6 +428,7 @@ class Containers:
     ) -> ContainerOutcome | None:
         """Ask podman for the outcome at the time of `event`. Return None if it does not tell."""
         record = container.record
+        exited_by_s = container.exited_s or time.time()
         # After a kill, the container may run until its removal, so that must not be delayed.
         tries_max = INSPECT_TRIES_MAX if needs_outcome(event) else 1
         try:
@@ -437,8 +439,9 @@ class Containers:
         if state is None:
             return _assume_outcome(record, event)
         outcome = state.outcome
-        if 0 < container.exited_s < state.finished_s:
-            # It has outlived `podman run`, which copies its output, so a part of that is missing.
+        # `podman run` copies the output, so a part of that is missing if it was the first to exit.
+        is_unobserved = isinstance(event, ev.ProcessVanished) and not container.exited_s
+        if is_unobserved or state.finished_s > exited_by_s:
             outcome = replace(outcome, exit_code=None)
         is_oom = outcome.is_oom or self._records.has_oom_file(record.name)
         has_survived = record.survives_oom and not is_killed(outcome.exit_code, None)

@@ -106,7 +106,7 @@ class ContainerNode:
     async def next(
         self, kind: type[EventT] | tuple[type[EventT], ...], key: TaskKey = KEY
     ) -> EventT:
-        async with asyncio.timeout(30):
+        async with asyncio.timeout(60):  # podman waits 20 s for a monitor that was killed.
             while True:
                 for event in self.events:
                     if isinstance(event, kind) and getattr(event, "key", None) == key:

@@ -81,10 +81,12 @@ def run(words: list[str]) -> int:
     with suppress(FileNotFoundError):  # The container was removed.
         wait_for(RUNTIME / place.name, place)
         (place / "started").touch()
-        if (HOME / "terminated_early").exists():
-            return 0  # As podman 4.3 does on a SIGTERM before it forwards signals.
-        wait_for(place / "exit", place)
-        return int((place / "exit").read_text())
+        while not (HOME / "terminated_early").exists():
+            if (place / "exit").exists():
+                return int((place / "exit").read_text())
+            place.stat()
+            time.sleep(0.01)
+        return 0  # As podman 4.3 does on a SIGTERM before it forwards signals.
     return 137
 
 

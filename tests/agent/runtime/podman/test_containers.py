@@ -503,11 +503,14 @@ def test_a_container_that_outlives_podman_run_does_not_succeed_without_its_outpu
     tell_fake(story)
 
 
-@pytest.mark.parametrize("tell", ["podman", "podman-cgroup"], indirect=True)
+@pytest.mark.parametrize(
+    "tell", [pytest.param("podman", marks=pytest.mark.long), "podman-cgroup"], indirect=True
+)
 def test_the_exit_status_is_unknown_after_the_monitor_was_killed(tell: Tell) -> None:
     async def story(node: ContainerNode) -> None:
-        node.start(WAITING)
+        node.start(f"echo attached; {WAITING}")
         await node.next(ev.ProcessStarted)
+        await until(lambda: "attached" in node.written())  # Earlier, `podman run` exits with 126.
         directory = node.root / "launcher" / RECORDS
         [id_file], [monitor_file] = directory.glob("*.id"), directory.glob("*.monitor")
         container_id = id_file.read_text()

@@ -1,0 +1,69 @@
+"""The exits of containers after the launcher was killed."""
+
+import asyncio
+import signal
+from pathlib import Path
+
+import pytest
+
+from tests.harness.agent.container_node import FAKE_IMAGE, ContainerNode, fake_rules
+from tests.harness.agent.one_agent import KEY
+from tests.harness.conditions import until
+from tests.harness.launcher.rig import is_alive
+from trimast.agent.core import events as ev
+from trimast.agent.core.limits import Isolation
+from trimast.agent.runtime.containerizer import ContainerEvent
+from trimast.local.processes import keepers_under, launchers_under, send
+
+
+@pytest.mark.parametrize(
+    ("is_keeper_killed", "is_podman_interrupted", "end"),
+    [
+        (False, False, ev.ProcessExited(KEY, 7, 0, None)),
+        (True, False, ev.ProcessExited(KEY, 7, 0, None)),
+        (False, True, ev.ProcessVanished(KEY, 7, ev.VanishReason.CONTAINER_UNKNOWN)),
+        (True, True, ev.ProcessVanished(KEY, 7, ev.VanishReason.LAUNCHER_DIED)),
+    ],
+)
+def test_a_container_succeeds_only_if_podman_run_was_seen_to_outlast_it(
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    is_keeper_killed: bool,
+    is_podman_interrupted: bool,
+    end: ContainerEvent,
+) -> None:
+    rules = fake_rules(tmp_path / "home", monkeypatch)
+
+    async def story(node: ContainerNode) -> None:
+        node.start("until test -e go; do sleep 0.05; done")
+        started = await node.next(ev.ProcessStarted)
+        box = node.boxes.find(KEY)
+        assert box is not None
+        await node.processes.close(end=False)
+        keepers = list(keepers_under(tmp_path)) if is_keeper_killed else []
+        for process in (*keepers, *launchers_under(tmp_path)):
+            send(process, signal.SIGKILL)
+        await until(lambda: not any(launchers_under(tmp_path)))
+        if is_podman_interrupted:
+            (tmp_path / "home/podman/terminated_early").touch()
+            await until(lambda: not is_alive(started.pid))
+            if not is_keeper_killed:
+                await until(lambda: any(tmp_path.glob(f"launcher/orphans/{started.pid}-*")))
+            (box / "go").touch()
+            await until(lambda: any(tmp_path.glob("home/podman/*/exit")))
+        await node.restart()
+        node.find()
+        if not is_podman_interrupted:
+            await node.next(ev.ProcessStarted)
+            (box / "go").touch()
+        assert await node.termination() == end
+
+    async def main() -> None:
+        node = ContainerNode(tmp_path, rules, Isolation.PROCESS, FAKE_IMAGE)
+        try:
+            await node.processes.open()
+            await story(node)
+        finally:
+            await node.processes.close(end=True)
+
+    asyncio.run(main())
