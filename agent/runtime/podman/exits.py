@@ -61,7 +61,7 @@ def events_after_exit(
         case ev.ProcessExited():
             unknown = ev.VanishReason.CONTAINER_UNKNOWN
             termination = ev.ProcessVanished(event.key, event.fence, unknown)
-        case ev.ProcessVanished(reason=ev.VanishReason.LAUNCHER_DIED) if _has_exit_code(outcome):
+        case ev.ProcessVanished(reason=ev.VanishReason.LAUNCHER_DIED) if _has_failed(outcome):
             assert outcome is not None
             memory = _memory(outcome, mem_bytes, None)
             termination = ev.ProcessExited(event.key, event.fence, outcome.exit_code, None, memory)
@@ -94,9 +94,13 @@ def _describe_exit(event: ProcessExited) -> str:
     return f"it exited with status {event.exit_code}"
 
 
-def _has_exit_code(outcome: ContainerOutcome | None) -> bool:
-    """Return whether podman knows the container's exit code, when that of `podman run` is lost."""
-    return outcome is not None and outcome.has_run and outcome.exit_code is not None
+def _has_failed(outcome: ContainerOutcome | None) -> bool:
+    """Return whether podman knows of a failure, when the exit status of `podman run` is lost.
+
+    The container's 0 proves nothing then: `podman run` may have been killed while it was copying
+    the last output.
+    """
+    return outcome is not None and outcome.has_run and outcome.exit_code not in (None, 0)
 
 
 def _memory(

@@ -80,9 +80,10 @@ def test_podman_reports_an_exceeded_memory_limit() -> None:
     assert end == ev.ProcessExited(KEY, 7, 125, None, ev.MemoryExceeded(64, 64, 64))
 
 
-def test_podman_knows_the_exit_code_if_the_launcher_has_died() -> None:
+def test_podman_can_tell_only_a_failure_if_the_launcher_has_died() -> None:
     assert told(VANISHED) == [ev.ProcessExited(KEY, 7, 4, None)]
     assert told(VANISHED, unreported=STARTED) == [STARTED, ev.ProcessExited(KEY, 7, 4, None)]
+    assert told(VANISHED, ContainerOutcome(True, 0, False)) == [VANISHED]
     assert told(VANISHED, ContainerOutcome(True, None, False)) == [VANISHED]
     assert told(VANISHED, None) == [VANISHED]
 

@@ -17,25 +17,29 @@ from trimast.local.processes import keepers_under, launchers_under, send
 
 
 @pytest.mark.parametrize(
-    ("is_keeper_killed", "is_podman_interrupted", "end"),
+    ("is_keeper_killed", "is_podman_interrupted", "exit_code", "end"),
     [
-        (False, False, ev.ProcessExited(KEY, 7, 0, None)),
-        (True, False, ev.ProcessExited(KEY, 7, 0, None)),
-        (False, True, ev.ProcessVanished(KEY, 7, ev.VanishReason.CONTAINER_UNKNOWN)),
-        (True, True, ev.ProcessVanished(KEY, 7, ev.VanishReason.LAUNCHER_DIED)),
+        (False, False, 0, ev.ProcessExited(KEY, 7, 0, None)),
+        (False, True, 0, ev.ProcessVanished(KEY, 7, ev.VanishReason.CONTAINER_UNKNOWN)),
+        # Nobody can tell whether `podman run` was killed while it copied the last output.
+        (True, False, 0, ev.ProcessVanished(KEY, 7, ev.VanishReason.LAUNCHER_DIED)),
+        (True, True, 0, ev.ProcessVanished(KEY, 7, ev.VanishReason.LAUNCHER_DIED)),
+        (True, False, 4, ev.ProcessExited(KEY, 7, 4, None)),
+        (True, True, 4, ev.ProcessVanished(KEY, 7, ev.VanishReason.LAUNCHER_DIED)),
     ],
 )
-def test_a_container_succeeds_only_if_podman_run_was_seen_to_outlast_it(
+def test_a_container_succeeds_only_if_podman_run_was_seen_to_succeed_after_it(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     is_keeper_killed: bool,
     is_podman_interrupted: bool,
+    exit_code: int,
     end: ContainerEvent,
 ) -> None:
     rules = fake_rules(tmp_path / "home", monkeypatch)
 
     async def story(node: ContainerNode) -> None:
-        node.start("until test -e go; do sleep 0.05; done")
+        node.start(f"until test -e go; do sleep 0.05; done; exit {exit_code}")
         started = await node.next(ev.ProcessStarted)
         box = node.boxes.find(KEY)
         assert box is not None
