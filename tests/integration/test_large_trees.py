@@ -152,6 +152,8 @@ def test_results_outlast_a_neighbor_beside_a_tree(scene: Scene, last_step: str) 
 def test_a_neighbor_that_leaves_room_during_a_walk_excuses_nobody(scene: Scene) -> None:
     with finish_stalled(scene, MODEST):
         scene.leave_free(scene.read_free() - 200 * MIB)
+        # The agent must see that room was left. A fast machine would fill it between two rounds.
+        scene.wait_for_cleanup()
         overflow(scene)
 
 
