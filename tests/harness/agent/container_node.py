@@ -189,3 +189,18 @@ def real_rules() -> PodmanRules:
 
 
 Story = Callable[[ContainerNode], Any]
+
+
+def play(root: Path, rules: PodmanRules, isolation: Isolation, image: str, story: Story) -> None:
+    """Run a story on a new node, and check that no cgroup remains."""
+
+    async def main() -> None:
+        node = ContainerNode(root, rules, isolation, image)
+        try:
+            await node.processes.open()
+            await story(node)
+        finally:
+            await node.processes.close(end=True)
+        assert node.left_cgroups() == []
+
+    asyncio.run(main())

@@ -22,6 +22,7 @@ from tests.harness.agent.container_node import (
     ContainerNode,
     Story,
     fake_rules,
+    play,
     real_rules,
     why_no_real_podman,
 )
@@ -51,19 +52,6 @@ WAITING = "until test -e go; do sleep 0.05; done"
 SUCCESS = ev.ProcessExited(KEY, 7, 0, None)
 UNCONFIRMED = ev.ProcessVanished(KEY, 7, ev.VanishReason.CONTAINER_UNKNOWN)
 POLITE = "trap 'exit 5' TERM; trap 'echo forwarded' WINCH; while :; do sleep 0.05; done"
-
-
-def play(root: Path, rules: PodmanRules, isolation: Isolation, image: str, story: Story) -> None:
-    async def main() -> None:
-        node = ContainerNode(root, rules, isolation, image)
-        try:
-            await node.processes.open()
-            await story(node)
-        finally:
-            await node.processes.close(end=True)
-        assert node.left_cgroups() == []
-
-    asyncio.run(main())
 
 
 def release(node: ContainerNode) -> None:

@@ -1,12 +1,11 @@
 """The exits of containers after the launcher was killed."""
 
-import asyncio
 import signal
 from pathlib import Path
 
 import pytest
 
-from tests.harness.agent.container_node import FAKE_IMAGE, ContainerNode, fake_rules
+from tests.harness.agent.container_node import FAKE_IMAGE, ContainerNode, fake_rules, play
 from tests.harness.agent.one_agent import KEY
 from tests.harness.conditions import until
 from tests.harness.launcher.rig import is_alive
@@ -62,12 +61,4 @@ def test_a_container_succeeds_only_if_podman_run_was_seen_to_succeed_after_it(
             (box / "go").touch()
         assert await node.termination() == end
 
-    async def main() -> None:
-        node = ContainerNode(tmp_path, rules, Isolation.PROCESS, FAKE_IMAGE)
-        try:
-            await node.processes.open()
-            await story(node)
-        finally:
-            await node.processes.close(end=True)
-
-    asyncio.run(main())
+    play(tmp_path, rules, Isolation.PROCESS, FAKE_IMAGE, story)
