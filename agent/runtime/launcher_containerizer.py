@@ -10,7 +10,6 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import structlog
-from msgspec.structs import replace
 
 from trimast.agent.checkpoints.downloads import CheckpointDownloader
 from trimast.agent.core.effects import FindProcess, ResizeProcess, StartProcess
@@ -37,7 +36,6 @@ from trimast.agent.runtime.launch_pipeline import (
 )
 from trimast.agent.runtime.launcher_link import IDLE_S, LauncherLink, LauncherUnusable
 from trimast.agent.runtime.podman.client import Podman
-from trimast.agent.runtime.podman.command import IMAGE_ID
 from trimast.agent.runtime.podman.containers import RECORDS, Containers
 from trimast.agent.runtime.podman.images import Images
 from trimast.agent.runtime.podman.orders import PodmanOrders
@@ -386,18 +384,17 @@ class LauncherContainerizer:
             self._send_start(start)
             return
 
-        def on_ready(image_id: str) -> None:
+        def on_ready(podman_start: msg.StartTask) -> None:
             self._cancelled.discard(run)  # It came too late. The core kills the task once it runs.
-            arguments = tuple(image_id if word == IMAGE_ID else word for word in start.arguments)
             if not self._is_closed:
-                self._send_start(replace(start, arguments=arguments))
+                self._send_start(podman_start)
 
         def on_failed(failure: StartFailed) -> None:
             self._cancelled.discard(run)
             if not self._is_closed:
                 self._fail(failure)
 
-        self._containers.prepare(run, container, on_ready, on_failed)
+        self._containers.prepare(start, container, on_ready, on_failed)
 
     def _send_start(self, start: msg.StartTask) -> None:
         if self._prefetch_queue.must_wait(start):

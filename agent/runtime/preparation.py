@@ -66,6 +66,7 @@ class ContainerSpec(Value):
         local_image_id: See `ProcessOptions`.
         waits_for_registry: Whether an unavailable registry postpones the start or fails it.
         has_output_hook: Whether the hook is mounted, and must be added to PYTHONPATH.
+        has_exit_marker: Whether podman needs one; see `exit_marker`.
     """
 
     image: str
@@ -77,6 +78,7 @@ class ContainerSpec(Value):
     local_image_id: str
     waits_for_registry: bool
     has_output_hook: bool = False
+    has_exit_marker: bool = False
 
 
 Prepared = tuple[StartTask, ContainerSpec | None]

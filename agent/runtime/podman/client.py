@@ -54,6 +54,7 @@ os.execv(sys.argv[1], sys.argv[1:])
 """
 """A program of its own, since a process with gRPC threads must run no code after a fork."""
 _ANONYMOUS_NAME_CHARS: Final = 64
+_VERSION_AND_RUNTIME: Final = "{{.Version.Version}} {{.Host.OCIRuntime.Path}}"
 _DIGESTS: Final = "{{.Digest}}{{range .RepoDigests}} {{.}}{{end}}"
 _ID_AND_NAMES: Final = "{{.ID}}{{range .RepoTags}} {{.}}{{end}}{{range .RepoDigests}} {{.}}{{end}}"
 _ALL_NAMES: Final = "{{range .RepoTags}} {{.}}{{end}}{{range .NamesHistory}} {{.}}{{end}}"
@@ -161,10 +162,23 @@ class StoredImage:
     is_used: bool
 
 
+@dataclass(frozen=True, slots=True)
+class Installation:
+    """The installed podman.
+
+    Attributes:
+        release: Its major and minor version.
+        runtime: The path of its OCI runtime.
+    """
+
+    release: tuple[int, int]
+    runtime: str
+
+
 class Podman:
     def __init__(self, rules: PodmanRules) -> None:
         self._rules = rules
-        self._runtime: str | None = None
+        self._installation: Installation | None = None
         self._is_needed = False
         self._running_commands = Counter[str]()
         self._python_paths = Memo[str](time.monotonic, _REMEMBERED_IMAGES_MAX)
@@ -185,7 +199,7 @@ class Podman:
         """Check that podman works, unless an earlier check has passed. Raises PodmanFailed."""
         self.program()
         self._is_needed = True
-        await self._oci_runtime()
+        await self.describe()
 
     async def ping(self) -> None:
         """Wait until podman responds or times out. Do nothing until a task has needed it."""
@@ -200,15 +214,12 @@ class Podman:
         """Return whether a command is running for which all others may have to wait."""
         return any(self._running_commands[name] for name in _STORAGE_COMMANDS)
 
-    async def _oci_runtime(self) -> str:
-        """Return the path of podman's OCI runtime. Raises PodmanFailed."""
-        if self._runtime is None:
-            self._runtime = (await self._call("info", "--format={{.Host.OCIRuntime.Path}}")).strip()
-        return self._runtime
-
-    async def version(self) -> str:
-        """Return podman's version. Raises PodmanFailed."""
-        return (await self._call("version", "--format={{.Client.Version}}")).strip()
+    async def describe(self) -> Installation:
+        """Return the installation as the first call has found it. Raises PodmanFailed."""
+        if self._installation is None:
+            output = await self._call("info", f"--format={_VERSION_AND_RUNTIME}")
+            self._installation = _parse_installation(output)
+        return self._installation
 
     async def pull(
         self,
@@ -357,7 +368,7 @@ class Podman:
 
         Raises PodmanFailed.
         """
-        runtime = await self._oci_runtime()
+        runtime = (await self.describe()).runtime
         command = [runtime, "delete", "--force", container_id]
         code, _, errors = await _run(command, f"{runtime} delete", COMMAND_TIMEOUT_S)
         if code != 0:
@@ -539,6 +550,15 @@ def _credential_variables(credentials: Path | None) -> Iterator[dict[str, str]]:
     with TemporaryDirectory(prefix="trimast-auth-") as directory:
         Path(directory, "config.json").symlink_to(Path(auth_file).absolute())
         yield {"REGISTRY_AUTH_FILE": str(auth_file), "DOCKER_CONFIG": directory}
+
+
+def _parse_installation(output: str) -> Installation:
+    version, _, runtime = output.strip().partition(" ")
+    try:
+        major, minor = map(int, version.split(".")[:2])
+    except ValueError as error:
+        raise PodmanFailed(f"podman info returned {output[:80]!r}: {error}") from None
+    return Installation((major, minor), runtime)
 
 
 def _parse_image(image: Any) -> StoredImage:

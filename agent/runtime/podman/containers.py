@@ -21,6 +21,7 @@ from trimast.agent.core import events as ev
 from trimast.agent.core.events import ProcessExited, ProcessPaused, ProcessStarted
 from trimast.agent.disk.input_room import InputRoom
 from trimast.agent.launcher.launch import is_killed
+from trimast.agent.launcher.messages import StartTask
 from trimast.agent.launcher.processes import signal_group
 from trimast.agent.runtime.command_line import CannotStart
 from trimast.agent.runtime.containerizer import ContainerEvent
@@ -33,7 +34,13 @@ from trimast.agent.runtime.podman.client import (
     PodmanFailed,
     RegistryUnavailable,
 )
-from trimast.agent.runtime.podman.command import add_output_hook
+from trimast.agent.runtime.podman.command import IMAGE_ID, add_output_hook
+from trimast.agent.runtime.podman.exit_marker import (
+    create_marker,
+    has_exited_early,
+    is_marker_needed,
+    with_marker,
+)
 from trimast.agent.runtime.podman.exits import events_after_exit, needs_outcome, with_user_hint
 from trimast.agent.runtime.podman.gateways import Gateways
 from trimast.agent.runtime.podman.images import Images, ProvidedImage
@@ -158,20 +165,22 @@ class Containers:
 
     def prepare(
         self,
-        run: LaunchId,
+        start: StartTask,
         wanted: ContainerSpec,
-        on_ready: Callable[[str], None],
+        on_ready: Callable[[StartTask], None],
         on_failed: Callable[[ev.StartFailed], None],
     ) -> None:
         """Pull the image, record the container and pin its volumes.
 
         Args:
-            on_ready: Called with the id of the image when `podman run` may start.
+            start: The order to run podman, from `PodmanOrders`.
+            on_ready: Called with the completed order when `podman run` may start.
             on_failed: Called with the failure otherwise.
         """
+        run = start.launch
         with working_for(wanted.user):
             self._pulls[run] = asyncio.create_task(self._resolve(run, wanted))
-            self._spawn(self._finish_pull(run, on_ready, on_failed))
+            self._spawn(self._finish_pull(start, on_ready, on_failed))
 
     def cancel(self, run: LaunchId) -> bool:
         """Stop a task that has not started yet. Return False if there is no such task."""
@@ -267,14 +276,21 @@ class Containers:
     # Starting.
 
     async def _resolve(self, run: LaunchId, wanted: ContainerSpec) -> ContainerSpec:
-        """Return the spec with the id of its image, and with all that depends on the image."""
+        """Return the spec with the id of its image, and all that depends on it or on podman."""
         image = await self._obtain_image(run, wanted)
         env_file = wanted.env_file
         if wanted.has_output_hook:
             python_path = await self._podman.find_python_path(image.image_id)
             env_file = add_output_hook(env_file, python_path)
         record = replace(wanted.record, image_digest=image.digest)
-        return replace(wanted, image=image.image_id, record=record, env_file=env_file)
+        installation = await self._podman.describe()
+        return replace(
+            wanted,
+            image=image.image_id,
+            record=record,
+            env_file=env_file,
+            has_exit_marker=is_marker_needed(installation.release),
+        )
 
     async def _obtain_image(self, run: LaunchId, wanted: ContainerSpec) -> ProvidedImage:
         """Pull an image. Raises Unavailable if the instance should return to the queue."""
@@ -311,10 +327,11 @@ class Containers:
 
     async def _finish_pull(
         self,
-        run: LaunchId,
-        on_ready: Callable[[str], None],
+        start: StartTask,
+        on_ready: Callable[[StartTask], None],
         on_failed: Callable[[ev.StartFailed], None],
     ) -> None:
+        run = start.launch
         await asyncio.wait([self._pulls[run]])
         pull = self._pulls.pop(run)
         if pull.cancelled():
@@ -331,13 +348,22 @@ class Containers:
             on_failed(start_failed(run, report_internal_error(*run, error)))
         else:
             self._containers[run] = _Container(wanted.record, wanted.user, is_known=True)
-            on_ready(wanted.image)
+            on_ready(self._complete_order(start, wanted))
+
+    def _complete_order(self, start: StartTask, wanted: ContainerSpec) -> StartTask:
+        arguments = tuple(wanted.image if word == IMAGE_ID else word for word in start.arguments)
+        start = replace(start, arguments=arguments)
+        if wanted.has_exit_marker:
+            return with_marker(start, self._records.marker_file(wanted.record.name))
+        return start
 
     async def _set_up(self, wanted: ContainerSpec) -> None:
         """Record a container, and then pin its volumes, so that a restarted agent finds them."""
         try:
             await asyncio.to_thread(self._records.store, wanted.record)
             self._records.add_run_files(wanted.record.name, wanted.env_file)
+            if wanted.has_exit_marker:
+                create_marker(self._records.marker_file(wanted.record.name))
         except (OSError, ValueError) as error:
             raise CannotStart(f"its container cannot be recorded: {error}") from None
         if not wanted.volumes.sources:
@@ -442,6 +468,9 @@ class Containers:
         # `podman run` copies the output, so a part of that is missing if it was the first to exit.
         is_unobserved = isinstance(event, ev.ProcessVanished) and not container.exited_s
         if is_unobserved or state.finished_s > exited_by_s:
+            outcome = replace(outcome, exit_code=None)
+        if outcome.exit_code == 0 and has_exited_early(self._records.marker_file(record.name)):
+            log.warning("container_output_incomplete", name=record.name)
             outcome = replace(outcome, exit_code=None)
         is_oom = outcome.is_oom or self._records.has_oom_file(record.name)
         has_survived = record.survives_oom and not is_killed(outcome.exit_code, None)

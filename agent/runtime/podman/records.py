@@ -110,6 +110,10 @@ class ContainerRecords:
         """Return the working directory of podman, which the task cannot write to."""
         return self._directory / f"{name}.cwd"
 
+    def marker_file(self, name: str) -> Path:
+        """Return the file that shows a regular exit of `podman run`; see `exit_marker`."""
+        return self.work_directory(name) / "exit-marker"
+
     def has_oom_file(self, name: str) -> bool:
         """Return whether conmon has noted a kill for memory where podman 4 does not look."""
         return (self.work_directory(name) / "oom").exists()

@@ -83,11 +83,22 @@ def run(words: list[str]) -> int:
         (place / "started").touch()
         while not (HOME / "terminated_early").exists():
             if (place / "exit").exists():
-                return int((place / "exit").read_text())
+                return finish(place)
             place.stat()
             time.sleep(0.01)
         return 0  # As podman 4.3 does on a SIGTERM before it forwards signals.
     return 137
+
+
+def finish(place: Path) -> int:
+    """Return the exit code of `podman run` for a container that has exited."""
+    if (HOME / "terminated_late").exists():
+        return 0  # The same SIGTERM, for a container that was quicker.
+    exit_code = int((place / "exit").read_text())
+    if "PROFILE" in os.environ:
+        profile = b"" if (HOME / "disk_full").exists() else b"profile"
+        Path(os.environ["PROFILE"]).write_bytes(profile)
+    return exit_code
 
 
 def wait_for(file: Path, place: Path) -> None:

@@ -129,6 +129,10 @@ printf '%s\n' "$call" >> "$store/calls"
 while :; do
     case $1 in
         --root) shift 2 ;;
+        --memory-profile=*)
+            export PROFILE="${1#*=}"
+            shift
+            ;;
         --*) shift ;;
         *) break ;;
     esac
@@ -145,13 +149,16 @@ image_id=${image_id%"@$digest"}
 
 case "$* " in
     "run "* | "monitor "* | "ps "*) exec "$python" -I -S "$module" "$@" ;;
-    "version "*) echo fake ;;
     "info "*json*)
         store=/proc # Syncing it takes no time.
         if [ -d "$HOME/overlay-layers" ]; then store=$HOME; fi
         printf '{"graphRoot": "%s", "imageCopyTmpDir": "%s"}' "$store" "$HOME"
         ;;
-    "info "*) echo "$HOME/fake" ;; # The path of the runtime.
+    "info "*)
+        version=4.3.1
+        if has version; then read -r version < "$store/version"; fi
+        echo "$version $HOME/fake" # This is the path of the runtime.
+        ;;
     "image inspect "*"{{.Digest}}"*) list_digests ;;
     "image inspect "*.Config.Env*) echo null ;;
     "image inspect "* | "image exists "*) inspect_image ;;
