@@ -5,6 +5,7 @@ is running once its container is, and has terminated once its container is remov
 """
 
 import asyncio
+import contextlib
 import os
 import signal
 import time
@@ -365,6 +366,8 @@ class Containers:
             if wanted.has_exit_marker:
                 create_marker(self._records.marker_file(wanted.record.name))
         except (OSError, ValueError) as error:
+            with contextlib.suppress(OSError):  # The first error explains more.
+                self._records.drop(wanted.record.name)
             raise CannotStart(f"its container cannot be recorded: {error}") from None
         if not wanted.volumes.sources:
             return

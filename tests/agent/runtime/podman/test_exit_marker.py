@@ -1,6 +1,7 @@
 """A container succeeds only with all its output, also if `podman run` is terminated early."""
 
 import asyncio
+import errno
 import fcntl
 import os
 import shutil
@@ -24,6 +25,7 @@ from tests.harness.launcher.rig import is_alive
 from trimast.agent.core import events as ev
 from trimast.agent.core.limits import Isolation
 from trimast.agent.runtime.containerizer import ContainerEvent
+from trimast.agent.runtime.podman import containers
 from trimast.agent.runtime.podman.containers import RECORDS
 from trimast.agent.runtime.podman.settings import PodmanRules
 
@@ -152,3 +154,21 @@ def test_only_the_affected_releases_of_podman_get_its_hidden_option(
 
     play(tmp_path, rules, Isolation.PROCESS, FAKE_IMAGE, story)
     assert ("--memory-profile" in (tmp_path / "home/podman/calls").read_text()) is has_option
+
+
+def test_a_start_without_room_for_the_marker_fails_and_leaves_no_files(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def fail(*_: object) -> None:
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+    monkeypatch.setattr(containers, "create_marker", fail)
+    rules = fake_rules(tmp_path / "home", monkeypatch)
+
+    async def story(node: ContainerNode) -> None:
+        node.start("true")
+        failure = await node.next(ev.StartFailed)
+        assert "No space left on device" in failure.reason
+        assert list((tmp_path / "launcher" / RECORDS).iterdir()) == []
+
+    play(tmp_path, rules, Isolation.PROCESS, FAKE_IMAGE, story)
