@@ -169,8 +169,7 @@ class LaunchPreparerPool:
         except Unavailable as error:
             return requeued_event(run, error)
         except (CannotStart, VolumeMissing, OSError, ValueError) as error:
-            is_declined = isinstance(error, OSError) and error.errno in _AGENT_ERRNOS
-            return start_failed(run, str(error), is_declined=is_declined)
+            return error_event(run, error)
         except Exception as error:
             return start_failed(run, report_internal_error(order.key, order.fence, error))
 
@@ -474,6 +473,12 @@ def _memory_exceeded(report: TaskReport) -> ev.MemoryExceeded | None:
 
 def revoked_event(run: LaunchId) -> ev.StartFailed:
     return ev.StartFailed(*run, "Revoked before it was started", is_revoked=True)
+
+
+def error_event(run: LaunchId, error: Exception) -> ev.StartFailed:
+    """Return the failure of a start that has raised `error`, declined if the agent is at fault."""
+    is_declined = isinstance(error, OSError) and error.errno in _AGENT_ERRNOS
+    return start_failed(run, str(error), is_declined=is_declined)
 
 
 def start_failed(

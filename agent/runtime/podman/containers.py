@@ -27,7 +27,12 @@ from trimast.agent.launcher.processes import signal_group
 from trimast.agent.runtime.command_line import CannotStart
 from trimast.agent.runtime.containerizer import ContainerEvent
 from trimast.agent.runtime.errors import report_internal_error
-from trimast.agent.runtime.launch_pipeline import plan_instance_wait, requeued_event, start_failed
+from trimast.agent.runtime.launch_pipeline import (
+    error_event,
+    plan_instance_wait,
+    requeued_event,
+    start_failed,
+)
 from trimast.agent.runtime.podman.client import (
     ContainerOutcome,
     ContainerState,
@@ -344,7 +349,7 @@ class Containers:
         except Unavailable as error:
             on_failed(requeued_event(run, error))
         except (PodmanFailed, FetchFailed, CannotStart, OSError, ValueError) as error:
-            on_failed(start_failed(run, str(error)))
+            on_failed(error_event(run, error))
         except Exception as error:
             on_failed(start_failed(run, report_internal_error(*run, error)))
         else:
@@ -365,16 +370,11 @@ class Containers:
             self._records.add_run_files(wanted.record.name, wanted.env_file)
             if wanted.has_exit_marker:
                 create_marker(self._records.marker_file(wanted.record.name))
-        except (OSError, ValueError) as error:
+            if wanted.volumes.sources:
+                await asyncio.to_thread(pin_volumes, wanted.volumes)
+        except (CannotStart, OSError, ValueError):
             with contextlib.suppress(OSError):  # The first error explains more.
                 self._records.drop(wanted.record.name)
-            raise CannotStart(f"its container cannot be recorded: {error}") from None
-        if not wanted.volumes.sources:
-            return
-        try:
-            await asyncio.to_thread(pin_volumes, wanted.volumes)
-        except (CannotStart, OSError):
-            self._records.drop(wanted.record.name)
             raise
 
     async def _wait_until_started(self, run: LaunchId, container: _Container) -> None:

@@ -156,11 +156,14 @@ def test_only_the_affected_releases_of_podman_get_its_hidden_option(
     assert ("--memory-profile" in (tmp_path / "home/podman/calls").read_text()) is has_option
 
 
-def test_a_start_without_room_for_the_marker_fails_and_leaves_no_files(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize(
+    ("number", "is_declined"), [(errno.ENOSPC, True), (errno.EMFILE, True), (errno.EACCES, False)]
+)
+def test_a_start_that_cannot_create_the_marker_fails_and_leaves_no_files(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, number: int, is_declined: bool
 ) -> None:
     def fail(*_: object) -> None:
-        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+        raise OSError(number, os.strerror(number))
 
     monkeypatch.setattr(containers, "create_marker", fail)
     rules = fake_rules(tmp_path / "home", monkeypatch)
@@ -168,7 +171,8 @@ def test_a_start_without_room_for_the_marker_fails_and_leaves_no_files(
     async def story(node: ContainerNode) -> None:
         node.start("true")
         failure = await node.next(ev.StartFailed)
-        assert "No space left on device" in failure.reason
+        assert os.strerror(number) in failure.reason
+        assert failure.is_declined is is_declined
         assert list((tmp_path / "launcher" / RECORDS).iterdir()) == []
 
     play(tmp_path, rules, Isolation.PROCESS, FAKE_IMAGE, story)
