@@ -167,6 +167,7 @@ class ContainerRecords:
             self.id_file(name),
             self.monitor_file(name),
             self.pid_file(name),
+            self._directory / f".{name}.pid",  # runc leaves its draft if it cannot write to it.
             self._draft_file(name),
             self._directory / f"{name}{_SUFFIX}",  # Last, because the others are found through it.
         ):

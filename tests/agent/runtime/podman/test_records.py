@@ -33,6 +33,7 @@ def test_a_record_exists_until_it_is_dropped(tmp_path: Path) -> None:
     for file in (records.id_file, records.monitor_file, records.pid_file):
         file(RECORD.name).write_text("5")
     assert records.has_started(RECORD.name)
+    (tmp_path / "containers" / f".{RECORD.name}.pid").touch()  # runc leaves this on a full disk.
     records.drop(RECORD.name)
     assert list((tmp_path / "containers").iterdir()) == []
 
