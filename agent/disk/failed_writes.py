@@ -37,6 +37,7 @@ _WARNING: Final = (
     "the agent's disk may have been full for a while; no failed write was found, but check the"
     " results if the program ignores errors"
 )
+_START_HINT: Final = " (the agent's disk may have been full)"
 
 
 @dataclass(slots=True)
@@ -137,8 +138,8 @@ class FailedWrites:
         await self._search(launch, exposure)
         del self._exposures[launch]
         has_written = exposure.has_written
-        if isinstance(event, ev.StartFailed) and self._excuse(launch, exposure):
-            return replace(event, is_declined=True)
+        if isinstance(event, ev.StartFailed):
+            return self._amend_failed_start(launch, exposure, event)
         if isinstance(event, ev.ProcessExited) and exposure.report_count and not has_written:
             # Some failures leave no trace, such as that of `mkdir`. To repeat every such attempt
             # would let one user destroy the work of all others, so its owner decides.
@@ -150,6 +151,16 @@ class FailedWrites:
         if isinstance(event, ev.ProcessVanished):
             return replace(event, may_have_partial_files=has_written)
         return event
+
+    def _amend_failed_start(
+        self, launch: LaunchId, exposure: _Exposure, event: ev.StartFailed
+    ) -> ev.StartFailed:
+        reason = event.reason
+        # A program such as podman cannot write its own error to a full disk.
+        if not event.is_revoked and not event.is_declined:
+            reason += _START_HINT
+        is_declined = self._excuse(launch, exposure) or event.is_declined
+        return replace(event, reason=reason, is_declined=is_declined)
 
     def _list_undecided(self) -> dict[LaunchId, float]:
         """Return the earliest suspect file time of each launch that may yet be found unharmed."""

@@ -1,4 +1,4 @@
-"""A shortage that is reported during the search for failed writes is not lost."""
+"""The launches that ran while the disk was full."""
 
 import asyncio
 import time
@@ -6,6 +6,7 @@ from collections.abc import Mapping
 
 import pytest
 
+from trimast.agent.core import events as ev
 from trimast.agent.disk.failed_writes import FailedWrites
 from trimast.model.ids import JOBS, LaunchId, TaskId, TaskKey
 
@@ -34,3 +35,25 @@ def test_a_shortage_during_a_search_gets_its_own(late: LaunchId, has_written: bo
 
     orders = asyncio.run(writes.find_unharmed())
     assert [order.launch for order in orders] == ([] if has_written else [late])
+
+
+@pytest.mark.parametrize("is_innocent", [False, True])
+def test_a_start_that_fails_on_a_full_disk_says_so(is_innocent: bool) -> None:
+    writes = FailedWrites(lambda _launch: asyncio.sleep(0, []), lambda _: asyncio.sleep(0, set()))
+    writes.add(FIRST, 1, is_traceable=True)
+    writes.assign_blame(FIRST, is_innocent=is_innocent)
+    failure = ev.StartFailed(*FIRST, "podman run: it exited with status 126")
+
+    amended = asyncio.run(writes.amend(failure))
+    assert isinstance(amended, ev.StartFailed)
+    assert amended.is_declined is is_innocent
+    assert amended.reason.startswith(failure.reason)
+    assert "disk" in amended.reason
+
+
+def test_a_revoked_start_does_not_blame_the_disk() -> None:
+    writes = FailedWrites(lambda _launch: asyncio.sleep(0, []), lambda _: asyncio.sleep(0, set()))
+    writes.add(FIRST, 1, is_traceable=True)
+    writes.assign_blame(FIRST, is_innocent=False)
+    revocation = ev.StartFailed(*FIRST, "Revoked before it was started", is_revoked=True)
+    assert asyncio.run(writes.amend(revocation)) == revocation
