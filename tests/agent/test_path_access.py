@@ -33,7 +33,7 @@ REVIEWED: Final = {
         sandbox/collector/deletions sandbox/collector/trash:empty_trash sandbox/fetcher/cache
         sandbox/checksums:recover sandbox/compat/crash_marker:mark_unsynced
         sandbox/collector/capacity runtime/podman/client:_read_io runtime/podman/puller
-        runtime/podman/layers sandbox/footprints:_load_seed
+        runtime/podman/exit_marker runtime/podman/layers sandbox/footprints:_load_seed
         sandbox/file_clock sandbox/volumes:_read_fence sandbox/volumes:_make
         sandbox/volumes:_read_user sandbox/volumes:record_user
         server/core_failure server/incarnation server/journal server/self_tests server/work_dir
