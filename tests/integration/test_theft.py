@@ -357,7 +357,7 @@ def test_a_framework_continues_with_a_new_login_while_the_stolen_master_runs(
         stack.callback(framework.kill)
         assert framework.stdout is not None
         assert framework.stdout.readline() == "subscribed\n"
-        # If it found the next leader before the logins end, that leader would refuse it for good.
+        # Between the end of the logins and the change of the CA, a leader would refuse it for good.
         framework.send_signal(signal.SIGSTOP)
         cluster.run("lockout", "m1", "--since", "1h", "--yes", "--keep", "m2", "--keep", "m3")
         framework.send_signal(signal.SIGCONT)
