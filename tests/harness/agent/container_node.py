@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from tests.harness.agent import fake_podman
 from tests.harness.agent.one_agent import AGENT, KEY, task_info
 from trimast.agent.core.effects import FindProcess, StartProcess
-from trimast.agent.core.events import ProcessExited, ProcessVanished
+from trimast.agent.core.events import ProcessExited, ProcessVanished, VanishReason
 from trimast.agent.core.limits import Isolation
 from trimast.agent.launcher.cgroups.detection import cgroup_mounts, hierarchies
 from trimast.agent.runtime.containerizer import ContainerEvent
@@ -34,6 +34,9 @@ from trimast.process.mounts import read_mounts
 EventT = TypeVar("EventT")
 REAL_IMAGE = "localhost/trimast-test:1"
 FAKE_IMAGE = "good"
+WAITING = "until test -e go; do sleep 0.05; done"
+SUCCESS = ProcessExited(KEY, 7, 0, None)
+UNCONFIRMED = ProcessVanished(KEY, 7, VanishReason.CONTAINER_UNKNOWN)
 
 
 class ContainerNode:
@@ -186,6 +189,26 @@ def why_no_real_podman() -> str:
 def real_rules() -> PodmanRules:
     runtime = next(filter(shutil.which, ("crun", "runc")), "crun")
     return PodmanRules("podman", ("--runtime", runtime))
+
+
+def wrap_runtime(directory: Path, script: str) -> PodmanRules:
+    """Return rules for the real podman whose OCI runtime is a shell script.
+
+    Args:
+        script: Finds the path of the real runtime in `$runtime`.
+    """
+    _, runtime = real_rules().args
+    wrapper = directory / runtime
+    wrapper.write_text(f"#!/bin/sh\nruntime={shutil.which(runtime)}\n{script}")
+    wrapper.chmod(0o755)
+    return PodmanRules("podman", ("--runtime", str(wrapper)))
+
+
+def release(node: ContainerNode) -> None:
+    """Let the task get past `WAITING`."""
+    box = node.boxes.find(KEY)
+    assert box is not None
+    (box / "go").touch()
 
 
 Story = Callable[[ContainerNode], Any]

@@ -4,7 +4,6 @@ import asyncio
 import json
 import os
 import re
-import shutil
 import signal
 import stat
 import subprocess
@@ -19,12 +18,17 @@ from msgspec.structs import replace
 from tests.harness.agent.container_node import (
     FAKE_IMAGE,
     REAL_IMAGE,
+    SUCCESS,
+    UNCONFIRMED,
+    WAITING,
     ContainerNode,
     Story,
     fake_rules,
     play,
     real_rules,
+    release,
     why_no_real_podman,
+    wrap_runtime,
 )
 from tests.harness.agent.one_agent import KEY, OTHER
 from tests.harness.conditions import WAIT_MAX_S, until
@@ -48,17 +52,7 @@ from trimast.model.ids import JOBS, LaunchId, TaskId, TaskKey
 
 Tell = Callable[[Story], None]
 STUBBORN = "trap '' TERM; while :; do sleep 1; done"
-WAITING = "until test -e go; do sleep 0.05; done"
-SUCCESS = ev.ProcessExited(KEY, 7, 0, None)
-UNCONFIRMED = ev.ProcessVanished(KEY, 7, ev.VanishReason.CONTAINER_UNKNOWN)
 POLITE = "trap 'exit 5' TERM; trap 'echo forwarded' WINCH; while :; do sleep 0.05; done"
-
-
-def release(node: ContainerNode) -> None:
-    """Let the task get past `WAITING`."""
-    box = node.boxes.find(KEY)
-    assert box is not None
-    (box / "go").touch()
 
 
 _LONG_VARIANTS = [pytest.param(name, marks=pytest.mark.long) for name in ("fake-cgroup", "podman")]
@@ -193,15 +187,13 @@ def test_a_container_that_is_terminated_while_podman_starts_it_does_not_succeed(
 ) -> None:
     if why_no_real_podman():
         pytest.skip(why_no_real_podman())
-    _, runtime = real_rules().args
     # podman forwards signals only once the runtime has returned from starting the container.
-    slow_runtime = tmp_path / runtime
-    slow_runtime.write_text(
-        f'#!/bin/sh\n{shutil.which(runtime)} "$@" || exit\ntrap "" TERM\n'
+    rules = wrap_runtime(
+        tmp_path,
+        '$runtime "$@" || exit\ntrap "" TERM\n'
         'case " $* " in *" start "*) timeout 10 tail --pid=$PPID -s 0.05 -f /dev/null; esac\n'
-        "exit 0\n"
+        "exit 0\n",
     )
-    slow_runtime.chmod(0o755)
 
     async def story(node: ContainerNode) -> None:
         node.start("trap 'exit 5' TERM; touch ready; while :; do sleep 0.05; done")
@@ -212,7 +204,6 @@ def test_a_container_that_is_terminated_while_podman_starts_it_does_not_succeed(
         assert not isinstance(end, ev.ProcessExited) or end.exit_code != 0
         assert not node.has_container()
 
-    rules = PodmanRules("podman", ("--runtime", str(slow_runtime)))
     play(tmp_path, rules, isolation, REAL_IMAGE, story)
 
 

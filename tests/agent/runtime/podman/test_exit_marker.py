@@ -4,7 +4,6 @@ import asyncio
 import errno
 import fcntl
 import os
-import shutil
 import signal
 from pathlib import Path
 
@@ -13,11 +12,15 @@ import pytest
 from tests.harness.agent.container_node import (
     FAKE_IMAGE,
     REAL_IMAGE,
+    SUCCESS,
+    UNCONFIRMED,
+    WAITING,
     ContainerNode,
     fake_rules,
     play,
-    real_rules,
+    release,
     why_no_real_podman,
+    wrap_runtime,
 )
 from tests.harness.agent.one_agent import KEY
 from tests.harness.conditions import until
@@ -27,10 +30,6 @@ from trimast.agent.core.limits import Isolation
 from trimast.agent.runtime.containerizer import ContainerEvent
 from trimast.agent.runtime.podman import containers
 from trimast.agent.runtime.podman.containers import RECORDS
-from trimast.agent.runtime.podman.settings import PodmanRules
-
-SUCCESS = ev.ProcessExited(KEY, 7, 0, None)
-UNCONFIRMED = ev.ProcessVanished(KEY, 7, ev.VanishReason.CONTAINER_UNKNOWN)
 
 
 def is_waiting_for_lock(pid: int) -> bool:
@@ -46,15 +45,13 @@ def test_a_container_does_not_succeed_if_podman_is_terminated_before_it_copies_t
         pytest.skip(why_no_real_podman())
     # Between the start of a container and the copying, podman appends to its log of events. The
     # runtime waits before the start, so that the test can lock that log.
-    _, runtime = real_rules().args
-    gated_runtime = tmp_path / runtime
-    gated_runtime.write_text(
-        '#!/bin/sh\ncase " $* " in *" start "*)\n'
+    rules = wrap_runtime(
+        tmp_path,
+        'case " $* " in *" start "*)\n'
         f"    touch {tmp_path}/starting\n"
         f"    timeout 60 sh -c 'until test -e {tmp_path}/locked; do sleep 0.01; done'\n"
-        f'esac\nexec {shutil.which(runtime)} "$@"\n'
+        'esac\nexec $runtime "$@"\n',
     )
-    gated_runtime.chmod(0o755)
     settings = tmp_path / "containers.conf"
     settings.write_text(
         f'[engine]\nevents_logger = "file"\nevents_logfile_path = "{tmp_path}/events"\n'
@@ -79,7 +76,6 @@ def test_a_container_does_not_succeed_if_podman_is_terminated_before_it_copies_t
         assert not isinstance(end, ev.ProcessExited) or end.exit_code != 0
         assert not node.has_container()
 
-    rules = PodmanRules("podman", ("--runtime", str(gated_runtime)))
     play(tmp_path, rules, isolation, REAL_IMAGE, story)
 
 
@@ -114,13 +110,11 @@ def test_exit_code_0_counts_only_after_a_regular_exit_of_podman(
     (tmp_path / "home/podman" / flag).touch()
 
     async def story(node: ContainerNode) -> None:
-        node.start(f"until test -e go; do sleep 0.05; done; {line}")
+        node.start(f"{WAITING}; {line}")
         started = await node.next(ev.ProcessStarted)
-        box = node.boxes.find(KEY)
-        assert box is not None
         if is_restarted:
             await node.processes.close(end=False)
-        (box / "go").touch()
+        release(node)
         if is_restarted:
             await until(lambda: not is_alive(started.pid))
             await node.restart()

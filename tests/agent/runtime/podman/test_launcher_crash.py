@@ -5,7 +5,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.agent.container_node import FAKE_IMAGE, ContainerNode, fake_rules, play
+from tests.harness.agent.container_node import (
+    FAKE_IMAGE,
+    WAITING,
+    ContainerNode,
+    fake_rules,
+    play,
+    release,
+)
 from tests.harness.agent.one_agent import KEY
 from tests.harness.conditions import until
 from tests.harness.launcher.rig import is_alive
@@ -38,10 +45,8 @@ def test_a_container_succeeds_only_if_podman_run_was_seen_to_succeed_after_it(
     rules = fake_rules(tmp_path / "home", monkeypatch)
 
     async def story(node: ContainerNode) -> None:
-        node.start(f"until test -e go; do sleep 0.05; done; exit {exit_code}")
+        node.start(f"{WAITING}; exit {exit_code}")
         started = await node.next(ev.ProcessStarted)
-        box = node.boxes.find(KEY)
-        assert box is not None
         await node.processes.close(end=False)
         keepers = list(keepers_under(tmp_path)) if is_keeper_killed else []
         for process in (*keepers, *launchers_under(tmp_path)):
@@ -52,13 +57,13 @@ def test_a_container_succeeds_only_if_podman_run_was_seen_to_succeed_after_it(
             await until(lambda: not is_alive(started.pid))
             if not is_keeper_killed:
                 await until(lambda: any(tmp_path.glob(f"launcher/orphans/{started.pid}-*")))
-            (box / "go").touch()
+            release(node)
             await until(lambda: any(tmp_path.glob("home/podman/*/exit")))
         await node.restart()
         node.find()
         if not is_podman_interrupted:
             await node.next(ev.ProcessStarted)
-            (box / "go").touch()
+            release(node)
         assert await node.termination() == end
 
     play(tmp_path, rules, Isolation.PROCESS, FAKE_IMAGE, story)
