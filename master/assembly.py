@@ -3,7 +3,6 @@
 import asyncio
 import signal
 import sys
-from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 from typing import Final
@@ -16,7 +15,6 @@ from trimast.auth.principal import current_user
 from trimast.master.api.access_routes import AccessRoutes
 from trimast.master.api.agent_routes import AgentRoutes
 from trimast.master.api.backup_routes import BackupRoutes
-from trimast.master.api.cluster_service import ClusterService
 from trimast.master.api.discovery_routes import ServiceRoutes
 from trimast.master.api.drill_routes import DrillRoutes
 from trimast.master.api.file_routes import FileRoutes
@@ -44,53 +42,32 @@ from trimast.master.api.web.watch import WatchApi
 from trimast.master.api.web.watch_hub import WatchHub
 from trimast.master.auth.guard import MasterAccess
 from trimast.master.auth.interceptor import Caller, CallLimits
-from trimast.master.auth.secret_cipher import SecretCipher
-from trimast.master.autopilot.driver import AutopilotDriver
 from trimast.master.config import MasterConfig
 from trimast.master.content.quorum import ContentQuorum
 from trimast.master.content.replicator import ContentReplicator
 from trimast.master.content.service import ContentService
 from trimast.master.content.store import ContentStore
 from trimast.master.discovery.catalog import AddressReader
-from trimast.master.effects import EffectPerformer
-from trimast.master.leader.state import LeaderState
+from trimast.master.leader_parts import LeaderParts, find_leader_state, start_leader_parts
 from trimast.master.mesos.forwarder import CallForwarder
-from trimast.master.mesos.master_info import MasterDescription
-from trimast.master.mesos.operator_events import WATCHERS_MAX, ClusterWatch
+from trimast.master.mesos.operator_events import WATCHERS_MAX
 from trimast.master.mesos.routes import MesosEndpoints
-from trimast.master.mesos.scheduler_codec import StreamEffect
 from trimast.master.mesos.scheduler_service import SchedulerService
 from trimast.master.mesos.zookeeper import LeaderPublisher
 from trimast.master.metrics.gauges import QuorumCollector, StateCollector
 from trimast.master.recovery.archive import CONTENT_DIRECTORY
-from trimast.master.recovery.online_backups import (
-    BackupScheduler,
-    BackupSender,
-    BackupSource,
-    add_backup_metrics,
-    read_log_position,
-)
+from trimast.master.recovery.online_backups import BackupScheduler
 from trimast.master.replica import Replica, configure_gc, start_replica
-from trimast.master.server.admission import Admission
 from trimast.master.server.agent_service import AgentService
-from trimast.master.server.deaf_time import DeafTime
-from trimast.master.server.failover_recorder import FailoverRecorder
 from trimast.master.server.file_watch import FileWatch
 from trimast.master.server.health import MasterHealth, add_health_routes
-from trimast.master.server.hooks import HookRunner
 from trimast.master.server.leader_check import transfer_before_shutdown
-from trimast.master.server.leadership import Leadership
-from trimast.master.server.operator_requests import OperatorRequests
 from trimast.master.server.partitioned_agents import transfer_when_partitioned
-from trimast.master.server.pause_detector import PauseDetector
 from trimast.master.server.replication_settings import persist_members
 from trimast.master.server.running_jobs import RunningJobsService
-from trimast.master.server.streams import Streams
 from trimast.master.server.supervision import Supervision
-from trimast.master.server.warm_up import count_streams
 from trimast.mesos.zookeeper.server import ZooKeeperServer
 from trimast.model.addresses import host_in, join_host_port
-from trimast.model.agent_link import Order
 from trimast.net.grpc_server import new_grpc_server
 from trimast.net.http_server import (
     CONNECTIONS_MAX,
@@ -101,7 +78,7 @@ from trimast.net.http_server import (
 from trimast.net.metrics import add_metrics_route
 from trimast.net.open_files import ConnectionShares, raise_open_files_limit, share_open_files
 from trimast.net.origin_checks import CrossSiteGuard, HostNames
-from trimast.process.clock import monotonic_ms, wall_ms
+from trimast.process.clock import wall_ms
 from trimast.process.event_loop import LoopWatch
 from trimast.process.fair_threads import FairThreads, share_default_threads
 from trimast.process.fatal import make_failed_asserts_fatal, start_critical_task
@@ -124,30 +101,6 @@ TRANSFER_TIMEOUT_S: Final = 1.0
 OTHER_CONNECTIONS_MAX: Final = 2_500
 """The connections of the ZooKeeper port and the DNS port. A fifth of them is for DNS."""
 LOOP_WATCH_S: Final = 0.1
-
-
-@dataclass(frozen=True, slots=True)
-class _LeaderParts:
-    """The parts that connect the leader to its clients. Followers have them too.
-
-    Attributes:
-        on_epoch: The functions that are called, in order, when a new epoch begins.
-    """
-
-    links: Streams[Order]
-    streams: Streams[StreamEffect]
-    cipher: SecretCipher
-    backup_source: BackupSource
-    backup_sender: BackupSender
-    operator_requests: OperatorRequests
-    autopilot: AutopilotDriver
-    admission: Admission
-    deaf_time: DeafTime
-    pauses: PauseDetector
-    cluster: ClusterService
-    watch: ClusterWatch
-    description: MasterDescription
-    on_epoch: list[Callable[[], None]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -181,7 +134,7 @@ async def run_master(config: MasterConfig) -> None:
 
     replica = await start_replica(config)
     # The log is running now. Nothing may await until all of its callbacks are set below.
-    leader = _start_leader_parts(config, replica)
+    leader = start_leader_parts(config, replica)
     configure_gc(replica)
     _add_collector(replica)
     loop_watch = LoopWatch(replica.prometheus, period_s=LOOP_WATCH_S)
@@ -243,94 +196,8 @@ def _share_connections(config: MasterConfig) -> ConnectionShares:
     )
 
 
-def _start_leader_parts(config: MasterConfig, replica: Replica) -> _LeaderParts:
-    """Build the parts that perform a leader's effects, and allow this master to lead."""
-    access = replica.access
-    leadership = replica.leadership
-    prometheus = replica.prometheus
-    registry_log = replica.registry_log
-    cipher = SecretCipher(access.find_seal, config.secrets_key, config.local_dir)
-    cipher.find_key()  # Read the file now, so that no launch waits for the disk.
-    backup_source = BackupSource(
-        config=config,
-        registry=registry_log.state,
-        position=lambda: read_log_position(replica.replicated_log),
-        seal_key=access.registry_key,
-        leadership=leadership,
-        find_secrets_key=cipher.find_key,
-    )
-    backup_sender = BackupSender(backup_source)
-    add_backup_metrics(prometheus, config, registry_log.state)
-    operator_requests = OperatorRequests()
-    admission = Admission(lambda: leadership.leader is not None, leadership.submit, prometheus)
-    links: Streams[Order] = Streams(replica.throttle)
-
-    replica.warm_up.count_connected = lambda: count_streams(admission, leadership.leader)
-
-    def has_backlog() -> bool:
-        is_warming_up = leadership.leader is not None and replica.warm_up.are_agents_arriving()
-        return is_warming_up or bool(admission.backlog)
-
-    deaf_time = DeafTime(monotonic_ms, has_backlog, prometheus)
-    leadership.began = admission.begin_epoch
-    leadership.count_waiting = lambda: admission.waiting
-    leadership.uncounted_ms = deaf_time.total_ms
-    cluster = ClusterService(
-        replica.leader_check,
-        registry_log,
-        backup_sender,
-        operator_requests,
-        admission,
-        key_digest=access.key_digest,
-    )
-    failovers = FailoverRecorder(leadership, registry_log.state, replica.replicated_log.status)
-
-    on_epoch: list[Callable[[], None]] = [cluster.leader_watch.epoch_begun, failovers.epoch_begun]
-
-    def epoch_begun() -> None:
-        for notify in on_epoch:
-            notify()
-
-    registry_log.epoch_begun = epoch_begun
-    watch = ClusterWatch(lambda: _leader_of(leadership), prometheus)
-    description = MasterDescription(config, replica.directory, wall_ms() / 1000)
-    hooks = HookRunner(
-        registry_log.state, replica.directory, leadership.submit, prometheus, config.local_dir
-    )
-    streams: Streams[StreamEffect] = Streams(replica.throttle)
-    performer = EffectPerformer(
-        links=links,
-        admission=admission,
-        warm_up=replica.warm_up,
-        streams=streams,
-        operator_requests=operator_requests,
-        watch=watch,
-        metrics=replica.metrics,
-        failovers=failovers,
-        submit=leadership.submit,
-        hooks=hooks,
-    )
-    leadership.begin(replica.replicated_log, performer)
-    return _LeaderParts(
-        links=links,
-        streams=streams,
-        cipher=cipher,
-        backup_source=backup_source,
-        backup_sender=backup_sender,
-        operator_requests=operator_requests,
-        autopilot=AutopilotDriver(replica, operator_requests, is_provisioned=bool(config.join)),
-        admission=admission,
-        deaf_time=deaf_time,
-        pauses=PauseDetector(monotonic_ms),
-        cluster=cluster,
-        watch=watch,
-        description=description,
-        on_epoch=on_epoch,
-    )
-
-
 def _build_servers(
-    config: MasterConfig, replica: Replica, leader: _LeaderParts, connections: ConnectionShares
+    config: MasterConfig, replica: Replica, leader: LeaderParts, connections: ConnectionShares
 ) -> _Servers:
     """Build the gRPC, HTTP and ZooKeeper servers. They do not listen yet."""
     access = replica.access
@@ -451,7 +318,7 @@ def _build_content_quorum(replica: Replica, replicator: ContentReplicator) -> Co
 
 
 def _add_link_services(
-    server: grpc.aio.Server, replica: Replica, leader: _LeaderParts, limits: CallLimits
+    server: grpc.aio.Server, replica: Replica, leader: LeaderParts, limits: CallLimits
 ) -> None:
     """Add the gRPC services for agents and frameworks."""
     leader_check = replica.leader_check
@@ -504,7 +371,7 @@ def _mount_api(
     app: web.Application,
     config: MasterConfig,
     replica: Replica,
-    leader: _LeaderParts,
+    leader: LeaderParts,
     *,
     health: MasterHealth,
     addresses: AddressReader,
@@ -601,7 +468,7 @@ def _mount_web_ui(app: web.Application, config: MasterConfig, replica: Replica) 
 
 
 def _mount_mesos_api(
-    app: web.Application, replica: Replica, leader: _LeaderParts, limits: CallLimits
+    app: web.Application, replica: Replica, leader: LeaderParts, limits: CallLimits
 ) -> None:
     forwarding = CallForwarder(replica.leader_check, limits, replica.throttle, replica.prometheus)
     leader.on_epoch.append(forwarding.leader_changed)
@@ -640,7 +507,7 @@ async def _announce_start(
 
 
 def _start_background_tasks(
-    config: MasterConfig, replica: Replica, leader: _LeaderParts, servers: _Servers
+    config: MasterConfig, replica: Replica, leader: LeaderParts, servers: _Servers
 ) -> list[asyncio.Task[None]]:
     tasks: list[asyncio.Task[None]] = [
         start_critical_task(transfer_when_partitioned(replica.leader_check, leader.admission)),
@@ -679,7 +546,7 @@ def _add_collector(replica: Replica) -> None:
             log_status=replica.replicated_log.status,
             peers=replica.replicated_log.peers,
             registry=replica.registry_log.state,
-            leader=lambda: _leader_of(replica.leadership),
+            leader=lambda: find_leader_state(replica.leadership),
         )
     )
 
@@ -691,9 +558,3 @@ def _certificate_expiry_times(access: MasterAccess, replicated_log: RaftLog) -> 
     if expires_in_s is None:
         return {}
     return {"own": wall_ms() / 1000 + expires_in_s}
-
-
-def _leader_of(leadership: Leadership) -> LeaderState | None:
-    if leadership.leader is None:
-        return None
-    return leadership.leader.state

@@ -272,7 +272,8 @@ def test_the_api_of_a_master_is_imported_only_to_assemble_it() -> None:
         if any(module.startswith("trimast.master.api") for module in imported_modules(path))
     }
     assert {name for name in importers if not name.startswith("master/api/")} == {
-        "master/assembly.py"
+        "master/assembly.py",
+        "master/leader_parts.py",
     }
 
 
