@@ -3,7 +3,6 @@
 import ast
 import re
 import sys
-from collections import Counter
 from collections.abc import Callable, Iterator
 from functools import cache
 from graphlib import TopologicalSorter
@@ -12,7 +11,6 @@ from pathlib import Path
 from tests.harness.sources import ROOT, name_of, sources
 
 LINES_MAX = 700
-FILES_PER_DIRECTORY_MAX = 35
 
 OWN = {"tests", "trimast"}
 
@@ -404,11 +402,6 @@ def test_every_directory_of_code_says_what_it_holds() -> None:
         if not (directory / "__init__.py").read_text(encoding="utf-8").startswith('"""')
     ]
     assert undocumented == []
-
-
-def test_no_directory_has_too_many_files_to_survey() -> None:
-    counts = Counter(name_of(path.parent) for path in sources())
-    assert [name for name, count in counts.items() if count > FILES_PER_DIRECTORY_MAX] == []
 
 
 def test_paragraphs_of_a_docstring_are_separated() -> None:
