@@ -289,6 +289,11 @@ class RegistryState:
         return self.rules_version >= 3
 
     @property
+    def has_rules_of_2_0(self) -> bool:
+        """Whether the rules of release 2.0 are adopted, so that no master runs an earlier one."""
+        return self.rules_version >= 4
+
+    @property
     def clock_ms(self) -> ClusterMs:
         """The cluster clock at the latest command. With the rules of 1.2, it never decreases."""
         return self.clock.clock_ms

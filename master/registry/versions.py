@@ -20,7 +20,7 @@ from trimast.master.registry.records import ClusterIdentity
 from trimast.master.registry.state import RegistryState
 from trimast.model.refusal import RefusalReason
 
-COMMAND_VERSION: Final = 3
+COMMAND_VERSION: Final = 4
 """A release that adds a command or a stored field, or changes a rule, raises this by one."""
 
 
