@@ -160,10 +160,10 @@ async def run_master(config: MasterConfig) -> None:
         background_tasks = _start_background_tasks(config, replica, leader, servers)
 
         await stopped.wait()
+        systemd.stopping()
+        await leader.autopilot.hand_over()
         for task in background_tasks:
             task.cancel()
-        systemd.stopping()
-        replica.replicated_log.announce_stop()
         outcome = await transfer_before_shutdown(
             replica.replicated_log, within_s=TRANSFER_TIMEOUT_S
         )

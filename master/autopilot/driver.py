@@ -9,7 +9,7 @@ from functools import partial
 from typing import Final
 
 from trimast.auth.principal import ANYBODY, acting_for
-from trimast.master.autopilot.pilot import STEP_S, Autopilot, Fleet
+from trimast.master.autopilot.pilot import HANDOVER_MAX_S, STEP_S, Autopilot, Fleet
 from trimast.master.autopilot.policy import Change, Goal
 from trimast.master.autopilot.reporter import AutopilotReporter
 from trimast.master.autopilot.roster import locate_roster
@@ -80,6 +80,17 @@ class AutopilotDriver:
                     revocation = RevokeIdentity(IdentityKind.MASTER, self._to_forget)
                     await self._commit(revocation, by=self._author)
             await asyncio.sleep(STEP_S)
+
+    async def hand_over(self) -> None:
+        """Announce the stop of this master, and wait until a spare has its vote, if one can.
+
+        The master must keep working meanwhile, since the swap may need its vote and its files.
+        """
+        self._log.announce_stop()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(HANDOVER_MAX_S):
+                while self._pilot.is_handing_over():  # noqa: ASYNC110 - The log has no event.
+                    await asyncio.sleep(STEP_S)
 
     async def initialize(self) -> None:
         """Store the first settings, once all masters support them. Raises LeadershipLost."""

@@ -32,6 +32,10 @@ from trimast.replication.replicated_log import LogStatus, PeerStatus
 
 STEP_S: Final = 0.1
 """The interval at which a driver calls `Autopilot.step`."""
+HANDOVER_MAX_S: Final = 8.0
+"""How long a voter that stops waits for its swap. The whole stop then takes less than 10 s."""
+_REGROUP_S: Final = 2.0
+"""The time in which the masters reconnect and elect a leader, after the swap of another voter."""
 _DEMOTIONS_MAX: Final = 8
 _DEMOTIONS_EXPIRE_S: Final = 3600.0
 _FORGET_AFTER_LEADING_S: Final = 60.0
@@ -92,6 +96,7 @@ class Autopilot:
         self._refusals = 0
         self._refusal = ""
         self._retry_s = -math.inf
+        self._handover_possible_s = -math.inf
 
     def step(self, goal: Goal, fleet: Fleet, now_s: float) -> Change | Wait:
         """Observe the masters, and return the decision. A follower waits with NO_QUORUM.
@@ -135,6 +140,15 @@ class Autopilot:
             reason=decision.reason if isinstance(decision, Wait) else WaitReason.CHANGING,
             detail=decision.detail,
         )
+
+    def is_handing_over(self) -> bool:
+        """Return whether this replica should wait for its swap, after it has announced its stop."""
+        status = self._log.status()
+        view = self._observe()
+        if status.can_commit and policy.can_hand_over(self._goal, view, status.replica_id):
+            self._handover_possible_s = self._now_s
+        is_voter = any(voter.id == status.replica_id for voter in view.voters)
+        return is_voter and self._now_s - self._handover_possible_s < _REGROUP_S
 
     def _remember_spares(self, view: QuorumView) -> None:
         """Track which spares have been healthy, since the roster also keeps dead former voters."""
@@ -195,8 +209,8 @@ class Autopilot:
             if name in self._masters:
                 # Without a quorum, this replica may be the one that is partitioned.
                 counted_s = elapsed_s if status.can_commit else 0.0
-                if name in self._fleet.excused and not master.is_healthy:
-                    counted_s = 0.0  # A drill may last longer than any grace period.
+                if master.is_excused and not master.is_healthy:
+                    counted_s = 0.0  # Its grace period begins after the drill.
                 master = _continue_history(self._masters[name], master, counted_s)
             masters.append(master)
         can_commit = status.leading and status.can_commit
@@ -205,13 +219,20 @@ class Autopilot:
     def _inspect(self, name: str, status: LogStatus, membership: MembershipStatus) -> MasterView:
         is_voter = name in membership.configuration.members
         if name == status.replica_id:
-            peer = PeerStatus(name, connected=True, health=status.health, zone=status.zone)
+            peer = PeerStatus(
+                name,
+                connected=True,
+                health=status.health,
+                zone=status.zone,
+                is_stopping=status.health.is_stopping,
+            )
         elif is_voter or name in self._fleet.roster:
             peer = self._log.peer_status(name)
         else:
             peer = PeerStatus(name, connected=False)
         condition = _judge(peer, has_new_disk=is_voter and name in membership.learners)
-        if condition is not MasterCondition.HEALTHY and name in self._fleet.excused:
+        is_excused = name in self._fleet.excused
+        if is_excused and condition is not MasterCondition.HEALTHY:
             condition = MasterCondition.STOPPED
         return MasterView(
             id=name,
@@ -220,6 +241,7 @@ class Autopilot:
             duration_s=0.0,
             zone=peer.zone,
             unreachable=() if peer.health is None else peer.health.unreachable,
+            is_excused=is_excused,
         )
 
 
@@ -251,7 +273,8 @@ def _continue_history(before: MasterView, master: MasterView, elapsed_s: float) 
     if master.condition in _ABSENT:
         zone = zone or before.zone
     demotions = before.demotions
-    if before.is_voter and not master.is_voter:
+    # A rolling restart is not flapping, and needs each master as the spare of the next one.
+    if before.is_voter and not master.is_voter and before.condition is not MasterCondition.STOPPED:
         demotions = min(demotions + 1, _DEMOTIONS_MAX)
     elif master.is_healthy and duration_s >= _DEMOTIONS_EXPIRE_S:
         demotions = 0

@@ -17,9 +17,12 @@ GRACE_S: Final = {
     MasterCondition.UNREACHABLE: 2.0,
     MasterCondition.IMPAIRED: 10.0,
     MasterCondition.CATCHING_UP: 30.0,
-    MasterCondition.STOPPED: 60.0,
+    MasterCondition.STOPPED: 0.0,
 }
-"""How long an unhealthy voter keeps its vote. A needless swap costs only one election."""
+"""How long an unhealthy voter keeps its vote. A needless swap costs only one election.
+
+A master cannot know whether its machine is restarted or destroyed, so a stop gets no grace.
+"""
 STABLE_S: Final = 1.0
 """How long a spare must have been healthy. Each recent loss of its vote multiplies this."""
 STABLE_FACTOR: Final = 4
@@ -30,6 +33,7 @@ FORGET_AFTER_S: Final = 72 * 3600.0
 ABSENT_MAX: Final = 5
 FORGET_EXCESS_AFTER_S: Final = 600.0
 """The time for absent masters beyond `ABSENT_MAX`, which bounds them at any rate of turnover."""
+_USABLE: Final = (MasterCondition.HEALTHY, MasterCondition.CATCHING_UP)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -41,6 +45,7 @@ class MasterView:
         absent_s: How long it has been absent while the cluster had a quorum.
         demotions: How often it has recently lost its vote.
         unreachable: The voters that it cannot reach.
+        is_excused: Whether its faults are planned, as in a drill, so that it keeps its vote.
     """
 
     id: str
@@ -51,6 +56,7 @@ class MasterView:
     demotions: int = 0
     zone: str = ""
     unreachable: tuple[str, ...] = ()
+    is_excused: bool = False
 
     @property
     def is_healthy(self) -> bool:
@@ -61,7 +67,9 @@ class MasterView:
         return self.is_healthy and self.duration_s >= needed_s + extra_s
 
     def has_failed(self, extra_s: float = 0.0) -> bool:
-        return not self.is_healthy and self.duration_s >= GRACE_S[self.condition] + extra_s
+        if self.is_healthy or self.is_excused:
+            return False
+        return self.duration_s >= GRACE_S[self.condition] + extra_s
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -160,6 +168,14 @@ def validate_change(change: Change, view: QuorumView) -> str | None:
     return None
 
 
+def can_hand_over(goal: Goal, view: QuorumView, master_id: str) -> bool:
+    """Return whether a spare can take the vote of a master that is stopping, given a quorum."""
+    if not goal.is_on or goal.is_locking_out or len(view.voters) == 1:
+        return False
+    is_due = any(voter.id == master_id and voter.has_failed() for voter in view.voters)
+    return is_due and any(spare.condition in _USABLE for spare in view.spares)
+
+
 def _swap(view: QuorumView) -> Change | None:
     failed = _find_failed_voter(view)
     spares = _rank_spares(view)
@@ -230,8 +246,7 @@ def _explain(goal: Goal, view: QuorumView) -> Wait:
     else:
         names = ", ".join(voter.id for voter in view.voters)
         return Wait(WaitReason.STEADY, f"all voters are healthy: {names}")
-    usable = (MasterCondition.HEALTHY, MasterCondition.CATCHING_UP)
-    missing = needed - sum(spare.condition in usable for spare in view.spares)
+    missing = needed - sum(spare.condition in _USABLE for spare in view.spares)
     if missing > 0:
         masters = "one more master" if missing == 1 else "two more masters"
         return Wait(WaitReason.NO_SPARE, f"{problem}; the autopilot waits for {masters} to join")
@@ -255,9 +270,15 @@ def _count_to_next_odd(view: QuorumView) -> int:
 
 
 def _find_failed_voter(view: QuorumView, extra_s: float = 0.0) -> MasterView | None:
-    """Return the follower that is of least use. An impaired leader first gives way by itself."""
+    """Return the voter that is of least use, or None."""
+    if len(view.voters) == 1:
+        return None  # A change needs a voter that stays.
+    failed = [voter for voter in view.voters if voter.has_failed(extra_s)]
+    # An impaired leader first gives way by itself. One that stops saves that election.
     failed = [
-        voter for voter in view.voters if voter.has_failed(extra_s) and voter.id != view.leader_id
+        voter
+        for voter in failed
+        if voter.id != view.leader_id or voter.condition is MasterCondition.STOPPED
     ]
     return max(failed, key=lambda voter: (voter.absent_s, voter.duration_s), default=None)
 

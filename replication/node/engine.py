@@ -125,7 +125,6 @@ class Engine:
             observer=observer,
         )
         self._is_stopped = self._is_stepping = False
-        self._is_stop_announced = False
         self._stopping_peers: set[str] = set()
         parts = ReplicaParts(
             config=config,
@@ -197,7 +196,7 @@ class Engine:
     def announce_stop(self) -> None:
         """Tell the peers that the coming absence of this replica is planned."""
         if not self._has_stopped:
-            self._is_stop_announced = True
+            self._health.announce_stop()
             self._send_health_report()
 
     def membership(self) -> MembershipStatus:
@@ -283,6 +282,9 @@ class Engine:
         with self._fail_stop:
             self._stopping_peers.discard(peer)
             self._participation.session_opened(peer, info)
+            if self._health.report.is_stopping:
+                # A new session counts as a return, but each change of members opens new ones.
+                self._send_health_report()
             self._wake()
 
     def session_closed(self, peer: str, *, by_peer: bool) -> None:
@@ -453,8 +455,7 @@ class Engine:
         self._wake()
 
     def _send_health_report(self) -> None:
-        report = replace(self._health.report, is_stopping=self._is_stop_announced)
-        frame = wire.encode_health_report(report)
+        frame = wire.encode_health_report(self._health.report)
         for peer, info in self._participation.peer_infos.items():
             if info.reads_health_reports:
                 self._links.send(peer, frame)

@@ -185,6 +185,10 @@ class HealthMonitor:
             round_trip_s=max(0.0, now_s - report.echoes.get(self._replica_id, now_s)),
         )
 
+    def announce_stop(self) -> None:
+        """Mark this report and all later ones as those of a replica that is shutting down."""
+        self.report = replace(self.report, is_stopping=True)
+
     def forget(self, peer: str) -> None:
         self._peers.pop(peer, None)
 
@@ -211,14 +215,14 @@ class HealthMonitor:
         return report.impairment
 
     def rank_as_leader(self, peer: str) -> tuple[bool, bool]:
-        """Return a key that is highest for peers that are neither impaired nor about to be."""
+        """Return a key that is highest for peers that stay, and are not impaired or almost so."""
         report = self.report_of(peer) or HealthReport()
         is_fast = _is_negligible(
             disk_delay_s=report.disk_delay_s,
             cpu_wait_s=report.cpu_wait_s,
             round_trip_s=report.round_trip_s,
         )
-        return report.impairment is None, is_fast
+        return report.impairment is None and not report.is_stopping, is_fast
 
     def check(
         self,
@@ -263,6 +267,7 @@ class HealthMonitor:
                 round_trip_s=self._round_trip.value_s,
                 sent_s=self._real_s(),
                 echoes=self._echoes(),
+                is_stopping=self.report.is_stopping,
             )
         )
 

@@ -12,6 +12,7 @@ from trimast.model.autopilot import Action, MasterCondition, WaitReason
 VOTER = MasterView(id="", is_voter=True, condition=MasterCondition.HEALTHY, duration_s=20, zone="a")
 SPARE = replace(VOTER, is_voter=False)
 DEAD = replace(VOTER, condition=MasterCondition.UNREACHABLE)
+STOPPED = replace(VOTER, condition=MasterCondition.STOPPED, duration_s=0)
 ABSENT = replace(DEAD, is_voter=False, absent_s=policy.FORGET_EXCESS_AFTER_S)
 
 
@@ -29,7 +30,9 @@ def view_of(masters: list[MasterView]) -> QuorumView:
         ([VOTER, DEAD], WaitReason.NO_SPARE),
         ([VOTER, DEAD, SPARE], Action.SWAP),
         ([VOTER, DEAD, replace(SPARE, demotions=3)], WaitReason.SPARE_UNSTABLE),
-        ([VOTER, replace(DEAD, condition=MasterCondition.STOPPED), SPARE], WaitReason.GRACE_PERIOD),
+        ([VOTER, replace(DEAD, duration_s=1), SPARE], WaitReason.GRACE_PERIOD),
+        ([VOTER, STOPPED, SPARE], Action.SWAP),
+        ([VOTER, replace(STOPPED, is_excused=True), SPARE], WaitReason.GRACE_PERIOD),
         ([VOTER, VOTER, DEAD], Action.DEMOTE),
         ([VOTER, VOTER, VOTER], WaitReason.SURPLUS),
         ([VOTER, VOTER, replace(SPARE, zone="b")], Action.SPREAD),
@@ -42,6 +45,24 @@ def view_of(masters: list[MasterView]) -> QuorumView:
 def test_a_leader_steers_toward_three_voters(others: list[MasterView], expected: str) -> None:
     decision = policy.decide(Goal(size=3), view_of([VOTER, *others]))
     assert (decision.action if isinstance(decision, Change) else decision.reason) == expected
+
+
+@pytest.mark.parametrize(
+    ("goal", "others", "expected"),
+    [
+        (Goal(size=3), [VOTER, VOTER, SPARE], True),
+        (Goal(size=3), [VOTER, VOTER, ABSENT], False),
+        (Goal(size=3), [SPARE], False),
+        (Goal(size=3, is_on=False), [VOTER, VOTER, SPARE], False),
+        (Goal(size=3, is_locking_out=True), [VOTER, VOTER, SPARE], False),
+    ],
+)
+def test_a_leader_that_stops_waits_only_if_it_is_swapped(
+    goal: Goal, others: list[MasterView], expected: bool
+) -> None:
+    view = view_of([STOPPED, *others])
+    assert policy.can_hand_over(goal, view, "m1") == expected
+    assert isinstance(policy.decide(goal, view), Change) == expected
 
 
 def test_no_change_weakens_the_quorum() -> None:

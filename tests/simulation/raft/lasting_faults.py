@@ -99,6 +99,7 @@ LASTING_FAULTS: Final = {
     "isolated": LastingFault(isolate, None, 1.2),
     "deaf": LastingFault(deafen, None, 2.0),
     "mute": LastingFault(mute, None, 1.2),
+    "orderly_stop": LastingFault(lambda victim: victim.stop(), None, 0.3),
 }
 
 

@@ -18,14 +18,14 @@ from tests.simulation.raft.ledger import Violation
 from tests.simulation.raft.promise import check_commits, check_nothing_is_lost, write_to_all_leaders
 from tests.simulation.raft.replica import DISK_SYNC_S, Replica
 from tests.simulation.raft.world import World, address_of, simulated
-from trimast.master.autopilot.pilot import STEP_S, Autopilot, Fleet
+from trimast.master.autopilot.pilot import HANDOVER_MAX_S, STEP_S, Autopilot, Fleet
 from trimast.master.autopilot.policy import Goal
 from trimast.master.registry.versions import COMMAND_VERSION
 from trimast.replication.config import ReplicationConfig
 from trimast.replication.membership import Configuration, NewMember, is_majority
 
 HEALING_S: Final = 90.0
-"""The time in which the quorum must heal. It allows for a planned stop, or for some backoff."""
+"""The time in which the quorum must heal. It allows for some backoff."""
 _TICK_S: Final = 0.25
 _ROSTER: Final = b"roster"
 
@@ -50,6 +50,18 @@ class PilotedReplica(Replica):
         self.autopilot.step(self.goal, fleet, self.world.now_s)
         self._after()
         self._later(STEP_S, self.steer)
+
+    def finish_stop(self) -> None:
+        """Wait for a swap first, like `AutopilotDriver.hand_over`."""
+        end_s = self.world.now_s + HANDOVER_MAX_S
+
+        def wait() -> None:
+            if self.autopilot.is_handing_over() and self.world.now_s < end_s:
+                self._later(STEP_S, wait)
+            else:
+                Replica.finish_stop(self)
+
+        wait()
 
     def _step(self) -> None:
         super()._step()
@@ -120,7 +132,7 @@ class PilotedQuorum:
     def end_faults(self) -> None:
         """Repair everything. Processes keep running if they can, with all that they believe."""
         for fault in self.faults:
-            if fault.kind in ("throttled", "broken_disk"):
+            if fault.kind in ("throttled", "broken_disk", "orderly_stop"):
                 self.world.replicas[fault.victims].crash(power=False)
         for outage in self._outages:
             outage.end_s = min(outage.end_s, self.world.now_s)

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from tests.simulation.raft.disk import PowerLoss, SimDisk
 from tests.simulation.raft.recorded_state import RecordedState
 from trimast.replication.config import PeerAddress, ReplicationConfig
+from trimast.replication.health import ElectionCause
 from trimast.replication.membership import ChangeListener, MembershipChange
 from trimast.replication.node import process_sampler
 from trimast.replication.node.engine import Engine
@@ -28,6 +29,8 @@ if TYPE_CHECKING:
 
 DISK_SYNC_S = 0.002
 STEP_DELAY_S = 0.0001
+EXIT_S = 0.005
+TRANSFER_TIMEOUT_S = 1.0
 NOTE_S = 0.0005
 THAW_POLL_S = 0.1
 
@@ -128,6 +131,26 @@ class Replica(RecordedState):
         self.starts += 1
         self.disk.lose_power() if power else self.disk.keep_all()
         self.world.network.host_died(self.name, with_word=with_word)
+
+    def stop(self) -> None:
+        """Shut down in an orderly way, as a master does after SIGTERM."""
+        if self.is_up:
+            self._later(0.0, self._announce_stop)
+
+    def _announce_stop(self) -> None:
+        self.engine.announce_stop()
+        self._after()
+        self.finish_stop()
+
+    def finish_stop(self) -> None:
+        """Transfer the leadership, if this replica has it, and exit."""
+
+        def exit_soon(_outcome: object = None) -> None:
+            self._later(EXIT_S, lambda: self.crash(power=False))
+
+        self.engine.transfer_leadership(None, exit_soon, ElectionCause.SHUTDOWN)
+        self._after()
+        self._later(TRANSFER_TIMEOUT_S, exit_soon)
 
     def pause(self, for_s: float) -> None:
         if self.is_up and not self.is_paused:

@@ -32,7 +32,7 @@ SEEDS: Final = int(os.environ.get("SEEDS", "40"))
 SHAPES: Final = (("abc", "de"), ("abc", "d"), ("abc", "de"), ("abcde", "fg"))
 """The voters and the spares."""
 IMPAIRMENTS: Final = ("slow_disk", "no_files", "throttled", "frozen_disk", "full_disk")
-DEATHS: Final = ("kill", "power_loss", "sigstop", "isolated")
+DEATHS: Final = ("kill", "power_loss", "sigstop", "isolated", "orderly_stop")
 
 
 def draw_fault(quorum: PilotedQuorum, names: str = "") -> Fault:
@@ -168,7 +168,7 @@ def test_a_spare_that_cannot_connect_to_a_deaf_voter_replaces_it() -> None:
         quorum.check_heals()
 
 
-@pytest.mark.parametrize("kind", long_if_in(DEATHS, ("kill", "power_loss", "isolated")))
+@pytest.mark.parametrize("kind", long_if_in(DEATHS, set(DEATHS) - {"sigstop"}))
 def test_a_new_leader_never_counts_its_dead_predecessor(kind: str) -> None:
     with piloted(0, "abc", "") as quorum:
         quorum.inject(Fault(kind, "a"))
@@ -185,6 +185,66 @@ def test_a_new_leader_never_counts_its_dead_predecessor(kind: str) -> None:
         quorum.run(2.0)
         for name in "bc":
             assert not _is_available(quorum.world.replicas[name].engine.peer_status("a"))
+
+
+def stop_and_wait(quorum: PilotedQuorum, names: str) -> None:
+    """Stop masters in an orderly way, all at once, and wait until they have exited."""
+    for name in names:
+        quorum.inject(Fault("orderly_stop", name))
+    replicas = [quorum.world.replicas[name] for name in names]
+    quorum.world.run(10.0, until=lambda: not any(replica.is_up for replica in replicas))
+    assert not any(replica.is_up for replica in replicas)
+
+
+@pytest.mark.parametrize("victim", "ab")
+def test_a_voter_that_stops_hands_its_vote_to_a_spare_before_it_exits(victim: str) -> None:
+    with piloted(0, "abc", "d") as quorum:
+        stop_and_wait(quorum, victim)
+        assert quorum.voters == "abcd".replace(victim, "")
+        quorum.inject(Fault("power_loss", "c"))
+        check_commits(quorum.world, within_s=RECOVERY_S)
+
+
+def test_the_first_master_that_arrives_gets_the_vote_of_a_stopped_one() -> None:
+    with piloted(0, "abc", "") as quorum:
+        stop_and_wait(quorum, "a")
+        assert quorum.voters == "abc"
+        quorum.join("d")
+        quorum.run(2 * policy.STABLE_S)
+        assert quorum.voters == "bcd"
+
+
+@pytest.mark.parametrize("seed", with_long(range(SEEDS), short=1))
+def test_voters_that_all_stop_at_once_leave_a_quorum_of_spares(seed: int) -> None:
+    with piloted(seed, "abc", "def") as quorum:
+        stop_and_wait(quorum, "abc")
+        check_commits(quorum.world, within_s=RECOVERY_S)
+
+
+def test_each_master_of_a_rolling_restart_hands_over_its_vote() -> None:
+    with piloted(0, "abc", "d") as quorum:
+        for name in "abcd" * 3:
+            stop_and_wait(quorum, name)
+            assert name not in quorum.voters
+            quorum.end_faults()
+            quorum.run(0.5)
+
+
+@pytest.mark.parametrize("seed", with_long(range(5 * SEEDS), short=3))
+def test_masters_that_were_all_stopped_start_with_any_one_missing(seed: int) -> None:
+    with piloted(seed, *SHAPES[seed % len(SHAPES)]) as quorum:
+        world = quorum.world
+        names = world.random.sample(list(world.replicas), len(world.replicas))
+        pause_max_s = world.random.choice((0.01, 0.2, 2.0))
+        for name in names:
+            quorum.inject(Fault("orderly_stop", name))
+            world.run(world.random.uniform(0.0, pause_max_s))
+        world.run(10.0)
+        missing = world.random.choice(names)
+        for name in names:
+            if name != missing:
+                world.replicas[name].start()
+        check_commits(world, within_s=RECOVERY_S)
 
 
 def test_a_spare_of_an_older_release_gets_neither_the_log_nor_a_vote() -> None:

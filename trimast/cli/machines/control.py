@@ -55,8 +55,8 @@ def start(kind: str | None, directory: Path | None, peers: str | None) -> None:
 def stop(kind: str | None, directory: Path | None, force: bool) -> None:
     """Stop the master and the agent of this machine. Tasks keep running.
 
-    A leader transfers its leadership first. If the quorum needs the master, nothing is stopped. To
-    move the tasks away, see `trimast agent drain`.
+    A master first hands its vote to a spare, if there is one, and transfers its leadership. If the
+    quorum needs the master, nothing is stopped. To move the tasks away, see `trimast agent drain`.
     """
     servers = _find_machines(kind, directory)
     for server in servers:

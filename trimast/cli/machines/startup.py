@@ -27,7 +27,8 @@ TAKEOVER_TIMEOUT_S: Final = 15.0
 """A disk that has moved to another machine is admitted only after the agent timeout of 30 s."""
 REGISTRATION_WAIT_S: Final = 5.0
 """`trimast start` waits no longer for a leader, since the other masters may be started later."""
-STOP_TIMEOUT_S: Final = 10.0
+STOP_TIMEOUT_S: Final = 20.0
+"""A master may need 10 s to hand over its vote."""
 LOG_LINES_SHOWN: Final = 8
 _POLL_S: Final = 0.02
 
