@@ -264,8 +264,11 @@ class ContentQuorum:
             await self._hand_over(handover, batch)
         for batch in split_names(needed):
             await self._hand_over(handover, batch)
-        if self._registry.has_rules_of_1_2:
-            for batch in split_names([*references.earlier, *references.retryable]):
+        # Without one member, a copy of each file stays. Its successor then copies the optional ones
+        # afterwards, so that they do not prolong the time without failure tolerance.
+        leaving = self._configuration().members.keys() - handover.configuration.members.keys()
+        if self._registry.has_rules_of_1_2 and len(leaving) > 1:
+            for batch in split_names(references.optional):
                 await self._hand_over_optional(handover, batch)
 
     async def _hand_over_optional(self, handover: _Handover, names: frozenset[str]) -> None:

@@ -35,6 +35,11 @@ class ContentReferences:
     retryable: set[str] = field(default_factory=set)
     failed: dict[str, JobRecord] = field(default_factory=dict)
 
+    @property
+    def optional(self) -> set[str]:
+        """The files for rollbacks and retries. Masters keep them only while they have room."""
+        return self.earlier | self.retryable
+
     def list_jobs(self, jobs: JobsState, name: str) -> list[JobName]:
         """Return the unfinished jobs that cannot run without a needed file."""
         found: list[JobName] = []

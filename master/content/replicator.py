@@ -32,6 +32,7 @@ RETRY_INTERVAL_S: Final = 1.0
 FAILURE_PAUSE_FACTOR: Final = 10
 """After a copy could not be stored, the next try waits for this multiple of its duration."""
 POLL_S: Final = 0.05
+INHERIT_POLL_S: Final = 0.2
 VERIFY_BYTES_PER_S: Final = 8 * MIB
 VERIFY_PAUSE_MIN_S: Final = 30.0
 VERIFY_PAUSE_FACTOR: Final = 10
@@ -76,6 +77,8 @@ class ContentReplicator:
         self._is_scanned = False
         self._is_watching = False
         self._snapshots = 0
+        self._inherited_in = 0
+        """The last configuration in which this master has tried to copy the optional files."""
         self._wake = asyncio.Event()
         self._has_requests = asyncio.Event()
         store.on_loss = self._wake.set
@@ -89,12 +92,14 @@ class ContentReplicator:
         """Return what this master lacks, or None if it has every file that any master has."""
         if not self._is_scanned:
             return "this master has not checked the files of jobs yet"
-        if not self._missing:
-            return None
-        failure = self._failures.get(next(iter(self._missing)))
-        error = "it is being copied" if failure is None else failure.error
-        count = pluralize(len(self._missing), "file")
-        return f"this master lacks {count} of unfinished jobs: {error}"
+        if self._missing:
+            failure = self._failures.get(next(iter(self._missing)))
+            error = "it is being copied" if failure is None else failure.error
+            count = pluralize(len(self._missing), "file")
+            return f"this master lacks {count} of unfinished jobs: {error}"
+        if self._inherited_in != self._directory.configuration_number:
+            return "this master is copying the files for retries and rollbacks"
+        return None
 
     def may_get(self, name: str) -> bool:
         """Return whether a file that this master lacks may still arrive."""
@@ -138,6 +143,7 @@ class ContentReplicator:
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._follow_registry())
             tasks.create_task(self._serve_requests())
+            tasks.create_task(self._inherit_optional())
             tasks.create_task(self._verify_copies())
 
     async def _follow_registry(self) -> None:
@@ -169,6 +175,22 @@ class ContentReplicator:
             self._requested = set()
             for names in split_names(requested):
                 await self._copy_all(names)
+
+    async def _inherit_optional(self) -> None:
+        """Copy the files for retries and rollbacks, once after each change of the members.
+
+        A copy counts as a use. So if masters always copied these files, none would ever expire.
+        """
+        while True:
+            await asyncio.sleep(INHERIT_POLL_S)
+            number = self._directory.configuration_number
+            if number == self._inherited_in or not self._is_scanned:
+                continue
+            references = await find_references(self._jobs())
+            with suppress(OSError):  # `_follow_registry` reports the errors of the disk.
+                for names in split_names(await self._store.missing(references.optional)):
+                    await self._copy_all(names)
+            self._inherited_in = number
 
     async def _verify_copies(self) -> None:
         """Read all files again and again. The store removes and reports the damaged ones."""

@@ -60,6 +60,11 @@ class PeerDirectory:
         return {**found, self.own_id: self.own}
 
     @property
+    def configuration_number(self) -> int:
+        """A number that increases with each change of the members."""
+        return self._configuration().number
+
+    @property
     def own(self) -> MasterAddress:
         return self._named[self.own_id]
 

@@ -67,7 +67,7 @@ def test_files_survive_the_replacement_of_all_masters(start_cluster: StartCluste
         submit(api, "web", digests[1], service=True, count=0)
         submit(api, "web", service=True, count=0)
         api.write("POST", "/v1/masters/changes", {"add": added})
-        assert min(count_copies(cluster, OLD + NEW, digest) for digest in digests) >= 4
+        assert min(count_copies(cluster, OLD + NEW, digest) for digest in digests[2:]) >= 4
         api.write("POST", "/v1/masters/changes", {"remove": OLD})
     assert min(count_copies(cluster, NEW, digest) for digest in digests) >= 2
     for name in OLD:

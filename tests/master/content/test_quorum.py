@@ -16,6 +16,7 @@ from tests.harness.conditions import until
 from tests.harness.master.content_masters import ContentMasters, content_masters, uris_of
 from trimast.master.content.quorum import FileLost, TooFewCopies
 from trimast.master.content.service import ContentService
+from trimast.master.registry.jobs.submission import JobAction
 from trimast.model.command import Uri
 from trimast.net.content import ContentReader
 from trimast.net.leader_finder import LeaderFinder
@@ -92,6 +93,20 @@ def test_a_seal_waits_for_the_files_of_a_job(tmp_path: Path, is_committed: bool)
             await until(lambda: "m4 lacks 1" in str(masters.quorum.validate_seal(replaced, True)))
             masters.start("m4")
             await seal(masters, replaced)
+        assert masters.stores["m4"].has(name)
+
+    tell(tmp_path, story)
+
+
+def test_the_files_of_a_finished_job_follow_a_swap_instead_of_delaying_it(tmp_path: Path) -> None:
+    async def story(masters: ContentMasters) -> None:
+        name = await masters.upload(b"data", "m1", "m2")
+        masters.jobs.order(masters.jobs.submit(uris=uris_of(name)), JobAction.CANCEL)
+        swapped = masters.next_configuration("m1", "m3", "m4")
+        await seal(masters, swapped)
+        masters.configuration = swapped
+        masters.start("m4")
+        await until(lambda: masters.replicators["m4"].validate_complete() is None)
         assert masters.stores["m4"].has(name)
 
     tell(tmp_path, story)
