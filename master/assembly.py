@@ -63,6 +63,7 @@ from trimast.master.server.file_watch import FileWatch
 from trimast.master.server.health import MasterHealth, add_health_routes
 from trimast.master.server.leader_check import transfer_before_shutdown
 from trimast.master.server.partitioned_agents import transfer_when_partitioned
+from trimast.master.server.quorum_signal import QuorumSignal
 from trimast.master.server.replication_settings import persist_members
 from trimast.master.server.running_jobs import RunningJobsService
 from trimast.master.server.supervision import Supervision
@@ -227,6 +228,7 @@ def _build_servers(
     )
     prometheus.register(QuorumCollector(replica.own_id, health))
     app = _new_guarded_application(config, replica, health)
+    QuorumSignal(health, leader.autopilot.find_needs).mount(app)
     addresses = AddressReader(replica.registry_log.state, replica.replicated_log)
     uploads = FileRoutes(content, limits, replica.leader_check.directory)
     _mount_api(

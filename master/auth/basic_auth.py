@@ -139,7 +139,7 @@ def _parse_secrets(path: Path, text: str) -> tuple[dict[str, str], set[str]]:
     return found, granted
 
 
-OPEN_PATHS: Final = frozenset({"/health", "/ready", "/redirect", "/version"})
+OPEN_PATHS: Final = frozenset({"/health", "/ready", "/ready/quorum", "/redirect", "/version"})
 """Endpoints that need no authentication.
 
 They serve probes and leader discovery, and reveal nothing else.

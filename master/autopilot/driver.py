@@ -27,6 +27,7 @@ from trimast.master.server.leader_check import await_callback
 from trimast.master.server.operator_requests import LeadershipLost, OperatorRequests
 from trimast.model.autopilot import Action, AutopilotStatus
 from trimast.model.identity import IdentityKind, audit_name
+from trimast.model.quorum import QuorumNeeds
 from trimast.model.refusal import Refused
 from trimast.replication.membership import (
     ChangeOutcome,
@@ -69,6 +70,12 @@ class AutopilotDriver:
             return None
         self._step()  # The registry may have changed since the last step.
         return self._pilot.status()
+
+    def find_needs(self) -> QuorumNeeds:
+        """Return what the quorum needs. This works on followers too, and without certificates."""
+        if self._registry.autopilot.size:
+            self._step()  # The registry may have changed since the last step.
+        return self._pilot.find_needs()
 
     async def run(self) -> None:
         """Observe the masters, and steer them while this master leads, until cancelled."""

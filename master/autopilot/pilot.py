@@ -19,6 +19,7 @@ from trimast.model.autopilot import (
     WaitReason,
 )
 from trimast.model.backoff import exponential_delay_ms
+from trimast.model.quorum import QuorumNeeds
 from trimast.replication.health import ENTRIES_BEHIND_MAX
 from trimast.replication.membership import (
     ChangeListener,
@@ -140,6 +141,10 @@ class Autopilot:
             reason=decision.reason if isinstance(decision, Wait) else WaitReason.CHANGING,
             detail=decision.detail,
         )
+
+    def find_needs(self) -> QuorumNeeds:
+        """Return what the quorum needs, as this replica sees it."""
+        return policy.find_needs(self._goal, self._observe())
 
     def is_handing_over(self) -> bool:
         """Return whether this replica should wait for its swap, after it has announced its stop."""

@@ -6,10 +6,11 @@ for another. So none lowers the number of healthy voters. See `docs/decisions/01
 
 from collections import Counter
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from trimast.model.autopilot import Action, MasterCondition, WaitReason
+from trimast.model.quorum import QuorumNeeds
 from trimast.replication.membership import is_majority, majority_of
 from trimast.replication.storage.configuration_codec import MEMBERS_MAX
 
@@ -33,6 +34,7 @@ FORGET_AFTER_S: Final = 72 * 3600.0
 ABSENT_MAX: Final = 5
 FORGET_EXCESS_AFTER_S: Final = 600.0
 """The time for absent masters beyond `ABSENT_MAX`, which bounds them at any rate of turnover."""
+TOLERANT_SIZE_MIN: Final = 3
 _USABLE: Final = (MasterCondition.HEALTHY, MasterCondition.CATCHING_UP)
 
 
@@ -176,6 +178,23 @@ def can_hand_over(goal: Goal, view: QuorumView, master_id: str) -> bool:
     return is_due and any(spare.condition in _USABLE for spare in view.spares)
 
 
+def find_needs(goal: Goal, view: QuorumView) -> QuorumNeeds:
+    """Return what the quorum needs. The view may be that of a follower."""
+    voters = len(view.voters)
+    decision = decide(replace(goal, may_forget=False), replace(view, can_commit=True))
+    reason = decision.reason if isinstance(decision, Wait) else WaitReason.CHANGING
+    if goal.is_on:
+        wanted = max(goal.size, voters)
+        lacks_masters = reason is WaitReason.NO_SPARE
+    elif reason in (WaitReason.CHANGING, WaitReason.SPARE_UNSTABLE):
+        wanted = voters + _count_to_next_odd(view)
+        lacks_masters = False
+    else:
+        wanted = voters
+        lacks_masters = any(voter.has_failed() for voter in view.voters)
+    return QuorumNeeds(wanted, lacks_masters or wanted < TOLERANT_SIZE_MIN)
+
+
 def _swap(view: QuorumView) -> Change | None:
     failed = _find_failed_voter(view)
     spares = _rank_spares(view)
@@ -237,6 +256,9 @@ def _explain(goal: Goal, view: QuorumView) -> Wait:
     if unhealthy:
         problem = ", ".join(f"{voter.id} is {_describe(voter)}" for voter in unhealthy)
         needed = 1
+        # All masters reconnect after each change, and look absent briefly.
+        if not any(voter.has_failed() for voter in unhealthy):
+            return Wait(WaitReason.GRACE_PERIOD, f"{problem}, but may still recover")
     elif len(view.voters) < goal.size:
         problem = f"the quorum has {len(view.voters)} of {goal.size} voters"
         needed = _count_to_next_odd(view)
@@ -246,7 +268,7 @@ def _explain(goal: Goal, view: QuorumView) -> Wait:
     else:
         names = ", ".join(voter.id for voter in view.voters)
         return Wait(WaitReason.STEADY, f"all voters are healthy: {names}")
-    missing = needed - sum(spare.condition in _USABLE for spare in view.spares)
+    missing = needed - _count_possible_spares(view)
     if missing > 0:
         masters = "one more master" if missing == 1 else "two more masters"
         return Wait(WaitReason.NO_SPARE, f"{problem}; the autopilot waits for {masters} to join")
@@ -256,13 +278,18 @@ def _explain(goal: Goal, view: QuorumView) -> Wait:
 
 
 def _explain_off(view: QuorumView) -> Wait:
-    healthy_spares = sum(spare.is_healthy for spare in view.spares)
-    if len(view.voters) < MEMBERS_MAX and healthy_spares >= _count_to_next_odd(view):
+    has_enough = _count_possible_spares(view) >= _count_to_next_odd(view)
+    if len(view.voters) < MEMBERS_MAX and has_enough:
         return Wait(WaitReason.SPARE_UNSTABLE, "a spare must stay healthy for longer")
     return Wait(
         WaitReason.OFF,
         "new masters vote in pairs, and replace no failed ones: trimast master autopilot on",
     )
+
+
+def _count_possible_spares(view: QuorumView) -> int:
+    """Count the spares that may soon vote. A master that has just joined has not met them all."""
+    return sum(spare.condition in _USABLE or not spare.has_failed() for spare in view.spares)
 
 
 def _count_to_next_odd(view: QuorumView) -> int:

@@ -23,7 +23,7 @@ class MasterHealth:
 
     Attributes:
         peers: Returns the status of the other masters.
-        validate_files: Returns which files of jobs this master lacks, or None. Readiness
+        validate_files: Returns which files this master has yet to copy, or None. Readiness
             does not depend on it, or one job could take all masters out of a load balancer.
         has_rules: Returns whether this master can authenticate its clients.
     """
@@ -47,6 +47,18 @@ class MasterHealth:
                 "a backup: trimast init --restore FILE"
             )
         return error or validate_links(status.leader_id, peers)
+
+    def validate_complete(self) -> str | None:
+        """Return why the cluster cannot rely on this master when another is destroyed, or None."""
+        replicated_log = self.leader_check.replicated_log
+        membership = replicated_log.membership()
+        if replicated_log.status().health.is_stopping:
+            return "this master is stopping"
+        if not membership.is_voter:
+            return "this master does not vote"
+        if membership.is_changing:
+            return "this master is changing the voters"
+        return self.validate_ready() or self.validate_files()
 
     def find_own_error(self) -> str | None:
         """Return the result of `validate_ready`, unless that is the lack of a writing majority."""
@@ -164,7 +176,7 @@ def add_health_routes(
     `/ready` returns 503 until this master votes or is a spare, and has caught up with the log.
     A rolling update that did not wait for it would stop the second of three masters while the first
     is still catching up. It also returns 503 while this master is impaired, lacks a link to a
-    running master, or no write can commit.
+    running master, or no write can commit. For `/ready?complete`, see `validate_complete`.
     """
     leader_check = master_health.leader_check
 
@@ -187,8 +199,11 @@ def add_health_routes(
             }
         )
 
-    async def ready(_request: web.Request) -> web.Response:
-        error = master_health.validate_ready()
+    async def ready(request: web.Request) -> web.Response:
+        if "complete" in request.query:
+            error = master_health.validate_complete()
+        else:
+            error = master_health.validate_ready()
         if error is not None:
             return json_error(503, error)
         status = leader_check.replicated_log.status()

@@ -79,7 +79,7 @@ def test_a_replacement_votes_so_that_a_second_death_is_survived(tmp_path: Path) 
         # As in an upgraded cluster, masters that join vote in pairs.
         assert show(cluster)["is_on"]
         assert not show(cluster, "off")["is_on"]
-        assert "joined as a spare" in cluster.set_up("join", token)
+        assert "more masters must join first" in cluster.set_up("join", token)
         assert "the masters are m1, m2, m3" in cluster.set_up("join", token)
         assert show(cluster, "on")["survives_zone_loss"] is False
         first, _, third = cluster.machines

@@ -1,5 +1,7 @@
 """An autoscaling group replaces the masters of a cluster, one at a time."""
 
+import os
+import signal
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -22,12 +24,18 @@ def test_a_rolling_replacement_keeps_the_quorum(group: MasterGroup) -> None:
     first, second, third = group.masters
 
     group.destroy(first, is_orderly=True)
-    group.boot()
-    group.run("health", "--wait", "60", f"{group.address(group.masters[-1])}:5050")
+    refusal = group.run("health", "--quorum", "--wait", "0", code=1)
+    assert "the next master must not stop" in refusal
+    assert "the cluster tolerates 1 failure" in group.boot()
     assert group.list_voters() == set(map(group.address, group.masters))
 
     assert "as a spare" in group.boot()
     group.destroy(second, is_orderly=True)
     # The spare has the vote already, so that the next failure is survived.
-    group.destroy(third, is_orderly=False)
+    os.kill(group.pid(third), signal.SIGSTOP)
     group.run("role", "set", "survivor", "--weight", "2")
+    # The connections of a machine without power stay open.
+    anybody = f"{group.address(group.masters[-1])}:5050"
+    group.run("health", "--quorum", "--wait", "0", anybody, user="nobody", code=1)
+    os.kill(group.pid(third), signal.SIGCONT)
+    assert "tolerates 1 failure" in group.run("health", "--quorum", anybody, user="nobody")

@@ -61,7 +61,7 @@ class MasterStatus:
         members: The members of the quorum.
         impairment: Why the quorum cannot rely on it, such as `disk_stalled`; or null.
         can_commit: Whether it knows a leader, and a majority that can write follows that leader.
-        files_error: Which files of jobs it still has to copy, or "". It can be ready meanwhile.
+        files_error: Which files it still has to copy, or "". It can be ready meanwhile.
         own_error: Like `error`, but "" if it only lacks a majority that can write.
         spares: The masters without a vote that are connected to it.
     """

@@ -299,7 +299,7 @@ def _unidentified(reason: str) -> web.Response:
 
 
 OPEN_PATHS: Final = re.compile(
-    r"(/master|/slave\(1\))?/(health|ready|metrics|version)(\.json)?/?", re.ASCII
+    r"(/master|/slave\(1\))?/(health|ready|ready/quorum|metrics|version)(\.json)?/?", re.ASCII
 )
 """Open to all users, for probes and Prometheus."""
 

@@ -8,6 +8,7 @@ import pytest
 from trimast.master.autopilot import policy
 from trimast.master.autopilot.policy import Change, Goal, MasterView, QuorumView, Wait
 from trimast.model.autopilot import Action, MasterCondition, WaitReason
+from trimast.model.quorum import QuorumNeeds
 
 VOTER = MasterView(id="", is_voter=True, condition=MasterCondition.HEALTHY, duration_s=20, zone="a")
 SPARE = replace(VOTER, is_voter=False)
@@ -91,3 +92,26 @@ def test_no_change_weakens_the_quorum() -> None:
         assert len(after) >= min(len(before), goal.size)
         assert goal.is_on or after > before
         assert policy.validate_change(change, view) is None
+
+
+@pytest.mark.parametrize(
+    ("goal", "others", "expected"),
+    [
+        (Goal(size=3), [VOTER, VOTER], QuorumNeeds(3, lacks_masters=False)),
+        (Goal(size=3), [SPARE], QuorumNeeds(3, lacks_masters=True)),
+        (Goal(size=3), [SPARE, replace(ABSENT, duration_s=0)], QuorumNeeds(3, lacks_masters=False)),
+        (Goal(size=5), [SPARE, SPARE], QuorumNeeds(5, lacks_masters=False)),
+        (Goal(size=5), [VOTER, VOTER], QuorumNeeds(5, lacks_masters=True)),
+        (Goal(size=1), [SPARE, SPARE], QuorumNeeds(1, lacks_masters=True)),
+        (Goal(size=3), [VOTER, DEAD], QuorumNeeds(3, lacks_masters=True)),
+        (Goal(size=3), [VOTER, DEAD, SPARE], QuorumNeeds(3, lacks_masters=False)),
+        (Goal(size=3), [VOTER, replace(DEAD, duration_s=0)], QuorumNeeds(3, lacks_masters=False)),
+        (Goal(size=3, is_on=False), [VOTER, DEAD, SPARE], QuorumNeeds(3, lacks_masters=True)),
+        (Goal(size=3, is_on=False), [VOTER, VOTER, SPARE, SPARE], QuorumNeeds(5, False)),
+    ],
+)
+def test_a_quorum_lacks_masters_only_if_waiting_cannot_help(
+    goal: Goal, others: list[MasterView], expected: QuorumNeeds
+) -> None:
+    follower_view = replace(view_of([VOTER, *others]), can_commit=False)
+    assert policy.find_needs(goal, follower_view) == expected

@@ -4,6 +4,7 @@ import json
 import os
 import ssl
 import time
+from collections.abc import Callable
 from contextlib import suppress
 from http import HTTPStatus
 from typing import Final
@@ -12,36 +13,55 @@ from urllib.parse import urlsplit
 import click
 
 from trimast.auth.known_clusters import IDENTITY_VARIABLE, default_machine_directory, read_settings
-from trimast.cli.errors import Failed, InvalidUsage
+from trimast.cli.errors import Failed, InvalidUsage, cli_errors
 from trimast.model.addresses import join_host_port, local_host
+from trimast.model.quorum import QUORUM_READY_PATH, QuorumVerdict
+from trimast.model.strings import pluralize
 from trimast.net.short_http import HttpResponse, ShortConnection
 
 MASTER: Final = "127.0.0.1:5050"
 RETRY_INTERVAL_S: Final = 0.2
+TIMEOUT_S: Final = 5.0
+QUORUM_WAIT_S: Final = 30.0
+NOTICE_INTERVAL_S: Final = 2.0
+"""Shorter waits are not worth a notice, and some reasons change with every request."""
+
+
+class QuorumNotReady(Failed):
+    """The next master must not stop, and the time for waiting is over."""
 
 
 @click.command()
 @click.argument("url", required=False)
 @click.option(
-    "--timeout", "timeout_s", type=click.FloatRange(min=0.1), default=5.0, show_default=True
+    "--timeout", "timeout_s", type=click.FloatRange(min=0.1), default=TIMEOUT_S, show_default=True
 )
 @click.option(
     "--wait",
     "wait_s",
     type=click.FloatRange(min=0),
-    default=0.0,
     metavar="SECONDS",
-    help="Repeat the check for this long, until the process is ready.",
+    help="Repeat the check for this long, until it succeeds.  "
+    f"[default: 0, or {QUORUM_WAIT_S:g} with --quorum]",
 )
-def health(url: str | None, timeout_s: float, wait_s: float) -> None:
+@click.option("--quorum", is_flag=True, help="Wait until the next master may stop.")
+def health(url: str | None, timeout_s: float, wait_s: float | None, quorum: bool) -> None:
     """Exit with 0 if the master or agent at URL is ready; otherwise print why and exit with 1.
 
     URL defaults to the master or else the agent that has been set up on this machine, and otherwise
     to 127.0.0.1:5050. The default path is /ready; URL/health only checks that the process responds.
     Without a scheme, HTTPS and HTTP are tried.
+
+    With --quorum, exit with 0 once the masters tolerate as many failures as the size of the cluster
+    promises, and have copied all files. URL is then any master, by default one of your cluster.
     """
+    if quorum:
+        wait_s = QUORUM_WAIT_S if wait_s is None else wait_s
+        verdict = wait_for_quorum(lambda: url or _find_master(), wait_s, timeout_s=timeout_s)
+        click.echo(describe_quorum(verdict))
+        return
     url = url or _find_own_address()
-    deadline_s = time.monotonic() + wait_s
+    deadline_s = time.monotonic() + (wait_s or 0.0)
     while time.monotonic() < deadline_s:
         with suppress(Failed):
             _probe(url, timeout_s)
@@ -61,20 +81,99 @@ def _find_own_address() -> str:
 
 def _probe(url: str, timeout_s: float) -> None:
     """Print that the process is ready, or raise Failed."""
-    addresses = _endpoint_urls(url)
-    for address in addresses:
+    response = _request(url, "/ready", timeout_s)
+    if response.status != 200:
+        raise Failed(f"not ready: {_reason(response)}")
+    click.echo("ready")
+
+
+def wait_for_quorum(
+    find_url: Callable[[], str],
+    wait_s: float,
+    *,
+    timeout_s: float = TIMEOUT_S,
+    accepts_lack: bool = False,
+) -> QuorumVerdict:
+    """Wait until the next master may stop, and print what is missing meanwhile.
+
+    Args:
+        find_url: Returns the master to ask next, or raises Failed.
+        accepts_lack: Also return if more masters must join first.
+
+    Raises:
+        QuorumNotReady: `wait_s` has passed.
+        InvalidUsage: Waiting cannot help.
+    """
+    noticed_s = time.monotonic()
+    deadline_s = noticed_s + wait_s
+    noticed = ""
+    while True:
+        verdict = _fetch_verdict(find_url, timeout_s)
+        if not verdict.error or (verdict.lacks_masters and accepts_lack):
+            return verdict
+        if time.monotonic() >= deadline_s:
+            raise QuorumNotReady(f"the next master must not stop: {verdict.error}")
+        if verdict.error != noticed and time.monotonic() >= noticed_s + NOTICE_INTERVAL_S:
+            click.echo(f"waiting until the next master may stop: {verdict.error}", err=True)
+            noticed = verdict.error
+            noticed_s = time.monotonic()
+        time.sleep(RETRY_INTERVAL_S)
+
+
+def describe_quorum(verdict: QuorumVerdict) -> str:
+    voters = f"the masters are {', '.join(verdict.voters)}"
+    if verdict.error:
+        return f"{voters}; stop none of them yet: {verdict.error}"
+    return f"{voters}; the cluster tolerates {pluralize(verdict.failure_tolerance, 'failure')}"
+
+
+def _find_master() -> str:
+    """Return the leader of the user's cluster, or any of its masters. Raises Failed."""
+    from trimast.cli.connection import Target, resolve_masters  # A probe must start quickly.
+
+    masters = resolve_masters(Target())
+    with cli_errors(), masters.api() as api:
+        reports = api.poll_masters()
+    if not reports:
+        raise Failed(f"no master responds at {', '.join(masters.addresses)}")
+    address = max(reports, key=lambda address: reports[address]["is_leader"])
+    return masters.master_at(address).address
+
+
+def _fetch_verdict(find_url: Callable[[], str], timeout_s: float) -> QuorumVerdict:
+    try:
+        url = find_url()
+        response = _request(url, QUORUM_READY_PATH, timeout_s)
+    except InvalidUsage:
+        raise
+    except Failed as error:
+        return QuorumVerdict(error.message)
+    if response.status not in {HTTPStatus.OK, HTTPStatus.SERVICE_UNAVAILABLE}:
+        raise InvalidUsage(
+            f"--quorum needs a master of release 2.0, but {url} responds with: {_reason(response)}"
+        )
+    try:
+        document = json.loads(response.body)
+        return QuorumVerdict(**{name: document[name] for name in QuorumVerdict.__match_args__})
+    except (ValueError, KeyError, TypeError):
+        return QuorumVerdict(f"{url} does not respond like a master: {_reason(response)}")
+
+
+def _request(url: str, default_path: str, timeout_s: float) -> HttpResponse:
+    """Return the response with the first scheme that works, or raise Failed."""
+    *first, last = _endpoint_urls(url, default_path)
+    for address in first:
         try:
-            response = _get(address, timeout_s)
-        except (OSError, ValueError) as error:
-            is_unreachable = isinstance(error, ConnectionRefusedError | TimeoutError)
+            return _get(address, timeout_s)
+        except (ConnectionRefusedError, TimeoutError) as error:
             # The addresses differ only in their scheme, so none helps if the port is unreachable.
-            if is_unreachable or address == addresses[-1]:
-                raise Failed(f"no response from {address}: {error}") from None
+            raise Failed(f"no response from {address}: {error}") from None
+        except (OSError, ValueError):
             continue
-        if response.status != 200:
-            raise Failed(f"not ready: {_reason(response)}")
-        click.echo("ready")
-        return
+    try:
+        return _get(last, timeout_s)
+    except (OSError, ValueError) as error:
+        raise Failed(f"no response from {last}: {error}") from None
 
 
 def _get(url: str, timeout_s: float) -> HttpResponse:
@@ -100,7 +199,7 @@ def _unverified_context() -> ssl.SSLContext:
     return context
 
 
-def _endpoint_urls(url: str) -> list[str]:
+def _endpoint_urls(url: str, default_path: str) -> list[str]:
     """Return the URLs to try, the more likely one first."""
     schemes = ["http", "https"]
     if os.environ.get(IDENTITY_VARIABLE):
@@ -115,7 +214,7 @@ def _endpoint_urls(url: str) -> list[str]:
     if parts.scheme not in {"", *schemes} or not parts.netloc:
         raise wrong
     if parts.path in {"", "/"}:
-        parts = parts._replace(path="/ready")
+        parts = parts._replace(path=default_path)
     if parts.scheme:
         return [parts.geturl()]
     return [parts._replace(scheme=scheme).geturl() for scheme in schemes]

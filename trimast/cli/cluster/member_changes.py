@@ -11,6 +11,7 @@ import click
 
 from trimast.cli.connection import Masters
 from trimast.cli.errors import Failed, LeaderMissing
+from trimast.model.quorum import COMPLETE_READY_PATH
 from trimast.model.strings import describe_lag
 from trimast.net import responses
 from trimast.net.api_client import ApiClient, Document
@@ -130,17 +131,17 @@ def _print_progress(api: ApiClient, printed: list[str], is_done: Event) -> None:
 def _wait_until_ready(masters: Masters, added: Iterable[Member], end_s: float) -> None:
     """Wait until the new members have all state, since only then may an old one fail."""
     for member in added:
-        while error := validate_ready(masters, member["http"]):
+        while error := validate_ready(masters, member["http"], COMPLETE_READY_PATH):
             if time.monotonic() >= end_s:
                 raise Failed(f"the change was made, but {member['id']} is not ready yet: {error}")
             time.sleep(READY_POLL_S)
 
 
-def validate_ready(masters: Masters, http: str) -> str | None:
+def validate_ready(masters: Masters, http: str, path: str = "/ready") -> str | None:
     """Return why the master at this address is not ready, or None."""
     try:
         with masters.master_at(http).connect(READY_TIMEOUT_S) as connection:
-            response = connection.ask("GET", "/ready", timeout_s=READY_TIMEOUT_S)
+            response = connection.ask("GET", path, timeout_s=READY_TIMEOUT_S)
     except (OSError, ValueError) as error:
         return f"{http} does not respond: {error}"
     if response.status != 200:

@@ -1,4 +1,4 @@
-"""Waits until a master that has joined is in service, as a voter or as a spare."""
+"""Waits until a master that has joined is in service, and until the next master may stop."""
 
 import time
 from typing import Final
@@ -8,6 +8,7 @@ import click
 from trimast.auth.identity_directory import masters_in
 from trimast.cli.auth.requests import revoke_identity, show_access
 from trimast.cli.cluster.autopilot import fetch_autopilot
+from trimast.cli.cluster.health import QuorumNotReady, describe_quorum, wait_for_quorum
 from trimast.cli.cluster.member_changes import (
     Member,
     change_membership,
@@ -18,27 +19,15 @@ from trimast.cli.cluster.member_changes import (
 from trimast.cli.connection import TIMEOUT_DEFAULT_S, Masters
 from trimast.cli.errors import Failed, InvalidUsage
 from trimast.cli.machines.directories import Endpoint, Machine
-from trimast.model.autopilot import MasterCondition, WaitReason
 from trimast.model.identity import IdentityKind
-from trimast.model.strings import pluralize
 from trimast.net.errors import ClusterError, ErrorCode
-from trimast.net.responses import AutopilotStatus
 
 CHANGE_TIMEOUT_S: Final = 120.0
 POLL_S: Final = 0.1
-PROMOTION_WAIT_S: Final = 15.0
-"""How long a spare that is in service waits for a vote that it may be about to get."""
-_TRANSIENT: Final = (
-    WaitReason.NO_QUORUM,
-    WaitReason.CHANGING,
-    WaitReason.BACKOFF,
-    WaitReason.GRACE_PERIOD,
-    WaitReason.SPARE_UNSTABLE,
-)
 
 
 def admit_master(here: Machine, name: str, endpoint: Endpoint, replaced: str = "") -> bool:
-    """Wait until this machine's master is a ready voter or spare, and print which it is.
+    """Wait until this machine's master is in service, and the quorum is as strong as it can be.
 
     Args:
         replaced: The id of a lost master, which is removed and whose certificate is revoked.
@@ -61,15 +50,26 @@ def admit_master(here: Machine, name: str, endpoint: Endpoint, replaced: str = "
     if replaced not in {"", name}:
         revoke_identity(masters, IdentityKind.MASTER, replaced)
     _wait_until_in_service(masters, joiner)
-    status = _wait_for_decision(masters, name)
-    voters = list(fetch_members(masters))
-    if status is not None and name not in voters:
-        click.echo(f"{name} has joined as a spare, and does not vote yet: {status['detail']}")
-        return has_changed
-    _wait_until_in_service(masters, joiner)  # A promotion is followed by an election.
-    failures = pluralize((len(voters) - 1) // 2, "failure")
-    click.echo(f"the masters are {', '.join(voters)}; the cluster tolerates {failures}")
+    report_quorum(here, name, endpoint)
     return has_changed
+
+
+def report_quorum(here: Machine, name: str, endpoint: Endpoint) -> None:
+    """Wait until the next master may stop or more must join first, and print which it is.
+
+    Raises:
+        QuorumNotReady: Neither has happened in time.
+    """
+    url = f"https://{here.master_addresses(endpoint.local)['http']}"
+    try:
+        verdict = wait_for_quorum(lambda: url, CHANGE_TIMEOUT_S, accepts_lack=True)
+    except QuorumNotReady as error:
+        raise QuorumNotReady(
+            f"{name} has joined, but {error.message}. To wait longer: trimast health --quorum"
+        ) from error
+    if name not in verdict.voters:
+        click.echo(f"{name} has joined as a spare")
+    click.echo(describe_quorum(verdict))
 
 
 def _retry_admission(masters: Masters, joiner: Member, replaced: str) -> bool:
@@ -134,21 +134,3 @@ def _validate_in_service(masters: Masters, joiner: Member) -> str | None:
     if member is not None and member["raft"] != joiner["raft"]:
         return f"the leader does not know {joiner['raft']}"
     return None
-
-
-def _wait_for_decision(masters: Masters, name: str) -> AutopilotStatus | None:
-    """Return the status of the autopilot once this master votes, or will not vote soon."""
-    end_s = time.monotonic() + PROMOTION_WAIT_S
-    while True:
-        status = fetch_autopilot(masters)
-        if status is None or _is_decided(status, name) or time.monotonic() >= end_s:
-            return status
-        time.sleep(POLL_S)
-
-
-def _is_decided(status: AutopilotStatus, name: str) -> bool:
-    for master in status["masters"]:
-        if master["id"] == name:
-            is_healthy = master["condition"] == MasterCondition.HEALTHY
-            return master["is_voter"] or (is_healthy and status["reason"] not in _TRANSIENT)
-    return False

@@ -98,7 +98,10 @@ def join(
     """Add this machine to a cluster as a master or an agent, depending on the token.
 
     The token is read from standard input or a file. On a terminal, you are prompted for it.
-    With a file from `trimast template`, the command retries until it succeeds.
+    With a file from `trimast template`, the command retries until the machine is in service.
+
+    A master then waits for up to two minutes until the next master may stop, like `trimast health
+    --quorum`. If more masters must join first, the command says so and succeeds.
 
     The command can be repeated, after a failure or to change the addresses of this machine.
     """

@@ -16,7 +16,9 @@ from trimast.auth.bootstrap import found_from_charter
 from trimast.auth.charter import REFOUNDED_ADVICE, RESTORE_ADVICE, Charter, parse_charter
 from trimast.auth.cluster_names import resolve_address
 from trimast.auth.identity_directory import CERTIFICATE_FILE, FOUNDING_FILE, write_private
+from trimast.cli.cluster.health import QuorumNotReady
 from trimast.cli.errors import Failed, Interrupted, InvalidUsage, Terminated, run_async
+from trimast.cli.machines.admission import report_quorum
 from trimast.cli.machines.ballot_exchange import fetch_ballot, serve_ballot
 from trimast.cli.machines.directories import FIRST_MASTER, OWN_NAME_ON_DEBIAN, Endpoint, Machine
 from trimast.cli.machines.founder_election import (
@@ -60,10 +62,14 @@ def boot_from_template(
     chosen_id: str | None,
     starts: bool,
 ) -> None:
-    """Retry until this machine is in service. Raises InvalidUsage if waiting cannot help.
+    """Retry until this machine is in service.
 
     Args:
         join: Makes one attempt with an ordinary token, and raises Failed.
+
+    Raises:
+        InvalidUsage: Waiting cannot help.
+        QuorumNotReady: This master is in service, but the next one must not stop.
     """
     notices = WaitingNotices()
     here.check_data_directory()
@@ -78,7 +84,7 @@ def boot_from_template(
             join(run_async(partial(pin_authority, template)))
         except CannotEnroll as error:
             notices.report(_explain_absence(template, error))
-        except (InvalidUsage, Interrupted, Terminated):
+        except (InvalidUsage, Interrupted, Terminated, QuorumNotReady):
             raise
         except Failed as error:
             notices.report(_explain_failure(error))
@@ -138,6 +144,7 @@ def _found(
         "further masters from the files of `trimast template issue`.",
         err=True,
     )
+    report_quorum(here, name, endpoint)
 
 
 class FounderElection:

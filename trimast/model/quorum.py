@@ -1,0 +1,38 @@
+"""The signal that the next master may stop. See `master/server/quorum_signal.py`."""
+
+from dataclasses import dataclass
+from typing import Final
+
+COMPLETE_READY_PATH: Final = "/ready?complete"
+"""Like `/ready`, but a master must also vote, stay, and have its copies. Release 1.2 ignores it."""
+QUORUM_READY_PATH: Final = "/ready/quorum"
+
+
+@dataclass(frozen=True, slots=True)
+class QuorumNeeds:
+    """What a quorum needs for its full failure tolerance.
+
+    Attributes:
+        voters: The number of voters that it has, or is meant to get.
+        lacks_masters: Whether it cannot get there with the masters that run.
+    """
+
+    voters: int
+    lacks_masters: bool
+
+
+@dataclass(frozen=True, slots=True)
+class QuorumVerdict:
+    """Whether the next master may stop.
+
+    Attributes:
+        error: Why it may not, or "" if it may.
+        voters: The ids of the voters. It is empty if the responding master is not ready.
+        failure_tolerance: How many of them may fail at once.
+        lacks_masters: Whether waiting cannot help until another master joins or returns.
+    """
+
+    error: str
+    voters: tuple[str, ...] = ()
+    failure_tolerance: int = 0
+    lacks_masters: bool = False
