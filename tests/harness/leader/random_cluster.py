@@ -52,6 +52,8 @@ _UNSCHEDULABLE: Final[tuple[dict[str, Any], ...]] = (
     {"role": "tiny", "cpus": 1},
     {"role": "tiny", "gang": True, "count": 3, "cpus": 0.4},
 )
+History = list[list[tuple[TaskId, AgentId]]]
+"""The tasks that each step has started."""
 
 
 @dataclasses.dataclass
@@ -122,7 +124,7 @@ class RandomRun:
         self._framework_role = self._random.choice((None, None, None, *ROLES[2:]))
         self._connect_all()
 
-    def run(self) -> list[list[tuple[TaskId, AgentId]]]:
+    def run(self) -> History:
         """Run all steps, and return the tasks that each has started."""
         actions = (
             *(self._submit, self._submit, self._resubmit, self._control, self._set_role),
@@ -348,6 +350,20 @@ class RandomVolumeRun(RandomServiceRun):
             self.cluster.decide(DeleteVolume(volume.key, volume.agent_id, volume.held.fence))
         else:
             super()._control()
+
+
+def check_isolation(alone: History, beside: History) -> None:
+    """Check that unschedulable jobs have changed no start, except for the time of a retry.
+
+    A retry joins the queue with the next tick, or earlier if the leader happens to read its job.
+    Once that has moved one into another step, the runs are no longer comparable.
+    """
+    for one, other in zip(alone, beside, strict=True):
+        if one != other:
+            moved = dict(one).keys() ^ dict(other).keys()
+            has_moved_retry = any(not task_id.endswith(".0") for task_id in moved)
+            invariants.require(has_moved_retry, "isolation", "unschedulable jobs changed a start")
+            return
 
 
 def place_beside_rivals(seed: int, *, rivals: int) -> list[list[tuple[TaskId, AgentId]]]:

@@ -24,12 +24,14 @@ from tests.harness.leader.faulty_schedulers import (
 )
 from tests.harness.leader.invariants import Violation, require
 from tests.harness.leader.job_cluster import an_agent
+from tests.harness.leader.led_cluster import SETTINGS
 from tests.harness.leader.monitors import shorten_delays
 from tests.harness.leader.random_cluster import (
     CheckedCluster,
     RandomRun,
     RandomServiceRun,
     RandomVolumeRun,
+    check_isolation,
     place_beside_rivals,
 )
 from tests.harness.leader.random_jobs import CHOICES, DRAWN_SEPARATELY
@@ -41,12 +43,14 @@ from trimast.master.leader.jobs.memory.reservations import Reservation
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs import lifecycle, reports, volumes
 from trimast.master.registry.jobs.lifecycle import AttemptOutcome
+from trimast.master.registry.jobs.submission import JobAction
 from trimast.master.registry.records import JobVolume
 from trimast.master.registry.state import RegistryState
-from trimast.model.ids import AgentId
+from trimast.model.ids import AgentId, JobName, TaskId
 from trimast.model.jobs.choices import Strategy
 from trimast.model.jobs.info import JobInfo
 from trimast.model.jobs.spec import JobSpec
+from trimast.model.task_lifecycle import TaskState
 
 SEED = os.environ.get("SEED")
 SEEDS = [int(SEED)] if SEED else range(int(os.environ.get("SEEDS", "12")))
@@ -68,13 +72,54 @@ def test_the_invariants_hold(seed: int) -> None:
     run.check_progress()
     if seed % 4 == 0:
         beside = RandomRun(seed, has_unschedulable=True).run()
-        require(beside == history, "isolation", "unschedulable jobs have changed a start")
+        check_isolation(history, beside)
         is_same = place_beside_rivals(seed, rivals=0) == place_beside_rivals(seed, rivals=3)
         require(is_same, "strategy", "waiting jobs of other roles have changed a placement")
 
 
 def test_a_replacement_may_use_the_quota_of_an_agent_that_was_given_up() -> None:
-    RandomRun(109).run()
+    cluster = CheckedCluster()
+    cluster.set_role("team", limit="cpus:2")
+    lost = cluster.connect("a1", an_agent(cpus=1))
+    cluster.submit(name="batch", role="team", lost_after="5s")
+    cluster.order(JobName("batch"), JobAction.HOLD)
+    cluster.connect("a2", an_agent(cpus=4))
+    cluster.deploy(role="team", count=1)
+    cluster.settle()
+    cluster.disconnect(lost)
+    cluster.wait(10_000)
+    cluster.deploy("v2", role="team", count=1, cpus=2)
+    cluster.settle(2_000)
+    assert cluster.registry.agents[lost].is_reachable
+    assert cluster.running[AgentId("a2")].keys() == {"web.0.1"}
+
+
+def delay_of_retry_ms(*, unschedulable: int) -> int:
+    """Return how late a retry starts that is due 50 ms after a failover."""
+    cluster = CheckedCluster()
+    cluster.connect("a1", an_agent(cpus=4))
+    for number in range(unschedulable):
+        cluster.submit(name=f"never{number}", memory=99_999, priority=100)
+    name = cluster.submit(retries=1)
+    cluster.end(*cluster.all_running, state=TaskState.FAILED)
+    due_ms = cluster.registry.jobs.instances[name][0].not_before_ms
+    cluster.wait(due_ms - cluster.leader.state.clock_ms(cluster.now_ms) - 50)
+    cluster.elect("m2")
+    cluster.connect("a1", an_agent(cpus=4))
+    while not cluster.all_running:
+        cluster.wait(10)
+    return cluster.leader.state.clock_ms(cluster.now_ms) - due_ms
+
+
+def test_unschedulable_jobs_may_shift_a_retry_within_one_tick() -> None:
+    # With more jobs, a new leader reads this one when it is due already, and needs no timer.
+    beside_ms = delay_of_retry_ms(unschedulable=3)
+    assert 0 <= beside_ms < delay_of_retry_ms(unschedulable=0) <= SETTINGS.tick_ms
+
+    first, retry = ((TaskId(f"job.0.{attempt}"), AgentId("a1")) for attempt in (0, 1))
+    check_isolation([[], [retry]], [[retry], []])
+    with pytest.raises(Violation, match="isolation"):
+        check_isolation([[], [first]], [[first], []])
 
 
 def start_array_after_slow_pull() -> None:
