@@ -14,6 +14,7 @@ from aiohttp import web
 from trimast.auth.principal import current_user
 from trimast.master.api.access_routes import AccessRoutes
 from trimast.master.api.agent_routes import AgentRoutes
+from trimast.master.api.audit_routes import AuditRoutes
 from trimast.master.api.backup_routes import BackupRoutes
 from trimast.master.api.discovery_routes import ServiceRoutes
 from trimast.master.api.drill_routes import DrillRoutes
@@ -40,6 +41,7 @@ from trimast.master.api.volume_routes import VolumeRoutes
 from trimast.master.api.web.routes import WebUi, is_from_web_ui
 from trimast.master.api.web.watch import WatchApi
 from trimast.master.api.web.watch_hub import WatchHub
+from trimast.master.auth.audit_copier import AuditCopier
 from trimast.master.auth.guard import MasterAccess
 from trimast.master.auth.interceptor import Caller, CallLimits
 from trimast.master.config import MasterConfig
@@ -114,6 +116,7 @@ class _Servers:
     publisher: LeaderPublisher
     replicator: ContentReplicator
     content_quorum: ContentQuorum
+    audit_copier: AuditCopier
     addresses: AddressReader
     files: FileWatch
 
@@ -220,10 +223,11 @@ def _build_servers(
     content_quorum = _build_content_quorum(replica, replicator)
     _add_link_services(grpc_server, replica, leader, limits)
 
+    audit_copier = AuditCopier(access, replica.directory, replica.replicated_log.peers)
     health = MasterHealth(
         replica.leader_check,
         replica.replicated_log.peers,
-        replicator.validate_complete,
+        lambda: replicator.validate_complete() or audit_copier.validate_complete(),
         access.has_rules,
     )
     prometheus.register(QuorumCollector(replica.own_id, health))
@@ -240,6 +244,7 @@ def _build_servers(
         addresses=addresses,
         uploads=uploads,
         content_quorum=content_quorum,
+        audit_copier=audit_copier,
     )
     _mount_web_ui(app, config, replica)
     _mount_mesos_api(app, replica, leader, limits)
@@ -269,6 +274,7 @@ def _build_servers(
         publisher=publisher,
         replicator=replicator,
         content_quorum=content_quorum,
+        audit_copier=audit_copier,
         addresses=addresses,
         files=files,
     )
@@ -379,6 +385,7 @@ def _mount_api(
     addresses: AddressReader,
     uploads: FileRoutes,
     content_quorum: ContentQuorum,
+    audit_copier: AuditCopier,
 ) -> None:
     """Mount Trimast's own HTTP API, and the endpoints for service discovery."""
     access = replica.access
@@ -391,6 +398,7 @@ def _mount_api(
     app.on_cleanup.append(sandboxes.close)
     route_owners = [
         AccessRoutes(access, leader_check),
+        AuditRoutes(access, leader_check, audit_copier.validate_complete),
         BackupRoutes(access.unknown_identities, leader_check, leader.backup_sender),
         uploads,
         LockoutRoutes(access, leader_check),
@@ -517,6 +525,7 @@ def _start_background_tasks(
         start_critical_task(replica.access.run(replica.leadership.submit, replica.replicated_log)),
         start_critical_task(servers.replicator.run()),
         start_critical_task(servers.content_quorum.run()),
+        start_critical_task(servers.audit_copier.run()),
         start_critical_task(leader.deaf_time.run(replica.throttle)),
         start_critical_task(leader.autopilot.run()),
         start_critical_task(leader.pauses.run()),

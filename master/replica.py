@@ -68,6 +68,7 @@ async def start_replica(config: MasterConfig) -> Replica:
     registry_log.applied = access.on_applied
     registry_log.observers.append(access.disconnect_removed_agent)
     registry_log.launched = access.launch_log.record_launch
+    registry_log.replaced = lambda index: access.audit_log.record_start(index, wall_ms())
     registry_log.before_snapshot = access.before_snapshot
     metrics = MasterMetrics(prometheus, registry_log.state)
     leader_changes = LeaderChanges(prometheus, wall_ms())

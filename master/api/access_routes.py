@@ -1,13 +1,11 @@
-"""The routes for tokens, permissions, the certificate authority and the audit log."""
+"""The routes for tokens, permissions and the certificate authority."""
 
 import asyncio
-from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from ipaddress import ip_network
 from typing import TYPE_CHECKING, Annotated, Final
 
 import msgspec
-from aiohttp import web
 
 from trimast.auth.principal import current_principal
 from trimast.master.api.errors import ApiError
@@ -52,7 +50,6 @@ from trimast.model.token_limits import (
     validate_token_limits,
 )
 from trimast.model.units import DAY_MS
-from trimast.net.http_server import JSON_LINES
 
 if TYPE_CHECKING:  # See `master/auth/guard.py`.
     from trimast.master.auth.certificates import Signer
@@ -211,24 +208,6 @@ class Access:
     has_retired_authority: bool
     accounts: dict[str, str]
     now_ms: int
-
-
-@dataclass(frozen=True, slots=True)
-class AuditCheck:
-    """The result of verifying the audit logs of one master.
-
-    Attributes:
-        errors: The evidence of tampering; empty if the files are intact.
-        lines: The number of entries in the range, excluding those before a gap.
-        first_index, last_index: The log index of that entry in the range.
-        digest: The digest of those entries, which is equal on all masters.
-    """
-
-    errors: list[str]
-    lines: int
-    first_index: int
-    last_index: int
-    digest: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -439,58 +418,6 @@ class AccessRoutes:
         _require_no_lockout(call.registry.access)
         await call.commit(FinishRotation())
 
-    @route("GET", "/v1/audit", Verb.OPERATE, content_type=JSON_LINES)
-    async def read_audit_log(
-        self, _call: Call, *, by: str = "", last: Count = 0, launches: bool = False
-    ) -> web.Response:
-        """Read the audit log, with one JSON object per line and the newest entry last.
-
-        Args:
-            by: Only the entries of this user.
-            last: The maximum number of newest entries; 0 for all.
-            launches: Read the launches and reservations of frameworks instead.
-        """
-        log = self.access.launch_log if launches else self.access.audit_log
-        return await self._read_lines(lambda: log.lines(by, last))
-
-    @route("GET", "/v1/audit/attempts", Verb.OPERATE, is_local=True, content_type=JSON_LINES)
-    async def read_access_log(self, _call: Call, *, by: str = "", last: Count = 0) -> web.Response:
-        """Read the requests that this master has denied, and the reads that it has served.
-
-        Args:
-            by: Only the entries of this user.
-            last: The maximum number of newest entries; 0 for all.
-        """
-        return await self._read_lines(lambda: self.access.access_log.file.lines(by, last))
-
-    @route("GET", "/v1/audit/check", Verb.OPERATE, is_local=True)
-    async def check_audit_log(
-        self, _call: Call, *, first_index: Count = 0, last_index: Count = 0
-    ) -> AuditCheck:
-        """Verify that no entry in the audit logs of this master was changed or removed.
-
-        Args:
-            first_index, last_index: That end of the range to compare between masters; 0 for none.
-        """
-        access = self.access
-        try:
-            found = await access.log_readers.run(access.audit_log.check, first_index, last_index)
-            attempts = await access.log_readers.run(access.access_log.file.check)
-            launches = await access.log_readers.run(access.launch_log.check)
-        except OSError as error:
-            raise _unreadable(error) from None
-        errors = [*found.errors, *attempts.errors, *launches.errors]
-        return AuditCheck(
-            errors, found.lines, found.first_index, found.last_index, found.digest.hex()
-        )
-
-    async def _read_lines(self, lines: Callable[[], Iterable[bytes]]) -> web.Response:
-        try:
-            body = await self.access.log_readers.run(lambda: b"".join(lines()))
-        except OSError as error:
-            raise _unreadable(error) from None
-        return web.Response(body=body, content_type=JSON_LINES)
-
 
 def _require_no_lockout(access: AccessState) -> None:
     # A step by hand would not wait for the machines, and those left behind would trust the thief.
@@ -549,11 +476,6 @@ def _describe_token(token: TokenRecord, clock: ClockReading) -> KnownToken:
         login_ms=token.login_ms,
         is_template=token.template is not None,
     )
-
-
-def _unreadable(error: OSError) -> ApiError:
-    status = 503 if isinstance(error, TimeoutError) else 500
-    return ApiError(status, f"the audit log is unreadable: {error}")
 
 
 def _check_name(name: str) -> None:

@@ -1,14 +1,22 @@
 """Writes the audit log and the launch log from committed commands."""
 
 import asyncio
-import re
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from hashlib import sha256
+from io import BytesIO
 from pathlib import Path
 from typing import Any, Final
 
 from trimast.auth.hash_chain import BYTES_MAX, ChainedFile
+from trimast.master.auth.audit_gaps import (
+    GAP_PLACE,
+    describe_gap,
+    find_position,
+    is_gap,
+    merge_records,
+    parse_records,
+)
 from trimast.master.registry.command import Entry
 from trimast.master.registry.outcome import Outcome
 from trimast.master.registry.reservations import ConvertResources
@@ -19,9 +27,6 @@ from trimast.model.units import format_iso_timestamp
 NAME: Final = "audit.jsonl"
 REASON_MAX: Final = 300
 ACTION_MAX: Final = 1_000
-_WHOLE_ENTRY: Final = 1 << 32
-"""A position after all commands of a log entry."""
-_INDEX: Final = re.compile(rb', "index": (\d+), "place": (\d+), "by": ')
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,6 +39,7 @@ class AuditCheck:
         first_index, last_index: The log indexes of the oldest and newest line in the range, or 0 if
             there is none. Lines before a gap are excluded.
         digest: The hash of the lines in the range, which is the same on all masters.
+        is_partial: Whether the log has a gap, or rotation has removed its beginning.
     """
 
     errors: tuple[str, ...]
@@ -41,6 +47,7 @@ class AuditCheck:
     first_index: int
     last_index: int
     digest: bytes
+    is_partial: bool
 
 
 class AuditLog:
@@ -48,11 +55,16 @@ class AuditLog:
 
     Args:
         directory: The data directory. It need not exist until the first command is applied.
+
+    Attributes:
+        snapshot_index: The index of the last snapshot that has left a gap in this process, or 0.
     """
 
     def __init__(self, directory: Path, bytes_max: int = BYTES_MAX, *, name: str = NAME) -> None:
         self._file = ChainedFile(directory / name, bytes_max)
+        self._bytes_max = bytes_max
         self._last = _position_of(self._file.newest() or {})
+        self.snapshot_index = 0
 
     def record(self, at: tuple[int, int], entry: Entry, outcome: Outcome) -> None:
         """Record an applied command that a user requested.
@@ -73,8 +85,14 @@ class AuditLog:
     def record_snapshot(self, index: int, at_ms: int) -> None:
         """Record that another master's snapshot has replaced the entries up to `index`."""
         if index > self._last[0]:
-            action = "receive a snapshot from another master, which has the entries before this one"
-            self._write((index, _WHOLE_ENTRY), at_ms, "", action, None)
+            self._file.append(describe_gap(index, format_iso_timestamp(at_ms)))
+            self._last = (index, GAP_PLACE)
+            self.snapshot_index = index
+
+    def record_start(self, index: int, at_ms: int) -> None:
+        """Record a gap if this master starts from its own snapshot at `index`, but has no log."""
+        if self._last == (0, 0):
+            self.record_snapshot(index, at_ms)
 
     def record_restore(self, index: int, at_ms: int, by: str, backup: str) -> None:
         """Record that the cluster begins after `index`, from the backup with this description."""
@@ -102,6 +120,30 @@ class AuditLog:
         """See `ChainedFile.lines`."""
         return self._file.lines(by, last)
 
+    def lines_until(self, last_index: int) -> Iterator[bytes]:
+        """Yield the lines up to a log index, and the next one, which may be a gap. This blocks."""
+        for line in self._file.lines():
+            yield line
+            position = find_position(line)
+            if position is not None and position[0] > last_index:
+                return
+
+    def find_last_gap(self) -> int:
+        """Return the log index at which the last gap ends, or 0. This blocks, or raises OSError."""
+        marker = b'"place": %d' % GAP_PLACE
+        positions = (find_position(line) for line in self._file.lines() if marker in line)
+        return max((position[0] for position in positions if position), default=0)
+
+    def fill_gaps(self, copy: bytes, last_index: int) -> None:
+        """Add the missing entries from another master's `lines_until`. Like `find_last_gap`."""
+        other = parse_records(BytesIO(copy))
+
+        def merge(lines: Iterator[bytes]) -> Iterable[bytes]:
+            own = parse_records(lines)
+            return merge_records(own, other, last_index, 2 * self._bytes_max).values()
+
+        self._file.rewrite(merge)
+
     def check(self, first_index: int = 0, last_index: int = 0) -> AuditCheck:
         """Check the file for tampering. This blocks.
 
@@ -111,9 +153,16 @@ class AuditLog:
         Raises:
             OSError: The file cannot be read.
         """
-        lines = _Range(first_index, last_index or _WHOLE_ENTRY)
-        errors = self._file.check(lines.add).errors
-        return AuditCheck(errors, lines.count, lines.first, lines.last, lines.digest.digest())
+        lines = _Range(first_index, last_index or GAP_PLACE)
+        result = self._file.check(lines.add)
+        return AuditCheck(
+            errors=result.errors,
+            lines=lines.count,
+            first_index=lines.first,
+            last_index=lines.last,
+            digest=lines.digest.digest(),
+            is_partial=lines.has_gap or not result.has_beginning,
+        )
 
 
 class _Range:
@@ -121,6 +170,7 @@ class _Range:
 
     def __init__(self, first: int, last: int) -> None:
         self._bounds = range(first, last + 1)
+        self.has_gap = False
         self._reset()
 
     def _reset(self) -> None:
@@ -128,11 +178,12 @@ class _Range:
         self.digest = sha256()
 
     def add(self, line: bytes) -> None:
-        found = _INDEX.search(line)
-        if found is None:
+        position = find_position(line)
+        if position is None:
             return
-        index = int(found[1])
-        if int(found[2]) == _WHOLE_ENTRY:
+        index, _ = position
+        if is_gap(position):
+            self.has_gap = True
             self._reset()
         elif index in self._bounds:
             self.count += 1

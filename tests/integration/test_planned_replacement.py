@@ -4,11 +4,13 @@ import os
 import signal
 from collections.abc import Iterator
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 
 import pytest
 
 from tests.harness.cluster.master_group import MasterGroup
+from tests.harness.conditions import eventually
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -39,3 +41,27 @@ def test_a_rolling_replacement_keeps_the_quorum(group: MasterGroup) -> None:
     group.run("health", "--quorum", "--wait", "0", anybody, user="nobody", code=1)
     os.kill(group.pid(third), signal.SIGCONT)
     assert "tolerates 1 failure" in group.run("health", "--quorum", anybody, user="nobody")
+
+
+def has_compacted_again(group: MasterGroup, master: Path, snapshots: int) -> bool:
+    """Write an entry, and return whether the master has compacted twice since that count."""
+    group.run("role", "set", "filler", "--weight", "2")
+    return group.read_log(master).count("snapshot_written") >= snapshots + 2
+
+
+def test_the_audit_log_outlives_all_masters(group: MasterGroup) -> None:
+    group.compact_often()
+    group.found()
+    group.run("grant", "mallory", "operator")
+    snapshots = [group.read_log(master).count("snapshot_written") for master in group.masters]
+    for master, count in zip(group.masters, snapshots, strict=True):
+        assert eventually(partial(has_compacted_again, group, master, count))
+    entries = group.run("audit", "--last", "0")
+    assert "grant mallory operator" in entries
+
+    for master in list(group.masters):
+        group.destroy(master, is_orderly=False)
+        group.boot(group.address(master))
+    assert any("snapshot_offered" in group.read_log(master) for master in group.masters)
+    assert group.run("audit", "--last", "0").startswith(entries)
+    assert group.run("audit", "--verify").count("complete and unchanged") == 3

@@ -11,7 +11,7 @@ import json
 import os
 import re
 from collections import deque
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from hashlib import sha256
@@ -22,6 +22,7 @@ from typing import IO, Any, Final
 import structlog
 
 from trimast.process.background_writer import BackgroundWriter
+from trimast.process.durable_files import replace_file, sync_directory
 
 log = structlog.get_logger()
 
@@ -44,10 +45,12 @@ class VerificationResult:
     Attributes:
         lines: The number of lines with a digest.
         errors: Descriptions of the first PROBLEMS_MAX signs of tampering.
+        has_beginning: False if rotation has removed the oldest lines.
     """
 
     lines: int
     errors: tuple[str, ...]
+    has_beginning: bool = True
 
 
 class ChainedFile:
@@ -85,7 +88,7 @@ class ChainedFile:
             lines = deque(self._unwritten)
             self._unwritten.clear()
             for record in records:
-                line = record.removesuffix(b"}") + f', "previous": "{self._newest}"}}\n'.encode()
+                line = _link(record, self._newest)
                 self._newest = _digest(line)
                 lines.append(line)
             try:
@@ -201,6 +204,36 @@ class ChainedFile:
             finally:
                 os.close(descriptor)
 
+    def rewrite(self, edit: Callable[[Iterator[bytes]], Iterable[bytes]]) -> None:
+        """Durably replace all lines, with a new chain. A file that fails `check` stays as evidence.
+
+        Args:
+            edit: Gets the present lines, and returns the new records as JSON without `previous`.
+
+        Raises:
+            OSError: The file cannot be read or written.
+        """
+        if self.check().errors:
+            return
+        draft = self._path.with_name(f"{self._path.name}.new")
+        with self._lock:
+            if self._unwritten:
+                raise OSError(f"the disk of {self._path} is full")
+            newest = ""
+            data = bytearray()
+            for record in edit(self._lines()):
+                line = _link(record, newest)
+                newest = _digest(line)
+                data += line
+            try:
+                replace_file(self._path, bytes(data), draft=draft, sync=True, mode=0o600)
+                self._old.unlink(missing_ok=True)
+                sync_directory(self._path.parent)
+            finally:
+                self._newest = None  # The next write reads it from whichever file is in place.
+                draft.unlink(missing_ok=True)
+            self._newest = newest
+
     def check(self, on_line: Callable[[bytes], None] = lambda _line: None) -> VerificationResult:
         """Verify the lines that have been appended so far.
 
@@ -237,6 +270,7 @@ def _check(
     count = 0
     errors = list[str]()
     before: str | None = None
+    has_beginning = True
     for path, file, size in files:
         with file:
             for number, line in enumerate(file, 1):
@@ -251,8 +285,12 @@ def _check(
                     previous = found[2].decode()
                     # Only a full file is ever replaced, and its first line follows a removed one.
                     was_replaced = path.suffix == ".1" and path.stat().st_size >= bytes_max
-                    if before is None and previous and not was_replaced:
-                        errors.append(f"{path.name}, line {number}: lines before it are missing")
+                    if before is None and previous:
+                        has_beginning = False
+                        if not was_replaced:
+                            errors.append(
+                                f"{path.name}, line {number}: lines before it are missing"
+                            )
                     elif before is not None and previous != before:
                         errors.append(
                             f"{path.name}, line {number}: the line before it was changed, or lines"
@@ -262,7 +300,20 @@ def _check(
                 before = _digest(line)
     if newest is not None and newest != (before or ""):
         errors.append(f"{name}: the newest line was changed, or lines after it were removed")
-    return VerificationResult(count, tuple(errors[:PROBLEMS_MAX]))
+    return VerificationResult(count, tuple(errors[:PROBLEMS_MAX]), has_beginning)
+
+
+def unchain(lines: Iterable[bytes]) -> Iterator[tuple[bytes, bool]]:
+    """Yield each record without `previous`, and whether that field matches the line before it."""
+    before = ""
+    for line in lines:
+        if found := _CHAINED.fullmatch(line):
+            yield found[1] + b"}", found[2].decode() == before
+        before = _digest(line)
+
+
+def _link(record: bytes, previous: str) -> bytes:
+    return record.removesuffix(b"}") + f', "previous": "{previous}"}}\n'.encode()
 
 
 def _by(line: bytes) -> str:

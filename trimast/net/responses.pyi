@@ -124,13 +124,15 @@ class AttemptRow(TypedDict):
     parameters: NotRequired[dict[str, str | int | float | bool]]
     may_lack_earlier: NotRequired[bool]
 
-# trimast.master.api.access_routes.AuditCheck
+# trimast.master.api.audit_routes.AuditCheck
 class AuditCheck(TypedDict):
     errors: list[str]
     lines: int
     first_index: int
     last_index: int
     digest: str
+    is_partial: NotRequired[bool]
+    copy_error: NotRequired[str]
 
 # trimast.model.status.AutopilotDecision
 class AutopilotDecision(TypedDict):

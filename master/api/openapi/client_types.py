@@ -53,6 +53,7 @@ ADDED_KEYS: Final[Mapping[str, set[str]]] = {
         "start_error",
         "version",
     },
+    "AuditCheck": {"copy_error", "is_partial"},
     "Durations": {"has_more_stragglers"},
     "RetryResult": {"version", "warnings"},
     "Enrollment": {"names", "replaced_login"},

@@ -15,6 +15,13 @@ from trimast.cli.machines import directories
 from trimast.cli.machines.startup import is_running
 
 JOIN_TIMEOUT_S = 180.0
+FREQUENT_COMPACTION = """
+import sys
+if "trimast.master" in sys.orig_argv:
+    from trimast.replication.config import ReplicationConfig
+    ReplicationConfig.__init__.__kwdefaults__.update(snapshot_after_ms=2_000, trailing_entries=0)
+"""
+"""A `sitecustomize` with which masters compact every 2 s, as they otherwise do every week."""
 
 
 class MasterGroup(JoinedCluster):
@@ -42,6 +49,16 @@ class MasterGroup(JoinedCluster):
     def list_free_addresses(self) -> list[str]:
         taken = set(map(self.address, self.masters))
         return [address for address in self._subnet if address not in taken]
+
+    def compact_often(self) -> None:
+        """Let further masters keep so little of the log that a new one starts from a snapshot."""
+        hooks = self.directory / "hooks"
+        hooks.mkdir()
+        (hooks / "sitecustomize.py").write_text(FREQUENT_COMPACTION)
+        self.variables["PYTHONPATH"] = str(hooks)
+
+    def read_log(self, machine: Path) -> str:
+        return directories.machine(machine, "master").log.read_text()
 
     def found(self, *options: str) -> str:
         """Create templates with these options, boot the first masters, and log in as `admin`.

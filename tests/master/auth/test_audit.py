@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from tests.harness.leader.led_cluster import ONE_CORE, a_task
+from trimast.auth.hash_chain import BYTES_MAX
 from trimast.master.auth.audit import LAUNCHES, NAME, TEXT_MAX, AuditLog, LaunchLog
 from trimast.master.registry.auth import RecordAction
 from trimast.master.registry.command import Entry
@@ -100,6 +101,86 @@ def test_a_snapshot_of_another_master_leaves_a_gap(tmp_path: Path) -> None:
     assert [json.loads(line)["by"] for line in log.lines("", 0)] == ["alice", "", "alice"]
     checked = log.check()
     assert (checked.errors, checked.lines, checked.first_index) == ((), 1, 10)
+    assert checked.is_partial
+
+
+def write_log(directory: Path, lines: str, bytes_max: int = BYTES_MAX) -> AuditLog:
+    """Return a log with entries such as `3`, and gaps such as `..7`."""
+    directory.mkdir()
+    log = AuditLog(directory, bytes_max)
+    for line in lines.split():
+        if line.startswith(".."):
+            log.record_snapshot(int(line[2:]), at_ms=0)
+        else:
+            act(log, int(line))
+    return log
+
+
+def outline(log: AuditLog) -> str:
+    """Return the argument of `write_log` for this log."""
+    records = map(json.loads, log.lines("", 0))
+    return " ".join(f"{'' if record['by'] else '..'}{record['index']}" for record in records)
+
+
+def fill(log: AuditLog, source: AuditLog) -> None:
+    gap_index = log.find_last_gap()
+    log.fill_gaps(b"".join(source.lines_until(gap_index)), gap_index)
+
+
+@pytest.mark.parametrize(
+    ("own", "other", "merged"),
+    [
+        ("..5 6", "1 2 5 6 7", "1 2 5 6"),
+        ("..5", "", ""),
+        ("1 ..4 5 ..8 9", "1 2 5 7 9", "1 2 5 7 9"),
+        ("..8 9", "..3 4 9", "..3 4 9"),
+        ("1 2 ..8", "..4 5", "1 2 ..4 5"),
+        ("..5 6", "1 2 ..8 9", "1 2 ..5 6"),
+        ("..5 6", "..5 6", "..5 6"),
+    ],
+)
+def test_a_gap_stays_only_where_the_other_master_has_one_too(
+    tmp_path: Path, own: str, other: str, merged: str
+) -> None:
+    log = write_log(tmp_path / "own", own)
+    fill(log, write_log(tmp_path / "other", other))
+    assert outline(log) == merged
+    act(log, 20)
+    checked = log.check()
+    assert (checked.errors, checked.is_partial) == ((), ".." in merged)
+
+
+def test_a_changed_entry_is_neither_copied_nor_given_a_new_digest(tmp_path: Path) -> None:
+    changed = write_log(tmp_path / "changed", "1 2 3 4 5 ..6")
+    path = tmp_path / "changed" / NAME
+    changed.sync()
+    path.write_text(path.read_text().replace('2, "place": 0, "by": "a', '2, "place": 0, "by": "m'))
+    intact = write_log(tmp_path / "intact", "1 2 3 4 5 6")
+    fill(changed, intact)
+    assert changed.check().errors
+
+    log = write_log(tmp_path / "own", "..4")
+    fill(log, changed)
+    assert outline(log) == "1 ..3 4"
+    fill(log, intact)
+    assert outline(log) == "1 2 3 4"
+
+
+def test_a_rotated_log_and_its_copy_are_partial_and_bounded(tmp_path: Path) -> None:
+    rotated = write_log(tmp_path / "rotated", " ".join(map(str, range(1, 30))), bytes_max=1_000)
+    assert rotated.check().is_partial
+    log = write_log(tmp_path / "own", "..29", bytes_max=120)
+    fill(log, rotated)
+    assert outline(log) == "..27 28 29"
+    act(log, 30)
+    assert log.check().errors == ()
+
+
+def test_a_master_that_has_lost_its_log_starts_with_a_gap(tmp_path: Path) -> None:
+    for name, lines, expected in (("lost", "", "..5"), ("kept", "2", "2")):
+        log = write_log(tmp_path / name, lines)
+        log.record_start(5, at_ms=0)
+        assert outline(log) == expected
 
 
 class Launches:

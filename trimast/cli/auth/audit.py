@@ -48,8 +48,8 @@ def audit(
 
     Every master keeps the same log, audit.jsonl, in its data directory. Each entry contains the
     digest of the previous one. --verify checks these digests on all masters and agents, and
-    compares the entries of the masters; it exits with 1 if anything was changed or a machine does
-    not respond. --attempts also queries all masters and agents.
+    compares the entries of the masters; it exits with 1 if anything was changed, a master is still
+    copying entries, or a machine does not respond. --attempts also queries all masters and agents.
     """
     if attempts and launches:
         raise InvalidUsage("choose either --attempts or --launches")
@@ -224,7 +224,7 @@ def check_audit(masters: Masters) -> Verdict:
 def common_range(replies: Replies) -> tuple[int, int] | None:
     """Return the index range that all nonempty logs cover, or None if there is nothing to compare.
 
-    Ranges differ because a new master starts from a snapshot, and a master may lag.
+    Ranges differ because masters rotate their files at different times, and a master may lag.
     """
     found = [reply for reply in replies.values() if reply is not None and reply["lines"]]
     first = max((reply["first_index"] for reply in found), default=0)
@@ -238,16 +238,18 @@ def verdict(replies: Replies, common: tuple[int, int] | None, compared: Replies)
     """Evaluate the masters' replies. `compared` holds their replies for the common range."""
     good = list[str]()
     bad = list[str]()
+    first_indexes = [reply["first_index"] for reply in replies.values() if reply and reply["lines"]]
     for name, reply in replies.items():
         if reply is None:
             bad.append(f"{name}: NOT CHECKED: no response")
         elif reply["errors"]:
             bad += (f"{name}: CHANGED: {error}" for error in reply["errors"])
-        elif reply["lines"]:
-            where = f"log index {reply['first_index']} to {reply['last_index']}"
-            good.append(f"{name}: complete and unchanged, {reply['lines']} entries, {where}")
+        elif copy_error := reply.get("copy_error"):
+            bad.append(f"{name}: PARTIAL: {copy_error}")
+        elif _has_lost_beginning(reply, min(first_indexes, default=0)):
+            bad.append(f"{name}: PARTIAL: other masters have earlier entries")
         else:
-            good.append(f"{name}: no entries")
+            good.append(f"{name}: {_describe_intact(reply)}")
     masters_of: dict[str, list[str]] = {}
     for name, reply in compared.items():
         if reply is not None:
@@ -260,6 +262,23 @@ def verdict(replies: Replies, common: tuple[int, int] | None, compared: Replies)
         else:
             bad.append(f"DIFFERENT entries {where}: {' | '.join(groups)}")
     return Verdict(tuple(good), tuple(bad))
+
+
+def _has_lost_beginning(reply: AuditCheck, first_index: int) -> bool:
+    """Return whether a log has no gap that would explain why it lacks the oldest entry."""
+    return reply.get("is_partial") is False and reply["first_index"] != first_index
+
+
+def _describe_intact(reply: AuditCheck) -> str:
+    extent = "no entries"
+    if reply["lines"]:
+        where = f"log index {reply['first_index']} to {reply['last_index']}"
+        extent = f"{reply['lines']} entries, {where}"
+    if "is_partial" not in reply:  # Release 1.2 cannot tell.
+        return f"unchanged, {extent}"
+    if reply["is_partial"]:
+        return f"unchanged but partial, {extent}; others are missing"
+    return f"complete and unchanged, {extent}"
 
 
 def verdict_of_agents(results: AgentReplies[tuple[int, tuple[str, ...]]]) -> Verdict:
@@ -275,5 +294,5 @@ def verdict_of_agents(results: AgentReplies[tuple[int, tuple[str, ...]]]) -> Ver
     unchanged = [entries for entries, errors in results.replies.values() if not errors]
     if not unchanged:
         return Verdict((), tuple(bad))
-    good = f"agents: {len(unchanged)} complete and unchanged, {sum(unchanged)} entries"
+    good = f"agents: {len(unchanged)} unchanged, {sum(unchanged)} entries"
     return Verdict((good,), tuple(bad))

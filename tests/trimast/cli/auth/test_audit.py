@@ -6,7 +6,13 @@ from trimast.net.responses import AuditCheck
 
 def reply(first: int = 1, last: int = 9, digest: bytes = b"d", *errors: str) -> AuditCheck:
     return AuditCheck(
-        errors=list(errors), lines=3, first_index=first, last_index=last, digest=digest.hex()
+        errors=list(errors),
+        lines=3,
+        first_index=first,
+        last_index=last,
+        digest=digest.hex(),
+        is_partial=False,
+        copy_error="",
     )
 
 
@@ -29,6 +35,24 @@ def test_unchanged_logs_are_good() -> None:
     )
 
 
+def test_a_partial_log_is_never_called_complete() -> None:
+    of_release_1_2 = reply(5)
+    del of_release_1_2["is_partial"]
+    replies: dict[str, AuditCheck] = {
+        "m1": {**reply(3), "is_partial": True},
+        "m2": {**reply(5), "is_partial": True, "copy_error": "it is copying"},
+        "m3": reply(5),
+        "m4": of_release_1_2,
+    }
+    assert verdict(replies, None, {}) == Verdict(
+        (
+            "m1: unchanged but partial, 3 entries, log index 3 to 9; others are missing",
+            "m4: unchanged, 3 entries, log index 5 to 9",
+        ),
+        ("m2: PARTIAL: it is copying", "m3: PARTIAL: other masters have earlier entries"),
+    )
+
+
 def test_changed_logs_different_logs_and_missing_responses_are_bad() -> None:
     changed = {"m1": reply(1, 9, b"d", "line 3: it has no digest"), "m2": None}
     assert verdict(changed, None, {}).bad == (
@@ -43,7 +67,7 @@ def test_changed_logs_different_logs_and_missing_responses_are_bad() -> None:
 def test_agents_are_named_if_they_are_changed_or_unresponsive() -> None:
     responses = AgentReplies({"S1": (3, ()), "S2": (4, ("line 3",)), "S4": (5, ())}, {"S3": "gone"})
     assert verdict_of_agents(responses) == Verdict(
-        ("agents: 2 complete and unchanged, 8 entries",),
+        ("agents: 2 unchanged, 8 entries",),
         ("agent S2: CHANGED: line 3", "agent S3: NOT CHECKED: gone"),
     )
     assert verdict_of_agents(AgentReplies({}, {})) == Verdict((), ())
