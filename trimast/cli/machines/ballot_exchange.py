@@ -36,8 +36,16 @@ async def serve_ballot(
                 body = msgspec.json.encode(current())
                 writer.write(b"%s %s\n" % (_sign(secret, request, body), body))
 
+    responses: set[asyncio.Task[None]] = set()
+
+    def on_connected(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        # If asyncio owned the task, it would log its cancellation at the end of the election.
+        response = asyncio.create_task(respond(reader, writer))
+        responses.add(response)
+        response.add_done_callback(responses.discard)
+
     listener = open_listener("the master", host, port, backlog=128)
-    return await asyncio.start_server(respond, sock=listener)
+    return await asyncio.start_server(on_connected, sock=listener)
 
 
 async def fetch_ballot(address: str, secret: bytes) -> Ballot | None:
