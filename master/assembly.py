@@ -449,6 +449,7 @@ def _mount_api(
             access.signer,
             lambda: registry_log.state.access,
             now_ms=registry_log.clock.read,
+            list_spares=health.spares,
         )
         route_owners.append(join_routes)
     route_owners.append(OpenApiRoutes(route_owners))
@@ -458,6 +459,7 @@ def _mount_api(
         leader.operator_requests,
         changes,
         leader.pauses.has_just_resumed,
+        health.spares,
     )
     router.mount(app, route_owners)
 

@@ -8,9 +8,9 @@ anything.
 import asyncio
 import math
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager, contextmanager, nullcontext
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from typing import Annotated, Final
 
 import msgspec
@@ -43,6 +43,7 @@ from trimast.model.identity import IdentityKind, audit_name, format_login_id, is
 from trimast.model.ids import AgentId
 from trimast.model.join_token import JoinToken
 from trimast.model.refusal import RefusalReason, Refused
+from trimast.model.status import MemberHealth
 from trimast.model.token_limits import TOKEN_ID_CHARS
 from trimast.process.clock import wall_ms
 
@@ -86,7 +87,8 @@ class Enrollment:
         certificate: The certificate in PEM format.
         authorities: All trusted certificate authorities in PEM format.
         level: The level of a user's permissions, or "".
-        masters: The `raft`, `grpc` and `http` address of each master.
+        masters: The `raft`, `grpc` and `http` address of each voter. A user also gets the last two
+            of each running spare.
         registry_key: For a master, the key of the secrets in the registry, in hexadecimal.
             After a lockout, it is encrypted for the key in the request, and exceeds 32 bytes.
         authority: For a master, the current authority with its sealed key, in JSON.
@@ -112,6 +114,7 @@ class JoinRoutes:
         access: Returns the current access state.
         now_ms: The cluster clock, used for token expiry.
         now_s: A monotonic clock, used to rate-limit failed attempts.
+        list_spares: Returns the running spares, which users need when all voters are gone.
     """
 
     def __init__(
@@ -123,7 +126,9 @@ class JoinRoutes:
         *,
         now_ms: Callable[[], int],
         now_s: Callable[[], float] = time.monotonic,
+        list_spares: Callable[[], Sequence[MemberHealth]] = list,
     ) -> None:
+        self._list_spares = list_spares
         self._now_ms = now_ms
         self._enrolling = asyncio.Lock()
         self._census = MasterCensus(leader_check.directory)
@@ -332,13 +337,18 @@ class JoinRoutes:
             certificate=certificate.decode("ascii"),
             authorities=access.authorities_pem.decode("ascii"),
             level="" if grant is None else grant.level,
-            masters={
-                master_id: {"raft": master.raft, "grpc": master.grpc, "http": master.http}
-                for master_id, master in self._leader_check.directory.masters.items()
-            },
+            masters=self._list_masters(kind),
             registry_key=registry_key.hex(),
             authority=stored.decode("ascii") if is_master else "",
         )
+
+    def _list_masters(self, kind: IdentityKind) -> dict[str, dict[str, str]]:
+        voters = self._leader_check.directory.masters
+        masters = {str(name): asdict(address) for name, address in voters.items()}
+        if kind is IdentityKind.USER:
+            for spare in self._list_spares():
+                masters[spare.id] = {"grpc": spare.grpc, "http": spare.http}
+        return masters
 
 
 def _check(outcome: Outcome | None) -> None:

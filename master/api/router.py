@@ -40,7 +40,9 @@ from trimast.master.server.leadership import ActiveLeader
 from trimast.master.server.operator_requests import LeadershipLost, OperatorRequests
 from trimast.model.access import Verb
 from trimast.model.encodable import is_encodable
+from trimast.model.ids import MasterId
 from trimast.model.refusal import RefusalReason, Refused
+from trimast.model.status import MemberHealth
 from trimast.net.errors import (
     ADDRESSEE_HEADER,
     INDEX_HEADER,
@@ -310,7 +312,11 @@ class Call:
 
 
 class Router:
-    """Serves declared routes: parses requests, forwards to the leader, pages, and blocks."""
+    """Serves declared routes: parses requests, forwards to the leader, pages, and blocks.
+
+    Args:
+        list_spares: Returns the running spares, which users need when all voters are gone.
+    """
 
     def __init__(
         self,
@@ -319,7 +325,9 @@ class Router:
         requests: OperatorRequests,
         changes: ChangeWatch,
         has_just_resumed: Callable[[], bool] = lambda: False,
+        list_spares: Callable[[], Sequence[MemberHealth]] = list,
     ) -> None:
+        self._list_spares = list_spares
         self._leader_check = leader_check
         self._registry = registry
         self._requests = requests
@@ -460,10 +468,12 @@ class Router:
         return self._leader_check.replicated_log.applied_index
 
     def _describe_masters(self, log_index: int) -> str:
-        """Return the addresses of the masters. Each change of them comes with a log entry."""
+        """Return the addresses of the voters and the spares, as of the latest log entry."""
         if self._masters_index != log_index:
             masters = self._leader_check.directory.masters
             addresses = {name: {"grpc": m.grpc, "http": m.http} for name, m in masters.items()}
+            for spare in self._list_spares():
+                addresses[MasterId(spare.id)] = {"grpc": spare.grpc, "http": spare.http}
             self._masters_header = json.dumps(addresses)
             self._masters_index = log_index
         return self._masters_header

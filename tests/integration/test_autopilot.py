@@ -134,8 +134,12 @@ def test_a_spare_has_the_jobs_and_their_files_when_all_voters_are_lost(tmp_path:
         submit("later")
         assert eventually(lambda: list_files(spare) == list_files(voter))
 
-        for machine in cluster.machines:
-            cluster.run("stop", "--force", "--dir", str(machine))
+        cluster.log_in("ada", "viewer")
+        cluster.run("stop", "--force", "--dir", str(voter))
+        for user in ("ada", "admin"):
+            with cluster.begin("status", user=user) as status:
+                assert "run on m2: trimast recover plan" in status.communicate()[0]
+        cluster.run("stop", "--force", "--dir", str(spare))
         data = str(spare / "master/data")
         plan = str(tmp_path / "plan")
         cluster.run("recover", "plan", data, "--out", plan)
