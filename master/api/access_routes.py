@@ -41,7 +41,7 @@ from trimast.model.access import (
 from trimast.model.addresses import split_host_port
 from trimast.model.agent import AgentTraits
 from trimast.model.attributes import attributes_from_text
-from trimast.model.identity import IdentityKind, is_name
+from trimast.model.identity import MASTERS_ROOT, IdentityKind, is_name
 from trimast.model.resource_syntax import resources_from_text
 from trimast.model.token_limits import (
     SPARES_MAX,
@@ -377,7 +377,8 @@ class AccessRoutes:
         Args:
             user: The name of the user.
         """
-        _check_name(user)
+        if user != MASTERS_ROOT:
+            _check_name(user)
         if body.login.isdecimal() or body.login == "root" or not body.login.isprintable():
             raise ApiError(400, f"login: must be the name of a login account, not {body.login!r}")
         await call.commit(MapAccount(user, body.login))

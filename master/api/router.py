@@ -270,6 +270,11 @@ class Call:
         record = self.registry.requests.find(self._change.request)
         return 0 if record is None else record.index
 
+    @property
+    def user(self) -> str:
+        """The name under which the caller owns jobs, secrets and volumes."""
+        return self.registry.owner_name(current_user())
+
     async def commit(self, command: Command, *, is_last: bool = True) -> RespondToOperator:
         """Commit a command, or raise ApiError. A command that changes nothing succeeds.
 

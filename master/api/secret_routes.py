@@ -4,7 +4,6 @@ import asyncio
 from dataclasses import dataclass, field
 from typing import Final
 
-from trimast.auth.principal import current_principal
 from trimast.master.api.errors import ApiError
 from trimast.master.api.pages import Listing
 from trimast.master.api.router import Body, Call, route
@@ -79,7 +78,7 @@ class SecretRoutes:
     @route("GET", "/v1/secrets", Verb.RUN)
     async def list_secrets(self, call: Call) -> Listing[Secret]:
         """List your secrets and those of your roles. Administrators see all."""
-        user = current_principal().by
+        user = call.user
         registry = call.registry
         return Listing(
             list(registry.secrets.values()),
@@ -89,7 +88,8 @@ class SecretRoutes:
         )
 
     async def _replay_change(self, call: Call, _outcome: RequestOutcome) -> SecretChange:
-        key = _parse_key(call.request.match_info["name"], call.request.query.get("role", ""), "")
+        role = call.request.query.get("role", "")
+        key = _parse_key(call, call.request.match_info["name"], role, "")
         return SecretChange(await _find_jobs(call.registry, key))
 
     @route("PUT", "/v1/secrets/{name}", Verb.RUN, has_secret=True, replay=_replay_change)
@@ -102,7 +102,7 @@ class SecretRoutes:
             name: The name of the secret.
             role: The role that owns it. By default, you do.
         """
-        key = _parse_key(name, role, "")
+        key = _parse_key(call, name, role, "")
         value = body.value
         if not 0 < len(value) <= VALUE_BYTES_MAX:
             raise ApiError(400, f"value: must have 1 to {VALUE_BYTES_MAX} bytes, not {len(value)}")
@@ -125,9 +125,9 @@ class SecretRoutes:
             user: The user who owns it, if you are an administrator.
             force: Delete it even if it is in use. Tasks that need it then fail to start.
         """
-        key = _parse_key(name, role, user)
+        key = _parse_key(call, name, role, user)
         # Others learn nothing about the secret: the commit refuses them, and records that.
-        if validate_secret_access(call.registry, current_principal().by, key) is None:
+        if validate_secret_access(call.registry, call.user, key) is None:
             if key not in call.registry.secrets:
                 raise ApiError(404, f"there is no {key}; see: trimast secret list")
             if not force and (jobs := await _find_jobs(call.registry, key)):
@@ -139,11 +139,11 @@ class SecretRoutes:
         await call.commit(DeleteSecret(key))
 
 
-def _parse_key(name: str, role: str, user: str) -> SecretKey:
+def _parse_key(call: Call, name: str, role: str, user: str) -> SecretKey:
     if error := validate_secret_name(name):
         raise ApiError(400, f"name: {error}")
     if not role:
-        return SecretKey(name, user=user or current_principal().by)
+        return SecretKey(name, user=user or call.user)
     if user:
         raise ApiError(400, "a secret belongs to a user or to a role; name only one of them")
     if role == DEFAULT_ROLE or len(role) > ROLE_CHARS_MAX:

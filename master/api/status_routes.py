@@ -122,7 +122,7 @@ class StatusRoutes:
         limited = [verb for verb in granted if principal.validate_permission(verb) is not None]
         is_local_operator = self._config.local_dir is not None and Verb.OPERATE in granted
         return CallerPermissions(
-            principal.name,
+            call.user,
             [verb for verb in granted if verb not in limited],
             limited,
             is_local_operator and is_owner(call.request.transport),

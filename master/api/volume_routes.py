@@ -1,6 +1,5 @@
 """The HTTP API for the volumes of jobs."""
 
-from trimast.auth.principal import current_principal
 from trimast.master.api.errors import ApiError
 from trimast.master.api.pages import Listing
 from trimast.master.api.router import Call, route
@@ -34,7 +33,7 @@ class VolumeRoutes:
             agent_id: Only the volumes on this agent.
             deleting: List instead the deleted volumes whose agents have yet to free their data.
         """
-        caller = current_principal().by
+        caller = call.user
 
         def matches(volume: JobVolume) -> bool:
             owner = volume.key.owner
@@ -68,7 +67,7 @@ class VolumeRoutes:
             fence: Delete only the volume with this fence, and succeed if it is gone. The request
                 can then be repeated safely.
         """
-        key = VolumeKey(user or current_principal().by, name, instance)
+        key = VolumeKey(user or call.user, name, instance)
         volumes = call.registry.job_volumes
         unowned = volumes.get(VolumeKey("", name, instance))
         if not user and unowned is not None and unowned.held.fence == fence:

@@ -62,7 +62,7 @@ def validate_event_access(
         case ev.CommandRequested(command=EndLogin(user=user) | EndSession(user=user)):
             return principal.validate_login_access(user)
         case ev.CommandRequested() if isinstance(event.command, OWNED_COMMANDS):
-            name = principal.name
+            name = registry.owner_name(principal.by)
             grant = principal.grant
             error = validate_access(registry, event.command, name, grant)
             if error is None and grant is not None and isinstance(event.command, SubmitJob):

@@ -94,6 +94,7 @@ from trimast.master.registry.tasks import (
     RequestKill,
     UpdateTaskStatus,
 )
+from trimast.master.registry.versions import AdoptRules
 from trimast.model.access import FULL_ACCESS
 from trimast.model.refusal import RefusalReason, Refused
 
@@ -123,11 +124,12 @@ def on_command_requested(
         grant = access.grant_of(by) if is_enrolled else FULL_ACCESS
         budget = budget_for(state.settings, grant)
     if isinstance(command, SubmitJob):
-        error = command.validate_capacity(state.registry, by, budget, size_of_info(command.info))
+        user = state.registry.owner_name(by)
+        error = command.validate_capacity(state.registry, user, budget, size_of_info(command.info))
         if error is not None:  # It would only fill the log.
             refusal = Refused(RefusalReason.OVERLOADED, error)
             return [RespondToOperator(event.request, refusal, 0)]
-        error = validate_route_labels(state.registry, command.info, by, is_enrolled=is_enrolled)
+        error = validate_route_labels(state.registry, command.info, user, is_enrolled=is_enrolled)
         if error is not None:  # A follower of release 1.0 could hang while it parses the labels.
             refusal = Refused(RefusalReason.JOB_EXISTS, f"labels: {error}")
             return [RespondToOperator(event.request, refusal, 0)]
@@ -242,7 +244,7 @@ def on_command_decided(
             effects += on_volumes_changed(state, command.agent_id, now_ms)
             update_jobs(state, [task.instance_id.job for task in stopped], now_ms)
             return _respond_to_operator(event) + effects
-        case HandOverJobs():
+        case HandOverJobs() | AdoptRules():  # The rules of release 2.0 begin with a handover.
             return on_handover_decided(state, event, now_ms) + _respond_to_operator(event)
         case RunCronJob() as command:
             return on_cron_run_decided(state, command, now_ms)

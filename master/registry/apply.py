@@ -74,7 +74,8 @@ def _apply_if_allowed(state: RegistryState, index: int, entry: Entry) -> Outcome
         error = validate_access(state, command, entry.by, state.grant_of(entry.by))
         if error is not None:
             return refused(RefusalReason.NOT_ALLOWED, error)
+    user = state.owner_name(entry.by)
     commit = Commit(
-        index, entry.at_ms, entry.by, entry.budget, entry.is_enrolled, skew_ms=state.clock.skew_ms
+        index, entry.at_ms, user, entry.budget, entry.is_enrolled, skew_ms=state.clock.skew_ms
     )
     return command.apply(state, commit)

@@ -44,6 +44,8 @@ class AccessCommand(Command):
             # Agents learn of new uids only with a new version of the access rules.
             if state.rules_version >= MapAccount.SINCE and access.version != state.access.version:
                 access.assign_uids()
+                if state.has_rules_of_2_0:
+                    access.separate_root()
             state.access = access
         return outcome
 

@@ -24,13 +24,16 @@ from trimast.model.access import (
 )
 from trimast.model.accounts import UnixAccount, choose_uid
 from trimast.model.agent import AgentTraits
-from trimast.model.identity import IdentityKind
+from trimast.model.identity import MASTERS_ROOT, IdentityKind
 from trimast.model.ids import JobName
 from trimast.model.value import Value
 
 TOKENS_MAX: Final = 10_000
 REVOKED_MAX: Final = 1_000
 """Certificates of masters expire after 90 days."""
+
+ROOT_USER: Final = "root"
+"""The administrator that `trimast init` creates if root runs it."""
 
 IdentityKey = tuple[IdentityKind, str]
 
@@ -172,6 +175,29 @@ class AccessState:
     def master_ids(self) -> list[str]:
         return [name for kind, name in self.identities if kind is IdentityKind.MASTER]
 
+    @property
+    def root_name(self) -> str:
+        """The owner of what root creates on any master, under the rules of release 2.0.
+
+        If root has created the cluster, its login on the first machine is the same administrator.
+        """
+        if MASTERS_ROOT in self.accounts:
+            return MASTERS_ROOT
+        return ROOT_USER
+
+    def separate_root(self) -> None:
+        """Give root on the masters its own account, unless the user root is an administrator.
+
+        Accounts are never deleted, so a later user with that name gets nothing of the masters.
+        """
+        if MASTERS_ROOT in self.accounts or self.is_administrator(ROOT_USER):
+            return
+        taken = {account.uid for account in self.accounts.values()}
+        self.accounts[MASTERS_ROOT] = UnixAccount(MASTERS_ROOT, choose_uid(MASTERS_ROOT, taken))
+
+    def _is_separate_root(self, name: str) -> bool:
+        return name == MASTERS_ROOT and name in self.accounts
+
     def knows(self, kind: IdentityKind, name: str, key: bytes) -> bool:
         """Return whether a certificate for this name and key is accepted.
 
@@ -191,7 +217,7 @@ class AccessState:
 
     def grant_of(self, user: str) -> Grant | None:
         """Return the user's permissions, which are unrestricted without an authority."""
-        if not self.has_authority:
+        if not self.has_authority or self._is_separate_root(user):
             return FULL_ACCESS
         return self.grants.get(user)
 
@@ -200,6 +226,8 @@ class AccessState:
         kind, _, name = author.rpartition(" ")
         if kind == IdentityKind.MASTER:
             return (IdentityKind.MASTER, name) in self.identities
+        if self._is_separate_root(author):
+            return True
         grant = self.grants.get(author)
         return grant is not None and grant.level is Level.ADMIN
 

@@ -24,7 +24,8 @@ class Commit(Value):
         index: The index of its log entry, which other commands may share. It is the fence of the
             tasks that the command launches, and is unique only together with a task id.
         at_ms: The leader's wall clock, for calendars and display.
-        by: The user who requested the command, or "" if no user did.
+        by: The user who requested the command, or "" if no user did. Unlike its entry, it does not
+            tell the masters apart: see `RegistryState.owner_name`.
         budget: The limits on jobs, or None for no limits.
         is_enrolled: See `Entry`.
         skew_ms: The leader's wall clock minus the cluster clock.

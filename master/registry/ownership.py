@@ -22,6 +22,7 @@ from trimast.master.registry.state import RegistryState
 from trimast.master.registry.tasks import RequestKill
 from trimast.model.access import Grant, Verb, validate_permission, validate_run
 from trimast.model.command import Uri
+from trimast.model.identity import MASTERS_ROOT, is_master_name
 from trimast.model.ids import FrameworkId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, JobInfo
 
@@ -112,8 +113,11 @@ def validate_stored_files(state: RegistryState, info: JobInfo, user: str) -> str
     kept = {uri.content_name for uri in _stored_uris_of(state, info.name)}
     if job := state.jobs.records.get(info.name):
         kept.update(uri.content_name for uri in job.earlier_uris)
+    own_names = {"", user}
+    if is_master_name(user) or (state.has_rules_of_2_0 and user == state.access.root_name):
+        own_names.add(MASTERS_ROOT)
     for uri in info.run.template.command.uris:
-        if uri.is_stored and uri.uploader not in ("", user) and uri.content_name not in kept:
+        if uri.is_stored and uri.uploader not in own_names and uri.content_name not in kept:
             return f"uris: {user} may not use files of {uri.uploader}; send your own with --file"
     return None
 

@@ -7,7 +7,7 @@ from trimast.master.registry.outcome import APPLIED, Outcome, refused
 from trimast.master.registry.records import SecretKey, SecretRecord
 from trimast.master.registry.state import RegistryState
 from trimast.model.framework import DEFAULT_ROLE
-from trimast.model.identity import IdentityKind
+from trimast.model.identity import is_master_name
 from trimast.model.jobs.info import JobInfo, SecretUse
 from trimast.model.refusal import RefusalReason
 
@@ -67,7 +67,7 @@ def _validate_room(state: RegistryState, commit: Commit) -> str | None:
 
 def _may_use_all_secrets(state: RegistryState, user: str) -> bool:
     # Release 1.0 applies the command of a master that was revoked after it had sent it.
-    is_master = user.startswith(f"{IdentityKind.MASTER} ")
+    is_master = is_master_name(user)
     return is_master or not state.access.has_authority or state.access.is_administrator(user)
 
 

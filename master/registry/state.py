@@ -52,6 +52,7 @@ from trimast.master.registry.retention import (
 from trimast.master.registry.usage import Usage, UsageKey, record_usage
 from trimast.model.access import GlobGrant, Grant
 from trimast.model.agent import VolumeRecord
+from trimast.model.identity import is_master_name
 from trimast.model.ids import AgentId, FrameworkId, JobName, MasterId, OperationId, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, task_id_of
 from trimast.model.jobs.volumes import VolumeKey
@@ -304,6 +305,12 @@ class RegistryState:
         if grant is None or self.has_rules_of_1_1:
             return grant
         return GlobGrant(*astuple(grant))
+
+    def owner_name(self, by: str) -> str:
+        """Return the owner for whom a name from the audit log acts. All masters act for one."""
+        if self.has_rules_of_2_0 and is_master_name(by):
+            return self.access.root_name
+        return by
 
     def owner_of(self, task: TaskRecord) -> str:
         """Return the user who started the task's framework or job, or "" if unknown."""

@@ -15,6 +15,7 @@ from typing import Final
 from trimast.master.registry.command import Command, Commit
 from trimast.master.registry.jobs.attempt_numbers import record_earlier_attempts
 from trimast.master.registry.jobs.cron import record_earlier_runs
+from trimast.master.registry.jobs.handover import unite_masters_work
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
 from trimast.master.registry.records import ClusterIdentity
 from trimast.master.registry.state import RegistryState
@@ -40,6 +41,7 @@ class AdoptRules(Command):
             return refused(RefusalReason.NOTHING_TO_DO, detail)
         had_rules_of_1_1 = state.has_rules_of_1_1
         had_rules_of_1_2 = state.has_rules_of_1_2
+        had_rules_of_2_0 = state.has_rules_of_2_0
         state.rules_version = self.version
         if not had_rules_of_1_1:
             record_earlier_attempts(state)
@@ -49,6 +51,8 @@ class AdoptRules(Command):
             record_earlier_runs(state.jobs, commit.at_ms)
         if self.cluster_uuid and state.has_rules_of_1_2 and not state.identity.uuid:
             state.identity = ClusterIdentity(self.cluster_uuid, state.restore.has_happened)
+        if state.has_rules_of_2_0 and not had_rules_of_2_0 and state.access.has_authority:
+            unite_masters_work(state, commit)
         return APPLIED
 
     def __str__(self) -> str:

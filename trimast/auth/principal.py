@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from trimast.model.access import FULL_ACCESS, Extent, Grant, Verb, validate_permission
-from trimast.model.identity import IdentityKind, audit_name
+from trimast.model.identity import MASTERS_ROOT, IdentityKind, audit_name
 
 
 class Unidentified(Exception):
@@ -44,11 +44,13 @@ class Principal:
         """The name under which the masters store this client's files; "" without certificates."""
         if self.kind is None or self.has_password:
             return ""
+        if self.kind is IdentityKind.MASTER:
+            return MASTERS_ROOT
         return self.by
 
     @property
     def by(self) -> str:
-        """The name for logs and ownership."""
+        """The name for logs. `RegistryState.owner_name` turns it into the name for ownership."""
         return audit_name(self.kind, self.name)
 
     def validate_permission(self, verb: Verb, owner: str | None = None) -> str | None:

@@ -50,6 +50,15 @@ def audit_name(kind: IdentityKind | None, name: str) -> str:
     return name
 
 
+MASTERS_ROOT: Final = "root@masters"
+"""The name of root on the masters, which no user can have; see `AccessState.root_name`."""
+
+
+def is_master_name(name: str) -> bool:
+    """Return whether a result of `audit_name` is that of a master."""
+    return name.startswith(f"{IdentityKind.MASTER} ")
+
+
 def format_login_id(digest: bytes) -> str:
     """Return the id of a login or a browser session, given the digest of its key or secret."""
     return digest[:8].hex()

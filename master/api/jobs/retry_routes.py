@@ -199,7 +199,7 @@ def _find_listed(call: Call, name: str) -> JobRecord:
 def _check_changeable(call: Call, job: JobRecord, *, has_new_code: bool) -> None:
     if not call.registry.has_rules_of_1_2:
         raise ApiError(409, RETRY_NEEDS_UPGRADE, reason=ErrorReason.MASTER_OUTDATED)
-    if error := validate_new_version(job, current_principal().by, has_new_code=has_new_code):
+    if error := validate_new_version(job, call.user, has_new_code=has_new_code):
         raise ApiError(409, error)
 
 

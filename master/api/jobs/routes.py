@@ -601,7 +601,7 @@ def _suggest_name(call: Call, name: str) -> str | None:
         if not items or index in items:
             number = items.index(index) if items else index
             return f"the instance with the index {index:.20} is {array.info.name}.{number}"
-    user = current_principal().by
+    user = call.user
     recent = islice(reversed(call.registry.jobs.records.values()), _SUGGESTED_JOBS_MAX)
     for job in recent:
         if job.owner == user and job.info.name.startswith(f"{name}-"):
@@ -618,7 +618,7 @@ def _resolve_name(call: Call, name: str) -> JobName:
 
 def _newest_own(call: Call) -> str:
     """Return the name of the caller's newest job that is not a run of a cron job, or `last`."""
-    user = current_principal().by
+    user = call.user
     for name, job in reversed(call.registry.jobs.records.items()):
         if job.owner == user and not job.is_run:
             return name

@@ -3,6 +3,8 @@
 from collections import deque
 from typing import Final
 
+from msgspec.structs import replace
+
 from trimast.master.leader.effects import (
     CloseFrameworkStream,
     ConfirmSubscription,
@@ -41,6 +43,7 @@ from trimast.master.registry.outcome import Outcome, refused
 from trimast.master.registry.retention import truncate_framework_info
 from trimast.model.agent_link import FrameworkChanged, ShutDownExecutor
 from trimast.model.framework import FRAMEWORK_REMOVED_MESSAGE, FrameworkInfo
+from trimast.model.identity import is_master_name
 from trimast.model.ids import AgentId, FrameworkId, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS
 from trimast.model.refusal import RefusalReason, Refused
@@ -55,8 +58,12 @@ def on_framework_subscribed(
     if framework_id in state.registry.completed_frameworks:
         return [CloseFrameworkStream(event.stream_id, FRAMEWORK_REMOVED_MESSAGE)]
     known = state.registry.frameworks.get(framework_id)
-    if known is not None and known.info.principal != event.info.principal:
-        return [CloseFrameworkStream(event.stream_id, PRINCIPAL_CHANGED, is_refusal=True)]
+    principal = state.registry.owner_name(event.info.principal)
+    if known is not None and known.info.principal != principal:
+        was_of_master = is_master_name(known.info.principal) and is_master_name(event.by)
+        if not was_of_master:
+            return [CloseFrameworkStream(event.stream_id, PRINCIPAL_CHANGED, is_refusal=True)]
+        principal = known.info.principal  # It is from release 1.2, and its reservations name it.
     reason = _validate_framework_count(state, event, framework_id)
     if reason is not None:
         return [CloseFrameworkStream(event.stream_id, reason, is_refusal=True)]
@@ -68,7 +75,7 @@ def on_framework_subscribed(
         user=event.by,
         is_enrolled=event.is_enrolled,
     )
-    admission = AdmitFramework(framework_id, event.info)
+    admission = AdmitFramework(framework_id, replace(event.info, principal=principal))
     return [propose(state, admission, now_ms, event.stream_id, event.by)]
 
 

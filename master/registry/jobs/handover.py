@@ -21,6 +21,7 @@ from trimast.master.registry.records import JobVolume, SecretKey
 from trimast.master.registry.secrets import SECRETS_MAX, find_secret, validate_member
 from trimast.master.registry.state import RegistryState
 from trimast.model.access import Handover
+from trimast.model.identity import is_master_name
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import JobInfo, host_volumes_of
 from trimast.model.jobs.results import owner_directory, owners_in
@@ -74,8 +75,36 @@ class HandOverJobs(JobCommand):
         self._move_volumes(state, plan.volumes)
         for job in plan.moving.values():
             self._move_job(state, job, commit)
+            self._resume_job(state, job.info.name, commit)
         self._update_access(state, plan, commit.index)  # It has no undo log, so it comes last.
         return APPLIED
+
+    def move_everything(self, state: RegistryState, commit: Commit) -> None:
+        """Move the jobs, and all secrets and volumes of the user, without restarting a task.
+
+        Nothing moves if the recipient has a volume or a secret of the same name.
+        """
+        volume_keys = sorted(key for key in state.job_volumes if key.owner == self.user)
+        plan = self._plan(state)
+        plan.volumes[:] = [state.job_volumes[key] for key in volume_keys]
+        taken = {key.name for key in state.job_volumes if key.owner == self.recipient}
+        secrets = [secret for key, secret in state.secrets.items() if key.user == self.user]
+        new_keys = [replace(secret.key, user=self.recipient) for secret in secrets]
+        has_conflict = (
+            any(key.name in taken for key in volume_keys)
+            or any(key in state.secrets for key in new_keys)
+            or any(self._find_volume_conflicts(state, plan))
+            or any(self._find_secret_conflicts(state, plan))
+        )
+        if has_conflict:
+            return
+        for secret, key in zip(secrets, new_keys, strict=True):
+            del state.secrets[secret.key]
+            state.secrets[key] = replace(secret, key=key)
+        self._move_volumes(state, plan.volumes)
+        for job in plan.moving.values():
+            self._move_job(state, job, commit)
+        self._update_access(state, plan, commit.index)
 
     def __str__(self) -> str:
         description = f"hand over jobs of {self.user} to {self.recipient}: {', '.join(self.jobs)}"
@@ -250,9 +279,16 @@ class HandOverJobs(JobCommand):
             state.jobs.put_past(moved)
             return
         state.jobs.put(moved, commit.at_ms)
+
+    @staticmethod
+    def _resume_job(state: RegistryState, name: JobName, commit: Commit) -> None:
+        """Let a job that has moved run with the permissions and the Unix user of its new owner."""
+        job = state.jobs.records.get(name)
+        if job is None:
+            return
         if job.hold_cause is HoldCause.PERMISSIONS:
             ControlJob(name, JobAction.RELEASE).apply(state, commit)
-        if _can_restart_unnoticed(moved, state.jobs.number_running(name)):
+        if _can_restart_unnoticed(job, state.jobs.number_running(name)):
             ControlJob(name, JobAction.RESTART).apply(state, commit)
 
     def _update_access(self, state: RegistryState, plan: _Plan, index: int) -> None:
@@ -265,6 +301,20 @@ class HandOverJobs(JobCommand):
             access.handovers[name] = Handover(name, job.index, index, self.recipient)
         access.version += 1
         state.access = access
+
+
+def unite_masters_work(state: RegistryState, commit: Commit) -> None:
+    """Give root what single masters own from before the rules of release 2.0."""
+    access = state.access.copy()
+    access.separate_root()
+    access.version += 1
+    state.access = access
+    owners = {job.owner for job in state.jobs.records.values()}
+    owners.update(key.owner for key in state.job_volumes)
+    owners.update(key.user for key in state.secrets)
+    for owner in sorted(filter(is_master_name, owners)):
+        names = sorted(name for name, job in state.jobs.records.items() if job.owner == owner)
+        HandOverJobs(owner, access.root_name, tuple(names)).move_everything(state, commit)
 
 
 def list_handed_over(state: RegistryState, index: int) -> list[JobRecord]:
