@@ -17,7 +17,7 @@ from trimast.auth.cluster_names import resolve_address
 
 CLOUD_PACKAGES: Final = (
     *("cloud-init", "curl", "ansible-core", "openssh-server", "python3-apt", "sudo", "xz-utils"),
-    "dnsmasq-base",
+    *("dnsmasq-base", "nftables"),
 )
 MASTERS_NAME: Final = "masters.prod.test"
 ZONE: Final = "north-1a"
