@@ -23,6 +23,7 @@ from trimast.master.registry.auth import (
     RevokeIdentity,
     RotateAuthority,
     SwitchAuthority,
+    forget_master,
 )
 from trimast.master.registry.auth_state import AccessState
 from trimast.master.registry.clock import ClockReading
@@ -39,14 +40,13 @@ from trimast.model.access import (
     validate_granted_roles,
 )
 from trimast.model.addresses import split_host_port
-from trimast.model.agent import AgentTraits
-from trimast.model.attributes import attributes_from_text
+from trimast.model.agent import parse_agent_limits
 from trimast.model.identity import MASTERS_ROOT, IdentityKind, is_name
-from trimast.model.resource_syntax import resources_from_text
 from trimast.model.token_limits import (
     SPARES_MAX,
     TEMPLATE_USES,
     TEMPLATE_VALID_MS,
+    TOKEN_ID_CHARS,
     validate_token_limits,
 )
 from trimast.model.units import DAY_MS
@@ -119,6 +119,7 @@ class Template(Body, frozen=True):
         addresses: Where its machines look for the masters, each as `host:port`.
         networks: The networks from which machines may join, such as `10.0.0.0/24`; empty for all.
         spares: How many masters it admits beyond the wanted size.
+        resources, attributes: The limits of its agents, as for a token.
     """
 
     kind: IdentityKind
@@ -126,6 +127,8 @@ class Template(Body, frozen=True):
     addresses: Annotated[tuple[str, ...], msgspec.Meta(max_length=64)]
     networks: Annotated[tuple[str, ...], msgspec.Meta(max_length=64)] = ()
     spares: Annotated[int, msgspec.Meta(ge=0, le=SPARES_MAX)] = 0
+    resources: str = ""
+    attributes: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -178,6 +181,7 @@ class KnownName:
         keys: The number of its keys. A user has one for each machine.
         addresses: For a master, `raft/grpc/http`, each as `host:port`.
         expires_at_ms: When the last login of a user ends, or null if one of them never does.
+        template: The id of the template that has admitted a machine, or "" if none is known.
     """
 
     kind: IdentityKind
@@ -185,6 +189,7 @@ class KnownName:
     keys: int
     addresses: str
     expires_at_ms: int | None
+    template: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -199,6 +204,7 @@ class Access:
         has_retired_authority: Whether the second authority is the old one instead of the next one.
         accounts: The uid of each user, or the name of the Unix account that replaces it.
         now_ms: The leader's wall clock, to which the times of expiry refer.
+        removed_masters: The masters that an operator has removed from the quorum.
     """
 
     identities: list[KnownName]
@@ -208,6 +214,7 @@ class Access:
     has_retired_authority: bool
     accounts: dict[str, str]
     now_ms: int
+    removed_masters: list[str]
 
 
 @dataclass(frozen=True, slots=True)
@@ -222,6 +229,7 @@ class AccessRoutes:
         access.assign_uids()  # After an upgrade, the next change of access stores the same uids.
         clock = call.registry.clock
         return Access(
+            removed_masters=list(call.registry.autopilot.removed),
             now_ms=clock.to_wall(call.leader.clock_ms()),
             identities=[
                 _describe_identity(access, identity, clock)
@@ -263,13 +271,10 @@ class AccessRoutes:
         origin = CallerLogin()
         if call.registry.has_rules_of_1_2:
             origin = find_caller_login(call.request, call.registry.access)
-        trusted = None
-        if body.resources or body.attributes:
-            try:
-                resources = resources_from_text(body.resources)
-                trusted = AgentTraits("", resources, attributes_from_text(body.attributes))
-            except ValueError as error:
-                raise ApiError(400, str(error)) from None
+        try:
+            trusted = parse_agent_limits(body.resources, body.attributes)
+        except ValueError as error:
+            raise ApiError(400, str(error)) from None
         record = TokenRecord(
             digest=_parse_digest(digest),
             kind=body.kind,
@@ -302,6 +307,7 @@ class AccessRoutes:
             for address in body.addresses:
                 split_host_port(address)
             key = bytes.fromhex(body.key)
+            trusted = parse_agent_limits(body.resources, body.attributes)
             terms = TemplateTerms(
                 key_id=identify_key(key),
                 sealed_key=signer.seal.close(key),
@@ -318,6 +324,7 @@ class AccessRoutes:
             name="",
             uses=TEMPLATE_USES,
             ends_at_ms=call.leader.clock_ms() + TEMPLATE_VALID_MS,
+            trusted=trusted,
             author=current_principal().by,
             author_login=origin.key,
             author_session=origin.session,
@@ -384,12 +391,15 @@ class AccessRoutes:
         await call.commit(MapAccount(user, body.login))
 
     @route("DELETE", "/v1/identities/{kind}/{name}", Verb.ADMIN)
-    async def revoke_identity(self, call: Call, kind: str, name: str) -> None:
+    async def revoke_identity(
+        self, call: Call, kind: str, name: str, *, forget: bool = False
+    ) -> None:
         """Revoke the certificates of a machine or a user. Their work keeps running.
 
         Args:
             kind: master, agent or user.
             name: Its id or name.
+            forget: For a master that is gone but not distrusted: keep the tokens that it created.
         """
         if kind not in set(IdentityKind):
             raise ApiError(400, f"kind: {kind!r} is not one of {', '.join(IdentityKind)}")
@@ -399,7 +409,12 @@ class AccessRoutes:
                 f"{name} is the only voting master, so no other one could take over; "
                 "first add two masters with `trimast join`",
             )
-        await call.commit(RevokeIdentity(IdentityKind(kind), name))
+        if not forget:
+            await call.commit(RevokeIdentity(IdentityKind(kind), name))
+        elif kind == IdentityKind.MASTER:
+            await call.commit(forget_master(call.registry, name))
+        else:
+            raise ApiError(400, "forget: is only for masters; omit it")
 
     @route("POST", "/v1/authority/rotate", Verb.ADMIN)
     async def begin_rotation(self, call: Call, body: NextAuthority) -> None:
@@ -457,12 +472,16 @@ def _describe_identity(
     expires_at_ms = None
     if all(key in access.login_expiries for key in identity.keys):
         expires_at_ms = clock.to_wall(max(access.login_expiries[key] for key in identity.keys))
+    template_id = ""
+    if origin := access.origins.get((identity.kind, identity.name)):
+        template_id = origin.template.hex()[:TOKEN_ID_CHARS]
     return KnownName(
         kind=identity.kind,
         name=identity.name,
         keys=len(identity.keys),
         addresses=identity.addresses,
         expires_at_ms=expires_at_ms,
+        template=template_id,
     )
 
 

@@ -30,7 +30,7 @@ from trimast.master.api.router import Body, Call, route
 from trimast.master.auth.certificates import BadSigningRequest, Signer, SigningRequest
 from trimast.master.auth.vacancy import MasterCensus
 from trimast.master.leader.events import CommandRequested
-from trimast.master.registry.auth import EnrollIdentity
+from trimast.master.registry.auth import AccessCommand, ConfirmMaster, EnrollIdentity
 from trimast.master.registry.auth_state import AccessState, IdentityKey, LoginRecord
 from trimast.master.registry.outcome import Outcome
 from trimast.master.server.grpc_status import http_status_of
@@ -41,7 +41,7 @@ from trimast.master.server.peers import peers_from_text
 from trimast.model.access import IdentityRecord, TemplateTerms
 from trimast.model.identity import IdentityKind, audit_name, format_login_id, is_name
 from trimast.model.ids import AgentId
-from trimast.model.join_token import JoinToken
+from trimast.model.join_token import JoinToken, explain_shut_out
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.status import MemberHealth
 from trimast.model.token_limits import TOKEN_ID_CHARS
@@ -71,12 +71,17 @@ class JoinRequest(RenewRequest, frozen=True):
         name: The name of the identity. By default, the cluster chooses it.
         addresses: A master's addresses as raft/grpc/http, each `host:port`.
         request: A certificate signing request in PEM format.
+        former_name: The id that a master had before it lost its key.
+        readmit: Let a template admit a machine that an operator has revoked or removed. Otherwise,
+            the response is 410.
     """
 
     kind: IdentityKind
     secret: Annotated[str, msgspec.Meta(pattern=r"^([0-9a-fA-F]{2})*$", max_length=256)]
     name: Annotated[str, msgspec.Meta(max_length=256)] = ""
     addresses: Annotated[str, msgspec.Meta(max_length=1_000)] = ""
+    former_name: Annotated[str, msgspec.Meta(max_length=256)] = ""
+    readmit: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -168,7 +173,12 @@ class JoinRoutes:
         with self._limit_failures(current_peer()):
             signing = SigningRequest(body.request)
             kind, name = await self._enroll(call.leader, body, signing)
-            return self._certify(kind, name, signing)
+            enrollment = self._certify(kind, name, signing)
+            # Only a master that runs reports its addresses without a token.
+            is_running_master = kind is IdentityKind.MASTER and not body.secret
+            if is_running_master and name in self._access().unstarted_masters:
+                await self._commit(call.leader, ConfirmMaster(name), audit_name(kind, name))
+            return enrollment
 
     @route("POST", RENEW_PATH, None, is_repeatable=True)
     async def renew(
@@ -251,6 +261,8 @@ class JoinRoutes:
             peer = current_peer()
             if not terms.is_allowed_from(peer):
                 raise ApiError(403, f"this template does not admit machines from {peer}")
+            if not body.readmit:
+                self._refuse_shut_out(kind, body.former_name or name)
             by = f"template {digest.hex()[:TOKEN_ID_CHARS]} from {peer}"
         lock: AbstractAsyncContextManager[None] = nullcontext()
         if kind is IdentityKind.MASTER:
@@ -264,19 +276,26 @@ class JoinRoutes:
             elif not name:
                 name = self._new_name(leader, kind)
             enroll = EnrollIdentity(digest, replace(identity, name=name), login)
-            with acting_for(ANYBODY):  # The token is the permission.
-                response = await self._operator_requests.execute(
-                    leader, lambda number: CommandRequested(number, enroll, by=by)
-                )
-        _check(response.outcome)
+            await self._commit(leader, enroll, by)
         log.info("identity_enrolled", kind=kind, name=name)
         enrolled = self._access().names_of_keys.get(key)
         if enrolled is None:
             raise ApiError(403, f"{kind} {name} was revoked while it joined; ask for a new token")
         return enrolled
 
+    async def _commit(self, leader: ActiveLeader, command: AccessCommand, by: str) -> None:
+        with acting_for(ANYBODY):  # The token or the key is the permission.
+            response = await self._operator_requests.execute(
+                leader, lambda number: CommandRequested(number, command, by=by)
+            )
+        _check(response.outcome)
+
+    def _refuse_shut_out(self, kind: IdentityKind, name: str) -> None:
+        if (kind, name) in self._access().shut_out:
+            raise ApiError(410, explain_shut_out(kind, name))
+
     async def _require_vacancy(self, leader: ActiveLeader, terms: TemplateTerms) -> None:
-        present = await self._census.list_present(self._access(), self._now_ms())
+        present = await self._census.list_present(leader.state.registry, self._now_ms())
         autopilot = leader.state.registry.autopilot
         present = [name for name in present if name not in autopilot.removed]
         size = autopilot.size or terms.size  # A founder may not have stored the size yet.
@@ -301,6 +320,8 @@ class JoinRoutes:
         access = self._access()
         if self._signer is None or not access.has_authority:
             raise ApiError(409, "this master cannot sign certificates yet: try again later")
+        if error := access.validate_network((kind, name), current_peer()):
+            raise ApiError(409, error)  # With 403, `trimast join` would take the key for revoked.
         grant = access.grant_of(name) if kind is IdentityKind.USER else None
         ends_at_ms = access.login_expiries.get(signing.key_digest)
         if ends_at_ms is not None and self._now_ms() >= ends_at_ms:

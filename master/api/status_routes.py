@@ -194,6 +194,8 @@ class StatusRoutes:
             roster=[master.name for master in list_roster(registry)],
             autopilot=self._autopilot.status(),
             autopilot_decision=self._find_last_decision(),
+            spares_max=registry.access.count_allowed_spares(),
+            unstarted_masters=list(registry.access.unstarted_masters),
         )
 
     def _find_last_decision(self) -> AutopilotDecision | None:

@@ -21,7 +21,7 @@ from trimast.auth.local_users import LocalUsers
 from trimast.auth.principal import Principal, Unidentified
 from trimast.master.auth.audit import AuditLog, LaunchLog
 from trimast.master.auth.basic_auth import Credentials, CredentialsRefused, authenticate
-from trimast.master.auth.grpc_users import GrpcUsers
+from trimast.master.auth.grpc_users import GrpcUsers, ip_address_of
 from trimast.master.auth.http_credentials import HttpCredentials
 from trimast.master.auth.interceptor import end_call
 from trimast.master.auth.permissions import MASTER_ROUTES
@@ -32,6 +32,7 @@ from trimast.master.registry.auth import (
     CreateAuthority,
     EnrollIdentity,
     FinishRotation,
+    ForgetMaster,
     GrantAccess,
     ReplaceAuthority,
     RevokeIdentity,
@@ -69,6 +70,7 @@ if TYPE_CHECKING:  # Masters without a certificate save 4 MiB if they do not imp
 log = structlog.get_logger()
 
 _CHANGES_OF_AUTHORITY: Final = (CreateAuthority, RotateAuthority, SwitchAuthority, FinishRotation)
+_REVOCATIONS: Final = (RevokeIdentity, ForgetMaster, FinishRotation)
 UNKNOWN_IDENTITIES_MAX: Final = 1_000
 EXPIRY_INTERVAL_S: Final = 5.0
 REPLACEMENT_POLL_S: Final = 1.0
@@ -350,13 +352,13 @@ class MasterAccess:
         self.audit_log.record(at, entry, outcome)
         if isinstance(outcome, Refused):
             return
-        if isinstance(entry.command, RevokeIdentity | GrantAccess | FinishRotation | ExpireLogins):
+        if isinstance(entry.command, (*_REVOCATIONS, GrantAccess, ExpireLogins)):
             self._cancel_outdated_calls()
         if isinstance(entry.command, EndLogin) or self._has_replaced_login(entry):
             self._cancel_outdated_calls()
         if isinstance(entry.command, ExpireSessions | EndSession) and self._http is not None:
             self._http.close_outdated_connections()
-        if isinstance(entry.command, RevokeIdentity | FinishRotation):
+        if isinstance(entry.command, _REVOCATIONS):
             self.revoked()
         if isinstance(entry.command, _CHANGES_OF_AUTHORITY):
             self._on_authorities_changed()
@@ -460,6 +462,10 @@ class MasterAccess:
             raise Unidentified("the client presented no certificate")
         parsed = self._identifier.parse(certificate)
         principal = self._identifier.authenticate(parsed)
+        if principal.kind is IdentityKind.AGENT:
+            agent = (principal.kind, principal.name)
+            if error := self._access().validate_network(agent, ip_address_of(context.peer())):
+                raise Unidentified(error)
         task = asyncio.current_task()
         assert task is not None
         self._open[task] = parsed, principal

@@ -5,13 +5,13 @@ from typing import Final
 
 import aiohttp
 
-from trimast.master.registry.auth_state import AccessState
+from trimast.master.registry.state import RegistryState
 from trimast.master.server.peers import PeerDirectory
 from trimast.model.access import IdentityRecord
 from trimast.model.identity import IdentityKind
 
 STARTUP_MS: Final = 60_000
-"""A new master holds its place for this long without having responded."""
+"""A new master holds its place for this long, or until it has run."""
 PROBE_TIMEOUT_S: Final = 1.0
 
 
@@ -22,8 +22,9 @@ class MasterCensus:
         self._directory = directory
         self._started: set[str] = set()
 
-    async def list_present(self, access: AccessState, now_ms: int) -> list[str]:
+    async def list_present(self, registry: RegistryState, now_ms: int) -> list[str]:
         """Return the ids of the masters that respond or are still starting."""
+        access = registry.access
         masters = [access.identities[IdentityKind.MASTER, name] for name in access.master_ids]
         timeout = aiohttp.ClientTimeout(PROBE_TIMEOUT_S)
         async with aiohttp.ClientSession(timeout=timeout) as session:
@@ -32,6 +33,9 @@ class MasterCensus:
         self._started.update(responding, self._directory.masters)
         self._started.intersection_update(master.name for master in masters)
         recent = {master.name for master in masters if now_ms < master.enrolled_at_ms + STARTUP_MS}
+        if registry.has_rules_of_2_0:
+            # This leader may be too new to have seen a master that is dead already.
+            recent.intersection_update(access.unstarted_masters)
         return sorted(responding | (recent - self._started))
 
     async def _probe(self, session: aiohttp.ClientSession, master: IdentityRecord) -> str | None:

@@ -14,7 +14,7 @@ from trimast.master.autopilot.policy import Change, Goal
 from trimast.master.autopilot.reporter import AutopilotReporter
 from trimast.master.autopilot.roster import locate_roster
 from trimast.master.leader.events import CommandRequested
-from trimast.master.registry.auth import RevokeIdentity
+from trimast.master.registry.auth import forget_master
 from trimast.master.registry.autopilot import (
     SIZE_DEFAULT,
     ConfigureAutopilot,
@@ -84,7 +84,7 @@ class AutopilotDriver:
                 await self.initialize()
                 self._step()
                 if self._to_forget is not None:
-                    revocation = RevokeIdentity(IdentityKind.MASTER, self._to_forget)
+                    revocation = forget_master(self._registry, self._to_forget)
                     await self._commit(revocation, by=self._author)
             await asyncio.sleep(STEP_S)
 

@@ -9,6 +9,7 @@ from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.auth import (
     AccessCommand,
+    ConfirmMaster,
     CreateToken,
     DeleteToken,
     EnrollIdentity,
@@ -43,7 +44,7 @@ def _concerns_agents(command: AccessCommand) -> bool:
         return command.identity.kind is not IdentityKind.AGENT  # The rules list no agents.
     if isinstance(command, SESSION_COMMANDS):
         return False
-    return not isinstance(command, CreateToken | DeleteToken | RecordAction)
+    return not isinstance(command, ConfirmMaster | CreateToken | DeleteToken | RecordAction)
 
 
 def share_access_rules(state: LeaderState, now_ms: int) -> list[LeaderEffect]:

@@ -357,7 +357,7 @@ class RemoveAgent(Command):
         agent = state.agents.get(agent_id)
         has_key = (IdentityKind.AGENT, agent_id) in state.access.identities
         if agent is None and has_key and agent_id in state.removed_agents:
-            state.access = state.access.without_agent(agent_id)  # It was forgotten earlier.
+            self._revoke_key(state, commit)  # It was forgotten earlier.
             return APPLIED
         if agent is None:
             return refused(RefusalReason.AGENT_UNKNOWN, f"there is no agent {agent_id}")
@@ -382,8 +382,16 @@ class RemoveAgent(Command):
             delete_agent(state, agent_id)
         # This comes last, because the access state has no undo log.
         if state.has_rules_of_1_2:
-            state.access = state.access.without_agent(agent_id)
+            self._revoke_key(state, commit)
         return APPLIED
+
+    def _revoke_key(self, state: RegistryState, commit: Commit) -> None:
+        machine = (IdentityKind.AGENT, self.agent_id)
+        has_key = machine in state.access.identities
+        state.access = state.access.without_agent(self.agent_id)
+        is_by_operator = bool(commit.by)  # Pools remove their machines too.
+        if has_key and is_by_operator and state.has_rules_of_2_0:
+            state.access.shut_machine_out(machine)
 
     def __str__(self) -> str:
         return f"remove agent {self.agent_id}"

@@ -8,12 +8,19 @@ from typing import ClassVar, Final
 
 from msgspec.structs import replace
 
-from trimast.master.registry.auth_state import TOKENS_MAX, AccessState, LoginRecord
+from trimast.master.registry.auth_state import TOKENS_MAX, AccessState, LoginRecord, TemplateOrigin
 from trimast.master.registry.command import Command, Commit
 from trimast.master.registry.jobs.cron import format_utc_time
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
 from trimast.master.registry.state import RegistryState
-from trimast.model.access import AuthorityRecord, Grant, IdentityRecord, Level, TokenRecord
+from trimast.model.access import (
+    AuthorityRecord,
+    Grant,
+    IdentityRecord,
+    Level,
+    TemplateTerms,
+    TokenRecord,
+)
 from trimast.model.identity import IdentityKind, audit_name
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.token_limits import TOKEN_ID_CHARS
@@ -189,7 +196,19 @@ class EnrollIdentity(AccessCommand):
             # Of the masters with one address, the last one holds it. The others are dead.
             identities = state.access.identities
             identities[moved.kind, moved.name] = identities.pop((moved.kind, moved.name))
+        is_new_machine = moved is None and self.identity.kind is not IdentityKind.USER
+        if is_new_machine and outcome is APPLIED and state.has_rules_of_2_0:
+            self._record_machine(state.access)
         return outcome
+
+    def _record_machine(self, access: AccessState) -> None:
+        machine = (self.identity.kind, self.identity.name)
+        access.shut_out.pop(machine, None)
+        if template := access.tokens[self.token].template:
+            terms = TemplateTerms(b"", networks=template.networks, spares=template.spares)
+            access.origins[machine] = TemplateOrigin(self.token, terms)
+        if self.identity.kind is IdentityKind.MASTER:
+            access.unstarted_masters[self.identity.name] = None
 
     def _change(self, access: AccessState, at_ms: int) -> Outcome:
         """Enroll idempotently: a machine that missed the response retries with the same key."""
@@ -269,8 +288,57 @@ class EnrollIdentity(AccessCommand):
         return f"enroll {self.identity.kind} {self.identity.name}"
 
 
+class ConfirmMaster(AccessCommand):
+    """Records that a master has started for the first time."""
+
+    SINCE: ClassVar[int] = 4
+
+    name: str
+
+    def change(self, access: AccessState, _at_ms: int) -> Outcome:
+        if self.name not in access.unstarted_masters:
+            return nothing(f"{self.name} has started earlier")
+        del access.unstarted_masters[self.name]
+        return APPLIED
+
+    def __str__(self) -> str:
+        return f"master {self.name} has started"
+
+
+class ForgetMaster(AccessCommand):
+    """Revokes the key of a master that is gone. Nobody distrusts it, so its tokens stay."""
+
+    SINCE: ClassVar[int] = 4
+
+    name: str
+
+    def apply(self, state: RegistryState, commit: Commit) -> Outcome:
+        outcome = super().apply(state, commit)
+        if outcome is APPLIED and self.name in state.autopilot.removed:
+            state.access.shut_machine_out((IdentityKind.MASTER, self.name))
+        return outcome
+
+    def _change(self, access: AccessState, _at_ms: int) -> Outcome:
+        identity = access.identities.get((IdentityKind.MASTER, self.name))
+        if identity is None:
+            return nothing(f"there is no master {self.name}")
+        access.remove_identity((IdentityKind.MASTER, self.name))
+        access.remember_host(identity)
+        return APPLIED
+
+    def __str__(self) -> str:
+        return f"forget master {self.name}"
+
+
+def forget_master(state: RegistryState, name: str) -> AccessCommand:
+    """Return the command that forgets a master. Earlier rules can only revoke it."""
+    if state.has_rules_of_2_0:
+        return ForgetMaster(name)
+    return RevokeIdentity(IdentityKind.MASTER, name)
+
+
 class RevokeIdentity(AccessCommand):
-    """Revokes an identity, and the tokens that it has created.
+    """Revokes an identity, and the tokens that it has created. A machine is shut out.
 
     A user also loses their permissions and unused tokens, even if they have never logged in. The
     name cannot be given to anybody else.
@@ -281,9 +349,19 @@ class RevokeIdentity(AccessCommand):
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
         identity = state.access.identities.get((self.kind, self.name))
-        outcome = super().apply(state, commit)
-        if identity is not None and self.kind is IdentityKind.MASTER and state.has_rules_of_1_2:
+        is_master = self.kind is IdentityKind.MASTER
+        is_retired = is_master and self.name in state.access.retired_masters
+        if identity is None and is_retired and state.has_rules_of_2_0:
+            # It was forgotten, or left behind by a recovery, and both keep its tokens.
+            state.access = state.access.copy()
+            state.access.delete_tokens_by(audit_name(self.kind, self.name))
+            outcome: Outcome = APPLIED
+        else:
+            outcome = super().apply(state, commit)
+        if identity is not None and is_master and state.has_rules_of_1_2:
             state.access.remember_host(identity)
+        if outcome is APPLIED and self.kind is not IdentityKind.USER and state.has_rules_of_2_0:
+            state.access.shut_machine_out((self.kind, self.name))
         return outcome
 
     def _read_time(self, commit: Commit) -> int:

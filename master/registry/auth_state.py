@@ -31,6 +31,7 @@ from trimast.model.value import Value
 TOKENS_MAX: Final = 10_000
 REVOKED_MAX: Final = 1_000
 """Certificates of masters expire after 90 days."""
+SHUT_OUT_MAX: Final = 10_000
 
 ROOT_USER: Final = "root"
 """The administrator that `trimast init` creates if root runs it."""
@@ -76,6 +77,18 @@ class LoginRecord(Value):
     created_at_ms: int = 0
     parent: bytes = b""
     replaced: bytes = b""
+
+
+class TemplateOrigin(Value):
+    """The template that has admitted a machine. Its terms still apply after it is revoked.
+
+    Attributes:
+        template: The digest of the template.
+        terms: Only its networks and spares.
+    """
+
+    template: bytes
+    terms: TemplateTerms
 
 
 class PasswordHashes(Value):
@@ -130,6 +143,10 @@ class AccessState:
         logins: The origin of each login that has used a token since release 1.2, by its key.
         lockout: The latest lockout, or None if there has been none.
         handovers: The latest handover of each job. The next one drops those of removed jobs.
+        origins: The origin of each machine that a template has admitted since release 2.0.
+        shut_out: The machines that an operator has revoked or removed since release 2.0, newest
+            last. A template admits them only on explicit request.
+        unstarted_masters: The masters that have joined since release 2.0, and have yet to run.
     """
 
     authorities: tuple[AuthorityRecord, ...] = ()
@@ -148,6 +165,9 @@ class AccessState:
     lockout: LockoutRecord | None = None
     handovers: dict[JobName, Handover] = field(default_factory=dict)
     retired_hosts: dict[str, str] = field(default_factory=dict)
+    origins: dict[IdentityKey, TemplateOrigin] = field(default_factory=dict)
+    shut_out: dict[IdentityKey, None] = field(default_factory=dict)
+    unstarted_masters: dict[str, None] = field(default_factory=dict)
     _rules: AccessRules = NO_RULES
 
     @property
@@ -283,7 +303,9 @@ class AccessState:
             del self.names_of_keys[key]
             self.logins.pop(key, None)
         self._end_orphaned_sessions()
+        self.origins.pop(name, None)
         if name[0] is IdentityKind.MASTER:
+            self.unstarted_masters.pop(name[1], None)
             self.revoked_masters = (*self.revoked_masters, *keys)[-REVOKED_MAX:]
             self.retired_masters = (*self.retired_masters, name[1])[-REVOKED_MAX:]
 
@@ -294,6 +316,30 @@ class AccessState:
         access = self.copy()
         access.remove_identity((IdentityKind.AGENT, agent_id))
         return access
+
+    def shut_machine_out(self, machine: IdentityKey) -> None:
+        self.shut_out[machine] = None
+        keep_newest(self.shut_out, SHUT_OUT_MAX)
+
+    def validate_network(self, machine: IdentityKey, peer: str) -> str | None:
+        """Return an error if an agent connects from outside the networks of its template."""
+        kind, name = machine
+        origin = self.origins.get(machine)
+        if kind is not IdentityKind.AGENT or origin is None or origin.terms.is_allowed_from(peer):
+            return None
+        return (
+            f"the template of agent {name} admits it only from {', '.join(origin.terms.networks)},"
+            f" and not from {peer}; if the machine has moved, run `trimast revoke agent {name}`,"
+            " and let it join with a new token"
+        )
+
+    def count_allowed_spares(self) -> int | None:
+        """Return the most spares that a template allows, or None if masters use no template."""
+        machines = ((IdentityKind.MASTER, name) for name in self.master_ids)
+        terms = [self.origins[machine].terms for machine in machines if machine in self.origins]
+        tokens = (token for token in self.tokens.values() if token.kind is IdentityKind.MASTER)
+        terms += [token.template for token in tokens if token.template is not None]
+        return max((template.spares for template in terms), default=None)
 
     def remember_host(self, master: IdentityRecord) -> None:
         self.retired_hosts[master.name] = master.host
@@ -418,4 +464,7 @@ class AccessState:
             accounts=dict(self.accounts),
             logins=dict(self.logins),
             handovers=dict(self.handovers),
+            origins=dict(self.origins),
+            shut_out=dict(self.shut_out),
+            unstarted_masters=dict(self.unstarted_masters),
         )

@@ -1,4 +1,4 @@
-"""Reports this master's addresses to the leader, when it has moved or has lost the cluster.
+"""Reports this master's addresses to the leader, when it is new, has moved or has no leader.
 
 The Raft link reaches only the peers that a master remembers, and all of them may have been
 replaced. The addresses in the templates outlast that. Once the registry has this master's
@@ -63,7 +63,8 @@ def _is_due(replica: Replica, addresses: str) -> bool:
         return False  # Only spares are found through the registry.
     record = registry.access.identities.get((IdentityKind.MASTER, replica.own_id))
     has_moved = record is not None and record.addresses != addresses
-    return has_moved or not replica.has_leader()
+    is_new = replica.own_id in registry.access.unstarted_masters
+    return is_new or has_moved or not replica.has_leader()
 
 
 async def _check_in(replica: Replica, identity: OwnIdentity, addresses: str) -> None:

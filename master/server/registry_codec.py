@@ -13,7 +13,13 @@ from typing import TYPE_CHECKING, Any, Final
 from msgspec import Raw, msgpack
 from msgspec.structs import astuple, force_setattr, replace
 
-from trimast.master.registry.auth_state import BrowserSession, LockoutRecord, LoginRecord
+from trimast.master.registry.auth_state import (
+    BrowserSession,
+    IdentityKey,
+    LockoutRecord,
+    LoginRecord,
+    TemplateOrigin,
+)
 from trimast.master.registry.checkpoints.table import Lineage
 from trimast.master.registry.clock import ClockReading
 from trimast.master.registry.command import Command, Entry
@@ -206,6 +212,9 @@ _SECTION_TYPES: Final[dict[str, Any]] = {
     "accounts": list[UnixAccount],
     "handovers": list[Handover],
     "retired_hosts": list[tuple[str, str]],
+    "origins": list[tuple[IdentityKey, TemplateOrigin]],
+    "shut_out": list[IdentityKey],
+    "unstarted_masters": list[str],
     "operations": list[OperationRecord],
     "jobs": list[_StoredJob],
     "instances": list[tuple[JobName, int, Instance]],
@@ -293,6 +302,9 @@ def _sections(snapshot: RegistrySnapshot) -> dict[str, Iterable[object]]:
         "accounts": access.accounts.values(),
         "handovers": access.handovers.values(),
         "retired_hosts": access.retired_hosts.items(),
+        "origins": access.origins.items(),
+        "shut_out": access.shut_out,
+        "unstarted_masters": access.unstarted_masters,
         "operations": snapshot.operations,
         "jobs": (_StoredJob.from_record(job, first_jobs) for job in snapshot.jobs),
         "instances": (
@@ -441,8 +453,10 @@ class SnapshotDecoder:
                 access.sessions[record.digest] = record
             case "accounts":
                 access.accounts[record.user] = record
-            case "retired_hosts":
-                access.retired_hosts.update([record])
+            case "retired_hosts" | "origins":
+                getattr(access, section).update([record])
+            case "shut_out" | "unstarted_masters":
+                getattr(access, section)[record] = None
             case "handovers":
                 access.handovers[record.job] = record
             case "operations":

@@ -1,6 +1,7 @@
 """Machines that boot from templates, and commands that a provisioning tool repeats."""
 
 import asyncio
+import http.client
 import json
 import shutil
 import socket
@@ -17,13 +18,19 @@ import pytest
 from tests.harness.clients.url_opener import opener_for
 from tests.harness.cluster.joined_cluster import RECOVERY_KEY, TOKEN, WAIT_MAX_S, JoinedCluster
 from tests.harness.conditions import eventually
-from trimast.auth.identity_directory import read_authorities, write_masters
+from trimast.auth.client_context import context_trusting
+from trimast.auth.identity_directory import read_authorities, write_identity, write_masters
 from trimast.auth.own_identity import OwnIdentity
+from trimast.auth.paths import JOIN_PATH
+from trimast.cli.auth.requests import forget_master
+from trimast.cli.connection import Masters
 from trimast.cli.machines import directories
-from trimast.cli.machines.directories import addresses_at
+from trimast.cli.machines.directories import Endpoint, addresses_at
 from trimast.cli.machines.founder_election import Ballot
 from trimast.model.identity import IdentityKind
 from trimast.model.join_token import parse_token
+from trimast.model.token_limits import TOKEN_ID_CHARS
+from trimast.net.enrollment import load_or_create_key, request_for
 from trimast.net.http_peer import HttpPeer
 from trimast.net.leader_finder import LeaderFinder
 
@@ -105,6 +112,183 @@ def test_a_cluster_boots_from_templates_and_fills_a_vacancy(
     wait_for_notice(successor, "no vacancy")
     cluster.kill(cluster.leader())
     assert "m4" in finish(successor)
+
+
+def found_alone(cluster: JoinedCluster, boot: Boot, *options: str) -> Path:
+    """Found a cluster with one voter, log in to it, and return its templates."""
+    templates = create(cluster, 1, "--size", "1", *options)
+    finish(boot(templates / "master"))
+    cluster.run("login", str(templates / "admin"))
+    return templates
+
+
+def read_template(path: Path) -> str:
+    return path.read_text().strip()
+
+
+def test_the_work_and_the_tokens_of_root_outlive_its_master(
+    cluster: JoinedCluster, boot: Boot
+) -> None:
+    def as_root(machine: Path, command: str, *arguments: str) -> str:
+        return cluster.run(*command.split(), "--dir", str(machine), *arguments, user="root")
+
+    def submit(machine: Path, version: str) -> None:
+        needs = ("--file", str(greeting), "--secret", "DB", "--volume", "data:data")
+        bare = ("--project", "none", "--requirements", "none")
+        script = f"echo {version} $(cat greeting) $DB >> data/log; cat data/log; sleep 600"
+        as_root(machine, "submit", "--name", "web", "--service", *needs, *bare, "sh", "-c", script)
+
+    def has_logged(machine: Path, text: str) -> bool:
+        result = cluster.begin("job", "logs", "web", "--dir", str(machine), user="root")
+        return text in result.communicate(timeout=WAIT_MAX_S)[0]
+
+    templates = found_alone(cluster, boot, "--spares", "1")
+    cluster.set_up("join", read_template(templates / "master"))
+    _, lost = cluster.machines
+    greeting = cluster.directory / "greeting"
+    greeting.write_text("hello")
+    as_root(lost, "secret set", "DB", "--file", str(greeting))
+    submit(lost, "first")
+    [token] = TOKEN.findall(as_root(lost, "token agent"))
+    assert "master m2" in cluster.run("audit", "--by", "master m2")
+
+    cluster.kill(lost)
+    cluster.set_up("join", read_template(templates / "master"), "--replace", "m2")
+    successor = cluster.machines[-1]
+    cluster.set_up("join", token)
+    assert eventually(lambda: has_logged(successor, "first hello hello"), within_s=WAIT_MAX_S)
+    submit(successor, "second")
+    both = "first hello hello\nsecond hello hello"
+    assert eventually(lambda: has_logged(successor, both), within_s=WAIT_MAX_S)
+
+    assert "master m2" in cluster.run("access")
+    cluster.run("revoke", "master", "m2")
+    assert "master m2" not in cluster.run("access")
+
+
+def test_the_key_of_an_agent_is_useless_outside_the_networks_of_its_template(
+    cluster: JoinedCluster, boot: Boot
+) -> None:
+    # Processes connect from 127.0.0.1, unless they choose another address.
+    templates = found_alone(cluster, boot, "--agents-from", f"{cluster.network}.0/24")
+    machine = cluster.directory / "outside"
+    cluster.machines.append(machine)
+    outside = directories.machine(machine, "agent")
+    request = {
+        "kind": "agent",
+        "secret": parse_token(read_template(templates / "agent")).secret.hex(),
+        "request": request_for(load_or_create_key(outside.identity)),
+    }
+    context = context_trusting(read_authorities(cluster.machines[0] / "master/identity"))
+    context.check_hostname = False
+    inside = http.client.HTTPSConnection(
+        f"{cluster.network}.1:5050", source_address=(f"{cluster.network}.77", 0), context=context
+    )
+    with closing(inside):
+        inside.request("POST", JOIN_PATH, json.dumps(request))
+        enrolled = json.load(inside.getresponse())
+    refusal = f"admits it only from {cluster.network}.0/24, and not from 127.0.0.1"
+
+    with cluster.begin("join", str(templates / "agent"), *options_of(cluster, machine)) as join:
+        try:
+            wait_for_notice(join, refusal)
+        finally:
+            join.kill()
+
+    cluster.run("token", "revoke", str(templates / "agent"))
+    write_identity(
+        outside.identity,
+        authorities_pem=enrolled["authorities"].encode(),
+        certificate_pem=enrolled["certificate"].encode(),
+        masters=enrolled["masters"],
+    )
+    address = cluster.address(machine)
+    outside.write_agent_settings([enrolled["masters"]["m1"]["grpc"]], Endpoint(address, address))
+    with cluster.begin("start", "agent", "--dir", str(machine)) as start:
+        try:
+            assert eventually(outside.log.exists, within_s=WAIT_MAX_S)
+            assert eventually(lambda: refusal in outside.log.read_text(), within_s=WAIT_MAX_S)
+        finally:
+            start.kill()
+    assert json.loads(cluster.run("agents", "--json")) == []
+
+
+def test_a_revoked_agent_returns_with_its_template_only_on_request(
+    cluster: JoinedCluster, boot: Boot
+) -> None:
+    templates = found_alone(cluster, boot)
+    cluster.set_up("join", read_template(templates / "agent"))
+    [agent] = json.loads(cluster.run("agents", "--json"))
+    join = ("join", str(templates / "agent"), *options_of(cluster, cluster.machines[-1]))
+
+    with cluster.begin("revoke", "agent", agent["id"]) as revoke:
+        warning = revoke.communicate(timeout=WAIT_MAX_S)[1]
+    assert "--readmit" in cluster.run(*join, code=2)
+    template_id = parse_token(read_template(templates / "agent")).digest.hex()[:TOKEN_ID_CHARS]
+    assert f"template {template_id} has admitted {agent['id']}" in warning
+
+    assert f"agent {agent['id']} runs tasks" in cluster.run(*join, "--readmit")
+    assert "nothing has changed" in cluster.run(*join)
+
+
+@pytest.mark.long
+def test_templates_limit_what_their_agents_claim(cluster: JoinedCluster, boot: Boot) -> None:
+    limits = ("--resources", "cpus:0.5;mem:64", "--attributes", "zone:a")
+    created = found_alone(cluster, boot, "--agents-from", "127.0.0.1", *limits)
+    issued = cluster.directory / "issued"
+    cluster.run("template", "issue", str(issued), "--masters", f"{cluster.network}.1", *limits)
+    for templates in (created, issued):
+        cluster.set_up("join", read_template(templates / "agent"))
+    agents = json.loads(cluster.run("agents", "--json"))
+    assert [agent["attributes"] for agent in agents] == ["zone:a"] * 2
+    assert [agent["total"]["cpus"] for agent in agents] == [0.5] * 2
+
+
+@pytest.mark.long
+def test_only_a_master_that_no_operator_has_shut_out_returns_with_its_template(
+    cluster: JoinedCluster, boot: Boot
+) -> None:
+    templates = found_alone(cluster, boot, "--spares", "1")
+    cluster.set_up("join", read_template(templates / "master"))
+    spare = cluster.machines[-1]
+    join = ("join", str(templates / "master"), *options_of(cluster, spare))
+
+    cluster.run("master", "remove", "m2")
+    assert "--readmit" in cluster.run(*join, code=2)
+    assert "m2 has joined" in cluster.run(*join, "--readmit")
+
+    cluster.run("revoke", "master", "m2")
+    assert "--readmit" in cluster.run(*join, code=2)
+    assert "m3 has joined" in cluster.run(*join, "--readmit")
+
+    founder = Masters(
+        (f"{cluster.network}.1:5050",), WAIT_MAX_S, cluster.machines[0] / "master/identity"
+    )
+    forget_master(founder, "m3")
+    assert "m4 has joined" in cluster.run(*join)
+
+
+@pytest.mark.long
+def test_status_names_a_master_that_has_joined_during_the_pause_of_another(
+    cluster: JoinedCluster, boot: Boot
+) -> None:
+    def read_status() -> str:
+        return cluster.begin("status").communicate(timeout=WAIT_MAX_S)[0]
+
+    template = read_template(found_alone(cluster, boot, "--spares", "1") / "master")
+    cluster.set_up("join", template)
+    spare = cluster.machines[-1]
+    assert "m2 has started" in cluster.run("audit")
+    assert "but wants only" not in read_status()
+
+    cluster.run("stop", "--dir", str(spare))
+    cluster.set_up("join", template, "--no-start")
+    assert "but wants only" not in read_status()
+    cluster.run("start", "--dir", str(spare))
+    problem = "3 masters (m1, m2, m3), but wants only 1 voter and 1 spare"
+    assert eventually(lambda: problem in read_status(), within_s=WAIT_MAX_S)
+    cluster.run("start", "--dir", str(cluster.machines[-1]))
+    assert eventually(lambda: "m3 has started" in cluster.run("audit"), within_s=WAIT_MAX_S)
 
 
 def test_empty_masters_name_the_restore_once_the_right_to_found_has_expired(

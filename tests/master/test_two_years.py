@@ -55,7 +55,7 @@ SLACK_ITEMS: Final = 4
 AGENTS: Final = 3
 KEPT_ON_PURPOSE: Final = (
     *("access.accounts", "revoked_users", "forgotten_index"),
-    *("retired_masters", "retired_hosts", "revoked_masters"),
+    *("retired_masters", "retired_hosts", "revoked_masters", "shut_out"),
     "unused_attempts",
 )
 """What has an entry for each former user, master or job name; see docs/operating-reference.md."""

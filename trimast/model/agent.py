@@ -9,8 +9,9 @@ from typing import Final
 from msgspec.structs import replace
 
 from trimast.model.addresses import join_host_port
-from trimast.model.attributes import Attribute
+from trimast.model.attributes import Attribute, attributes_from_text
 from trimast.model.ids import FrameworkId, TaskId
+from trimast.model.resource_syntax import resources_from_text
 from trimast.model.resources import NOTHING, Resources, milli_text
 from trimast.model.value import Value
 
@@ -57,6 +58,13 @@ class AgentTraits(Value):
             yield str(attribute)
         for attribute in sorted(trusted_attributes - claimed, key=str):
             yield f"no {attribute}"
+
+
+def parse_agent_limits(resources: str, attributes: str) -> AgentTraits | None:
+    """Return the traits to which a token limits its agents, or None. Raises ValueError."""
+    if not resources and not attributes:
+        return None
+    return AgentTraits("", resources_from_text(resources), attributes_from_text(attributes))
 
 
 class AgentInfo(Value):

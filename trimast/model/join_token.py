@@ -98,3 +98,12 @@ def _with_port(address: str) -> str:
         return join_host_port(*split_host_port(address))
     except ValueError as error:
         raise BadToken(f"the token has an invalid address after its @: {error}") from None
+
+
+def explain_shut_out(kind: IdentityKind, name: str) -> str:
+    """Return why a template does not admit a machine again, with the remedy."""
+    return (
+        f"an operator has revoked or removed {kind} {name}, so a template does not bring it back;"
+        f" to undo that, run `trimast join` with --readmit, or with a token from `trimast token"
+        f" {kind}`"
+    )

@@ -327,6 +327,8 @@ class ClusterSummary:
         roster: The ids of the masters that the autopilot may use, as voters or spares.
         autopilot: Its status, or null without a leader or an autopilot.
         autopilot_decision: Its last decision to change something, if any.
+        spares_max: How many masters the templates allow beyond the wanted size; null without any.
+        unstarted_masters: The ids of the masters that have joined, but have never run.
     """
 
     agents: AgentSummary
@@ -342,6 +344,8 @@ class ClusterSummary:
     roster: list[str] = field(default_factory=list)
     autopilot: AutopilotStatus | None = None
     autopilot_decision: AutopilotDecision | None = None
+    spares_max: int | None = None
+    unstarted_masters: list[str] = field(default_factory=list)
 
 
 def count_omitted(limit: int, **lists: Sized) -> dict[str, int]:

@@ -56,6 +56,10 @@ class KeyRefused(EnrollmentRefused):
     """The leader does not accept the key or the token, so a repetition does not help."""
 
 
+class ShutOut(EnrollmentRefused):
+    """An operator has revoked or removed this machine, so its template does not admit it."""
+
+
 class UnknownAuthority(CannotEnroll):
     """The masters that respond have certificates of an authority that is not trusted here."""
 
@@ -68,7 +72,11 @@ class MastersUnreachable(CannotEnroll):
     """No master accepts a connection or responds in time."""
 
 
-_ERRORS: Final[Mapping[int, type[CannotEnroll]]] = {403: KeyRefused, 503: LeaderUnknown}
+_ERRORS: Final[Mapping[int, type[CannotEnroll]]] = {
+    403: KeyRefused,
+    410: ShutOut,
+    503: LeaderUnknown,
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,24 +116,37 @@ def load_or_create_key(directory: Path) -> ec.EllipticCurvePrivateKey:
 
 
 async def join(
-    token: JoinToken, key: ec.EllipticCurvePrivateKey, *, name: str = "", addresses: str = ""
+    token: JoinToken,
+    key: ec.EllipticCurvePrivateKey,
+    *,
+    name: str = "",
+    addresses: str = "",
+    former_name: str = "",
+    readmit: bool = False,
 ) -> Enrolled:
     """Exchange the token for a certificate. This is idempotent for the same key.
 
     Args:
         name: The requested name; "" lets the leader choose.
         addresses: For a master, "raft/grpc/http", each as host:port.
+        former_name: The id of a master whose key the cluster no longer knows.
+        readmit: Whether a template may admit a machine that an operator has shut out.
 
     Raises:
         CannotEnroll
     """
-    body = {
+    body: dict[str, object] = {
         "secret": token.secret.hex(),
         "kind": token.kind,
         "name": name,
         "addresses": addresses,
         "request": request_for(key),
     }
+    # Masters before release 2.0 refuse these fields.
+    if former_name:
+        body["former_name"] = former_name
+    if readmit:
+        body["readmit"] = True
     enrolled = await _request_with_token(token, JOIN_PATH, body)
     is_wrapped = len(enrolled.registry_key) > KEY_BYTES
     if is_wrapped:

@@ -12,6 +12,7 @@ class Access(TypedDict):
     has_retired_authority: bool
     accounts: NotRequired[dict[str, str]]
     now_ms: NotRequired[int]
+    removed_masters: NotRequired[list[str]]
 
 # trimast.master.api.discovery_routes.Address
 class Address(TypedDict):
@@ -201,6 +202,8 @@ class ClusterSummary(TypedDict):
     roster: NotRequired[list[str]]
     autopilot: NotRequired[AutopilotStatus | None]
     autopilot_decision: NotRequired[AutopilotDecision | None]
+    spares_max: NotRequired[int | None]
+    unstarted_masters: NotRequired[list[str]]
 
 # trimast.model.status.CopiedAgent
 class CopiedAgent(TypedDict):
@@ -547,6 +550,7 @@ class KnownName(TypedDict):
     keys: int
     addresses: str
     expires_at_ms: NotRequired[int | None]
+    template: NotRequired[str]
 
 # trimast.master.api.access_routes.KnownToken
 class KnownToken(TypedDict):

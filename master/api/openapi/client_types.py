@@ -19,7 +19,7 @@ from trimast.net import responses
 STUB: Final = Path(responses.__file__).with_suffix(".pyi")
 
 ADDED_KEYS: Final[Mapping[str, set[str]]] = {
-    "Access": {"accounts", "now_ms"},
+    "Access": {"accounts", "now_ms", "removed_masters"},
     "AgentCount": {"agent_name"},
     "AgentDetails": {"checkpoints"},
     "AgentRow": {
@@ -60,6 +60,8 @@ ADDED_KEYS: Final[Mapping[str, set[str]]] = {
     "ClusterSummary": {
         "autopilot",
         "autopilot_decision",
+        "spares_max",
+        "unstarted_masters",
         "lost_results",
         "master_identities",
         "master_tokens",
@@ -75,7 +77,7 @@ ADDED_KEYS: Final[Mapping[str, set[str]]] = {
     "JobRow": {"done_on_full_disk", "lost_results", "mixed_inputs", "modify_index"},
     "JobSummary": {"forbidden", "omitted", "set_aside"},
     "JobVolumeRow": {"used_bytes", "used_inodes"},
-    "KnownName": {"expires_at_ms"},
+    "KnownName": {"expires_at_ms", "template"},
     "KnownToken": {"author", "digest", "is_template", "login_ms"},
     "Lane": {"agent_name"},
     "MasterStatus": {"can_commit", "files_error", "impairment", "own_error", "spares"},

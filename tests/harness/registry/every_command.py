@@ -32,7 +32,7 @@ from trimast.master.registry.agents import (
     TrustAgent,
     UpdateAgent,
 )
-from trimast.master.registry.auth import MapAccount, ReplaceAuthority
+from trimast.master.registry.auth import ConfirmMaster, ForgetMaster, MapAccount, ReplaceAuthority
 from trimast.master.registry.auth_state import LockoutRecord, PasswordHashes
 from trimast.master.registry.autopilot import ConfigureAutopilot, RecordAutopilotDecision
 from trimast.master.registry.backups import (
@@ -303,6 +303,8 @@ EVERY_COMMAND: Final[list[Command]] = [
     ReleaseHold((JobName("train"),), is_last=True),
     SetSecret(SecretKey("PASSWORD", user="alice"), b"sealed", is_text=True),
     DeleteSecret(SecretKey("PASSWORD", role="eng")),
+    ConfirmMaster("m2"),
+    ForgetMaster("m2"),
     HandOverJobs("ann", "bob", (JOB,), uses_existing_secrets=True),
     AdoptVolumes(AGENT, ("data+0+7+ann",)),
     DeleteVolume(VolumeKey("ann", "data", 0), AGENT, 7),

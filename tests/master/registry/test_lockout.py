@@ -48,6 +48,7 @@ BEGIN = BeginLockout(
 )
 WITHOUT_CREDENTIALS = {
     *("version", "_rules", "revoked_masters", "retired_masters", "retired_hosts"),
+    *("origins", "shut_out", "unstarted_masters"),
     *("ca.pem", "masters.json", "former-masters", "balancer", "cluster-names"),
 }
 

@@ -19,12 +19,12 @@ from tests.harness.leader.led_cluster import (
     a_welcome,
 )
 from tests.harness.recorded_bytes import assert_as_recorded
-from tests.harness.registry.access_commands import FOUND, SMALL
+from tests.harness.registry.access_commands import FOUND, SMALL, TERMS
 from tests.harness.registry.every_command import EVERY_COMMAND
 from trimast.framework.operations import create_volume, reserve, tracked
 from trimast.master.registry.agents import AdmitAgent, DrainAgent, MarkAgentUnreachable
 from trimast.master.registry.apply import apply
-from trimast.master.registry.auth_state import BrowserSession, LoginRecord
+from trimast.master.registry.auth_state import BrowserSession, LoginRecord, TemplateOrigin
 from trimast.master.registry.checkpoints.table import Checkpoint, Lineage
 from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.command import Command, Entry
@@ -344,6 +344,9 @@ def a_full_registry() -> RegistryState:
     state.jobs.manifests.put(describe_job(stored, JobState.CANCELLED, attempts, 7, 8))
     add_database(state, jobs[1])
     state.access.retired_hosts["m0"] = "10.0.0.8"
+    state.access.origins[IdentityKind.AGENT, AGENT] = TemplateOrigin(b"digest", TERMS)
+    state.access.shut_machine_out((IdentityKind.MASTER, "m0"))
+    state.access.unstarted_masters["m2"] = None
     state.access.revoked_users["carl"] = 7
     state.access.login_expiries[b"key"] = 8
     state.access.logins[b"key"] = LoginRecord(b"key", "laptop", "10.0.0.9", 7, b"parent", b"old")

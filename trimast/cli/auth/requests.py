@@ -43,6 +43,17 @@ def revoke_identity(masters: Masters, kind: IdentityKind, name: str) -> None:
     change_access(masters, "DELETE", f"/v1/identities/{kind}/{quote_name(name)}")
 
 
+def forget_master(masters: Masters, name: str) -> None:
+    """Revoke the key of a master that is gone, and keep the tokens that were created there."""
+    path = f"/v1/identities/{IdentityKind.MASTER}/{quote_name(name)}"
+    keeps_tokens = "removed_masters" in show_access(masters)  # Release 1.2 refuses the parameter.
+    with cli_errors(), masters.api() as api:
+        if keeps_tokens:
+            api.write("DELETE", path, forget=True)
+        else:
+            api.write("DELETE", path)
+
+
 def new_token(
     masters: Masters,
     kind: IdentityKind,

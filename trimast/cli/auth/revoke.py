@@ -8,13 +8,14 @@ from typing import Final
 import click
 
 from trimast.cli.auth.inventory import Inventory, InventoryReader, format_kind, print_inventory
-from trimast.cli.auth.requests import revoke_identity
+from trimast.cli.auth.requests import revoke_identity, show_access
 from trimast.cli.cluster.frameworks import tear_down
 from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, InvalidUsage, cli_errors, run_async
 from trimast.cli.mesos.reservations import leading_master, release_reservations
 from trimast.model.access import PossessionKind
 from trimast.model.identity import IdentityKind
+from trimast.model.token_limits import TOKEN_ID_CHARS
 from trimast.net.api_client import quote_name
 from trimast.net.errors import NotFound
 from trimast.net.responses import JobVolumeRow
@@ -64,7 +65,30 @@ def revoke(kind: str, name: str, cancel: bool, destroy_volumes: bool, target: Ta
         if kind == IdentityKind.USER:
             _revoke_user(masters, name, unwanted)
         else:
-            revoke_identity(masters, IdentityKind(kind), name)
+            _revoke_machine(masters, IdentityKind(kind), name)
+
+
+def _revoke_machine(masters: Masters, kind: IdentityKind, name: str) -> None:
+    """Revoke a machine, and name the template with which its owner could add another one."""
+    access = show_access(masters)
+    revoke_identity(masters, kind, name)
+    template_ids = [
+        token["digest"][:TOKEN_ID_CHARS]
+        for token in access["tokens"]
+        if token["kind"] == kind and token.get("is_template")
+    ]
+    origins = {(row["kind"], row["name"]): row.get("template") for row in access["identities"]}
+    origin = origins.get((kind, name))
+    for template_id in template_ids:
+        if origin and origin != template_id:
+            continue
+        verb = "has admitted" if origin else "may have admitted"
+        click.echo(
+            f"warning: template {template_id} {verb} {name}, and whoever has its file can join as "
+            f"a new {kind}. If you distrust the machine, write new templates with `trimast "
+            f"template issue`, and run: trimast token revoke --id {template_id}",
+            err=True,
+        )
 
 
 def _revoke_user(masters: Masters, user: str, unwanted: Collection[str]) -> None:

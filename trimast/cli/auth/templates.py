@@ -16,11 +16,12 @@ from trimast.auth.endorsement import derive_endorsement_key, identify_key
 from trimast.auth.identity_directory import write_private
 from trimast.auth.recovery_key import new_recovery_key
 from trimast.cli.auth.requests import change_access
-from trimast.cli.auth.tokens import parse_duration
+from trimast.cli.auth.tokens import attributes_option, parse_duration, resources_option
 from trimast.cli.connection import Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, InvalidUsage
 from trimast.cli.machines.directories import check_cluster_name, parse_master_address
 from trimast.model.access import TemplateTerms, TokenRecord
+from trimast.model.agent import AgentTraits, parse_agent_limits
 from trimast.model.identity import IdentityKind
 from trimast.model.join_token import SECRET_BYTES, JoinToken
 from trimast.model.token_limits import SPARES_MAX, TEMPLATE_USES, TEMPLATE_VALID_MS
@@ -57,6 +58,8 @@ def _parse_networks(
 
 def _template_options(command: CommandT) -> CommandT:
     for option in (
+        attributes_option,
+        resources_option,
         *(
             click.option(
                 f"--{machines}-from",
@@ -118,6 +121,8 @@ def create(
     spares: int,
     masters_from: tuple[str, ...],
     agents_from: tuple[str, ...],
+    resources: str,
+    attributes: str,
     found_within: str,
 ) -> None:
     """Write the templates of a new cluster, which its first masters then found.
@@ -126,6 +131,7 @@ def create(
     order. `trimast login DIR/admin` then makes you the administrator.
     """
     check_cluster_name(cluster)
+    trusted = _parse_limits(resources, attributes)
     secret = secrets.token_bytes(SECRET_BYTES)
     key_id = identify_key(derive_endorsement_key(secret))
     terms = TemplateTerms(key_id, addresses=addresses, size=int(size))
@@ -141,7 +147,7 @@ def create(
     login_until_ms = expires_at_ms + FIRST_LOGIN_WITHIN_MS
     records = (
         _describe(master, structs.replace(terms, networks=masters_from, spares=spares)),
-        _describe(agent, structs.replace(terms, networks=agents_from)),
+        _describe(agent, structs.replace(terms, networks=agents_from), trusted),
         TokenRecord(admin.digest, admin.kind, FIRST_ADMIN, uses=1, ends_at_ms=login_until_ms),
     )
     recovery_key = new_recovery_key()
@@ -164,6 +170,8 @@ def issue(
     spares: int,
     masters_from: tuple[str, ...],
     agents_from: tuple[str, ...],
+    resources: str,
+    attributes: str,
     target: Target,
 ) -> None:
     """Write new templates for a running cluster, as after a lockout or a restore.
@@ -171,6 +179,7 @@ def issue(
     They cannot found a cluster. Earlier templates stay valid; see `trimast token revoke`.
     """
     masters = resolve_masters(target)
+    trusted = _parse_limits(resources, attributes)
     _create_directory(output)
     key = derive_endorsement_key(secrets.token_bytes(SECRET_BYTES))
     templates: dict[str, JoinToken] = {}
@@ -183,6 +192,8 @@ def issue(
             "networks": networks,
             "spares": spares,
         }
+        if kind is IdentityKind.AGENT and trusted is not None:
+            body |= {"resources": resources, "attributes": attributes}
         change_access(masters, "PUT", f"/v1/templates/{token.digest.hex()}", body)
         templates[kind] = token
     _write(output, templates)
@@ -192,13 +203,23 @@ def _new_template(kind: IdentityKind, key_id: bytes, addresses: tuple[str, ...])
     return JoinToken(kind, key_id, secrets.token_bytes(SECRET_BYTES), addresses, is_template=True)
 
 
-def _describe(token: JoinToken, terms: TemplateTerms) -> TokenRecord:
+def _parse_limits(resources: str, attributes: str) -> AgentTraits | None:
+    try:
+        return parse_agent_limits(resources, attributes)
+    except ValueError as error:
+        raise InvalidUsage(f"--resources or --attributes: {error}") from error
+
+
+def _describe(
+    token: JoinToken, terms: TemplateTerms, trusted: AgentTraits | None = None
+) -> TokenRecord:
     return TokenRecord(
         digest=token.digest,
         kind=token.kind,
         name="",
         uses=TEMPLATE_USES,
         ends_at_ms=wall_ms() + TEMPLATE_VALID_MS,
+        trusted=trusted,
         template=terms,
     )
 

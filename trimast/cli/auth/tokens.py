@@ -30,6 +30,22 @@ from trimast.model.units import duration_ms
 CommandT = TypeVar("CommandT", bound=Callable[..., Any])
 
 
+resources_option = click.option(
+    "--resources",
+    default="",
+    metavar="cpus:8;mem:16000;..",
+    help="Maximum resources of each agent; it may offer no others.  [default: those of its "
+    "first registration]",
+)
+attributes_option = click.option(
+    "--attributes",
+    default="",
+    metavar="zone:a;..",
+    help="Attributes of the agents, overriding their claims.  [default: those of their first "
+    "registration]",
+)
+
+
 def token_options(command: CommandT) -> CommandT:
     for option in (
         click.option(
@@ -119,20 +135,8 @@ def for_masters(target: Target, valid: str, secret_file: Path | None, uses: int)
 @masters_options
 @token_options
 @_uses_option(IdentityKind.AGENT)
-@click.option(
-    "--resources",
-    default="",
-    metavar="cpus:8;mem:16000;..",
-    help="Maximum resources of each agent; it may offer no others.  [default: those of its "
-    "first registration]",
-)
-@click.option(
-    "--attributes",
-    default="",
-    metavar="zone:a;..",
-    help="Attributes of the agents, overriding their claims.  [default: those of their first "
-    "registration]",
-)
+@resources_option
+@attributes_option
 def for_agents(
     target: Target, valid: str, secret_file: Path | None, uses: int, resources: str, attributes: str
 ) -> None:

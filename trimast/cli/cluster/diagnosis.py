@@ -181,6 +181,7 @@ def diagnose(
         problems += _lost_spare_problems(summary.autopilot)
         problems += _autopilot_problems(summary.autopilot)
         problems += _master_key_problems(summary, masters, now_ms)
+        problems += _surplus_problems(summary)
         problems += _lockout_problems(summary)
         problems += _backup_problems(summary.backup, now_ms)
         problems += _agent_problems(summary, is_local=is_local)
@@ -455,6 +456,25 @@ def _master_key_problems(
                 "its holder all keys of the cluster",
                 f"unless a master is about to join: trimast token revoke --id {token.id}",
             )
+
+
+def _surplus_problems(summary: ClusterSummary) -> Iterator[Problem]:
+    """Yield the masters beyond what the templates allow, since a short pause is a vacancy too."""
+    autopilot = summary.autopilot
+    if autopilot is None or summary.spares_max is None:
+        return
+    absent = (MasterCondition.UNREACHABLE, MasterCondition.STOPPED)
+    present = {master.id for master in autopilot.masters if master.condition not in absent}
+    present.update(summary.unstarted_masters)
+    if len(present) > autopilot.size + summary.spares_max:
+        yield Problem(
+            f"the cluster has {len(present)} masters ({', '.join(sorted(present))}), but wants "
+            f"only {pluralize(autopilot.size, 'voter')} and "
+            f"{pluralize(summary.spares_max, 'spare')}",
+            "see from where they have joined: trimast audit; if you do not know a machine: trimast "
+            "lockout ID; otherwise shut one down and revoke it, or allow more: trimast template "
+            "issue --spares N",
+        )
 
 
 def _version_problems(versions: Mapping[str, int]) -> Iterator[Problem]:

@@ -6,7 +6,7 @@ from typing import Final
 import click
 
 from trimast.auth.identity_directory import masters_in
-from trimast.cli.auth.requests import revoke_identity, show_access
+from trimast.cli.auth.requests import forget_master, show_access
 from trimast.cli.cluster.autopilot import fetch_autopilot
 from trimast.cli.cluster.health import QuorumNotReady, describe_quorum, wait_for_quorum
 from trimast.cli.cluster.member_changes import (
@@ -20,17 +20,21 @@ from trimast.cli.connection import TIMEOUT_DEFAULT_S, Masters
 from trimast.cli.errors import Failed, InvalidUsage
 from trimast.cli.machines.directories import Endpoint, Machine
 from trimast.model.identity import IdentityKind
+from trimast.model.join_token import explain_shut_out
 from trimast.net.errors import ClusterError, ErrorCode
 
 CHANGE_TIMEOUT_S: Final = 120.0
 POLL_S: Final = 0.1
 
 
-def admit_master(here: Machine, name: str, endpoint: Endpoint, replaced: str = "") -> bool:
+def admit_master(
+    here: Machine, name: str, endpoint: Endpoint, replaced: str = "", *, may_readmit: bool = True
+) -> bool:
     """Wait until this machine's master is in service, and the quorum is as strong as it can be.
 
     Args:
         replaced: The id of a lost master, which is removed and whose certificate is revoked.
+        may_readmit: False to raise InvalidUsage if an operator has removed this master.
 
     Returns:
         Whether the cluster had to be changed, as for a master that an operator has removed.
@@ -46,9 +50,11 @@ def admit_master(here: Machine, name: str, endpoint: Endpoint, replaced: str = "
         here.identity,
         local_http={joiner["http"]: local["http"]},
     )
+    if not may_readmit and not replaced:
+        _refuse_if_removed(masters, name)
     has_changed = _retry_admission(masters, joiner, replaced)
     if replaced not in {"", name}:
-        revoke_identity(masters, IdentityKind.MASTER, replaced)
+        forget_master(masters, replaced)
     _wait_until_in_service(masters, joiner)
     report_quorum(here, name, endpoint)
     return has_changed
@@ -103,6 +109,11 @@ def _request_admission(masters: Masters, joiner: Member, replaced: str) -> bool:
     with masters.api() as api:
         api.write("POST", "/v1/autopilot", {"admit": [name]})
     return True
+
+
+def _refuse_if_removed(masters: Masters, name: str) -> None:
+    if name in show_access(masters).get("removed_masters", ()):
+        raise InvalidUsage(explain_shut_out(IdentityKind.MASTER, name))
 
 
 def _is_master(masters: Masters, name: str) -> bool:

@@ -1,7 +1,7 @@
 """`trimast join`: makes this machine a master or an agent of a cluster."""
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -58,10 +58,12 @@ from trimast.net.enrollment import (
     EnrollmentRefused,
     LeaderUnknown,
     MastersUnreachable,
+    ShutOut,
     is_key_known,
     is_named_by,
     load_or_create_key,
     renew_with_token,
+    report_addresses,
 )
 from trimast.net.enrollment import join as enroll
 from trimast.net.listener import is_foreign_address
@@ -84,6 +86,11 @@ from trimast.process.service_account import acting_as
     default="",
     help="Replace a master whose machine or disk is lost, such as m3.",
 )
+@click.option(
+    "--readmit",
+    is_flag=True,
+    help="With a template: join although an operator has revoked or removed this machine.",
+)
 def join(
     given: str,
     master: str | None,
@@ -94,6 +101,7 @@ def join(
     directory: Path | None,
     starts: bool,
     replaced: str,
+    readmit: bool,
 ) -> None:
     """Add this machine to a cluster as a master or an agent, depending on the token.
 
@@ -125,6 +133,7 @@ def join(
         join_cluster, here, endpoint=endpoint, chosen_id=chosen_id, starts=starts, replaced=replaced
     )
     if token.is_template:
+        attempt = partial(attempt, readmit=readmit)
         boot_from_template(here, token, endpoint, attempt, chosen_id=chosen_id, starts=starts)
     else:
         attempt(token)
@@ -138,8 +147,15 @@ def join_cluster(
     chosen_id: str | None = None,
     starts: bool = True,
     replaced: str = "",
+    readmit: bool | None = None,
 ) -> None:
-    """Enroll and start this machine, or move it to the endpoint. Raises Failed or InvalidUsage."""
+    """Enroll and start this machine, or move it to the endpoint. Raises Failed or InvalidUsage.
+
+    Args:
+        readmit: For a template, whether it may bring back a machine that an operator has shut out.
+            None for other tokens, which always may.
+    """
+    may_readmit = readmit is not False
     here.check_data_directory()
     if not is_running(here):
         here.check_ports(endpoint)
@@ -151,16 +167,18 @@ def join_cluster(
         if not replaced and (joined := _find_unchanged(here, token, endpoint, chosen_id)):
             if token.kind is IdentityKind.MASTER and starts:
                 with cli_errors():
-                    was_readmitted = admit_master(here, joined.name, endpoint)
+                    was_readmitted = admit_master(
+                        here, joined.name, endpoint, may_readmit=may_readmit
+                    )
                 if was_readmitted:
                     return
             click.echo(f"this machine is {joined.kind} {joined.name}; nothing has changed")
             return
+    enroll_machine = _enroll
+    if is_returning and token.kind is IdentityKind.MASTER and starts:
+        enroll_machine = _enroll_returning_master
     with _enrollment_errors():
-        if is_returning and token.kind is IdentityKind.MASTER and starts:
-            name, has_changed = _enroll_returning_master(here, token, endpoint, chosen_id or "")
-        else:
-            name, has_changed = _enroll(here, token, endpoint, chosen_id or "")
+        name, has_changed = enroll_machine(here, token, endpoint, chosen_id or "", readmit)
     if not starts:
         verb = "restart" if is_running(here) else "start"
         click.echo(f"{name} has its certificate; {verb} it: {start_command(here)}")
@@ -172,7 +190,7 @@ def join_cluster(
             click.echo(f"this machine is a copy of agent {name}, and gets a new id", err=True)
             reset_agent(here)
             with _enrollment_errors():
-                name, _ = _enroll(here, token, endpoint, "")
+                name, _ = _enroll(here, token, endpoint, "", readmit)
             ready = start(here, until="registered")
         if "hostname" in ready["distrusted"]:
             raise Failed(
@@ -184,8 +202,23 @@ def join_cluster(
         if has_changed or not is_running(here):
             stop(here)
             start(here)
+            _report_start(here, token, endpoint)
         with cli_errors():
-            admit_master(here, name, endpoint, replaced)
+            admit_master(here, name, endpoint, replaced, may_readmit=may_readmit)
+
+
+def _report_start(here: Machine, token: JoinToken, endpoint: Endpoint) -> None:
+    """Tell the leader that this master runs, so that its death opens a vacancy from now on.
+
+    The master does that too, but only after some seconds.
+    """
+    identity = OwnIdentity(here.identity)
+    addresses = "/".join(here.master_addresses(endpoint.advertised).values())
+    report = partial(
+        report_addresses, identity.private_key, identity.authorities_pem, token.addresses, addresses
+    )
+    with suppress(CannotEnroll):
+        run_async(report)
 
 
 def _find_unchanged(
@@ -217,6 +250,8 @@ def _enrollment_errors() -> Iterator[None]:
             f"cannot join: {error}\nCheck the network. If the masters have changed since the token "
             "was created, get a new one with `trimast token`."
         ) from error
+    except ShutOut as error:
+        raise InvalidUsage(str(error)) from error
     except CannotEnroll as error:
         raise Failed(f"cannot join: {error}") from error
 
@@ -230,7 +265,7 @@ def _endpoint(here: Machine, token: JoinToken, address: str | None, bind: str | 
 
 
 def _enroll_returning_master(
-    here: Machine, token: JoinToken, endpoint: Endpoint, name: str
+    here: Machine, token: JoinToken, endpoint: Endpoint, name: str, readmit: bool | None
 ) -> tuple[str, bool]:
     """Enroll a returning master. If the quorum needs it to elect a leader, start it and retry.
 
@@ -239,7 +274,7 @@ def _enroll_returning_master(
     """
     old = _read_identity(here)
     try:
-        return _enroll(here, token, endpoint, name)
+        return _enroll(here, token, endpoint, name, readmit)
     except CannotEnroll as error:
         if old is None or isinstance(error, EnrollmentRefused):
             raise
@@ -251,11 +286,16 @@ def _enroll_returning_master(
     start(here)
     local = here.master_addresses(endpoint.local)["http"]
     token = replace(token, addresses=(local, *token.addresses))
-    return _enroll(here, token, endpoint, name)
+    return _enroll(here, token, endpoint, name, readmit)
 
 
-def _enroll(here: Machine, token: JoinToken, endpoint: Endpoint, name: str) -> tuple[str, bool]:
+def _enroll(
+    here: Machine, token: JoinToken, endpoint: Endpoint, name: str, readmit: bool | None
+) -> tuple[str, bool]:
     """Get a certificate that the cluster accepts, and write the settings.
+
+    Args:
+        readmit: See `join_cluster`.
 
     Returns:
         The id of this machine, and whether a running process has to be restarted.
@@ -277,9 +317,19 @@ def _enroll(here: Machine, token: JoinToken, endpoint: Endpoint, name: str) -> t
         key_directory = here.identity / "next"
     key = _load_key(here, key_directory)
     addresses = here.master_addresses(endpoint.advertised) if is_master else {}
-    enrolled = run_async(
-        lambda: enroll(token, key, name=name, addresses="/".join(addresses.values()))
+    former_name = ""
+    if old is not None and is_refused and is_master and readmit is False:
+        former_name = old.name  # Unlike an agent, it asks for a new id.
+    request = partial(
+        enroll,
+        token,
+        key,
+        name=name,
+        addresses="/".join(addresses.values()),
+        former_name=former_name,
+        readmit=bool(readmit),
     )
+    enrolled = run_async(request)
     identity = identity_in(enrolled.certificate_pem)
     is_new = old is None or is_refused
     # The data of a master that was revoked must not be used again.
