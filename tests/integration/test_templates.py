@@ -241,7 +241,7 @@ def test_templates_limit_what_their_agents_claim(cluster: JoinedCluster, boot: B
         cluster.set_up("join", read_template(templates / "agent"))
     agents = json.loads(cluster.run("agents", "--json"))
     assert [agent["attributes"] for agent in agents] == ["zone:a"] * 2
-    assert [agent["total"]["cpus"] for agent in agents] == [0.5] * 2
+    assert [agent["resources"] for agent in agents] == ["cpus:0.5;mem:64"] * 2
 
 
 @pytest.mark.long

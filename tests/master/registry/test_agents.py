@@ -75,6 +75,20 @@ def test_what_is_trusted_outlives_the_record_of_the_agent() -> None:
     assert admitted(story, GREEDY) == HONEST
 
 
+@pytest.mark.parametrize(
+    ("rules", "by", "is_shut_out"), [(4, "alice", True), (4, "", False), (3, "alice", False)]
+)
+def test_an_agent_that_an_operator_removes_is_shut_out(
+    rules: int, by: str, is_shut_out: bool
+) -> None:
+    story = a_cluster()
+    story.decide(AdoptRules(rules))
+    admitted(story, HONEST)
+    story.decide(MarkAgentUnreachable(ID))
+    story.decide(RemoveAgent(ID), by)
+    assert bool(story.state.access.shut_out) is is_shut_out
+
+
 def test_a_token_limits_its_agents_from_the_start() -> None:
     story = a_cluster(trusted=SMALL)
     assert admitted(story, GREEDY) == replace(

@@ -31,14 +31,16 @@ from trimast.master.leader.frameworks.offers import rescind_unanswered
 from trimast.master.leader.presence import FrameworkPresence, StreamId
 from trimast.master.leader.settings import LeaderSettings
 from trimast.master.registry.auth import GrantAccess
-from trimast.master.registry.frameworks import RemoveFramework
+from trimast.master.registry.frameworks import AdmitFramework, RemoveFramework
 from trimast.master.registry.outcome import APPLIED, refused
 from trimast.master.registry.records import FrameworkState
+from trimast.master.registry.versions import AdoptRules
 from trimast.master.views.offer_reasons import Verdict, reasons, verdicts
 from trimast.model.access import Grant, Level
 from trimast.model.agent import HeldTask
 from trimast.model.agent_link import FrameworkChanged, KillTask, LinkId
 from trimast.model.framework import REFUSE_MAX_MS, FrameworkInfo
+from trimast.model.identity import MASTERS_ROOT
 from trimast.model.ids import FrameworkId, TaskId, TaskKey
 from trimast.model.refusal import RefusalReason, Refused
 
@@ -214,6 +216,20 @@ def subscribe_as(
     )
     event = FrameworkSubscribed(stream_id, framework_id, info, by=client, is_enrolled=is_enrolled)
     return [e for e in cluster.feed(event) if isinstance(e, fx.CloseFrameworkStream)]
+
+
+@pytest.mark.parametrize("first_principal", ["master m1", MASTERS_ROOT])
+def test_root_on_another_master_may_take_over_a_framework(first_principal: str) -> None:
+    cluster = LedCluster()
+    info = replace(FRAMEWORK_INFO, principal=first_principal)
+    for command in (FOUND, AdmitFramework(FRAMEWORK, info), AdoptRules(4)):
+        cluster.feed(CommandRequested(1, command))
+
+    claimed = replace(info, principal="master m2")
+    cluster.feed(FrameworkSubscribed(AGAIN, FRAMEWORK, claimed, by="master m2"))
+
+    framework = cluster.registry.frameworks[FRAMEWORK]
+    assert (framework.subscription, framework.info.principal) == (2, first_principal)
 
 
 @pytest.mark.parametrize("holds_log", [False, True])

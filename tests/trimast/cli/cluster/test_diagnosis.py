@@ -71,6 +71,36 @@ def with_master(name: str, **fields: Any) -> Diagnosis:
     return diagnose(found | {name: replace(found[name], **fields)}, SUMMARY, 0)
 
 
+@pytest.mark.parametrize(
+    ("condition", "spares_max", "unstarted", "is_problem"),
+    [
+        (MasterCondition.HEALTHY, 0, [], True),
+        (MasterCondition.UNREACHABLE, 0, ["m6"], True),
+        (MasterCondition.CATCHING_UP, 1, ["m6"], False),
+        (MasterCondition.UNREACHABLE, 0, [], False),
+        (MasterCondition.STOPPED, 0, [], False),
+        (MasterCondition.HEALTHY, None, [], False),
+    ],
+)
+def test_more_masters_than_the_templates_allow_are_a_problem(
+    condition: MasterCondition, spares_max: int | None, unstarted: list[str], is_problem: bool
+) -> None:
+    voters = [PilotedMaster(name, True, MasterCondition.HEALTHY, "") for name in IDS]
+    autopilot = AutopilotStatus(
+        is_on=True,
+        size=5,
+        masters=[*voters, PilotedMaster("m6", False, condition, "")],
+        failure_tolerance=2,
+        survives_zone_loss=None,
+        reason=WaitReason.STEADY,
+        detail="",
+    )
+    summary = replace(
+        SUMMARY, autopilot=autopilot, spares_max=spares_max, unstarted_masters=unstarted
+    )
+    assert diagnose(reports(), summary, 0).healthy is not is_problem
+
+
 def test_a_healthy_cluster_fits_on_one_screen() -> None:
     diagnosis = diagnose(reports(), SUMMARY, 0)
     lines = list(format_diagnosis(diagnosis, 0))
