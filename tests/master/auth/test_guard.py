@@ -34,6 +34,12 @@ from trimast.model.identity import IdentityKind
 SEAL = Seal(b"k" * 32)
 
 
+def a_call(certificate: bytes) -> Mock:
+    return Mock(
+        auth_context=lambda: {"x509_pem_cert": [certificate]}, peer=lambda: "ipv4:10.0.0.1:1"
+    )
+
+
 def test_a_snapshot_closes_the_stream_of_a_revoked_agent(tmp_path: Path) -> None:
     own, identity = issued(IdentityKind.MASTER, "m1"), tmp_path / "identity"
     write_identity(
@@ -45,13 +51,14 @@ def test_a_snapshot_closes_the_stream_of_a_revoked_agent(tmp_path: Path) -> None
     known: Any = Known()
     known.authorities = ()
     known.has_authority = True
+    known.validate_network = AccessState().validate_network
     config = MasterConfig(id="m1", cluster="blue", data_dir=tmp_path, identity=identity)
     access = MasterAccess(config, lambda: known, CollectorRegistry(), lambda: ClusterMs(0))
     access.is_voter = lambda: True
 
     async def wait_for_invitation(name: str) -> None:
         certificate = known.add(IdentityKind.AGENT, name).certificate_pem
-        access.principal_of(Mock(auth_context=lambda: {"x509_pem_cert": [certificate]}))
+        access.principal_of(a_call(certificate))
         await asyncio.Event().wait()
 
     async def story() -> list[int]:
@@ -145,7 +152,7 @@ def test_a_new_master_refuses_everybody_until_it_has_caught_up(
     state = AccessState()
     access = joined_master(tmp_path, state)
     certificate = issued(kind, "caller")
-    call = Mock(auth_context=lambda: {"x509_pem_cert": [certificate.certificate_pem]})
+    call = a_call(certificate.certificate_pem)
 
     async def story() -> None:
         with pytest.raises(RulesMissing):
@@ -169,7 +176,7 @@ def test_a_voter_whose_cluster_has_lost_its_data_names_the_restore(tmp_path: Pat
     access.is_voter = lambda: True
     certificate = issued(IdentityKind.USER, "revoked").certificate_pem
     with pytest.raises(RulesMissing, match="trimast init --restore"):
-        access.principal_of(Mock(auth_context=lambda: {"x509_pem_cert": [certificate]}))
+        access.principal_of(a_call(certificate))
 
 
 def test_a_restarted_voter_refuses_everybody_until_it_has_replayed_its_log(tmp_path: Path) -> None:
@@ -180,7 +187,7 @@ def test_a_restarted_voter_refuses_everybody_until_it_has_replayed_its_log(tmp_p
     access = joined_master(tmp_path, state)
     access.is_voter = lambda: True
     access.has_replayed = lambda: False
-    call = Mock(auth_context=lambda: {"x509_pem_cert": [certificate.certificate_pem]})
+    call = a_call(certificate.certificate_pem)
     with pytest.raises(RulesMissing):  # The rest of its log may revoke the caller.
         access.principal_of(call)
     access.has_replayed = lambda: True
