@@ -7,6 +7,7 @@ import structlog
 from aiohttp import web
 
 from trimast.auth.access_log import record_refused
+from trimast.auth.principal import current_user
 from trimast.master.auth.basic_auth import request_principal
 from trimast.master.leader.agents.drain import (
     find_down_machines,
@@ -335,9 +336,8 @@ class OperatorCommands:
         if call.type in MAINTENANCE_COMMANDS:
             return await self._maintain(leader, maintenance_command(call))
         agent_id, operation = await read_input(size_of(call), _operation, call)
-        principal = request_principal()
-        if operation.kind is OperationKind.RESERVE and principal is not None:
-            _check_principal(operation, principal)
+        if operation.kind is OperationKind.RESERVE and request_principal() is not None:
+            _check_principal(operation, leader.state.registry.owner_name(current_user()))
         await self._submit(leader, lambda number: ConversionRequested(number, agent_id, operation))
         return web.Response(status=202)
 

@@ -47,6 +47,7 @@ from trimast.mesos.facts import MASTER, SCHEDULER_PATH, STREAM_ID
 from trimast.mesos.legacy_routes import add_endpoint
 from trimast.mesos.listings import fit_attributes
 from trimast.mesos.resource_formats import fit_resources
+from trimast.model.identity import IdentityKind
 from trimast.model.ids import AgentId, FrameworkId
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.net.large_input import read_input, size_of
@@ -292,6 +293,8 @@ def _check_principal(
     call: scheduler_pb2.Call, claimed: str, refusal: Callable[[str], Refusal]
 ) -> None:
     """Check that the client has the principal of the framework that it acts for."""
+    if current_principal().kind is IdentityKind.MASTER:
+        return  # Its frameworks have the name of root, which the leader checks when they subscribe.
     principal = request_principal()
     if principal is not None and claimed and claimed != principal:
         reason = (
