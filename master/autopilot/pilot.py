@@ -156,12 +156,15 @@ class Autopilot:
         return is_voter and self._now_s - self._handover_possible_s < _REGROUP_S
 
     def _remember_spares(self, view: QuorumView) -> None:
-        """Track which spares have been healthy, since the roster also keeps dead former voters."""
+        """Track which spares have been healthy, since the roster also keeps dead former voters.
+
+        A voter that has handed over its vote may look healthy for a moment, while it reconnects.
+        """
         self._seen_spares = {
             spare.id
             for spare in view.spares
             if spare.id in self._fleet.roster
-            if spare.is_healthy or spare.id in self._seen_spares
+            if spare.is_stable() or spare.id in self._seen_spares
         }
 
     def _is_lost_spare(self, master: MasterView) -> bool:

@@ -178,7 +178,7 @@ def diagnose(
         *_version_problems(versions),
     ]
     if summary is not None:
-        problems += _lost_spare_problems(summary.autopilot)
+        problems += _lost_spare_problems(summary)
         problems += _autopilot_problems(summary.autopilot)
         problems += _master_key_problems(summary, masters, now_ms)
         problems += _surplus_problems(summary)
@@ -358,10 +358,13 @@ def _spare_problems(spares: list[MasterRow]) -> Iterator[Problem]:
             yield Problem(f"spare {spare.id} ({spare.http}) is impaired: {spare.error}", remedy)
 
 
-def _lost_spare_problems(autopilot: AutopilotStatus | None) -> Iterator[Problem]:
+def _lost_spare_problems(summary: ClusterSummary) -> Iterator[Problem]:
     """Yield the spares without which the quorum can no longer heal itself."""
+    autopilot = summary.autopilot
     if autopilot is None or not autopilot.is_on:
         return
+    if summary.spares_max == 0:
+        return  # The templates want no spare, so the group has ended one that was surplus.
     spares = [master for master in autopilot.masters if not master.is_voter]
     usable = (MasterCondition.HEALTHY, MasterCondition.CATCHING_UP)
     if any(spare.condition in usable for spare in spares):

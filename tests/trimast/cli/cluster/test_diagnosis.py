@@ -142,7 +142,9 @@ def test_a_spare_that_is_impaired_or_not_upgraded_is_a_problem() -> None:
 
 
 def test_a_lost_spare_is_a_problem_unless_another_can_replace_a_voter() -> None:
-    def list_problems(*spares: PilotedMaster, is_on: bool = True) -> list[str]:
+    def list_problems(
+        *spares: PilotedMaster, is_on: bool = True, spares_max: int | None = None
+    ) -> list[str]:
         autopilot = AutopilotStatus(
             is_on=is_on,
             size=5,
@@ -152,8 +154,8 @@ def test_a_lost_spare_is_a_problem_unless_another_can_replace_a_voter() -> None:
             reason=WaitReason.STEADY,
             detail="",
         )
-        diagnosis = diagnose(reports(), replace(SUMMARY, autopilot=autopilot), 0)
-        return [found.problem for found in diagnosis.problems]
+        summary = replace(SUMMARY, autopilot=autopilot, spares_max=spares_max)
+        return [found.problem for found in diagnose(reports(), summary, 0).problems]
 
     former_voter = PilotedMaster("m6", False, MasterCondition.UNREACHABLE, "")
     lost = replace(former_voter, id="m7", is_lost_spare=True)
@@ -162,6 +164,8 @@ def test_a_lost_spare_is_a_problem_unless_another_can_replace_a_voter() -> None:
     ]
     assert not list_problems(former_voter)
     assert not list_problems(lost, is_on=False)
+    assert not list_problems(lost, spares_max=0)
+    assert list_problems(lost, spares_max=1)
     assert not list_problems(lost, replace(former_voter, condition=MasterCondition.CATCHING_UP))
 
 
