@@ -14,12 +14,13 @@ from trimast.agent.core.reconfiguration import Reconfiguration
 from trimast.agent.core.state import AgentRules
 from trimast.model.addresses import check_origins, split_host_port
 from trimast.model.attributes import attributes_from_text
+from trimast.model.bounds import AtLeast, Between, OneOf, check_bounds
 from trimast.model.jobs.results import normalize_store
 from trimast.model.resource_syntax import resources_from_text
 from trimast.model.specs import field_errors
 from trimast.model.units import MIB
 from trimast.net.listen_policy import check_may_listen
-from trimast.process.settings import LOG_LEVELS, AtLeast, Between, OneOf, check_bounds
+from trimast.process.settings import LOG_LEVELS
 
 RECONNECT = "reconnect"
 KEEP_TASKS: Final = "keep"

@@ -13,18 +13,12 @@ from trimast.model.addresses import (
     is_wildcard,
     parse_ip_and_port,
 )
+from trimast.model.bounds import AtLeast, Between, OneOf, check_bounds
 from trimast.model.identity import is_name
 from trimast.model.jobs.results import NO_STORE, normalize_store
 from trimast.model.specs import field_errors
 from trimast.net.listen_policy import check_may_listen
-from trimast.process.settings import (
-    LOG_LEVELS,
-    AtLeast,
-    Between,
-    OneOf,
-    check_bounds,
-    derive_settings,
-)
+from trimast.process.settings import LOG_LEVELS, derive_settings
 
 SUPERVISORS = ("systemd", "external", "self")
 _PORT = Between(0, 65_535)
