@@ -9,16 +9,18 @@ import sys
 from typing import NoReturn
 
 import click
+from click.core import ParameterSource
 
 from trimast.auth.identity_directory import TlsFilesRefused
+from trimast.auth.policy_files import CredentialsRefused
 from trimast.master.assembly import run_master
-from trimast.master.auth.basic_auth import CredentialsRefused
 from trimast.master.config import OPTION_GROUPS, MasterConfig
 from trimast.master.server.replication_settings import (
     check_members_known,
     follow_address,
     replication_config,
 )
+from trimast.model.policy import DEFAULTS
 from trimast.net.errors import CannotListen
 from trimast.process.background_writer import flush_writers
 from trimast.process.logs import set_up_logs
@@ -56,8 +58,10 @@ def start(config: MasterConfig) -> None:
         replication_config(config)
     except ValueError as error:
         raise click.UsageError(str(error)) from error
+    source_of = click.get_current_context().get_parameter_source
+    given = [name for name in DEFAULTS if source_of(name) is not ParameterSource.DEFAULT]
     try:
-        asyncio.run(run_master(config))
+        asyncio.run(run_master(config, given))
         gc.freeze()  # Otherwise Python spends seconds on freeing a large registry as it exits.
     except (
         CannotListen,

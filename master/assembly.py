@@ -3,6 +3,7 @@
 import asyncio
 import signal
 import sys
+from collections.abc import Collection
 from dataclasses import dataclass
 from functools import partial
 from typing import Final
@@ -28,6 +29,7 @@ from trimast.master.api.log_routes import LogRoutes
 from trimast.master.api.login_routes import LoginRoutes
 from trimast.master.api.master_routes import AutopilotRoutes, MasterRoutes
 from trimast.master.api.openapi.document import OpenApiRoutes
+from trimast.master.api.policy_routes import PolicyRoutes
 from trimast.master.api.pool_routes import PoolRoutes
 from trimast.master.api.report_routes import ReportRoutes
 from trimast.master.api.role_routes import RoleRoutes
@@ -71,6 +73,7 @@ from trimast.master.server.running_jobs import RunningJobsService
 from trimast.master.server.supervision import Supervision
 from trimast.mesos.zookeeper.server import ZooKeeperServer
 from trimast.model.addresses import host_in, join_host_port
+from trimast.model.policy import ClusterPolicy
 from trimast.net.grpc_server import new_grpc_server
 from trimast.net.http_server import (
     CONNECTIONS_MAX,
@@ -121,8 +124,11 @@ class _Servers:
     files: FileWatch
 
 
-async def run_master(config: MasterConfig) -> None:
+async def run_master(config: MasterConfig, given: Collection[str] = ()) -> None:
     """Serve until SIGTERM or SIGINT.
+
+    Args:
+        given: See `CurrentPolicy`.
 
     Raises:
         CannotListen, CredentialsRefused, OSError, DataDirectoryRefused, TlsFilesRefused,
@@ -136,7 +142,7 @@ async def run_master(config: MasterConfig) -> None:
     for number in (signal.SIGTERM, signal.SIGINT):
         asyncio.get_running_loop().add_signal_handler(number, stopped.set)
 
-    replica = await start_replica(config)
+    replica = await start_replica(config, given)
     # The log is running now. Nothing may await until all of its callbacks are set below.
     leader = start_leader_parts(config, replica)
     configure_gc(replica)
@@ -220,6 +226,13 @@ def _build_servers(
     grpc_server = new_grpc_server(limits, connections_max=connections.grpc)
     cluster_pb2_grpc.add_ClusterServicer_to_server(leader.cluster, grpc_server)
     content, replicator = _add_content_service(grpc_server, config, replica)
+
+    def apply_limits(policy: ClusterPolicy) -> None:
+        limits.set_limits(policy.agents_max, policy.frameworks_max, policy.operator_calls_max)
+        access.client_calls.set_limit(policy.user_calls_max)
+        content.bytes_max = policy.content_bytes_max
+
+    replica.policy.follow(apply_limits)
     content_quorum = _build_content_quorum(replica, replicator)
     _add_link_services(grpc_server, replica, leader, limits)
 
@@ -289,7 +302,6 @@ def _add_content_service(
         config.data_dir / CONTENT_DIRECTORY,
         2 * config.disk_reserve_bytes,
         lambda: registry_log.state.jobs,
-        bytes_max=config.content_bytes_max,
         clock_ms=lambda: registry_log.state.clock_ms,
     )
     replicator = ContentReplicator(
@@ -413,6 +425,9 @@ def _mount_api(
             content_quorum=content_quorum,
             certificates=partial(_certificate_expiry_times, access, replica.replicated_log),
             admission=leader.admission,
+            policy=replica.policy,
+            backup_source=leader.backup_source,
+            backup_credentials=leader.backup_credentials,
         ),
         DrillRoutes(
             cluster=config.cluster,
@@ -425,7 +440,7 @@ def _mount_api(
         ),
         AgentRoutes(),
         FrameworkRoutes(),
-        *build_job_routes(changes, content_quorum.hold, config.default_store),
+        *build_job_routes(changes, content_quorum.hold, replica.policy.read),
         ReportRoutes(registry_log.history),
         LogRoutes(sandboxes),
         ResultRoutes(sandboxes.reads),
@@ -435,7 +450,8 @@ def _mount_api(
         HandoverRoutes(),
         SessionRoutes(leader_check),
         LoginRoutes(leader_check),
-        PoolRoutes(config.default_store, access.identity is None or access.signer is not None),
+        PolicyRoutes(replica.policy, leader.adoption, leader.cipher, config),
+        PoolRoutes(replica.policy.read, access.identity is None or access.signer is not None),
         TaskRoutes(registry_log.history),
         sandboxes,
         services,
@@ -510,7 +526,7 @@ async def _announce_start(
     grpc_address = join_host_port(config.host, grpc_port)
     if not config.peers:
         replica.directory.set_own_ports(grpc=grpc_port, http=http.port)
-    room = min(config.agents_max, connections.agents)
+    room = min(replica.policy.read().agents_max, connections.agents)
     log.info("master_started", id=own_id, grpc=grpc_address, http=http.address, agents_max=room)
     if config.ready_file is not None:
         await FairThreads("ready").run(
@@ -530,6 +546,7 @@ def _start_background_tasks(
         start_critical_task(servers.audit_copier.run()),
         start_critical_task(leader.deaf_time.run(replica.throttle)),
         start_critical_task(leader.autopilot.run()),
+        start_critical_task(leader.adoption.run()),
         start_critical_task(leader.pauses.run()),
         start_critical_task(replica.leadership.publish_clock()),
         start_critical_task(

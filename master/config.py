@@ -4,8 +4,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated, Final
 
-from trimast.master.leader.jobs.memory.queue import QueuePolicy
-from trimast.master.leader.settings import LeaderSettings
 from trimast.model.addresses import (
     check_origins,
     is_host,
@@ -13,17 +11,14 @@ from trimast.model.addresses import (
     is_wildcard,
     parse_ip_and_port,
 )
-from trimast.model.bounds import AtLeast, Between, OneOf, check_bounds
+from trimast.model.bounds import AtLeast, Between, OneOf
 from trimast.model.identity import is_name
-from trimast.model.jobs.results import NO_STORE, normalize_store
-from trimast.model.specs import field_errors
+from trimast.model.policy import CREDENTIALS, DEFAULTS, ClusterPolicy
 from trimast.net.listen_policy import check_may_listen
-from trimast.process.settings import LOG_LEVELS, derive_settings
+from trimast.process.settings import LOG_LEVELS
 
 SUPERVISORS = ("systemd", "external", "self")
 _PORT = Between(0, 65_535)
-CONTENT_BYTES_MAX: Final = 16 * 1024**3
-_DEFAULTS = LeaderSettings()
 
 OPTION_GROUPS: Final = {
     "General": "--config --id --data-dir --cluster --zone",
@@ -32,34 +27,26 @@ OPTION_GROUPS: Final = {
         "--dns-port --dns-forward"
     ),
     "Security": (
-        "--identity --join --secrets-key --credentials --allow-users --host-names --jsonp-origins "
+        "--identity --join --secrets-key --allow-users --host-names --jsonp-origins "
         "--open --raft-insecure"
     ),
     "Quorum": "--peers --election-timeout-min-ms --election-timeout-max-ms",
-    "Storage": (
-        "--snapshot-after-bytes --disk-reserve-bytes --content-bytes-max --history-retention-ms "
-        "--results"
-    ),
-    "Backups": "--backup-dir --backup-store --backup-interval-ms --backups-kept",
-    "Agents": (
-        "--agent-ping-ms --agent-timeout-ms --agent-reregister-timeout-ms --agent-retention-ms"
-    ),
-    "Frameworks": "--offer-timeout-ms --heartbeat-ms --framework-reregister-timeout-ms",
-    "Scheduling": "--job-order --place-jobs --preempt --share-half-life-ms",
-    "Cluster limits": (
-        "--jobs-max --job-bytes-max --agents-max --frameworks-max --operator-calls-max"
-    ),
-    "Per-user limits": (
-        "--user-jobs-max --user-job-bytes-max --user-frameworks-max --user-task-bytes-max "
-        "--user-reserved-percent-max --user-calls-max"
-    ),
+    "Storage": "--snapshot-after-bytes --disk-reserve-bytes --backup-dir",
     "Logging and supervision": "--log-level --log-json --supervisor --ready-file --local-dir",
+    "First values of the policy (later, use `trimast config`)": " ".join(
+        f"--{name.replace('_', '-')}" for name in (CREDENTIALS, *DEFAULTS)
+    ),
 }
 """The sections of `--help`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class MasterConfig:
+class MasterConfig(ClusterPolicy):
+    """The settings of one machine, and the first values for the policy of a new cluster.
+
+    Read the inherited fields from `CurrentPolicy`, since the registry overrides them.
+    """
+
     id: str = "m1"
     """Unique name of this master within the cluster. Never change it."""
     data_dir: Path
@@ -155,104 +142,11 @@ class MasterConfig:
     """Size of the log that triggers a snapshot and compaction. At least 65536."""
     disk_reserve_bytes: Annotated[int, AtLeast(0)] = 64 * 1024 * 1024
     """Refuse new log entries while less disk space than this is free; 0 disables the check."""
-    content_bytes_max: Annotated[int, AtLeast(1024 * 1024)] = CONTENT_BYTES_MAX
-    """Disk space for the projects and files of jobs, in bytes; at least 1 MiB. One job, and all
-    jobs of one user, may take a quarter. Give all masters the same value.
-    """
     backup_dir: Path | None = None
     """Directory into which this master writes scheduled backups while it leads.
 
     `trimast init` and `trimast join` set it. Without it, no backups are scheduled.
     """
-    backup_store: str = ""
-    """Store to which scheduled backups are copied, such as s3://bucket/backups.
-
-    It may be any store that results can use, and needs backup_dir. Set it on all masters.
-    """
-    backup_interval_ms: Annotated[int, AtLeast(1_000)] = 3_600_000
-    """Interval between scheduled backups. At least 1000."""
-    backups_kept: Annotated[int, AtLeast(1)] = 24
-    """Number of scheduled backups to keep in backup_dir, and in backup_store."""
-    offer_timeout_ms: Annotated[int, AtLeast(1_000)] = _DEFAULTS.offer_timeout_ms
-    """How long a framework may hold an offer before it is rescinded. At least 1000."""
-    agent_ping_ms: Annotated[int, AtLeast(50)] = _DEFAULTS.agent_ping_ms
-    """Interval between pings to an agent; at least 50, and 5 for each agent of the cluster. A ping
-    that is unanswered for 4 s, or for this interval if it is longer, closes the link.
-    """
-    agent_timeout_ms: int = _DEFAULTS.agent_timeout_ms
-    """Silence after which an agent is unreachable. At least twice agent_ping_ms. It grows by 5 ms
-    for each agent of the cluster, and does not count while the leader is overloaded.
-    """
-    agent_reregister_timeout_ms: Annotated[int, AtLeast(0)] = _DEFAULTS.agent_reregister_timeout_ms
-    """How long a new leader waits for agents to reconnect before it marks them unreachable. It
-    grows by 5 ms for each agent, and does not count while agents wait to be registered.
-    """
-    agent_retention_ms: Annotated[int, AtLeast(1_000)] = _DEFAULTS.agent_retention_ms
-    """Time after which an unreachable or stopped agent is forgotten, unless it has volumes or
-    needed results. At least 1000; the default is 14 days.
-    """
-    history_retention_ms: Annotated[int, AtLeast(604_800_000)] = _DEFAULTS.history_retention_ms
-    """Time after which finished jobs, tasks and frameworks are forgotten, unless their results are
-    needed. At least 604800000, which is a week; the default is 150 days.
-    """
-    framework_reregister_timeout_ms: Annotated[int, AtLeast(0)] = (
-        _DEFAULTS.framework_reregister_timeout_ms
-    )
-    """Minimum time that a new leader waits for frameworks to reconnect, whatever their failover
-    timeout.
-    """
-    job_order: Annotated[str, OneOf(*QueuePolicy)] = _DEFAULTS.job_order.value
-    """Order of jobs with equal priority: share (lowest usage first), age (oldest first) or need
-    (smallest instances first).
-    """
-    place_jobs: bool = _DEFAULTS.place_jobs
-    """Schedule instances of jobs. If disabled, new instances wait and running ones continue."""
-    preempt: bool = _DEFAULTS.preempt
-    """Preempt instances for a job that has waited for a minute.
-
-    The victims are jobs of its role whose priority is lower by at least 10, and jobs of other roles
-    while its own role is below its guarantee. Preempted instances are restarted later.
-    """
-    share_half_life_ms: int = 604_800_000
-    """Half-life of past usage in fair sharing (7 days by default).
-
-    With 0, only current usage counts.
-    """
-    results: str = ""
-    """Result store of jobs that name none, such as file:///shared/results or s3://bucket/results.
-
-    It applies to jobs that are submitted from now on, except services. Set it on all masters.
-    """
-    jobs_max: Annotated[int, AtLeast(1)] = _DEFAULTS.jobs_max
-    """Maximum number of unfinished jobs. The last 10% are reserved for operators."""
-    job_bytes_max: Annotated[int, AtLeast(1)] = _DEFAULTS.job_bytes_max
-    """Maximum memory for job descriptions on each master. The last 10% are reserved for
-    operators.
-    """
-    user_jobs_max: Annotated[int, AtLeast(1)] = _DEFAULTS.user_jobs_max
-    """Maximum number of unfinished jobs per user, except for operators."""
-    user_job_bytes_max: Annotated[int, AtLeast(1)] = _DEFAULTS.user_job_bytes_max
-    """Maximum memory for one user's job descriptions on each master, except for operators."""
-    user_frameworks_max: Annotated[int, AtLeast(1)] = _DEFAULTS.user_frameworks_max
-    """Maximum number of frameworks per user, including disconnected ones, except for operators."""
-    user_task_bytes_max: Annotated[int, AtLeast(1)] = _DEFAULTS.user_task_bytes_max
-    """Maximum memory on each master for the tasks of one user's frameworks, until their terminal
-    status is acknowledged. A small task takes 1000 bytes.
-    """
-    user_reserved_percent_max: Annotated[int, AtLeast(0)] = _DEFAULTS.user_reserved_percent_max
-    """Maximum percentage of each resource in the cluster that one user's frameworks may reserve,
-    except for operators. 100 means no limit.
-    """
-    user_calls_max: Annotated[int, AtLeast(1)] = 300
-    """Maximum number of open calls and streams per user at each master, except for operators."""
-    heartbeat_ms: Annotated[int, AtLeast(50)] = _DEFAULTS.heartbeat_ms
-    """Interval between heartbeats to a framework. At least 50."""
-    agents_max: Annotated[int, AtLeast(1)] = 20_000
-    """Maximum number of connected agents. A low limit of open files lowers it."""
-    frameworks_max: Annotated[int, AtLeast(1)] = 2_000
-    """Maximum number of subscribed frameworks, separately for gRPC and for HTTP."""
-    operator_calls_max: Annotated[int, AtLeast(1)] = 1_000
-    """Maximum number of concurrent calls from the command line."""
     allow_users: tuple[str, ...] = ()
     """Other local users who may connect over loopback, by name or uid.
 
@@ -294,11 +188,9 @@ class MasterConfig:
         if self.local_dir is not None and not is_loopback(self.host):
             raise ValueError(f"local_dir is only for masters on loopback, not on {self.host}")
         check_origins("jsonp_origins", self.jsonp_origins)
-        check_bounds(self)
+        self.check()
         above_minimum = AtLeast(self.election_timeout_min_ms + 1)
         above_minimum.check("election_timeout_max_ms", self.election_timeout_max_ms)
-        AtLeast(2 * self.agent_ping_ms).check("agent_timeout_ms", self.agent_timeout_ms)
-        _ = self.default_store  # Raises if it is invalid.
         if self.backup_url and self.backup_dir is None:
             raise ValueError("backup_store needs backup_dir, where backups are written first")
         _ = self.dns_server  # Raises if it is invalid.
@@ -306,28 +198,8 @@ class MasterConfig:
             raise ValueError(f"peers must list all masters, but {self.id} is missing")
 
     @property
-    def default_store(self) -> str:
-        """The normalized URL of `results`, or "". Raises ValueError if it is invalid."""
-        with field_errors("results"):
-            if self.results in ("", NO_STORE):
-                return ""
-            return normalize_store(self.results)
-
-    @property
-    def backup_url(self) -> str:
-        """The normalized URL of `backup_store`, or "". Raises ValueError if it is invalid."""
-        if not self.backup_store:
-            return ""
-        with field_errors("backup_store"):
-            return normalize_store(self.backup_store)
-
-    @property
     def dns_server(self) -> tuple[str, int] | None:
         """The address and port of `dns_forward`. Raises ValueError if it is invalid."""
         if not self.dns_forward:
             return None
         return parse_ip_and_port("dns_forward", self.dns_forward, 53)
-
-    @property
-    def leader_settings(self) -> LeaderSettings:
-        return derive_settings(LeaderSettings, self, job_order=QueuePolicy(self.job_order))

@@ -12,6 +12,7 @@ from trimast.master.leader.state import LeaderState
 from trimast.master.mesos.master_info import MasterDescription
 from trimast.master.mesos.operator_events import ClusterWatch
 from trimast.master.mesos.scheduler_codec import StreamEffect
+from trimast.master.recovery.backup_credentials import BackupCredentials
 from trimast.master.recovery.online_backups import (
     BackupSender,
     BackupSource,
@@ -26,6 +27,7 @@ from trimast.master.server.hooks import HookRunner
 from trimast.master.server.leadership import Leadership
 from trimast.master.server.operator_requests import OperatorRequests
 from trimast.master.server.pause_detector import PauseDetector
+from trimast.master.server.policy_adoption import PolicyAdoption
 from trimast.master.server.streams import Streams
 from trimast.master.server.warm_up import count_streams
 from trimast.model.agent_link import Order
@@ -43,6 +45,8 @@ class LeaderParts:
     links: Streams[Order]
     streams: Streams[StreamEffect]
     cipher: SecretCipher
+    adoption: PolicyAdoption
+    backup_credentials: BackupCredentials
     backup_source: BackupSource
     backup_sender: BackupSender
     operator_requests: OperatorRequests
@@ -64,6 +68,7 @@ def start_leader_parts(config: MasterConfig, replica: Replica) -> LeaderParts:
     registry_log = replica.registry_log
     cipher = SecretCipher(access.find_seal, config.secrets_key, config.local_dir)
     cipher.find_key()  # Read the file now, so that no launch waits for the disk.
+    backup_credentials = BackupCredentials(registry_log.state, cipher)
     backup_source = BackupSource(
         config=config,
         registry=registry_log.state,
@@ -71,10 +76,13 @@ def start_leader_parts(config: MasterConfig, replica: Replica) -> LeaderParts:
         seal_key=access.registry_key,
         leadership=leadership,
         find_secrets_key=cipher.find_key,
+        policy=replica.policy.read,
+        find_credentials=backup_credentials.find_options,
     )
     backup_sender = BackupSender(backup_source)
-    add_backup_metrics(prometheus, config, registry_log.state)
+    add_backup_metrics(prometheus, backup_source)
     operator_requests = OperatorRequests()
+    adoption = PolicyAdoption(replica, operator_requests, cipher)
     admission = Admission(lambda: leadership.leader is not None, leadership.submit, prometheus)
     links: Streams[Order] = Streams(replica.throttle)
 
@@ -95,6 +103,7 @@ def start_leader_parts(config: MasterConfig, replica: Replica) -> LeaderParts:
         operator_requests,
         admission,
         key_digest=access.key_digest,
+        adoption=adoption,
     )
     failovers = FailoverRecorder(leadership, registry_log.state, replica.replicated_log.status)
 
@@ -107,6 +116,7 @@ def start_leader_parts(config: MasterConfig, replica: Replica) -> LeaderParts:
     registry_log.epoch_begun = epoch_begun
     watch = ClusterWatch(lambda: find_leader_state(leadership), prometheus)
     description = MasterDescription(config, replica.directory, wall_ms() / 1000)
+    replica.policy.follow(description.show_policy)
     hooks = HookRunner(
         registry_log.state, replica.directory, leadership.submit, prometheus, config.local_dir
     )
@@ -128,6 +138,8 @@ def start_leader_parts(config: MasterConfig, replica: Replica) -> LeaderParts:
         links=links,
         streams=streams,
         cipher=cipher,
+        adoption=adoption,
+        backup_credentials=backup_credentials,
         backup_source=backup_source,
         backup_sender=backup_sender,
         operator_requests=operator_requests,

@@ -1,6 +1,7 @@
 """Starts the replicated log of a master, with the parts that all other parts share."""
 
 import asyncio
+from collections.abc import Collection
 from dataclasses import dataclass, replace
 from typing import Final
 
@@ -9,12 +10,14 @@ from prometheus_client import CollectorRegistry
 from trimast.master.auth.guard import MasterAccess
 from trimast.master.config import MasterConfig
 from trimast.master.leader.events import AgentKeyRefused
+from trimast.master.leader.settings import LeaderSettings
 from trimast.master.metrics.counters import MasterMetrics
 from trimast.master.server.change_watch import ChangeWatch
 from trimast.master.server.leader_changes import LeaderChanges
 from trimast.master.server.leader_check import LeaderCheck
 from trimast.master.server.leadership import Leadership
 from trimast.master.server.peers import PeerDirectory
+from trimast.master.server.policy import CurrentPolicy
 from trimast.master.server.registry_log import RegistryLog
 from trimast.master.server.replication_settings import named_masters, replication_config
 from trimast.master.server.warm_up import WarmUp
@@ -39,6 +42,7 @@ class Replica:
     own_id: MasterId
     prometheus: CollectorRegistry
     registry_log: RegistryLog
+    policy: CurrentPolicy
     access: MasterAccess
     metrics: MasterMetrics
     leader_changes: LeaderChanges
@@ -56,14 +60,20 @@ class Replica:
         return status.leader_id is not None and status.leader_commit_index > 0
 
 
-async def start_replica(config: MasterConfig) -> Replica:
-    """Restore the registry from the data directory, and start replicating the log."""
+async def start_replica(config: MasterConfig, given: Collection[str]) -> Replica:
+    """Restore the registry from the data directory, and start replicating the log.
+
+    Args:
+        given: See `CurrentPolicy`.
+    """
     own_id = MasterId(config.id)
     prometheus = new_registry()
     registry_log = RegistryLog()
     registry_log.clock.load(config.data_dir)
+    policy = CurrentPolicy(config, registry_log.state, given)
+    registry_log.observers.append(lambda _entry: policy.refresh())
     access = MasterAccess(
-        config, lambda: registry_log.state.access, prometheus, registry_log.clock.read
+        config, lambda: registry_log.state.access, prometheus, registry_log.clock.read, policy
     )
     registry_log.applied = access.on_applied
     registry_log.observers.append(access.disconnect_removed_agent)
@@ -75,11 +85,17 @@ async def start_replica(config: MasterConfig) -> Replica:
     registry_log.observers.append(leader_changes.on_applied)
     changes = ChangeWatch(registry_log.state)
     registry_log.observers.append(lambda _entry: changes.on_applied())
-    registry_log.all_changed = changes.wake_all
+
+    def on_all_changed() -> None:
+        policy.refresh()
+        changes.wake_all()
+
+    registry_log.all_changed = on_all_changed
     throttle = Throttle()
     registry_log.failed = lambda where: metrics.internal_errors.labels(where).inc()
-    settings = replace(config.leader_settings, token_key=access.registry_key)
+    settings = LeaderSettings(token_key=access.registry_key)
     leadership = Leadership(own_id, config.cluster, registry_log, settings, metrics)
+    policy.follow(leadership.obey)
     access.agent_refused = lambda agent_id: leadership.submit(AgentKeyRefused(agent_id))
     registry_log.request_failed = leadership.refused_requests.add
     warm_up = WarmUp(monotonic_ms, lambda: registry_log.state.count_reachable_agents())
@@ -110,6 +126,7 @@ async def start_replica(config: MasterConfig) -> Replica:
         own_id=own_id,
         prometheus=prometheus,
         registry_log=registry_log,
+        policy=policy,
         access=access,
         metrics=metrics,
         leader_changes=leader_changes,

@@ -25,9 +25,11 @@ from trimast.master.server.grpc_status import abort, status_of
 from trimast.master.server.leader_check import LeaderCheck
 from trimast.master.server.operator_requests import LeadershipLost, OperatorRequests
 from trimast.master.server.partitioned_agents import PartitionedAgents, partitioned_agent
+from trimast.master.server.policy_adoption import PolicyAdoption
 from trimast.master.server.registry_log import RegistryLog
 from trimast.master.server.streamed_replies import ReplyAborted
 from trimast.model.ids import FrameworkId
+from trimast.model.passwords import SALT_BYTES
 from trimast.model.refusal import Refused
 from trimast.process.event_loop import rest
 from trimast.process.fatal import start_critical_task
@@ -47,7 +49,9 @@ class ClusterService(cluster_pb2_grpc.ClusterServicer):
         admission: Admission,
         *,
         key_digest: bytes,
+        adoption: PolicyAdoption,
     ) -> None:
+        self._adoption = adoption
         self._key_digest = key_digest
         self._admission = admission
         self._leader_check = leader_check
@@ -109,6 +113,11 @@ class ClusterService(cluster_pb2_grpc.ClusterServicer):
                 f"{own_id} already has {WATCHERS_MAX} waiting clients: ask another master",
             )
         return cluster_pb2.WatchLeaderReply(epoch=epoch)
+
+    async def GetOwnPolicy(  # noqa: N802 - gRPC's name
+        self, request: cluster_pb2.GetOwnPolicyRequest, context: _Context
+    ) -> cluster_pb2.GetOwnPolicyReply:
+        return await self._adoption.report(request.salt[:SALT_BYTES])
 
     async def Teardown(  # noqa: N802 - gRPC's name
         self, request: cluster_pb2.TeardownRequest, context: _Context

@@ -153,7 +153,7 @@ class LockoutRoutes:
         authority = await create_next_authority(self._access, access, theft.authority)
         _check_new_key(access, authority)
         keys = [await self._fetch_key(access, name) for name in plan.kept_masters]
-        passwords = self._access.password_hashes
+        passwords = self._access.policy.find_passwords()
         lockout, authority = create_lockout(access, seal, authority, keys, passwords)
         command = BeginLockout(
             replaces=access.authorities[0],

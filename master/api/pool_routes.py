@@ -2,6 +2,7 @@
 
 import os
 import re
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Annotated, Any, Final
 
@@ -18,6 +19,7 @@ from trimast.master.server.hooks import BUILT_IN_HOOKS
 from trimast.master.views.pools import PoolRow, pool_row
 from trimast.model.access import Verb
 from trimast.model.attributes import Attribute, attributes_from_text
+from trimast.model.policy import ClusterPolicy
 from trimast.model.ports import PORTS
 from trimast.model.resource_syntax import resources_from_text
 from trimast.model.resources import NOTHING, Resources
@@ -82,11 +84,11 @@ class PoolRoutes:
     """The routes for pools.
 
     Attributes:
-        default_store: The result store of jobs that name none, or "".
+        policy: Returns the current policy.
         can_enroll: False if agents need certificates that the masters cannot issue.
     """
 
-    default_store: str
+    policy: Callable[[], ClusterPolicy]
     can_enroll: bool
 
     @route("GET", "/v1/pools", Verb.VIEW)
@@ -124,7 +126,7 @@ class PoolRoutes:
         except ValueError as error:
             raise ApiError(400, str(error)) from None
         await call.commit(SetPool(info))
-        if known is not None or self.default_store:
+        if known is not None or self.policy().default_store:
             return PoolChange([])
         warning = (
             "the masters have no default result store, so a machine is kept for "

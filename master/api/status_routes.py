@@ -20,13 +20,15 @@ from trimast.master.content.quorum import ContentQuorum
 from trimast.master.discovery.catalog import AddressReader, StaleRegistry
 from trimast.master.leader.agents.foreign_agents import list_foreign
 from trimast.master.leader.liveness.states import Condition
-from trimast.master.recovery.online_backups import backup_error
+from trimast.master.recovery.backup_credentials import BackupCredentials
+from trimast.master.recovery.online_backups import BackupSource, backup_error
 from trimast.master.registry.agent_lifecycle import AgentPhase
 from trimast.master.registry.autopilot import list_roster
 from trimast.master.registry.records import AgentRecord
 from trimast.master.server.admission import Admission
 from trimast.master.server.health import MasterHealth
 from trimast.master.server.leader_check import LeaderCheck
+from trimast.master.server.policy import CurrentPolicy
 from trimast.master.views.agents.addresses import AgentAddresses
 from trimast.master.views.agents.health import describe_health, is_rejected
 from trimast.master.views.job_health import summarize_jobs
@@ -35,6 +37,7 @@ from trimast.master.views.rows import disk_use_of, machine_report_of
 from trimast.model.access import Verb
 from trimast.model.disk_use import UserDiskUse
 from trimast.model.identity import IdentityKind
+from trimast.model.policy import BACKUP_CREDENTIALS
 from trimast.model.status import (
     CLUSTER_STATUS_PATH,
     TARGETS_PATH,
@@ -103,7 +106,13 @@ class StatusRoutes:
         certificates: Callable[[], Mapping[str, float]],
         admission: Admission,
         autopilot: AutopilotDriver,
+        policy: CurrentPolicy,
+        backup_source: BackupSource,
+        backup_credentials: BackupCredentials,
     ) -> None:
+        self._policy = policy
+        self._backup_source = backup_source
+        self._backup_credentials = backup_credentials
         self._autopilot = autopilot
         self._config = config
         self._leader_check = leader_check
@@ -156,7 +165,14 @@ class StatusRoutes:
             impairment=status.health.impairment,
             can_commit=status.can_commit,
             files_error=self._health.validate_files() or "",
+            ignored_settings=self._list_ignored_settings(),
         )
+
+    def _list_ignored_settings(self) -> dict[str, str]:
+        ignored = self._policy.list_ignored()
+        if self._backup_credentials.overrides_environment(self._policy.read().backup_url):
+            ignored[BACKUP_CREDENTIALS] = "(secret)"
+        return ignored
 
     @route("GET", CLUSTER_STATUS_PATH, Verb.VIEW, is_local=True)
     async def show_cluster_summary(self, _call: Call) -> ClusterSummary:
@@ -171,12 +187,13 @@ class StatusRoutes:
         self._require_current()
         agents = await self._summarize_agents()
         registry = self._reader.registry
+        interval_ms = self._policy.read().backup_interval_ms
         backups = BackupSummary(
             made_at_ms=registry.backups.made_at_ms or None,
             made_by=registry.backups.made_by,
             path=registry.backups.path,
-            error=backup_error(self._config, registry),
-            interval_ms=self._config.backup_interval_ms if self._config.backup_dir else None,
+            error=backup_error(self._backup_source),
+            interval_ms=interval_ms if self._config.backup_dir else None,
             is_restore_held=registry.restore.is_held,
         )
         paused = {name: pool.error for name, pool in registry.pools.items() if pool.is_paused}
@@ -196,6 +213,7 @@ class StatusRoutes:
             autopilot_decision=self._find_last_decision(),
             spares_max=registry.access.count_allowed_spares(),
             unstarted_masters=list(registry.access.unstarted_masters),
+            policy_conflicts={} if registry.policy is None else dict(registry.policy.conflicts),
         )
 
     def _find_last_decision(self) -> AutopilotDecision | None:

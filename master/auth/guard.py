@@ -20,7 +20,7 @@ from trimast.auth.identity_directory import AUTHORITIES_HEADER, FOUNDING_FILE, S
 from trimast.auth.local_users import LocalUsers
 from trimast.auth.principal import Principal, Unidentified
 from trimast.master.auth.audit import AuditLog, LaunchLog
-from trimast.master.auth.basic_auth import Credentials, CredentialsRefused, authenticate
+from trimast.master.auth.basic_auth import Authentication, warn_if_open
 from trimast.master.auth.grpc_users import GrpcUsers, ip_address_of
 from trimast.master.auth.http_credentials import HttpCredentials
 from trimast.master.auth.interceptor import end_call
@@ -39,7 +39,7 @@ from trimast.master.registry.auth import (
     RotateAuthority,
     SwitchAuthority,
 )
-from trimast.master.registry.auth_state import AccessState, IdentityKey, PasswordHashes
+from trimast.master.registry.auth_state import AccessState, IdentityKey
 from trimast.master.registry.backups import SetRecoveryKey
 from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.collections import keep_newest
@@ -47,7 +47,9 @@ from trimast.master.registry.command import Entry
 from trimast.master.registry.lockout import BeginLockout
 from trimast.master.registry.logins import EndLogin, EndSession, ExpireLogins, ExpireSessions
 from trimast.master.registry.outcome import Outcome
+from trimast.master.registry.policy import SetPolicy
 from trimast.master.server.catch_up import AppliedLog, has_caught_up
+from trimast.master.server.policy import CurrentPolicy
 from trimast.model.access import Grant, InitialAccess
 from trimast.model.identity import Identity, IdentityKind, audit_name
 from trimast.model.ids import AgentId
@@ -101,7 +103,7 @@ class MasterAccess:
             signed their certificates, oldest first.
 
     Raises:
-        TlsFilesRefused, CredentialsRefused, UnknownUser: The settings or their files are invalid.
+        TlsFilesRefused, UnknownUser: The settings or their files are invalid.
     """
 
     def __init__(
@@ -110,19 +112,13 @@ class MasterAccess:
         access: Callable[[], AccessState],
         prometheus: CollectorRegistry,
         clock_ms: Callable[[], ClusterMs],
+        policy: CurrentPolicy,
     ) -> None:
+        self.policy: Final = policy
         self._clock_ms = clock_ms
         self._config = config
         self.cluster: Final = config.cluster
         self._prometheus = prometheus
-        self._credentials: Credentials | None = None
-        if config.credentials:
-            self._credentials = Credentials.read(config.credentials)
-        if self._credentials and self._credentials.granted and config.identity is None:
-            raise CredentialsRefused(
-                f"{config.credentials}: `granted` needs a cluster with certificates, since others "
-                "have no levels; see trimast init"
-            )
         self.users: Final = LocalUsers(config.allow_users, prometheus)
         self._grpc_users = GrpcUsers(self.users, host=config.host, port=config.grpc_port)
         self._open: dict[asyncio.Task[Any], tuple[ParsedCertificate, Principal]] = {}
@@ -134,7 +130,7 @@ class MasterAccess:
         self.access_log = AccessLog(config.data_dir)
         self.log_readers: Final = FairThreads("audit", 2)
         self._authority_changed = asyncio.Event()
-        self.client_calls = ClientCalls(config.user_calls_max)
+        self.client_calls = ClientCalls(policy.read().user_calls_max)
         self.revoked: Callable[[], None] = lambda: None
         self.agent_refused: Callable[[AgentId], None] = lambda _agent_id: None
         self.is_voter: Callable[[], bool] = lambda: False
@@ -191,10 +187,6 @@ class MasterAccess:
     def key_digest(self) -> bytes:
         """The SHA-256 of this master's public key, or b"" without certificates."""
         return b"" if self.identity is None else self.identity.key_digest
-
-    @property
-    def password_hashes(self) -> PasswordHashes | None:
-        return None if self._credentials is None else self._credentials.hashes
 
     def find_seal(self) -> "Seal | None":
         """Return the current registry key, or None if this master has none."""
@@ -356,7 +348,7 @@ class MasterAccess:
             self._cancel_outdated_calls()
         if isinstance(entry.command, EndLogin) or self._has_replaced_login(entry):
             self._cancel_outdated_calls()
-        if isinstance(entry.command, ExpireSessions | EndSession) and self._http is not None:
+        if isinstance(entry.command, ExpireSessions | EndSession | SetPolicy) and self._http:
             self._http.close_outdated_connections()
         if isinstance(entry.command, _REVOCATIONS):
             self.revoked()
@@ -479,12 +471,17 @@ class MasterAccess:
         """Add the authentication and authorization middleware to the HTTP server."""
         app.on_startup.append(MASTER_ROUTES.check)
         self.access_log.mount(app)
+        find_passwords = self.policy.find_passwords
         if self._identifier is None:
             restrict_to_local_users(app, self.users, open_paths=[TARGETS_PATH])
-            authenticate(app, self._config.host, self._credentials, self._prometheus)
+            basic = Authentication(
+                find_passwords, self._prometheus, rescue_passwords=self.policy.own_passwords
+            )
+            app.middlewares.append(basic.middleware)
+            warn_if_open(self._config.host, has_passwords=find_passwords() is not None)
             return
         credentials = HttpCredentials(
-            self._identifier, self._access, self._credentials, self._prometheus, self._clock_ms
+            self._identifier, self._access, find_passwords, self._prometheus, self._clock_ms
         )
         self._http = HttpAccess(self._identifier, MASTER_ROUTES, find_credential=credentials.find)
         app.middlewares.append(self._http.middleware)

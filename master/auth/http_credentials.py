@@ -10,10 +10,11 @@ from aiohttp import web
 from prometheus_client import CollectorRegistry
 
 from trimast.auth.principal import Principal, Unidentified, current_principal
-from trimast.master.auth.basic_auth import Authentication, Credentials, has_revoked_password
+from trimast.master.auth.basic_auth import Authentication, has_revoked_password, has_valid_password
 from trimast.master.registry.auth_state import AccessState
 from trimast.master.registry.clock import ClusterMs
 from trimast.model.identity import IdentityKind
+from trimast.model.passwords import Passwords
 from trimast.net.http_guard import Credential, SessionEnded, caller_certificate_of
 
 if TYPE_CHECKING:  # See `master/auth/guard.py`.
@@ -28,30 +29,28 @@ class HttpCredentials:
 
     Args:
         access: Returns the current access state of the registry.
+        find_passwords: Returns the current passwords, or None if the cluster has none.
     """
 
     def __init__(
         self,
         identifier: "Identifier",
         access: Callable[[], AccessState],
-        passwords: Credentials | None,
+        find_passwords: Callable[[], Passwords | None],
         prometheus: CollectorRegistry,
         clock_ms: Callable[[], ClusterMs],
     ) -> None:
         self._clock_ms = clock_ms
         self._identifier = identifier
         self._access = access
-        self._basic: Authentication | None = None
-        self._granted = frozenset[str]()
-        if passwords is not None:
-            self._basic = Authentication(passwords, prometheus)
-            self._granted = passwords.granted
+        self._find_passwords = find_passwords
+        self._basic = Authentication(find_passwords, prometheus)
 
     def find(self, request: web.Request) -> Credential | None:
         """Return the request's session or valid password, or raise web.HTTPTooManyRequests."""
         if secret := _session_secret_in(request):
             return partial(self._identify_session, digest_of_secret(secret))
-        if self._basic is None:
+        if self._find_passwords() is None:
             return None
         principal = self._basic.principal(request)
         if principal is None:
@@ -63,9 +62,14 @@ class HttpCredentials:
         name = principal.name
         if has_revoked_password(request, self._access().revoked_passwords):
             raise Unidentified(
-                f"the password of {name} was revoked after a theft: change it in --credentials"
+                f"the password of {name} was revoked after a theft: set another one with "
+                "`trimast config set credentials FILE`"
             )
-        if name not in self._granted:
+        passwords = self._find_passwords()
+        # Open connections are checked again whenever the passwords change.
+        if passwords is None or not has_valid_password(request, passwords):
+            raise Unidentified(f"the password of {name} has been changed or removed")
+        if name not in passwords.granted:
             return principal
         return Principal(IdentityKind.USER, name, self._access().grants.get(name))
 

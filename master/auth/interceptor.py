@@ -114,21 +114,12 @@ class CallLimits(grpc.aio.ServerInterceptor):
         clients: ClientCalls | None = None,
         room_for_agents: int | None = None,
     ) -> None:
-        self._remedies = {kind: f"raise {name} on every master" for kind, name in _SETTING.items()}
-        if room_for_agents is not None and room_for_agents < agents_max:
-            agents_max = room_for_agents
-            self._remedies[Caller.AGENT] = REMEDY
         self._clients = clients or ClientCalls(operator_calls_max)
         self._begin_access_log = begin_access_log
         self._own_id = own_id
         self._identify = identify
-        self._max = {
-            Caller.AGENT: agents_max,
-            Caller.FRAMEWORK: frameworks_max,
-            Caller.OPERATOR: operator_calls_max,
-            Caller.LOOKUP: agents_max + frameworks_max + operator_calls_max,
-            Caller.WATCHER: agents_max + frameworks_max,
-        }
+        self._room_for_agents = room_for_agents
+        self.set_limits(agents_max, frameworks_max, operator_calls_max)
         self.idle_agents: Final = IdleStreams("hello")
         self.idle_frameworks: Final = IdleStreams("SUBSCRIBE")
         self._idle = {
@@ -150,6 +141,22 @@ class CallLimits(grpc.aio.ServerInterceptor):
         for caller in Caller:
             self._refused.labels(caller)
             gauge.labels(caller).set_function(partial(self._open.__getitem__, caller))
+
+    def set_limits(self, agents_max: int, frameworks_max: int, operator_calls_max: int) -> None:
+        """Change the limits. Calls that are already open continue."""
+        self._remedies = {
+            kind: f"raise {name} with trimast config" for kind, name in _SETTING.items()
+        }
+        if self._room_for_agents is not None and self._room_for_agents < agents_max:
+            agents_max = self._room_for_agents
+            self._remedies[Caller.AGENT] = REMEDY
+        self._max = {
+            Caller.AGENT: agents_max,
+            Caller.FRAMEWORK: frameworks_max,
+            Caller.OPERATOR: operator_calls_max,
+            Caller.LOOKUP: agents_max + frameworks_max + operator_calls_max,
+            Caller.WATCHER: agents_max + frameworks_max,
+        }
 
     async def intercept_service(
         self,

@@ -23,10 +23,11 @@ from trimast.auth.identity_directory import KEY_FILE, TlsFilesRefused
 from trimast.auth.key_wrap import wrap_key
 from trimast.auth.own_identity import OwnIdentity
 from trimast.master.auth.keyring import reseal_authority
-from trimast.master.registry.auth_state import AccessState, LockoutRecord, PasswordHashes
+from trimast.master.registry.auth_state import AccessState, LockoutRecord, revoke_passwords
 from trimast.model.access import AuthorityRecord
 from trimast.model.addresses import split_host_port
 from trimast.model.identity import MEMBER_HOST
+from trimast.model.passwords import Passwords
 
 PROBE_TIMEOUT_S: Final = 3.0
 
@@ -36,18 +37,15 @@ def create_lockout(
     old_seal: Seal,
     authority: AuthorityRecord,
     masters: Iterable[EllipticCurvePublicKey],
-    passwords: PasswordHashes | None,
+    passwords: Passwords | None,
 ) -> tuple[LockoutRecord, AuthorityRecord]:
     """Return a lockout with a new registry key for these masters, and `authority` under it."""
     seal = Seal(os.urandom(KEY_BYTES))
-    revoked_passwords = access.revoked_passwords
-    if passwords is not None and passwords not in revoked_passwords:
-        revoked_passwords += (passwords,)
     lockout = LockoutRecord(
         stolen_authority=reseal_authority(access.authorities[0], old_seal, seal),
         wrapped_keys=tuple((key_digest(key), wrap_key(seal.key, key)) for key in masters),
         former_keys=tuple(map(seal.close, (old_seal.key, *old_seal.former_keys))),
-        revoked_passwords=revoked_passwords,
+        revoked_passwords=revoke_passwords(access.revoked_passwords, passwords),
     )
     return lockout, reseal_authority(authority, old_seal, seal)
 

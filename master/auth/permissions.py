@@ -29,6 +29,7 @@ from trimast.master.registry.ownership import (
     owner_of_task,
     validate_access,
 )
+from trimast.master.registry.policy import SetPolicy
 from trimast.master.registry.state import RegistryState
 from trimast.master.registry.tasks import RequestKill
 from trimast.model.access import Verb
@@ -76,6 +77,8 @@ def validate_event_access(
             return principal.validate_permission(Verb.CONTROL, owner)
         case ev.ConversionRequested():
             return principal.validate_permission(Verb.CONTROL)
+        case ev.CommandRequested(command=SetPolicy()) if not registry.access.has_authority:
+            return principal.validate_permission(Verb.OPERATE)  # Passwords give no higher level.
         case ev.CommandRequested() if isinstance(event.command, _CLUSTER_COMMANDS):
             return principal.validate_permission(Verb.OPERATE)
         case _:
@@ -110,7 +113,7 @@ FOR_AGENTS: Final = frozenset(
 _CONTENT: Final = "/trimast.v1.Content/"
 FOR_MACHINES: Final = frozenset({_CONTENT + "Get"})
 """Methods for agents and masters. An agent requests only the files that a task may have."""
-FOR_MASTERS: Final = frozenset({_CONTENT + "Survey"})
+FOR_MASTERS: Final = frozenset({_CONTENT + "Survey", _CLUSTER + "GetOwnPolicy"})
 
 VERBS: Final[Mapping[str, Verb]] = {
     _CONTENT + "Put": Verb.RUN,

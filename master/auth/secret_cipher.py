@@ -53,6 +53,10 @@ class SecretCipher:
         """Return the encrypted value. This may block. Raises NoSecretsKey."""
         return self._seal(create=self._may_create).close(value)
 
+    def decrypt(self, sealed: bytes) -> bytes:
+        """Return the plain value. Raises NoSecretsKey, TlsFilesRefused."""
+        return self._seal(create=False).open(sealed)
+
     def decrypt_order(self, order: Order) -> Order:
         """Return the order with the plain values of its secrets, or with their errors."""
         if not isinstance(order, RunTask) or not order.secrets:
@@ -63,7 +67,7 @@ class SecretCipher:
         if secret.error:
             return secret
         try:
-            return replace(secret, value=self._seal(create=False).open(secret.value))
+            return replace(secret, value=self.decrypt(secret.value))
         except NoSecretsKey as error:
             reason = str(error)
         except TlsFilesRefused:

@@ -22,11 +22,11 @@ from typing import Final, NamedTuple
 import structlog
 
 from trimast.auth.principal import Principal, current_user
-from trimast.master.config import CONTENT_BYTES_MAX
 from trimast.master.content.references import ITEMS_PER_BATCH, ContentReferences, find_references
 from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.jobs.state import JobsState
 from trimast.model.command import content_name
+from trimast.model.policy import ClusterPolicy
 from trimast.model.units import MIB, format_mib
 from trimast.net.call_limits import is_limited, usable_limit
 from trimast.net.content import PIECE_BYTES
@@ -37,6 +37,7 @@ from trimast.process.fatal import start_critical_task
 
 log = structlog.get_logger()
 
+_BYTES_DEFAULT: Final = ClusterPolicy().content_bytes_max
 USER_SHARES: Final = 4
 """One user, and so one job, may fill one of this many parts of the store."""
 EVICTED_AHEAD_BYTES: Final = 64 * MIB
@@ -155,7 +156,7 @@ class ContentStore:
     Args:
         free_bytes_min: The disk space to keep free for the log.
         jobs: Returns the current jobs, whose owners are charged for their files.
-        bytes_max: The limit for all files together.
+        bytes_max: The limit for all files together. It may be changed at any time.
         clock_ms: Returns the cluster time, which unlike that of this process survives a restart.
 
     Attributes:
@@ -170,11 +171,10 @@ class ContentStore:
         free_bytes_min: int,
         jobs: Callable[[], JobsState] = JobsState,
         *,
-        bytes_max: int = CONTENT_BYTES_MAX,
+        bytes_max: int = _BYTES_DEFAULT,
         clock_ms: Callable[[], ClusterMs] = lambda: ClusterMs(0),
     ) -> None:
-        self.bytes_max: Final = bytes_max
-        self._share_bytes = bytes_max // USER_SHARES
+        self.bytes_max = bytes_max
         self._directory = directory
         self._free_bytes_min = free_bytes_min
         self._free_bytes = 0  # It is measured before each chunk of an upload.
@@ -204,6 +204,10 @@ class ContentStore:
         sync_directory(directory)  # The last process may have crashed right after a rename.
         self.held_bytes = self._count_bytes()
         self._names = {name for name, _ in self._files()}
+
+    @property
+    def _share_bytes(self) -> int:
+        return self.bytes_max // USER_SHARES
 
     def budget_for(self, principal: Principal) -> ContentBudget:
         user_bytes = self._share_bytes if is_limited(principal) else self.bytes_max

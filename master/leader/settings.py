@@ -6,14 +6,23 @@ from typing import Final
 
 from trimast.master.leader.jobs.memory.queue import QueuePolicy
 from trimast.model.backoff import exponential_delay_ms
-from trimast.model.units import DAY_MS
+from trimast.model.policy import ClusterPolicy
 
 PONG_TIMEOUT_MS: Final = 4_000
+_DEFAULTS: Final = ClusterPolicy()
+
+FIXED_PER_EPOCH: Final = (
+    *("job_order", "place_jobs", "share_half_life_ms"),
+    *("agent_ping_ms", "agent_timeout_ms", "heartbeat_ms"),
+)
+"""The settings from which a leader builds its queues and deadlines, or which it has told its
+clients. A change of them begins a new epoch. All others are read at each use, and may be replaced.
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LeaderSettings:
-    """The configuration of a leader, filled from the same names in `master/config.py`.
+    """The configuration of a leader, filled from the same names in `ClusterPolicy`.
 
     Attributes:
         offer_interval_ms: The interval between two rounds of offers.
@@ -43,25 +52,25 @@ class LeaderSettings:
     """
 
     offer_interval_ms: int = 20
-    offer_timeout_ms: int = 30_000
-    agent_ping_ms: int = 2_000
-    agent_timeout_ms: int = 30_000
-    agent_reregister_timeout_ms: int = 30_000
-    agent_retention_ms: int = 14 * DAY_MS
-    history_retention_ms: int = 150 * DAY_MS
-    framework_reregister_timeout_ms: int = 60_000
-    heartbeat_ms: int = 2_000
+    offer_timeout_ms: int = _DEFAULTS.offer_timeout_ms
+    agent_ping_ms: int = _DEFAULTS.agent_ping_ms
+    agent_timeout_ms: int = _DEFAULTS.agent_timeout_ms
+    agent_reregister_timeout_ms: int = _DEFAULTS.agent_reregister_timeout_ms
+    agent_retention_ms: int = _DEFAULTS.agent_retention_ms
+    history_retention_ms: int = _DEFAULTS.history_retention_ms
+    framework_reregister_timeout_ms: int = _DEFAULTS.framework_reregister_timeout_ms
+    heartbeat_ms: int = _DEFAULTS.heartbeat_ms
     job_order: QueuePolicy = QueuePolicy.SHARE
-    place_jobs: bool = True
-    preempt: bool = False
+    place_jobs: bool = _DEFAULTS.place_jobs
+    preempt: bool = _DEFAULTS.preempt
     share_half_life_ms: int = 0
-    jobs_max: int = 100_000
-    job_bytes_max: int = 1024 * 1024 * 1024
-    user_jobs_max: int = 10_000
-    user_job_bytes_max: int = 256 * 1024 * 1024
-    user_frameworks_max: int = 100
-    user_task_bytes_max: int = 1024 * 1024 * 1024
-    user_reserved_percent_max: int = 50
+    jobs_max: int = _DEFAULTS.jobs_max
+    job_bytes_max: int = _DEFAULTS.job_bytes_max
+    user_jobs_max: int = _DEFAULTS.user_jobs_max
+    user_job_bytes_max: int = _DEFAULTS.user_job_bytes_max
+    user_frameworks_max: int = _DEFAULTS.user_frameworks_max
+    user_task_bytes_max: int = _DEFAULTS.user_task_bytes_max
+    user_reserved_percent_max: int = _DEFAULTS.user_reserved_percent_max
     report_retry_first_ms: int = 10_000
     report_retry_max_ms: int = 600_000
     token_key: Callable[[], bytes] = field(default=bytes, repr=False)

@@ -9,6 +9,7 @@ from trimast.master.server.peers import PeerDirectory
 from trimast.mesos.facts import MASTER, MASTER_CAPABILITIES, MESOS_VERSION, version_document
 from trimast.mesos.legacy_routes import flags_of
 from trimast.model.addresses import join_host_port, split_host_port
+from trimast.model.policy import ClusterPolicy
 from trimast.protos.mesos.v1 import mesos_pb2
 
 
@@ -63,6 +64,10 @@ class MasterDescription:
         self.started_s: Final = started_s
         self.cluster: Final = config.cluster
         self.directory: Final = directory
+
+    def show_policy(self, policy: ClusterPolicy) -> None:
+        """Replace the flags that the policy of the cluster overrides."""
+        self.flags.update(flags_of(policy))
 
     def follower_document(self, leader_address: str) -> dict[str, Any]:
         """Return the fields of `/state` that a follower knows."""

@@ -177,14 +177,24 @@ def _select_own(keys: Iterable[str], header: BackupHeader) -> list[_BackupName]:
     return [name for name in names if name.cluster == header.cluster_id and name.disk in disks]
 
 
-def upload_backup(path: Path, url: str, header: BackupHeader, *, kept: int) -> str:
+def upload_backup(
+    path: Path,
+    url: str,
+    header: BackupHeader,
+    *,
+    kept: int,
+    credentials: Mapping[str, str] | None = None,
+) -> str:
     """Copy a backup to a store, delete the oldest there, and return the URL of the copy.
+
+    Args:
+        credentials: See `Bucket`.
 
     Raises:
         BackupRefused: The store does not have the backup.
     """
     try:
-        store = _open_store(url)
+        store = Bucket(url, credentials) if credentials else _open_store(url)
         store.write(path.name, path.stat().st_size, read_parts(path))
     except (StoreError, OSError) as error:
         raise BackupRefused(f"cannot upload to {url}: {error}") from error

@@ -4,7 +4,7 @@ import asyncio
 import hashlib
 import math
 import shutil
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -28,12 +28,14 @@ from trimast.master.recovery.backup_stores import (
 from trimast.master.recovery.registry_counts import count
 from trimast.master.registry.backups import RecordBackup, RecordBackupFailure
 from trimast.master.registry.command import Command, Entry
+from trimast.master.registry.policy import SetPolicy
 from trimast.master.registry.snapshot import RegistrySnapshot, capture
 from trimast.master.registry.state import RegistryState
 from trimast.master.server.leadership import Leadership
 from trimast.master.server.streamed_replies import ReplyStream, StreamedReplies, write
 from trimast.model.access import AuthorityRecord
 from trimast.model.ids import MasterId
+from trimast.model.policy import ClusterPolicy
 from trimast.model.status import is_only_on_master
 from trimast.model.strings import printable
 from trimast.process.clock import monotonic_ms, wall_ms
@@ -89,6 +91,8 @@ class BackupSource:
         position: Returns the current log position of the registry.
         seal_key: Returns the key that unseals the authority, or b"".
         find_secrets_key: Returns the key of the secrets, or None. It is `seal_key` if that is set.
+        policy: Returns the current policy.
+        find_credentials: See `BackupCredentials.find_options`.
     """
 
     config: MasterConfig
@@ -97,6 +101,16 @@ class BackupSource:
     seal_key: Callable[[], bytes]
     leadership: Leadership
     find_secrets_key: Callable[[], bytes | None]
+    policy: Callable[[], ClusterPolicy]
+    find_credentials: Callable[[str], Mapping[str, str]]
+
+    @property
+    def store_url(self) -> str:
+        """The store for scheduled backups, or "".
+
+        A restore may be a rehearsal, which must not touch the backups of the running cluster.
+        """
+        return "" if self.registry.restore.is_held else self.policy().backup_url
 
     async def begin(self) -> tuple[BackupHeader, RegistrySnapshot, ArchiveWriter]:
         """Capture the registry. Raises BackupRefused."""
@@ -215,7 +229,7 @@ class BackupScheduler:
 
     async def back_up_if_due(self, clock_ms: int, now_ms: int) -> None:
         registry = self._source.registry
-        interval_ms = self._config.backup_interval_ms
+        interval_ms = self._source.policy().backup_interval_ms
         backups = registry.backups
         own_id = MasterId(self._config.id)
         authorities = registry.access.authorities
@@ -257,6 +271,8 @@ class BackupScheduler:
         order of the log tells which came first, since a restarted master applies both at once.
         """
         command = entry.command
+        if isinstance(command, SetPolicy) and command.name.startswith("backup"):
+            self._not_before_ms = 0  # The change may be the remedy for a failed backup.
         if not isinstance(command, RecordBackup) or not command.path:
             return
         if command.master_id == self._config.id and self._tried_authorities:
@@ -274,10 +290,10 @@ class BackupScheduler:
         members = self._source.position().configuration.members
         if is_only_on_master(backups.path) and backups.made_by not in members:
             return False  # That backup is probably lost with the disk of its master.
-        store = self._config.backup_url
+        store = self._source.store_url
         if store and backups.path and not backups.path.startswith(f"{store}/"):
             return False  # The operator should learn at once whether a new store works.
-        interval_ms = self._config.backup_interval_ms
+        interval_ms = self._source.policy().backup_interval_ms
         # `status` and the alerts use the wall clock. Unlike the cluster clock, it also counts steps
         # and the time in which all masters were off.
         wall_age_ms = self._source.registry.clock.to_wall(clock_ms) - backups.made_at_ms
@@ -292,12 +308,13 @@ class BackupScheduler:
         self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         directory = BackupDirectory(self._directory)
         delete_drafts(directory, header)
+        kept = self._source.policy().backups_kept
         # A lowered `backups_kept` must free space even if the disk is too full for this backup.
-        delete_oldest(directory, header, kept=self._config.backups_kept + 1)
+        delete_oldest(directory, header, kept=kept + 1)
         path = self._directory / name_backup(header)
         self._write_file(path, header, writer)
-        location = self._upload(path, header)
-        delete_oldest(directory, header, kept=self._config.backups_kept)
+        location = self._upload(path, header, kept)
+        delete_oldest(directory, header, kept=kept)
         limit_disk_usage(self._directory, header)
         return location
 
@@ -321,14 +338,15 @@ class BackupScheduler:
             raise BackupRefused(problem)
         fallback.unlink(missing_ok=True)
 
-    def _upload(self, path: Path, header: BackupHeader) -> str:
+    def _upload(self, path: Path, header: BackupHeader, kept: int) -> str:
         """Copy a backup to the store if there is one, and return its safest location."""
-        config = self._config
-        if not config.backup_url:
+        store = self._source.store_url
+        if not store:
             return locate_file(path)
         fallback = path.with_name(name_failed_backup(header, "not-uploaded"))
         try:
-            url = upload_backup(path, config.backup_url, header, kept=config.backups_kept)
+            credentials = self._source.find_credentials(store)
+            url = upload_backup(path, store, header, kept=kept, credentials=credentials)
         except BaseException:
             # A retry every minute would soon displace all older backups, or fill the disk.
             path.replace(fallback)
@@ -353,19 +371,20 @@ class BackupScheduler:
         )
 
 
-def backup_error(config: MasterConfig, registry: RegistryState) -> str:
+def backup_error(source: BackupSource) -> str:
     """Return why the last scheduled backup failed, or "" if it did not.
 
-    A master that schedules no backups reports no error, because no retry would ever clear it.
+    A master that schedules no backups reports no earlier error, because no retry would clear it.
     """
-    if config.backup_dir is None:
-        return ""
-    return registry.backups.error
+    if source.config.backup_dir is not None:
+        return source.registry.backups.error
+    if source.policy().backup_store:
+        return f"backup_store needs backup_dir, which {source.config.id} lacks; add it, and restart"
+    return ""
 
 
-def add_backup_metrics(
-    prometheus: CollectorRegistry, config: MasterConfig, registry: RegistryState
-) -> None:
+def add_backup_metrics(prometheus: CollectorRegistry, source: BackupSource) -> None:
+    registry = source.registry
     Gauge(
         "trimast_master_last_backup_timestamp_seconds",
         "When the leader last wrote a scheduled backup or sent one to a user, in seconds since "
@@ -376,7 +395,7 @@ def add_backup_metrics(
         "trimast_master_backup_failing",
         "1 if the last scheduled backup has failed; `trimast status` has the reason.",
         registry=prometheus,
-    ).set_function(lambda: bool(backup_error(config, registry)))
+    ).set_function(lambda: bool(backup_error(source)))
     Gauge(
         "trimast_master_backup_only_local",
         "1 if the last backup is only on the disk of a master; set backup_store.",

@@ -26,6 +26,7 @@ from trimast.model.accounts import UnixAccount, choose_uid
 from trimast.model.agent import AgentTraits
 from trimast.model.identity import MASTERS_ROOT, IdentityKind
 from trimast.model.ids import JobName
+from trimast.model.passwords import Passwords
 from trimast.model.value import Value
 
 TOKENS_MAX: Final = 10_000
@@ -92,10 +93,20 @@ class TemplateOrigin(Value):
 
 
 class PasswordHashes(Value):
-    """The salted hashes of the passwords in one file of `--credentials`."""
+    """The salted hashes of the passwords in one value of the setting `credentials`."""
 
     salt: bytes
     hashes: tuple[bytes, ...]
+
+
+def revoke_passwords(
+    revoked: tuple[PasswordHashes, ...], passwords: Passwords | None
+) -> tuple[PasswordHashes, ...]:
+    """Return the revoked passwords, together with these."""
+    if passwords is None:
+        return revoked
+    hashes = PasswordHashes(passwords.salt, tuple(digest for _, digest in passwords.hashes))
+    return revoked if hashes in revoked else (*revoked, hashes)
 
 
 class LockoutRecord(Value):

@@ -13,6 +13,7 @@ from trimast.master.registry import (
     lockout,
     logins,
     maintenance,
+    policy,
     pools,
     requests,
     reservations,
@@ -52,6 +53,7 @@ _SUBJECTS: Final = (
     autopilot,
     retries,
     copies,
+    policy,
 )
 
 

@@ -6,7 +6,7 @@ from typing import ClassVar, Final
 from msgspec.structs import replace
 
 from trimast.master.registry.auth import AccessCommand, invalid, nothing
-from trimast.master.registry.auth_state import AccessState, LockoutRecord
+from trimast.master.registry.auth_state import AccessState, LockoutRecord, revoke_passwords
 from trimast.master.registry.backups import SetRecoveryKey
 from trimast.master.registry.command import Command, Commit
 from trimast.master.registry.outcome import APPLIED, Outcome
@@ -73,10 +73,10 @@ EXPOSURES: Final = (
         stored_in=("tokens",),
     ),
     Exposure(
-        "the passwords in --credentials",
+        "the passwords of the setting `credentials`",
         ("master", "laptop"),
         remedy="revoked",
-        advice="If masters have --credentials, change each password there, and restart them.",
+        advice="If the cluster has passwords, change each: trimast config set credentials FILE",
     ),
     Exposure(
         "the recovery key",
@@ -85,10 +85,10 @@ EXPOSURES: Final = (
         advice="Make a backup: trimast backup. Restoring an older one lets the thief in again.",
     ),
     Exposure(
-        "permissions, accounts, jobs, frameworks and pools that the thief has changed",
+        "permissions, accounts, jobs, frameworks, pools and the policy that the thief has changed",
         ("master", "laptop"),
         advice="Before you set new secrets, undo the changes to permissions, accounts, jobs, "
-        "frameworks and pools that nobody recognizes: trimast audit",
+        "frameworks, pools and the policy that nobody recognizes: trimast audit",
         stored_in=("grants", "accounts", "revoked_users", "handovers"),
     ),
     Exposure(
@@ -153,6 +153,10 @@ class BeginLockout(AccessCommand):
         if outcome is APPLIED:
             # The next backup has the new registry key, so the old recovery key must not open it.
             SetRecoveryKey(self.recipient).store(state)
+            if state.policy is not None:
+                # The thief may have set other passwords since the leader built this command.
+                revoked = revoke_passwords(self.lockout.revoked_passwords, state.policy.passwords)
+                state.access.lockout = replace(self.lockout, revoked_passwords=revoked)
         return outcome
 
     def _change(self, access: AccessState, at_ms: int) -> Outcome:

@@ -20,6 +20,8 @@ from trimast.model.ids import AgentId, ExecutorId, FrameworkId, TaskId, TaskKey
 from trimast.model.jobs.info import InstanceId, JobInfo
 from trimast.model.jobs.volumes import VolumeKey
 from trimast.model.operation import Operation
+from trimast.model.passwords import Passwords
+from trimast.model.policy import CREDENTIALS, SettingValues
 from trimast.model.resource_syntax import NO_QUANTITIES, Quantities
 from trimast.model.status_update import GPUS_LABEL, StatusUpdate
 from trimast.model.task import TaskInfo
@@ -485,6 +487,25 @@ class AutopilotRecord(Value):
     removed: tuple[str, ...] = ()
     last_decision: str = ""
     decided_at_ms: int = 0
+
+
+class PolicyRecord(Value):
+    """The policy of the cluster; see `trimast.model.policy`.
+
+    Attributes:
+        values: The settings that are set, sorted by name. The `backup_credentials` are among
+            the secrets instead.
+        conflicts: The settings on which the masters' files differed when the policy was taken from
+            them, each with their values in words. Setting it again settles a conflict.
+    """
+
+    values: SettingValues = ()
+    conflicts: tuple[tuple[str, str], ...] = ()
+
+    @property
+    def passwords(self) -> Passwords | None:
+        value = dict(self.values).get(CREDENTIALS)
+        return value if isinstance(value, Passwords) else None
 
 
 class ClusterIdentity(Value):

@@ -19,6 +19,7 @@ from trimast.master.registry.records import (
     JobVolume,
     MachineRecord,
     OperationRecord,
+    PolicyRecord,
     RestoreRecord,
     RoleRecord,
     SecretRecord,
@@ -58,6 +59,7 @@ class RegistrySnapshot:
     machines: list[MachineRecord] = field(default_factory=list)
     backups: BackupRecord = field(default_factory=BackupRecord)
     autopilot: AutopilotRecord = field(default_factory=AutopilotRecord)
+    policy: PolicyRecord | None = None
     identity: ClusterIdentity = field(default_factory=ClusterIdentity)
     removed_agents: list[tuple[AgentId, int]] = field(default_factory=list)
     restore: RestoreRecord = field(default_factory=RestoreRecord)
@@ -100,6 +102,7 @@ def capture(state: RegistryState) -> RegistrySnapshot:
         machines=list(state.machines.values()),
         backups=state.backups,
         autopilot=state.autopilot,
+        policy=state.policy,
         identity=state.identity,
         removed_agents=list(state.removed_agents.items()),
         restore=state.restore,

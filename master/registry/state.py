@@ -34,6 +34,7 @@ from trimast.master.registry.records import (
     MachineRecord,
     OperationRecord,
     Participant,
+    PolicyRecord,
     RestoreRecord,
     RoleRecord,
     SecretKey,
@@ -89,7 +90,8 @@ class RegistryState:
         clock: The cluster clock at the latest command; see `clock.py`.
         extra_bytes: The memory of large tasks and unacknowledged operations, by framework; see
             `retention.py`. Jobs are accounted for separately.
-        backups, identity, restore: Replacing these cannot be undone, so a command does it last.
+        policy: None until it is taken from the masters' files; see `policy.py`.
+        backups, identity, policy, restore: Replacing these cannot be undone, so it comes last.
         removed_agents: When each recently removed or forgotten agent was deleted; oldest first.
         next_of: Maps a job task to the task that is prefetched behind it.
         command_version: The highest version of any applied command. Every master must support it.
@@ -128,6 +130,7 @@ class RegistryState:
     access: AccessState = field(default_factory=AccessState)
     backups: BackupRecord = field(default_factory=BackupRecord)
     autopilot: AutopilotRecord = field(default_factory=AutopilotRecord)
+    policy: PolicyRecord | None = None
     identity: ClusterIdentity = field(default_factory=ClusterIdentity)
     removed_agents: dict[AgentId, ClusterMs] = field(default_factory=dict)
     restore: RestoreRecord = field(default_factory=RestoreRecord)

@@ -25,8 +25,9 @@ from trimast.master.leader import events as ev
 from trimast.master.leader.dispatch import Leader
 from trimast.master.leader.effects import LeaderEffect, Propose, RespondToOperator
 from trimast.master.leader.events import DeadlinePassed, LeaderEvent
+from trimast.master.leader.jobs.memory.queue import QueuePolicy
 from trimast.master.leader.requests import request_digest, request_number
-from trimast.master.leader.settings import LeaderSettings
+from trimast.master.leader.settings import FIXED_PER_EPOCH, LeaderSettings
 from trimast.master.leader.state import LeaderState
 from trimast.master.leader.takeover import take_over
 from trimast.master.metrics.counters import MasterMetrics
@@ -41,10 +42,12 @@ from trimast.master.server.registry_codec import command_to_bytes
 from trimast.master.server.registry_log import RegistryLog
 from trimast.model.encodable import validate_storable
 from trimast.model.ids import MasterId
+from trimast.model.policy import ClusterPolicy
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.process.clock import monotonic_ms, wall_ms
 from trimast.process.core_runner import CoreRunner
 from trimast.process.fatal import abort_after_failure
+from trimast.process.settings import derive_settings
 from trimast.replication.replicated_log import (
     Committed,
     OutcomeUnknown,
@@ -271,6 +274,25 @@ class Leadership:
         if self.leader is not None:
             self.leader.submit(event)
 
+    def obey(self, policy: ClusterPolicy) -> None:
+        """Pass a changed policy to the leader, and to all later ones."""
+        before = self.settings
+        self.settings = derive_settings(
+            LeaderSettings,
+            policy,
+            job_order=QueuePolicy(policy.job_order),
+            token_key=before.token_key,
+        )
+        if self.leader is None:
+            return
+        state = self.leader.state
+        kept = {name: getattr(state.settings, name) for name in FIXED_PER_EPOCH}
+        state.settings = replace(self.settings, **kept)
+        if any(getattr(before, name) != getattr(self.settings, name) for name in FIXED_PER_EPOCH):
+            # The log is applying the command, whose outcome the leader has yet to report.
+            cause = "the policy of the cluster has changed"
+            asyncio.get_running_loop().call_soon(self._start_over, state, cause)
+
     async def publish_clock(self) -> None:
         """Keep the clock in an idle log recent while this master leads, until cancelled."""
         registry = self.registry_log.state
@@ -463,14 +485,16 @@ class Leadership:
             log.warning("clock_stepped", by_s=round(step_ms / 1000))
         skew_ms = state.wall_offset_ms - state.clock_offset_ms
         if not state.registry.has_rules_of_1_2 and abs(skew_ms) > CLOCK_CHANGE_MAX_MS:
-            asyncio.get_running_loop().call_soon(self._on_clock_step, state)
+            # Earlier rules measure deadlines with the wall clock.
+            cause = "the clock of the leader was stepped"
+            asyncio.get_running_loop().call_soon(self._start_over, state, cause)
 
-    def _on_clock_step(self, state: LeaderState) -> None:
-        """Begin a new epoch, because earlier rules measure deadlines with the wall clock."""
+    def _start_over(self, state: LeaderState, cause: str) -> None:
+        """Begin a new epoch, unless the one of this state has already ended."""
         if self.leader is None or self.leader.state is not state:
             return
         self._stop_leading()
-        self._begin_epoch_if_leading("the clock of the leader was stepped")
+        self._begin_epoch_if_leading(cause)
 
     def _stop_leading(self) -> None:
         if self.leader is None:

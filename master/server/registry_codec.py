@@ -41,6 +41,7 @@ from trimast.master.registry.records import (
     JobVolume,
     MachineRecord,
     OperationRecord,
+    PolicyRecord,
     RestoreRecord,
     RoleRecord,
     SecretRecord,
@@ -184,6 +185,7 @@ _SECTION_TYPES: Final[dict[str, Any]] = {
     "lockout": list[LockoutRecord],
     "identity": list[ClusterIdentity],
     "autopilot": list[AutopilotRecord],
+    "policy": list[PolicyRecord],
     "agents": list[AgentRecord],
     "removed_agents": list[tuple[AgentId, int]],
     "frameworks": list[FrameworkRecord],
@@ -274,6 +276,7 @@ def _sections(snapshot: RegistrySnapshot) -> dict[str, Iterable[object]]:
         # Earlier releases do not know this section, so it is left out until there is an id.
         "identity": {snapshot.identity} - {ClusterIdentity()},
         "autopilot": {snapshot.autopilot} - {AutopilotRecord()},
+        "policy": {snapshot.policy} - {None},
         "agents": snapshot.agents,
         "removed_agents": snapshot.removed_agents,
         "frameworks": snapshot.frameworks,
@@ -395,7 +398,9 @@ class SnapshotDecoder:
                 access.retired_masters = record.retired_masters
             case "lockout":
                 access.lockout = record
-            case "autopilot" | "backups" | "clock" | "identity" | "restore" | "slurm_ids":
+            case (
+                "autopilot" | "backups" | "clock" | "identity" | "policy" | "restore" | "slurm_ids"
+            ):
                 setattr(state, section, record)
             case "instances":
                 state.jobs.set_instance(*record)

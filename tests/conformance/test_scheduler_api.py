@@ -64,7 +64,7 @@ def test_one_framework_too_many_learns_of_the_limit(
         assert refused.status == 503
         assert refused.body == (
             b"m1 serves at most 1 frameworks at a time, and the limit is reached; "
-            b"raise frameworks_max on every master, or try again later"
+            b"raise frameworks_max with trimast config, or try again later"
         )
 
     asyncio.run(tell())

@@ -98,9 +98,7 @@ def log_in(laptop: Machine, master: Machine, arguments: str) -> None:
 
 
 def send_backups_to_the_bucket(servers: list[Machine]) -> None:
-    for server in servers:
-        server.run(f"""echo 'backup_store = "{STORE}"' >>/var/lib/trimast/master/settings.toml""")
-        server.run("trimast stop master && trimast start master && trimast health --wait 60")
+    servers[0].run(f"trimast config set backup_store {STORE}")
 
     def status() -> str:
         return servers[0].try_to_run("trimast status").out

@@ -378,10 +378,8 @@ def test_mesos_clients_may_use_passwords(cluster: JoinedCluster) -> None:
     credentials = cluster.directory / "credentials"
     credentials.write_text("marathon secret\n")
     credentials.chmod(0o600)
-    for machine in cluster.machines[:3]:
-        with (machine / "master" / "settings.toml").open("a") as settings:
-            settings.write(f"credentials = {json.dumps(str(credentials))}\n")
-        cluster.restart(machine)
+    cluster.run("config", "set", "credentials", str(credentials))
+    machine = cluster.leader()
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.load_verify_locations(machine / "master" / "identity" / "ca.pem")
@@ -389,8 +387,6 @@ def test_mesos_clients_may_use_passwords(cluster: JoinedCluster) -> None:
     for password, status in (("secret", 200), ("guessed", 401)):
         basic = base64.b64encode(f"marathon:{password}".encode()).decode()
         state.add_header("Authorization", f"Basic {basic}")
-        # 503 while they elect a leader.
-        assert eventually(lambda: status_of(state, context) != 503)
         assert status_of(state, context) == status
 
 

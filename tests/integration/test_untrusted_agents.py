@@ -99,8 +99,8 @@ def test_a_job_cannot_fill_the_disk_of_an_agent(cluster: JoinedCluster) -> None:
 def test_a_forgotten_agent_returns_at_a_new_address_without_help(cluster: JoinedCluster) -> None:
     master, machine = cluster.machines
     agent_id = only_agent(cluster)["id"]
-    with (master / "master" / "settings.toml").open("a") as file:
-        file.write("agent_retention_ms = 1000\nagent_reregister_timeout_ms = 1000\n")
+    cluster.run("config", "set", "agent_retention_ms", "1s")
+    cluster.run("config", "set", "agent_reregister_timeout_ms", "1s")
     cluster.kill(master)
     cluster.kill(machine, "agent")
     cluster.revive(master)

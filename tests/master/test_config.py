@@ -6,7 +6,6 @@ from typing import Any
 import pytest
 
 from trimast.master.config import MasterConfig
-from trimast.master.leader.jobs.memory.queue import QueuePolicy
 from trimast.master.leader.settings import LeaderSettings
 from trimast.process.settings import derive_settings
 
@@ -28,12 +27,6 @@ from trimast.process.settings import derive_settings
 def test_an_invalid_setting_is_named(settings: dict[str, Any], message: str) -> None:
     with pytest.raises(ValueError, match=message):
         MasterConfig(data_dir=Path("data"), **settings)
-
-
-def test_the_leader_gets_the_settings_of_its_master() -> None:
-    config = MasterConfig(data_dir=Path("data"), jobs_max=7, job_order="age", share_half_life_ms=9)
-    expected = LeaderSettings(jobs_max=7, job_order=QueuePolicy.AGE, share_half_life_ms=9)
-    assert config.leader_settings == expected
 
 
 def test_a_setting_of_another_type_is_not_passed_on_unconverted() -> None:

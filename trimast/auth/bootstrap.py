@@ -37,6 +37,7 @@ from trimast.auth.identity_directory import (
     write_identity,
     write_private,
 )
+from trimast.auth.policy_files import write_first_policy
 from trimast.auth.provisioning import Provisioning, write_provisioning
 from trimast.auth.recovery_key import RecoveryKey, new_recovery_key
 from trimast.model.access import (
@@ -153,6 +154,7 @@ def found_from_charter(
         templates=charter.tokens,
         endorsement_key=derive_endorsement_key(secret),
     )
+    write_first_policy(directory, charter.policy)
 
 
 def _agent_token(authority_pem: bytes, masters: Iterable[str]) -> JoinToken:

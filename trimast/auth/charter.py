@@ -10,6 +10,7 @@ import msgspec
 
 from trimast.model.access import TokenRecord
 from trimast.model.join_token import BadToken
+from trimast.model.policy import SettingValues
 from trimast.model.value import Value
 
 FIRST_ADMIN: Final = "admin"
@@ -24,13 +25,14 @@ REFOUNDED_ADVICE: Final = (
 
 
 class Charter(Value):
-    """The description of a cluster that does not exist yet. It contains no secret.
+    """The description of a cluster that does not exist yet.
 
     Attributes:
         size: The wanted number of voting masters.
         expires_at_ms: The end of the right to found, in milliseconds since the Unix epoch.
         recovery_recipient: The public half of the recovery key.
         tokens: The cluster's templates, to which the founder adds their sealed key.
+        policy: The first values of the policy. Only `backup_credentials` is a secret.
     """
 
     cluster: str
@@ -38,6 +40,7 @@ class Charter(Value):
     expires_at_ms: int
     recovery_recipient: str
     tokens: tuple[TokenRecord, ...]
+    policy: SettingValues = ()
 
 
 def format_charter(charter: Charter) -> str:

@@ -42,7 +42,7 @@ TOP_LEVEL: Final = {
         "volume": ("job.volumes:volume", "List or delete the volumes of jobs."),
         "secret": ("auth.secrets:secret", "Set, list or delete the secrets of jobs."),
         "pool": ("cluster.pools:pool", "Add and release machines on demand."),
-        "cluster": ("command_table:cluster", "Events, web UI, monitoring, backups and Mesos."),
+        "cluster": ("command_table:cluster", "Policy, events, web UI, monitoring and backups."),
         "auth": ("command_table:auth", "Tokens, users, permissions and the audit log."),
     },
 }
@@ -55,6 +55,9 @@ _CLUSTER: Final = {
         "prometheus": ("cluster.prometheus:prometheus", "Print a Prometheus configuration."),
         "health": ("cluster.health:health", "Check whether a master or an agent is ready."),
         "debug": ("cluster.debug:debug", "Write a support bundle with logs and metrics."),
+    },
+    "Configure": {
+        "config": ("cluster.config:config", "List or change the policy of the cluster."),
     },
     "Processes": {
         "start": ("machines.control:start", "Start the master or agent of this machine."),
@@ -136,6 +139,7 @@ _EQUIVALENTS: Final = {
     "volume": "volumes pvc",
     "secret": "secrets var vault",
     "cluster": "operator",
+    "config": "settings policy",
     "cluster web": "ui dashboard",
     "job show": "show describe scontrol",
     "job wait": "wait",

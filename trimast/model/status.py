@@ -9,6 +9,7 @@ from trimast.model.autopilot import AutopilotStatus
 from trimast.model.disk_use import UserDiskUse
 from trimast.model.jobs.results import is_in_store
 
+CONFIG_PATH: Final = "/v1/config"
 CLUSTER_STATUS_PATH: Final = "/v1/status/cluster"
 RECENT_LOG_PATH: Final = "/v1/debug/log"
 TARGETS_PATH: Final = "/v1/prometheus/targets"
@@ -64,6 +65,7 @@ class MasterStatus:
         files_error: Which files it still has to copy, or "". It can be ready meanwhile.
         own_error: Like `error`, but "" if it only lacks a majority that can write.
         spares: The masters without a vote that are connected to it.
+        ignored_settings: The values in its settings that the policy of the cluster overrides.
     """
 
     id: str
@@ -87,6 +89,7 @@ class MasterStatus:
     files_error: str = ""
     own_error: str | None = None
     spares: list[MemberHealth] = field(default_factory=list)
+    ignored_settings: dict[str, str] = field(default_factory=dict)
 
 
 class FailureKind(StrEnum):
@@ -329,6 +332,8 @@ class ClusterSummary:
         autopilot_decision: Its last decision to change something, if any.
         spares_max: How many masters the templates allow beyond the wanted size; null without any.
         unstarted_masters: The ids of the masters that have joined, but have never run.
+        policy_conflicts: The settings on which the files of the masters differed when the policy
+            was taken from them, each with their values in words.
     """
 
     agents: AgentSummary
@@ -346,6 +351,7 @@ class ClusterSummary:
     autopilot_decision: AutopilotDecision | None = None
     spares_max: int | None = None
     unstarted_masters: list[str] = field(default_factory=list)
+    policy_conflicts: dict[str, str] = field(default_factory=dict)
 
 
 def count_omitted(limit: int, **lists: Sized) -> dict[str, int]:

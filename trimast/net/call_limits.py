@@ -24,6 +24,10 @@ class ClientCalls:
     def __init__(self, calls_max: int = UNLIMITED, *, pool_size: int = UNLIMITED) -> None:
         self._slots = FairSlots("open calls", _without_reserve(pool_size), per_user_max=calls_max)
 
+    def set_limit(self, calls_max: int) -> None:
+        """Change the limit per user. Calls that are already open continue."""
+        self._slots.per_user_max = calls_max
+
     @contextmanager
     def counting(self, principal: Principal) -> Iterator[None]:
         """Count a call while it is open. Raises NoFreeSlot."""

@@ -204,6 +204,7 @@ class ClusterSummary(TypedDict):
     autopilot_decision: NotRequired[AutopilotDecision | None]
     spares_max: NotRequired[int | None]
     unstarted_masters: NotRequired[list[str]]
+    policy_conflicts: NotRequired[dict[str, str]]
 
 # trimast.model.status.CopiedAgent
 class CopiedAgent(TypedDict):
@@ -680,6 +681,7 @@ class MasterStatus(TypedDict):
     files_error: NotRequired[str]
     own_error: NotRequired[str | None]
     spares: NotRequired[list[MemberHealth]]
+    ignored_settings: NotRequired[dict[str, str]]
 
 # trimast.model.status.MasterToken
 class MasterToken(TypedDict):
@@ -767,6 +769,18 @@ class PilotedMaster(TypedDict):
     condition: str
     zone: str
     is_lost_spare: bool
+
+# trimast.master.api.policy_routes.PolicyListing
+class PolicyListing(TypedDict):
+    settings: list[PolicySetting]
+    error: str
+
+# trimast.master.api.policy_routes.PolicySetting
+class PolicySetting(TypedDict):
+    name: str
+    value: bool | int | str
+    default: bool | int | str
+    description: str
 
 # trimast.master.api.pool_routes.PoolChange
 class PoolChange(TypedDict):

@@ -32,13 +32,13 @@ class FairSlots:
     def __init__(self, name: str, slots_max: int, *, per_user_max: int = UNLIMITED) -> None:
         self._name = name
         self._free = slots_max
-        self._per_user_max = per_user_max
+        self.per_user_max = per_user_max
         self._held = Counter[str]()
         self._waiters: dict[str, OrderedDict[asyncio.Future[None], None]] = {}
 
     def has_room(self, user: str) -> bool:
         """Return whether the user can get a slot without waiting."""
-        return self._held[user] < min(self._free, self._per_user_max)
+        return self._held[user] < min(self._free, self.per_user_max)
 
     @asynccontextmanager
     async def hold(self, user: str) -> AsyncIterator[None]:

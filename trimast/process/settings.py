@@ -77,7 +77,7 @@ def settings_command(
         name: The name of the process: "master" or "agent".
     """
     hints = typing.get_type_hints(config_type)
-    helps = _docstrings_of_fields(config_type)
+    helps = describe_fields(config_type)
     options: list[click.Parameter] = [
         _option(field, hints[field.name], helps.get(field.name, ""))
         for field in dataclasses.fields(config_type)  # type: ignore[arg-type]
@@ -209,11 +209,13 @@ def _is_string_list(value: Any) -> bool:
     )
 
 
-def _docstrings_of_fields(config_type: type[Any]) -> dict[str, str]:
+def describe_fields(config_type: type[Any]) -> dict[str, str]:
     """Return the docstrings below the fields of a dataclass, which Python does not store."""
     [definition] = ast.parse(inspect.getsource(config_type)).body
     assert isinstance(definition, ast.ClassDef)
-    docstrings = {}
+    docstrings: dict[str, str] = {}
+    for base in filter(dataclasses.is_dataclass, config_type.__bases__):
+        docstrings |= describe_fields(base)
     for field, below in pairwise(definition.body):
         match field, below:
             case ast.AnnAssign(ast.Name(name)), ast.Expr(ast.Constant(str(text))):

@@ -7,7 +7,7 @@ and files to send, so a user must never choose them for an agent or a master.
 import json
 import os
 import stat
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
@@ -104,6 +104,18 @@ def load_settings(scheme: str) -> BucketSettings:
     elif _find_variable(_CONNECTION_STRING) and not _find_variable("AZURE_STORAGE_ACCOUNT_NAME"):
         _add_connection_string(settings)
     return settings
+
+
+def use_credentials(settings: BucketSettings, options: Mapping[str, str]) -> None:
+    """Replace the keys of this process by those of the cluster. Raises InvalidSettings."""
+    settings.origin = "the setting backup_credentials"
+    settings.credential_provider = None
+    settings.config.update(options)
+    for option in options.keys() & {"access_key_id", "region", "account_name"}:
+        if not _is_word(options[option]):
+            raise InvalidSettings(f"the {option} in {settings.origin} has a special character")
+    if "endpoint" in options:
+        _accept_endpoint(settings, options["endpoint"], f"the endpoint in {settings.origin}")
 
 
 def _find_variable(*names: str) -> str:

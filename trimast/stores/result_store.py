@@ -11,7 +11,7 @@ import re
 import stat
 import threading
 import zlib
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from datetime import timedelta
@@ -25,7 +25,7 @@ from trimast.stores.bucket_errors import (
     translate_request_error,
     translate_settings_error,
 )
-from trimast.stores.bucket_settings import BucketSettings, load_settings
+from trimast.stores.bucket_settings import BucketSettings, load_settings, use_credentials
 from trimast.stores.errors import (
     PERMANENT_ERRNOS,
     InvalidSettings,
@@ -374,9 +374,14 @@ def open_bucket(url: str) -> "Bucket":
 
 
 class Bucket:
-    """A store in S3, GCS or Azure, with the settings of this process. Threads may share it."""
+    """A store in S3, GCS or Azure, with the settings of this process. Threads may share it.
 
-    def __init__(self, url: str) -> None:
+    Args:
+        credentials: Options of obstore that override those settings.
+    """
+
+    def __init__(self, url: str, credentials: Mapping[str, str] | None = None) -> None:
+        self._credentials = credentials
         self._scheme, _, rest = url.partition("://")
         self._bucket, _, path = rest.partition("/")
         self._path = f"{path}/" if path else ""
@@ -454,6 +459,8 @@ class Bucket:
         except ImportError as error:
             remedy = "run: pip install 'trimast[results]'"
             raise InvalidSettings(f"{self._scheme}:// needs {error.name}; {remedy}") from None
+        if self._credentials:
+            use_credentials(settings, self._credentials)
         arguments: dict[str, Any] = {
             "config": settings.config,
             "client_options": settings.client_options,

@@ -1,18 +1,21 @@
 """Builds the routes that submit, retry and roll back jobs."""
 
+from collections.abc import Callable
+
 from trimast.master.api.jobs.retry_routes import RetryRoutes
 from trimast.master.api.jobs.routes import JobRoutes
 from trimast.master.api.jobs.stored_files import HoldFiles
 from trimast.master.api.version_routes import VersionRoutes
 from trimast.master.server.change_watch import ChangeWatch
+from trimast.model.policy import ClusterPolicy
 
 
 def build_job_routes(
-    changes: ChangeWatch, hold_files: HoldFiles, default_store: str = ""
+    changes: ChangeWatch, hold_files: HoldFiles, policy: Callable[[], ClusterPolicy] = ClusterPolicy
 ) -> list[object]:
     """Return the owners of the routes that put the files of jobs to use."""
     return [
-        JobRoutes(changes, hold_files, default_store),
+        JobRoutes(changes, hold_files, policy),
         RetryRoutes(hold_files),
         VersionRoutes(hold_files),
     ]

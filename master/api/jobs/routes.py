@@ -1,6 +1,6 @@
 """The routes for jobs and their instances."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from itertools import islice
 from typing import Annotated, Final, Literal
@@ -66,6 +66,7 @@ from trimast.model.jobs.notes import list_notes
 from trimast.model.jobs.patterns import validate_pattern
 from trimast.model.jobs.spec import JobSpec
 from trimast.model.jobs.validation import SERVICE_COUNT_MAX
+from trimast.model.policy import ClusterPolicy
 from trimast.model.refusal import Refused
 from trimast.net.errors import ErrorReason
 from trimast.net.large_input import read_input
@@ -142,10 +143,10 @@ class JobStates:
 
 class JobRoutes:
     def __init__(
-        self, changes: ChangeWatch, hold_files: HoldFiles, default_store: str = ""
+        self, changes: ChangeWatch, hold_files: HoldFiles, policy: Callable[[], ClusterPolicy]
     ) -> None:
         self._hold_files = hold_files
-        self._default_store = default_store
+        self._policy = policy
         self._changes = changes
 
     @route("GET", "/v1/jobs", Verb.VIEW)
@@ -203,7 +204,7 @@ class JobRoutes:
                 else, the response is 409.
         """
         try:
-            job = await read_input(len(body), parse_job, body, self._default_store)
+            job = await read_input(len(body), parse_job, body, self._policy().default_store)
         except ValueError as error:
             raise ApiError(400, str(error)) from None
         principal = current_principal()

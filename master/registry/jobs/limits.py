@@ -79,6 +79,9 @@ def _describe_limit(state: RegistryState, subject: str, limit: int, setting: str
     problem = f"{subject} has reached the limit of open jobs ({limit})"
     if not state.has_rules_of_1_2:
         return problem  # Masters of earlier releases must store the same message.
+    if state.policy is not None:
+        name = setting.removeprefix("--").replace("-", "_")
+        return f"{problem}; wait, use job arrays, or have {name} raised with trimast config"
     return f"{problem}; wait, use job arrays, or have an operator raise the masters' {setting}"
 
 

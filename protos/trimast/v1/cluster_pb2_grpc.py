@@ -54,6 +54,11 @@ class ClusterStub(object):
                 request_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_cluster__pb2.BackupRequest.SerializeToString,
                 response_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_cluster__pb2.BackupReply.FromString,
                 _registered_method=True)
+        self.GetOwnPolicy = channel.unary_unary(
+                '/trimast.v1.Cluster/GetOwnPolicy',
+                request_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_cluster__pb2.GetOwnPolicyRequest.SerializeToString,
+                response_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_cluster__pb2.GetOwnPolicyReply.FromString,
+                _registered_method=True)
 
 
 class ClusterServicer(object):
@@ -91,6 +96,14 @@ class ClusterServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def GetOwnPolicy(self, request, context):
+        """Returns the values that the settings of this master give for the policy of the cluster. A leader
+        asks all masters once, before it stores the first policy.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_ClusterServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -113,6 +126,11 @@ def add_ClusterServicer_to_server(servicer, server):
                     servicer.Backup,
                     request_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_cluster__pb2.BackupRequest.FromString,
                     response_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_cluster__pb2.BackupReply.SerializeToString,
+            ),
+            'GetOwnPolicy': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetOwnPolicy,
+                    request_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_cluster__pb2.GetOwnPolicyRequest.FromString,
+                    response_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_cluster__pb2.GetOwnPolicyReply.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -223,6 +241,33 @@ class Cluster(object):
             '/trimast.v1.Cluster/Backup',
             trimast_dot_protos_dot_trimast_dot_v1_dot_cluster__pb2.BackupRequest.SerializeToString,
             trimast_dot_protos_dot_trimast_dot_v1_dot_cluster__pb2.BackupReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def GetOwnPolicy(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/trimast.v1.Cluster/GetOwnPolicy',
+            trimast_dot_protos_dot_trimast_dot_v1_dot_cluster__pb2.GetOwnPolicyRequest.SerializeToString,
+            trimast_dot_protos_dot_trimast_dot_v1_dot_cluster__pb2.GetOwnPolicyReply.FromString,
             options,
             channel_credentials,
             insecure,

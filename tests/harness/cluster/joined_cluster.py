@@ -44,7 +44,7 @@ PROGRAM_TIMEOUT_S = 300.0
 """A program may wait for several jobs, whose environments must be built."""
 IN_PROCESS_COMMANDS = {
     *("join", "start", "token", "login", "grant", "revoke", "role", "secret", "hold"),
-    *("logins", "logout", "handover", "tls"),
+    *("logins", "logout", "handover", "tls", "config"),
     *("submit", "job", "cancel", "logs", "explain"),
     *("agents", "master", "masters", "jobs", "tasks", "audit", "debug", "prometheus"),
 }

@@ -95,9 +95,17 @@ from trimast.master.registry.logins import (
     OpenSession,
 )
 from trimast.master.registry.maintenance import ScheduleMaintenance, SetMachineMode
+from trimast.master.registry.policy import AdoptPolicy, SetPolicy
 from trimast.master.registry.pool_records import PoolInfo, Stage
 from trimast.master.registry.pools import MoveMachine, RemovePool, RequestMachines, SetPool
-from trimast.master.registry.records import Absence, Drain, MachineId, MachineRecord, SecretKey
+from trimast.master.registry.records import (
+    Absence,
+    Drain,
+    MachineId,
+    MachineRecord,
+    PolicyRecord,
+    SecretKey,
+)
 from trimast.master.registry.request_outcomes import JobRevision, RequestOutcome
 from trimast.master.registry.requests import RecordOutcome
 from trimast.master.registry.reservations import (
@@ -124,6 +132,7 @@ from trimast.model.jobs.checkpoints import CheckpointId
 from trimast.model.jobs.info import JOBS
 from trimast.model.jobs.parser import job_from_fields
 from trimast.model.jobs.volumes import VolumeKey
+from trimast.model.passwords import Passwords
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.resource_syntax import Quantities, Quantity
 from trimast.model.status_update import StatusSource, StatusUpdate
@@ -324,4 +333,6 @@ EVERY_COMMAND: Final[list[Command]] = [
     FinishManifests((("ann/train.7.0000000000008", 9),)),
     UpdateCheckpointHolders(CheckpointId(JOB, 7, 0, 1, 9), (AGENT,), (AgentId("a2"),)),
     RecordSurvivors(AGENT, (Survivor(JOB, 0, 1, AGENT, (31_000,)),)),
+    AdoptPolicy(PolicyRecord((("jobs_max", 7), ("preempt", True)), (("jobs_max", "why"),)), b"key"),
+    SetPolicy("credentials", Passwords(b"salt", (("ann", b"hash"),), ("ann",))),
 ]

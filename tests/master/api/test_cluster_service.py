@@ -29,6 +29,7 @@ def follower(cluster: LedCluster, backup_sender: object = None) -> ClusterServic
         cast(Any, None),
         cast(Any, None),
         key_digest=b"",
+        adoption=cast(Any, None),
     )
 
 

@@ -12,16 +12,23 @@ from aiohttp.test_utils import make_mocked_request
 from prometheus_client import CollectorRegistry
 
 from trimast.auth.access_log import BURST_MAX, EVERY_S
+from trimast.auth.policy_files import CredentialsRefused
 from trimast.auth.principal import Principal
-from trimast.master.auth.basic_auth import (
-    Authentication,
-    Credentials,
-    CredentialsRefused,
-    authenticate,
-    request_principal,
-)
+from trimast.master.auth.basic_auth import Authentication, request_principal, warn_if_open
+from trimast.master.config import MasterConfig
+from trimast.master.registry.state import RegistryState
+from trimast.master.server.policy import CurrentPolicy
+from trimast.model.passwords import Passwords, parse_passwords
 
-KNOWN = Credentials({"alice": "s3cret"})
+KNOWN = parse_passwords("alice s3cret", b"salt")
+RESCUE = parse_passwords("alice rescue", b"salt")
+
+
+def read_passwords(path: Path) -> Passwords:
+    config = MasterConfig(data_dir=path.parent, credentials=path)
+    passwords = CurrentPolicy(config, RegistryState()).find_passwords()
+    assert passwords is not None
+    return passwords
 
 
 def basic(text: str) -> str:
@@ -31,7 +38,7 @@ def basic(text: str) -> str:
 def send_request(path: str, header: str | None, method: str = "GET") -> tuple[int, str | None]:
     """Status, and the requested realm or the authenticated principal."""
     registry = CollectorRegistry()
-    authentication = Authentication(KNOWN, registry)
+    authentication = Authentication(lambda: KNOWN, registry, rescue_passwords=RESCUE)
     headers = {} if header is None else {"Authorization": header}
     request = make_mocked_request(method, path, headers)
 
@@ -71,7 +78,7 @@ def test_unknown_clients_receive_401(header: str | None) -> None:
 
 def test_passwords_cannot_be_guessed_quickly() -> None:
     now_s = 0.0
-    authentication = Authentication(KNOWN, CollectorRegistry(), lambda: now_s)
+    authentication = Authentication(lambda: KNOWN, CollectorRegistry(), lambda: now_s)
 
     def principal(password: str) -> Principal | None:
         headers = {"Authorization": basic(f"alice:{password}")}
@@ -122,14 +129,19 @@ def test_probes_and_leader_lookup_need_no_credentials(path: str) -> None:
     ],
 )
 def test_reachable_ports_without_authentication_are_logged(
-    host: str, credentials: Credentials | None, open_ports: str | None
+    host: str, credentials: Passwords | None, open_ports: str | None
 ) -> None:
-    app = web.Application()
     with structlog.testing.capture_logs() as lines:
-        authenticate(app, host, credentials, CollectorRegistry())
+        warn_if_open(host, has_passwords=credentials is not None)
     warned = [line["ports"] for line in lines if line["event"] == "not_authenticated"]
     assert warned == ([] if open_ports is None else [open_ports])
-    assert len(app.middlewares) == (0 if credentials is None else 1)
+
+
+def test_a_password_in_the_masters_own_file_can_only_replace_the_passwords() -> None:
+    header = basic("alice:rescue")
+    assert send_request("/v1/config/credentials", header, "PUT") == (200, "alice")
+    assert send_request("/v1/config/preempt", header, "PUT")[0] == 401
+    assert send_request("/state", header)[0] == 401
 
 
 def a_file(directory: Path, text: str | bytes, mode: int = 0o600) -> Path:
@@ -140,8 +152,8 @@ def a_file(directory: Path, text: str | bytes, mode: int = 0o600) -> Path:
 
 
 def test_only_the_right_secret_is_accepted(tmp_path: Path) -> None:
-    credentials = Credentials.read(a_file(tmp_path, "alice s3cret\n\n  bob\thünter:2  \n"))
-    assert len(credentials) == 2
+    credentials = read_passwords(a_file(tmp_path, "alice s3cret\n\n  bob\thünter:2  \n"))
+    assert len(credentials.hashes) == 2
     assert credentials.is_valid("alice", "s3cret")
     assert credentials.is_valid("bob", "hünter:2")
     for principal, secret in (
@@ -158,23 +170,21 @@ def test_only_the_right_secret_is_accepted(tmp_path: Path) -> None:
 
 def test_secrets_may_contain_rare_spaces_and_breaks(tmp_path: Path) -> None:
     secret = "a\x85b\u2028c\xa0d\fe"
-    credentials = Credentials.read(a_file(tmp_path, f"alice {secret}\r\nbob b\n"))
+    credentials = read_passwords(a_file(tmp_path, f"alice {secret}\r\nbob b\n"))
     assert credentials.is_valid("alice", secret)
     assert credentials.is_valid("bob", "b")
 
 
 def test_secrets_are_stored_as_hashes(tmp_path: Path) -> None:
-    credentials = Credentials.read(a_file(tmp_path, "alice s3cret"))
-    kept = repr({name: getattr(credentials, name) for name in vars(credentials)})
-    assert "s3cret" not in kept
-    other = Credentials({"alice": "s3cret"})
-    assert vars(other)["_hashes"] != vars(credentials)["_hashes"]
+    credentials = read_passwords(a_file(tmp_path, "alice s3cret"))
+    assert "s3cret" not in repr(credentials)
+    assert read_passwords(tmp_path / "credentials").hashes != credentials.hashes
 
 
 @pytest.mark.parametrize("mode", [0o640, 0o604, 0o620, 0o601, 0o666])
 def test_files_readable_by_others_are_refused(tmp_path: Path, mode: int) -> None:
     with pytest.raises(CredentialsRefused, match="readable by other users: chmod 600"):
-        Credentials.read(a_file(tmp_path, "alice s3cret", mode))
+        read_passwords(a_file(tmp_path, "alice s3cret", mode))
 
 
 @pytest.mark.parametrize(
@@ -192,16 +202,16 @@ def test_invalid_lines_are_refused_without_quoting_them(
     tmp_path: Path, text: str | bytes, why: str
 ) -> None:
     with pytest.raises(CredentialsRefused, match=why) as refused:
-        Credentials.read(a_file(tmp_path, text))
+        read_passwords(a_file(tmp_path, text))
     for secret in ("s3cret", "two words", "other"):
         assert secret not in str(refused.value)
 
 
 def test_directories_are_refused(tmp_path: Path) -> None:
     with pytest.raises(CredentialsRefused, match="No such file"):
-        Credentials.read(tmp_path / "missing")
+        read_passwords(tmp_path / "missing")
     with pytest.raises(CredentialsRefused, match="is not a regular file"):
-        Credentials.read(tmp_path)
+        read_passwords(tmp_path)
     os.mkfifo(tmp_path / "fifo", 0o600)
     with pytest.raises(CredentialsRefused, match="is not a regular file"):
-        Credentials.read(tmp_path / "fifo")
+        read_passwords(tmp_path / "fifo")

@@ -28,6 +28,8 @@ from trimast.master.auth.http_credentials import HttpCredentials
 from trimast.master.config import MasterConfig
 from trimast.master.registry.auth_state import AccessState, LockoutRecord
 from trimast.master.registry.clock import ClusterMs
+from trimast.master.registry.state import RegistryState
+from trimast.master.server.policy import CurrentPolicy
 from trimast.model.access import AuthorityRecord, IdentityRecord
 from trimast.model.identity import IdentityKind
 
@@ -53,7 +55,8 @@ def test_a_snapshot_closes_the_stream_of_a_revoked_agent(tmp_path: Path) -> None
     known.has_authority = True
     known.validate_network = AccessState().validate_network
     config = MasterConfig(id="m1", cluster="blue", data_dir=tmp_path, identity=identity)
-    access = MasterAccess(config, lambda: known, CollectorRegistry(), lambda: ClusterMs(0))
+    policy = CurrentPolicy(config, RegistryState())
+    access = MasterAccess(config, lambda: known, CollectorRegistry(), lambda: ClusterMs(0), policy)
     access.is_voter = lambda: True
 
     async def wait_for_invitation(name: str) -> None:
@@ -89,7 +92,8 @@ def joined_master(directory: Path, state: AccessState) -> MasterAccess:
     write_private(directory / AUTHORITY_FILE, stored)
     write_private(directory / SEAL_FILE, SEAL.key)
     config = MasterConfig(id="m1", cluster="blue", data_dir=directory, identity=directory)
-    return MasterAccess(config, lambda: state, CollectorRegistry(), lambda: ClusterMs(0))
+    policy = CurrentPolicy(config, RegistryState())
+    return MasterAccess(config, lambda: state, CollectorRegistry(), lambda: ClusterMs(0), policy)
 
 
 def test_a_master_takes_authorities_from_its_log_only_after_it_has_caught_up(
@@ -197,7 +201,7 @@ def test_a_restarted_voter_refuses_everybody_until_it_has_replayed_its_log(tmp_p
 def test_a_master_without_rules_does_not_call_a_session_ended() -> None:
     identifier = Identifier("blue", Known(has_rules=False), lambda: NOW)
     credentials = HttpCredentials(
-        identifier, AccessState, None, CollectorRegistry(), lambda: ClusterMs(0)
+        identifier, AccessState, lambda: None, CollectorRegistry(), lambda: ClusterMs(0)
     )
     credential = credentials.find(Mock(headers={"Authorization": "Bearer secret"}))
     assert credential is not None

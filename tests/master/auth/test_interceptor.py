@@ -143,7 +143,7 @@ def test_many_agents_do_not_lock_out_frameworks_or_operators() -> None:
             assert refused.value.code() is grpc.StatusCode.RESOURCE_EXHAUSTED
             assert refused.value.details() == (
                 "m1 serves at most 2 agents at a time, and the limit is reached; "
-                "raise agents_max on every master, or try again later"
+                "raise agents_max with trimast config, or try again later"
             )
             assert (await _first(client.frameworks.SubscribeBatched())).events
             listed = [r async for r in client.operators.Backup(cluster_pb2.BackupRequest())]

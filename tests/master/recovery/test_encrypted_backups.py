@@ -34,6 +34,7 @@ from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.records import BackupRecord, SecretKey, SecretRecord
 from trimast.master.registry.snapshot import capture
 from trimast.master.registry.state import RegistryState
+from trimast.master.server.policy import CurrentPolicy
 from trimast.model.access import (
     AuthorityRecord,
     Grant,
@@ -165,6 +166,7 @@ def test_a_master_that_joined_after_the_backup_cannot_pass_for_its_successor(sit
         lambda: state.access,
         CollectorRegistry(),
         lambda: ClusterMs(0),
+        CurrentPolicy(MasterConfig(data_dir=site.root), state),
     )
     certificates = (lost.certificate_pem, (site.root / "new/identity/cert.pem").read_bytes())
     encoded = (

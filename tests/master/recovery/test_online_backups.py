@@ -45,6 +45,7 @@ from trimast.master.server.registry_log import RegistryLog
 from trimast.master.server.streamed_replies import ReplyAborted
 from trimast.model.access import AuthorityRecord
 from trimast.model.ids import AgentId, MasterId
+from trimast.model.policy import ClusterPolicy
 from trimast.model.refusal import Refused
 from trimast.process.mounts import Mount
 from trimast.protos.trimast.v1 import cluster_pb2
@@ -72,10 +73,17 @@ class FakeLeadership:
 
 
 def a_source(registry: RegistryState, data_dir: Path = Path("/none")) -> BackupSource:
-    config = MasterConfig(data_dir=data_dir, cluster="prod", backups_kept=2, disk_reserve_bytes=0)
+    config = MasterConfig(data_dir=data_dir, cluster="prod", disk_reserve_bytes=0)
     leadership = cast(Any, FakeLeadership(registry))
     return BackupSource(
-        config, registry, lambda: LogPosition(9, 2, THREE), bytes, leadership, lambda: None
+        config=config,
+        registry=registry,
+        position=lambda: LogPosition(9, 2, THREE),
+        seal_key=bytes,
+        leadership=leadership,
+        find_secrets_key=lambda: None,
+        policy=lambda: ClusterPolicy(backups_kept=2),
+        find_credentials=lambda _url: {},
     )
 
 
@@ -303,8 +311,13 @@ def test_a_master_without_a_schedule_reports_no_failed_backup(tmp_path: Path) ->
     source = a_source(RegistryState())
     source.record(RecordBackupFailure(MasterId("m2"), "the disk is full"))
     scheduling = dataclasses.replace(source.config, backup_dir=tmp_path)
-    assert backups.backup_error(scheduling, source.registry) == "m2: the disk is full"
-    assert backups.backup_error(source.config, source.registry) == ""
+    assert (
+        backups.backup_error(dataclasses.replace(source, config=scheduling))
+        == "m2: the disk is full"
+    )
+    assert backups.backup_error(source) == ""
+    with_store = dataclasses.replace(source, policy=lambda: ClusterPolicy(backup_store="s3://b"))
+    assert "backup_store needs backup_dir, which m1 lacks" in backups.backup_error(with_store)
 
 
 def test_a_backup_leaves_the_reserve_of_the_log_alone(tmp_path: Path) -> None:
@@ -317,10 +330,8 @@ def test_a_backup_leaves_the_reserve_of_the_log_alone(tmp_path: Path) -> None:
 
 
 def with_store(source: BackupSource, directory: Path, store: Path) -> BackupScheduler:
-    config = dataclasses.replace(
-        source.config, backup_dir=directory, backup_store=f"file://{store}"
-    )
-    return BackupScheduler(dataclasses.replace(source, config=config), directory)
+    policy = dataclasses.replace(source.policy(), backup_store=f"file://{store}")
+    return BackupScheduler(dataclasses.replace(source, policy=lambda: policy), directory)
 
 
 def test_a_store_keeps_the_newest_backups_of_all_leaders_and_foreign_files(tmp_path: Path) -> None:
@@ -446,7 +457,7 @@ def with_files(data_dir: Path, **sizes: int) -> BackupSource:
         (data_dir / "content" / sha256).write_bytes(bytes(size))
         cluster.submit(name=name, uris=[{"value": f"trimast:#sha256={sha256}", "output_file": "x"}])
     source = a_source(cluster.registry, data_dir)
-    return dataclasses.replace(source, config=dataclasses.replace(source.config, backups_kept=24))
+    return dataclasses.replace(source, policy=lambda: ClusterPolicy(backups_kept=24))
 
 
 def limit_disk(monkeypatch: pytest.MonkeyPatch, size_bytes: int) -> None:
@@ -477,7 +488,7 @@ def test_keeping_fewer_backups_frees_a_full_disk(
     for hours in range(5):
         tick(BackupScheduler(source, tmp_path / "backups"), source, hours * HOUR_MS)
     limit_disk(monkeypatch, 450_000)
-    source = dataclasses.replace(source, config=dataclasses.replace(source.config, backups_kept=1))
+    source = dataclasses.replace(source, policy=lambda: ClusterPolicy(backups_kept=1))
     tick(BackupScheduler(source, tmp_path / "backups"), source, 5 * HOUR_MS)
     assert not source.registry.backups.error
     assert len(list(tmp_path.glob("backups/*"))) == 1

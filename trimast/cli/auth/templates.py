@@ -17,6 +17,7 @@ from trimast.auth.identity_directory import write_private
 from trimast.auth.recovery_key import new_recovery_key
 from trimast.cli.auth.requests import change_access
 from trimast.cli.auth.tokens import attributes_option, parse_duration, resources_option
+from trimast.cli.cluster.config import first_values_option
 from trimast.cli.connection import Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, InvalidUsage
 from trimast.cli.machines.directories import check_cluster_name, parse_master_address
@@ -24,6 +25,7 @@ from trimast.model.access import TemplateTerms, TokenRecord
 from trimast.model.agent import AgentTraits, parse_agent_limits
 from trimast.model.identity import IdentityKind
 from trimast.model.join_token import SECRET_BYTES, JoinToken
+from trimast.model.policy import SettingValues
 from trimast.model.token_limits import SPARES_MAX, TEMPLATE_USES, TEMPLATE_VALID_MS
 from trimast.model.units import DAY_MS
 from trimast.process.clock import wall_ms
@@ -111,6 +113,7 @@ def template() -> None:
     help="Number of voting masters.",
 )
 @_template_options
+@first_values_option
 @found_within_option
 def create(
     *,
@@ -123,6 +126,7 @@ def create(
     agents_from: tuple[str, ...],
     resources: str,
     attributes: str,
+    first_values: SettingValues,
     found_within: str,
 ) -> None:
     """Write the templates of a new cluster, which its first masters then found.
@@ -151,7 +155,9 @@ def create(
         TokenRecord(admin.digest, admin.kind, FIRST_ADMIN, uses=1, ends_at_ms=login_until_ms),
     )
     recovery_key = new_recovery_key()
-    charter = Charter(cluster, int(size), expires_at_ms, recovery_key.recipient, records)
+    charter = Charter(
+        cluster, int(size), expires_at_ms, recovery_key.recipient, records, first_values
+    )
     master = replace(master, charter=format_charter(charter))
     _create_directory(output)
     _write(output, {"master": master, "agent": agent, "admin": admin})

@@ -11,6 +11,7 @@ from trimast.model.autopilot import AutopilotStatus, MasterCondition, WaitReason
 from trimast.model.disk_use import DISK_USE_REMEDY, format_disk_use
 from trimast.model.identity import IdentityKind
 from trimast.model.impairment import Impairment
+from trimast.model.policy import SECRET_SETTINGS
 from trimast.model.status import (
     BRAKE_REMEDY,
     CANNOT_COMMIT,
@@ -176,6 +177,7 @@ def diagnose(
         *_clock_problems(reports, now_ms),
         *_expiry_problems(expiries, now_ms),
         *_version_problems(versions),
+        *_policy_problems(reports, summary),
     ]
     if summary is not None:
         problems += _lost_spare_problems(summary)
@@ -486,6 +488,29 @@ def _version_problems(versions: Mapping[str, int]) -> Iterator[Problem]:
             f"the cluster runs {len(versions)} versions",
             "finish the upgrade or roll it back; this lists the agents' versions: trimast agents",
         )
+
+
+def _policy_problems(
+    reports: Mapping[str, MasterStatus], summary: ClusterSummary | None
+) -> Iterator[Problem]:
+    conflicts = {} if summary is None else summary.policy_conflicts
+    for name, values in conflicts.items():
+        yield Problem(
+            f"the masters' files differed on {name}: {values}",
+            f"confirm or change that: trimast config set {name} {_placeholder_of(name)}",
+        )
+    for master, report in sorted(reports.items()):
+        for name in sorted(report.ignored_settings.keys() - conflicts.keys()):
+            yield Problem(
+                f"master {master} sets {name} to {report.ignored_settings[name]}, but the cluster "
+                "has another value, which applies",
+                "remove it from that master's settings and environment, and restart the master; "
+                f"or: trimast config set {name} {_placeholder_of(name)}",
+            )
+
+
+def _placeholder_of(setting: str) -> str:
+    return "FILE" if setting in SECRET_SETTINGS else "VALUE"
 
 
 def _backup_problems(backup: BackupSummary, now_ms: int) -> Iterator[Problem]:

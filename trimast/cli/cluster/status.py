@@ -169,7 +169,7 @@ def _facts(diagnosis: Diagnosis, now_ms: int) -> Iterator[tuple[str, str]]:
         yield "Jobs", outdated + _format_jobs(summary.jobs)
         yield "Last backup", _format_backup(summary.backup, now_ms)
         if is_only_on_master(summary.backup.path):
-            yield "", "Note: it is only on that master's disk; set backup_store on all masters"
+            yield "", "Note: it is only on that master's disk; see backup_store in trimast config"
         if uses := sum(token.uses for token in summary.master_tokens):
             yield "Tokens", f"{pluralize(uses, 'more master')} can join; see: trimast access"
     certificate = diagnosis.next_certificate

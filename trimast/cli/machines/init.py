@@ -26,9 +26,11 @@ from trimast.auth.known_clusters import (
     set_login_aside,
 )
 from trimast.auth.own_identity import OwnIdentity
+from trimast.auth.policy_files import write_first_policy
 from trimast.auth.recovery_key import new_recovery_key
 from trimast.cli.auth.ca_options import ca_options, load_ca
 from trimast.cli.auth.requests import FIRST_AGENTS, new_token, show_access
+from trimast.cli.cluster.config import first_values_option
 from trimast.cli.connection import TIMEOUT_DEFAULT_S, Masters
 from trimast.cli.errors import Failed, InvalidUsage
 from trimast.cli.machines.directories import (
@@ -52,6 +54,7 @@ from trimast.cli.machines.token_input import format_token_command
 from trimast.model.access import Level
 from trimast.model.identity import IdentityKind
 from trimast.model.join_token import JoinToken
+from trimast.model.policy import SettingValues
 from trimast.process.service_account import acting_as
 
 POLL_S: Final = 0.05
@@ -64,6 +67,7 @@ POLL_S: Final = 0.05
 @bind_option
 @zone_option
 @directory_option
+@first_values_option
 @ca_options
 @restore_options
 def init(
@@ -73,6 +77,7 @@ def init(
     bind: str | None,
     zone: str | None,
     directory: Path | None,
+    first_values: SettingValues,
     ca_cert: Path | None,
     ca_key: Path | None,
     backup: str | None,
@@ -87,6 +92,8 @@ def init(
     """
     if (key_file or generate) and not backup:
         raise InvalidUsage("--key-file and --generate need --restore")
+    if first_values and backup:
+        raise InvalidUsage("--restore keeps the backup's policy; change it with `trimast config`")
     expected = cluster
     if cluster is None:
         cluster = "trimast"
@@ -107,6 +114,8 @@ def init(
         has_same_ca = authority is None or trusts_any_of(here.identity, authority.certificate_pem)
         if has_same_ca and chosen_id in {None, existing.identity.name}:
             _keep_running(here, existing)
+            if first_values:
+                click.echo("--set applies only to a new cluster; see: trimast config", err=True)
             return
     _require_no_master(here)
     here.check_ports(endpoint)
@@ -145,6 +154,7 @@ def init(
                 authority=authority,
                 recipient=recovery_key.recipient,
             )
+            write_first_policy(here.identity, first_values)
         here.write_master_settings(cluster, name, endpoint)
         start(here)
         masters = _masters_at(here, endpoint, clusters_directory() / cluster)

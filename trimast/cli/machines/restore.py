@@ -113,7 +113,8 @@ You are logged in as its administrator {restored.user}. The recovery key stays t
 Keep the lost masters from starting: disable their units, or move their directories away. They
 cannot learn of this restore, so a majority of them would form a second cluster.
 Users, agents and agent tokens that were revoked after the backup are valid again: revoke them.
-A backup has no settings: set backup_store again on each master.
+Check the policy, which backups of release 1.2 lack, before you release the work: trimast config
+Until that release, nothing expires, and no backup goes to backup_store.
 
 On two more machines, so that the cluster survives the loss of a master:
     {format_token_command(for_masters, "join")}

@@ -1,0 +1,241 @@
+"""The policy of a cluster: the settings on which all of its leaders must agree.
+
+The registry stores it. Each field of `ClusterPolicy` is also a flag of masters, a row of
+`trimast config`, and a row of the reference. See docs/decisions/0159-the-policy-is-in-the-log.md.
+"""
+
+import re
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass
+from typing import Annotated, Final, Self, TypeAlias
+
+from trimast.model.bounds import AtLeast, OneOf, check_bounds
+from trimast.model.jobs.results import NO_STORE, normalize_store
+from trimast.model.passwords import Passwords, parse_passwords
+from trimast.model.specs import field_errors
+from trimast.model.store_credentials import parse_credentials
+from trimast.model.strings import correct_typo, pluralize
+from trimast.model.units import DAY_MS, MIB, duration_ms, duration_text, parse_size_mib
+
+PlainValue: TypeAlias = bool | int | str
+SettingValue: TypeAlias = bool | int | str | Passwords
+SettingValues: TypeAlias = tuple[tuple[str, SettingValue], ...]
+"""The stored form of the settings that somebody has set. All others have their defaults."""
+
+CREDENTIALS: Final = "credentials"
+BACKUP_CREDENTIALS: Final = "backup_credentials"
+SECRET_SETTINGS: Final = {
+    CREDENTIALS: (
+        "Passwords for HTTP Basic authentication, from a file with one `principal secret` per "
+        "line. Only their salted hashes are stored."
+    ),
+    BACKUP_CREDENTIALS: (
+        "Keys of backup_store, from a file with lines like `AWS_ACCESS_KEY_ID=...`. They are "
+        "stored encrypted. Without them, each master uses those of its machine."
+    ),
+}
+"""The descriptions of the settings that come from a file, and whose values are never shown."""
+
+_NUMBER_MAX: Final = 2**53
+"""The largest integer that JSON and the log can both represent."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClusterPolicy:
+    """The settings of the policy, except for `SECRET_SETTINGS`."""
+
+    content_bytes_max: Annotated[int, AtLeast(MIB)] = 16 * 1024 * MIB
+    """Disk space for the projects and files of jobs, in bytes; at least 1 MiB. One job, and all
+    jobs of one user, may take a quarter.
+    """
+    backup_store: str = ""
+    """Store to which scheduled backups are copied, such as s3://bucket/backups.
+
+    It may be any store that results can use, and needs backup_dir.
+    """
+    backup_interval_ms: Annotated[int, AtLeast(1_000)] = 3_600_000
+    """Interval between scheduled backups. At least 1000."""
+    backups_kept: Annotated[int, AtLeast(1)] = 24
+    """Number of scheduled backups to keep in backup_dir, and in backup_store."""
+    offer_timeout_ms: Annotated[int, AtLeast(1_000)] = 30_000
+    """How long a framework may hold an offer before it is rescinded. At least 1000."""
+    agent_ping_ms: Annotated[int, AtLeast(50)] = 2_000
+    """Interval between pings to an agent; at least 50, and 5 for each agent of the cluster. A ping
+    that is unanswered for 4 s, or for this interval if it is longer, closes the link.
+    """
+    agent_timeout_ms: int = 30_000
+    """Silence after which an agent is unreachable. At least twice agent_ping_ms. It grows by 5 ms
+    for each agent of the cluster, and does not count while the leader is overloaded.
+    """
+    agent_reregister_timeout_ms: Annotated[int, AtLeast(0)] = 30_000
+    """How long a new leader waits for agents to reconnect before it marks them unreachable. It
+    grows by 5 ms for each agent, and does not count while agents wait to be registered.
+    """
+    agent_retention_ms: Annotated[int, AtLeast(1_000)] = 14 * DAY_MS
+    """Time after which an unreachable or stopped agent is forgotten, unless it has volumes or
+    needed results. At least 1000; the default is 14 days.
+    """
+    history_retention_ms: Annotated[int, AtLeast(604_800_000)] = 150 * DAY_MS
+    """Time after which finished jobs, tasks and frameworks are forgotten, unless their results are
+    needed. At least 604800000, which is a week; the default is 150 days.
+    """
+    framework_reregister_timeout_ms: Annotated[int, AtLeast(0)] = 60_000
+    """Minimum time that a new leader waits for frameworks to reconnect, whatever their failover
+    timeout.
+    """
+    job_order: Annotated[str, OneOf("share", "age", "need")] = "share"
+    """Order of jobs with equal priority: share (lowest usage first), age (oldest first) or need
+    (smallest instances first).
+    """
+    place_jobs: bool = True
+    """Schedule instances of jobs. If disabled, new instances wait and running ones continue."""
+    preempt: bool = False
+    """Preempt instances for a job that has waited for a minute.
+
+    The victims are jobs of its role whose priority is lower by at least 10, and jobs of other roles
+    while its own role is below its guarantee. Preempted instances are restarted later.
+    """
+    share_half_life_ms: Annotated[int, AtLeast(0)] = 7 * DAY_MS
+    """Half-life of past usage in fair sharing (7 days by default).
+
+    With 0, only current usage counts.
+    """
+    results: str = ""
+    """Result store of jobs that name none, such as file:///shared/results or s3://bucket/results.
+
+    It applies to jobs that are submitted from now on, except services.
+    """
+    jobs_max: Annotated[int, AtLeast(1)] = 100_000
+    """Maximum number of unfinished jobs. The last 10% are reserved for operators."""
+    job_bytes_max: Annotated[int, AtLeast(1)] = 1024 * MIB
+    """Maximum memory for job descriptions on each master. The last 10% are reserved for
+    operators.
+    """
+    user_jobs_max: Annotated[int, AtLeast(1)] = 10_000
+    """Maximum number of unfinished jobs per user, except for operators."""
+    user_job_bytes_max: Annotated[int, AtLeast(1)] = 256 * MIB
+    """Maximum memory for one user's job descriptions on each master, except for operators."""
+    user_frameworks_max: Annotated[int, AtLeast(1)] = 100
+    """Maximum number of frameworks per user, including disconnected ones, except for operators."""
+    user_task_bytes_max: Annotated[int, AtLeast(1)] = 1024 * MIB
+    """Maximum memory on each master for the tasks of one user's frameworks, until their terminal
+    status is acknowledged. A small task takes 1000 bytes.
+    """
+    user_reserved_percent_max: Annotated[int, AtLeast(0)] = 50
+    """Maximum percentage of each resource in the cluster that one user's frameworks may reserve,
+    except for operators. 100 means no limit.
+    """
+    user_calls_max: Annotated[int, AtLeast(1)] = 300
+    """Maximum number of open calls and streams per user at each master, except for operators."""
+    heartbeat_ms: Annotated[int, AtLeast(50)] = 2_000
+    """Interval between heartbeats to a framework. At least 50."""
+    agents_max: Annotated[int, AtLeast(1)] = 20_000
+    """Maximum number of connected agents. A low limit of open files lowers it."""
+    frameworks_max: Annotated[int, AtLeast(1)] = 2_000
+    """Maximum number of subscribed frameworks, separately for gRPC and for HTTP."""
+    operator_calls_max: Annotated[int, AtLeast(1)] = 1_000
+    """Maximum number of concurrent calls from the command line."""
+
+    @classmethod
+    def from_values(cls, values: Mapping[str, SettingValue]) -> Self:
+        """Return the policy with these values. Secrets and unknown names are left out."""
+        known = {name: value for name, value in values.items() if name in DEFAULTS}
+        return cls(**known)  # type: ignore[arg-type]
+
+    def check(self) -> None:
+        """Raise a ValueError that names an invalid setting and its valid values."""
+        check_bounds(self)
+        if self.agent_timeout_ms < 2 * self.agent_ping_ms:
+            raise ValueError(
+                f"agent_timeout_ms must be at least {2 * self.agent_ping_ms}, which is twice "
+                f"agent_ping_ms, not {self.agent_timeout_ms}"
+            )
+        _ = self.default_store, self.backup_url  # They raise if they are invalid.
+
+    @property
+    def default_store(self) -> str:
+        """The normalized URL of `results`, or "". Raises ValueError if it is invalid."""
+        with field_errors("results"):
+            if self.results in ("", NO_STORE):
+                return ""
+            return normalize_store(self.results)
+
+    @property
+    def backup_url(self) -> str:
+        """The normalized URL of `backup_store`, or "". Raises ValueError if it is invalid."""
+        if not self.backup_store:
+            return ""
+        with field_errors("backup_store"):
+            return normalize_store(self.backup_store)
+
+
+DEFAULTS: Final[Mapping[str, PlainValue]] = asdict(ClusterPolicy())
+
+
+def check_setting_name(name: str) -> None:
+    """Raise ValueError unless the policy has this setting."""
+    names = [*DEFAULTS, *SECRET_SETTINGS]
+    if name in names:
+        return
+    hint = "`trimast config` lists it, and other settings belong into a machine's settings file"
+    if close := correct_typo(name.replace("-", "_"), names):
+        hint = f"did you mean {close}?"
+    raise ValueError(f"the policy of the cluster has no setting {name!r:.80}; {hint}")
+
+
+def parse_setting(name: str, text: str, salt: bytes) -> SettingValue:
+    """Return the value of a setting, without checking its bounds. Raises ValueError.
+
+    Args:
+        text: For one of `SECRET_SETTINGS`, the content of its file.
+        salt: Random bytes for the hashes of passwords.
+    """
+    check_setting_name(name)
+    with field_errors(name):
+        if name == CREDENTIALS:
+            return parse_passwords(text, salt)
+        if name == BACKUP_CREDENTIALS:
+            parse_credentials(text)
+            return text
+        if isinstance(DEFAULTS[name], bool):
+            return _parse_switch(text)
+        if isinstance(DEFAULTS[name], int):
+            return _parse_number(name, text)
+        return text
+
+
+def _parse_switch(text: str) -> bool:
+    if text not in ("true", "false"):
+        raise ValueError(f"must be true or false, not {text!r:.40}")
+    return text == "true"
+
+
+def _parse_number(name: str, text: str) -> int:
+    if re.fullmatch("-?[0-9]{1,20}", text):
+        number = int(text)
+    elif name.endswith("_ms"):
+        number = duration_ms(text)
+    elif "_bytes_" in name and text[-1:].isalpha():
+        number = round(parse_size_mib(text) * MIB)
+    else:
+        raise ValueError(f"must be an integer, not {text!r:.40}")
+    if number > _NUMBER_MAX:
+        raise ValueError(f"must be at most {_NUMBER_MAX}, not {number}")
+    return number
+
+
+def format_setting(name: str, value: SettingValue) -> str:
+    """Return a value as `parse_setting` accepts it, or a description of a secret."""
+    if isinstance(value, Passwords):
+        return f"({pluralize(len(value.hashes), 'password')})"
+    if name == BACKUP_CREDENTIALS and value:
+        return "(secret)"
+    if isinstance(value, bool):
+        return str(value).lower()
+    if isinstance(value, str):
+        return value or '""'
+    if name.endswith("_ms"):
+        return duration_text(value)
+    if "_bytes_" in name and value % MIB == 0:
+        return f"{value // MIB}M"
+    return str(value)
