@@ -16,6 +16,8 @@ from prometheus_client.parser import text_string_to_metric_families
 from trimast.cli.__main__ import cli
 from trimast.cli.command_table import SHORTCUTS
 from trimast.local.lifecycle import bring_down, bring_up
+from trimast.model.policy import DEFAULTS, SECRET_SETTINGS, ClusterPolicy, format_setting
+from trimast.process.settings import describe_fields
 
 DIRECTORY: Final = Path(__file__).parent.parent / "docs" / "reference"
 _SERVERS: Final = ("master", "agent")
@@ -40,6 +42,13 @@ def describe_commands(command: click.Command, context: click.Context) -> Iterato
 
 
 def describe_settings() -> Iterator[str]:
+    yield "## The policy of a cluster"
+    yield "[`trimast config`](../policy.md) lists and changes these settings."
+    rows = (
+        f"| `{name}` | `{format_setting(name, DEFAULTS.get(name, ''))}` | {meaning} |"
+        for name, meaning in sorted((describe_fields(ClusterPolicy) | SECRET_SETTINGS).items())
+    )
+    yield "\n".join(["| setting | default | meaning |", "|---|---|---|", *rows])
     for server in _SERVERS:
         yield f"## Settings of {server}s"
         yield _run_help(server, "run")

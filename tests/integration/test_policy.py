@@ -17,6 +17,7 @@ from tests.harness.cluster.joined_cluster import RECOVERY_KEY, TOKEN, JoinedClus
 from tests.harness.conditions import eventually
 from trimast.auth.identity_directory import write_private
 from trimast.cli.machines import directories
+from trimast.cli.machines.startup import start
 
 BARE = ("--project", "none", "--requirements", "none")
 YEAR_MS = 365 * 86_400_000
@@ -131,6 +132,49 @@ def test_an_administrator_changes_the_policy_without_a_restart(cluster: JoinedCl
     assert "set jobs_max to 1" in cluster.run("audit")
     assert not any("sets" in problem for problem in list_problems(cluster))
     assert cluster.pid(master) == pid
+
+
+def test_differing_files_are_named_in_a_cluster_without_certificates(
+    cluster: JoinedCluster,
+) -> None:
+    """An upgrade from release 1.2 combines the files in the same way as a founding."""
+    hosts = {f"m{number}": f"{cluster.network}.{number}" for number in (1, 2, 3)}
+    peers = [f"{n}={'/'.join(directories.addresses_at(h).values())}" for n, h in hosts.items()]
+    passwords = write_passwords(cluster, "hunter2")
+    files: dict[str, dict[str, str | int]] = {
+        "m1": {"backups_kept": 2, "credentials": passwords},
+        "m2": {"history_retention_ms": YEAR_MS, "credentials": passwords},
+        "m3": {"credentials": passwords},
+    }
+    for name, settings in files.items():
+        cluster.machines.append(cluster.directory / name)
+        master = directories.machine(cluster.directory / name, "master")
+        master.directory.mkdir(parents=True)
+        paths = {"data_dir": str(master.data), "ready_file": str(master.ready_file)}
+        master.write_settings(
+            {"id": name, "host": hosts[name], "peers": peers, **paths, **settings}
+        )
+        start(master)
+    cluster.variables["TRIMAST_MASTERS"] = ",".join(f"{host}:5050" for host in hosts.values())
+    cluster.variables["TRIMAST_PASSWORD"] = "marathon:hunter2"
+
+    assert eventually(lambda: "history_retention_ms" in read_policy(cluster))
+    assert read_policy(cluster) == {"history_retention_ms": YEAR_MS, "credentials": "(1 password)"}
+    assert [problem for problem in list_problems(cluster) if "differed" in problem] == [
+        "the masters' files differed on backups_kept: m1 had 2, m2 had 24, m3 had 24; the cluster "
+        "uses the value of m2",
+        "the masters' files differed on history_retention_ms: m1 had 150d, m2 had 365d, m3 had "
+        "150d; the cluster uses the value of m2",
+    ]
+    cluster.run("config", "set", "backups_kept", "2")
+    cluster.run("config", "set", "history_retention_ms", "365d")
+    assert eventually(lambda: not any("backups_kept" in text for text in list_problems(cluster)))
+    assert not any("history_retention_ms" in text for text in list_problems(cluster))
+
+    # Whoever has lost the new passwords can replace them with one from the masters' files.
+    cluster.run("config", "set", "credentials", write_passwords(cluster, "forgotten"))
+    cluster.run("config", "set", "credentials", passwords)
+    cluster.run("jobs")
 
 
 @pytest.mark.long

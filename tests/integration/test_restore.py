@@ -13,6 +13,7 @@ import pytest
 from tests.harness.cluster.joined_cluster import RECOVERY_KEY, TOKEN, JoinedCluster
 from tests.harness.conditions import eventually
 from tests.harness.programs.s3_server import BUCKET, flaky_s3
+from trimast.auth.identity_directory import write_private
 from trimast.cli.machines import directories
 from trimast.cli.machines.startup import start
 from trimast.local.processes import identify_process
@@ -162,12 +163,12 @@ def test_a_cluster_is_restored_from_a_bucket(
     key_file = cluster.directory / "key"
     key = ("--key-file", str(key_file))
     with flaky_s3() as s3:
+        printed = cluster.set_up("init", "--cluster", "prod")  # The master has no keys of its own.
         for name, value in s3.environment.items():
             monkeypatch.setenv(name, value)
         bucket = Bucket(store)
         for name in ("prod-20200101T000000Z.backup", "test-20200101T000000Z.backup"):
             bucket.write(name, 3, [b"old"])
-        printed = cluster.set_up("init", "--cluster", "prod")
         key_file.write_text(RECOVERY_KEY.findall(printed)[0])
         [lost] = cluster.machines
         cluster.log_in("alice", "developer")
@@ -176,10 +177,11 @@ def test_a_cluster_is_restored_from_a_bucket(
 
         expiring = min((lost / "master/backups").glob("prod-2*.backup"))
         bucket.write(expiring.name, 3, [b"old"])
-        with (lost / "master/settings.toml").open("a") as settings:
-            settings.write(f'\nbackup_store = "{store}"\nbackups_kept = 1\n')
-        cluster.restart(lost)
-        wait_for_backup(cluster, lost / "master/backups")
+        keys = cluster.directory / "keys"
+        write_private(keys, "".join(f"{n}={v}\n" for n, v in s3.environment.items()).encode())
+        cluster.run("config", "set", "backup_credentials", str(keys))
+        cluster.run("config", "set", "backups_kept", "1")
+        cluster.run("config", "set", "backup_store", store)
         assert eventually(lambda: last_backup(cluster).startswith(store))
         assert "only on that master's disk" not in cluster.run("status")
         url = last_backup(cluster)

@@ -76,6 +76,11 @@ class FakeClusterService(cluster_pb2_grpc.ClusterServicer):
             raise AssertionError("aborted")
         return cluster_pb2.WatchLeaderReply(epoch=await self.next_epoch())
 
+    async def GetOwnPolicy(  # noqa: N802
+        self, _request: cluster_pb2.GetOwnPolicyRequest, _context: Any
+    ) -> cluster_pb2.GetOwnPolicyReply:
+        raise AssertionError("only masters ask for this")
+
     async def Teardown(  # noqa: N802
         self, request: cluster_pb2.TeardownRequest, context: Any
     ) -> cluster_pb2.TeardownReply:

@@ -39,6 +39,7 @@ from trimast.master.registry.auth import RotateAuthority
 from trimast.master.registry.backups import RecordBackup, RecordBackupFailure, SetRecoveryKey
 from trimast.master.registry.clock import ClockReading
 from trimast.master.registry.command import Commit, Entry
+from trimast.master.registry.records import RestoreRecord
 from trimast.master.registry.state import RegistryState
 from trimast.master.server import streamed_replies
 from trimast.master.server.registry_log import RegistryLog
@@ -332,6 +333,19 @@ def test_a_backup_leaves_the_reserve_of_the_log_alone(tmp_path: Path) -> None:
 def with_store(source: BackupSource, directory: Path, store: Path) -> BackupScheduler:
     policy = dataclasses.replace(source.policy(), backup_store=f"file://{store}")
     return BackupScheduler(dataclasses.replace(source, policy=lambda: policy), directory)
+
+
+def test_a_restored_cluster_leaves_the_store_alone_until_its_release(tmp_path: Path) -> None:
+    source = a_source(RegistryState(restore=RestoreRecord(is_held=True)))
+    store = tmp_path / "store"
+    store.mkdir()
+    scheduler = with_store(source, tmp_path / "local", store)
+    tick(scheduler, source, 0)
+    assert source.registry.backups.path
+    assert not any(store.iterdir())
+    source.registry.restore = RestoreRecord()
+    tick(scheduler, source, backups.RETRY_MS)
+    assert any(store.iterdir())
 
 
 def test_a_store_keeps_the_newest_backups_of_all_leaders_and_foreign_files(tmp_path: Path) -> None:

@@ -31,10 +31,12 @@ from trimast.master.registry.lockout import (
     Suspects,
 )
 from trimast.master.registry.outcome import APPLIED
-from trimast.master.registry.records import SecretKey
+from trimast.master.registry.policy import AdoptPolicy, SetPolicy
+from trimast.master.registry.records import PolicyRecord, SecretKey
 from trimast.master.registry.secrets import SetSecret
 from trimast.master.registry.state import RegistryState
 from trimast.model.access import FULL_ACCESS, AuthorityRecord
+from trimast.model.passwords import hash_password, parse_passwords
 from trimast.model.refusal import Refused
 
 COMMIT = Commit(1, at_ms=0, by="alice")
@@ -65,6 +67,14 @@ def test_the_table_has_every_part_of_the_access_state_and_of_an_identity() -> No
     parts |= {file for name, file in vars(identity_directory).items() if name.endswith("_FILE")}
     assert {part for row in EXPOSURES for part in row.stored_in} == parts - WITHOUT_CREDENTIALS
     assert all(row.remedy or row.advice for row in EXPOSURES)
+
+
+def test_a_lockout_revokes_the_latest_passwords_and_freezes_the_policy() -> None:
+    passwords = parse_passwords("thief s3cret", b"salt")
+    state = state_after(AdoptPolicy(PolicyRecord()), SetPolicy("credentials", passwords), BEGIN)
+    [revoked] = state.access.revoked_passwords
+    assert hash_password("s3cret", revoked.salt) in revoked.hashes
+    assert isinstance(SetPolicy("credentials", passwords).apply(state, COMMIT), Refused)
 
 
 def test_only_trusted_machines_and_the_new_login_remain() -> None:

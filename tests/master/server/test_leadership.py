@@ -22,6 +22,7 @@ from trimast.master.leader.events import (
     LeaderEvent,
     OffersRevived,
 )
+from trimast.master.leader.jobs.memory.queue import QueuePolicy
 from trimast.master.leader.settings import LeaderSettings
 from trimast.master.leader.timers import RULES_AGAIN_MS
 from trimast.master.metrics.counters import MasterMetrics
@@ -36,6 +37,7 @@ from trimast.master.server.registry_log import RegistryLog
 from trimast.model.access import TokenRecord
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import AgentId, MasterId
+from trimast.model.policy import ClusterPolicy
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.process.clock import wall_ms
 
@@ -407,6 +409,24 @@ def test_a_leader_that_fails_again_without_a_request_does_without_jobs(
                 master.run_pending()
 
     story(tell)
+
+
+def test_the_leader_obeys_a_changed_policy_and_begins_an_epoch_only_if_it_must() -> None:
+    async def tell(master: OneMaster) -> None:
+        master.lead()
+        for policy, epoch, order in (
+            (ClusterPolicy(share_half_life_ms=0, jobs_max=7), 1, QueuePolicy.SHARE),
+            (ClusterPolicy(share_half_life_ms=0, jobs_max=8, job_order="age"), 2, QueuePolicy.AGE),
+        ):
+            master.leadership.obey(policy)
+            await asyncio.sleep(0)
+            master.run_pending()
+            assert master.leadership.leader is not None
+            state = master.leadership.leader.state
+            assert (state.epoch, state.jobs.queue.ordering) == (epoch, order)
+            assert state.settings.jobs_max == policy.jobs_max
+
+    asyncio.run(tell(OneMaster()))
 
 
 @pytest.mark.parametrize(("rules_version", "epochs"), [(2, (1, 2, 3)), (3, (1, 1, 1))])
