@@ -15,7 +15,7 @@ if TYPE_CHECKING:  # Short commands do not need these modules, which are slow to
     from yarl import URL
 
 PASSWORD_VARIABLE: Final = "TRIMAST_PASSWORD"
-"""`NAME:SECRET`, for masters that have `--credentials` but no certificates."""
+"""`NAME:SECRET`, for a cluster that has passwords but no certificates."""
 
 
 class HasContext(Protocol):

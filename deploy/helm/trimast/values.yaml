@@ -26,6 +26,7 @@ masters:
     requests: {cpu: 500m, memory: 512Mi}
     limits: {memory: 2Gi}
   # Additional environment variables, in the format of a Pod. Each setting has a TRIMAST_* variable.
+  # Those of the policy of the cluster apply only when it is founded; see `trimast config`.
   env: []
   nodeSelector: {}
   tolerations: []
@@ -49,9 +50,10 @@ agents:
   priorityClassName: ""
 
 # The leader writes encrypted backups to an object store, to a ReadWriteMany volume that all masters share, or to both.
+# store, intervalMinutes and kept are the first values of the policy. Change them later with `trimast config set` too.
 backup:
   enabled: true
-  # The URL of a store, such as s3://bucket/backups. Put its credentials into masters.env.
+  # The URL of a store, such as s3://bucket/backups. Put its first credentials into masters.env.
   store: ""
   # Required without a store: a storage class for a new claim, or the name of an existing claim.
   storageClass: ""
