@@ -90,12 +90,15 @@ def test_a_new_master_leads_with_the_policy_of_the_cluster(cluster: JoinedCluste
         assert request_with_password(cluster, machine, "hunter2") == 200
         assert request_with_password(cluster, machine, "guessed") == 401
     earlier = set(backups.glob("*.backup"))
-    assert eventually(lambda: set(backups.glob("*.backup")) - earlier)
+    assert eventually(lambda: not earlier.issuperset(backups.glob("*.backup")))
 
     cluster.run("config", "set", "credentials", write_passwords(cluster, "swordfish"))
-    for machine in (second, third):
-        assert eventually(lambda m=machine: request_with_password(cluster, m, "swordfish") == 200)
-        assert request_with_password(cluster, machine, "hunter2") == 401
+
+    def list_statuses(secret: str) -> list[int]:
+        return [request_with_password(cluster, machine, secret) for machine in (second, third)]
+
+    assert eventually(lambda: list_statuses("swordfish") == [200, 200])
+    assert list_statuses("hunter2") == [401, 401]
     audit = cluster.run("audit")
     assert "set credentials" in audit
     assert "swordfish" not in audit + cluster.run("config") + cluster.run("config", "--json")

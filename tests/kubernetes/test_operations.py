@@ -54,6 +54,7 @@ def test_an_upgrade_replaces_all_masters_and_no_task(installed: Release) -> None
     job = start_job()
     old_pods = installed.pod_uids("master")
     installed.values["backup"]["kept"] = 100
+    installed.shell("trimast config set backups_kept 100")
     with measure_write_gaps() as gaps_s:
         installed.upgrade()
     assert installed.pod_uids("master").isdisjoint(old_pods)
