@@ -128,7 +128,7 @@ def test_every_path_of_a_master_is_described_and_no_other(ask: Ask, tmp_path: Pa
         "/v2/apps",
         "/v2/apps/",
     }  # Of Nomad and Marathon.
-    ours -= {"/", "/page/{file}", "/watch", "/ready", "/metrics", RECENT_LOG_PATH}
+    ours -= {"/", "/page/{file}", "/watch", "/ready", "/ready/quorum", "/metrics", RECENT_LOG_PATH}
     ours.remove("/ui")  # The page of the web UI for links must exist, and is no part of the API.
     assert ours == set(ask("GET", "/openapi.json")["paths"])
 
