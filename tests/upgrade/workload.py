@@ -6,9 +6,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
+from tests.harness.cluster.mesos_framework import MesosFramework
 from tests.harness.conditions import eventually
 from tests.harness.machines.cluster import ADMIN, DEVELOPER
-from tests.upgrade.mesos_framework import MesosFramework
 from tests.upgrade.service_client import ServiceClient
 from tests.upgrade.witness import Witness
 from tests.upgrade.workstation import PROXY_URL, Workstation

@@ -13,6 +13,7 @@ from tests.harness.cluster.joined_cluster import JoinedCluster
 from tests.harness.conditions import eventually
 from trimast.cli.machines import directories
 from trimast.cli.machines.startup import is_running
+from trimast.local.processes import ProcessIdentity, identify_process, send, stop
 
 JOIN_TIMEOUT_S = 180.0
 FREQUENT_COMPACTION = """
@@ -40,6 +41,7 @@ class MasterGroup(JoinedCluster):
         # The founders must be a majority of the list.
         self._subnet = [f"{self.network}.{101 + number}" for number in range(2 * size - 1)]
         self._addresses: dict[Path, str] = {}
+        self._frozen: dict[str, ProcessIdentity] = {}
         self._numbers = count(1)
         self._processes = ExitStack()
 
@@ -78,6 +80,8 @@ class MasterGroup(JoinedCluster):
         """Start `trimast join` on a new machine, at the first free address by default."""
         machine = self.directory / f"master-{next(self._numbers)}"
         self._addresses[machine] = address or self.list_free_addresses()[0]
+        if frozen := self._frozen.pop(self.address(machine), None):
+            stop([frozen], grace_s=10, number=signal.SIGKILL)
         self.machines.append(machine)
         self.masters.append(machine)
         where = ("--dir", str(machine), "--address", self.address(machine))
@@ -95,9 +99,18 @@ class MasterGroup(JoinedCluster):
         return self.machines[-1]
 
     def destroy(self, machine: Path, *, is_orderly: bool) -> None:
-        """Shut a machine down or cut its power, and delete its disk."""
-        os.kill(self.pid(machine), signal.SIGTERM if is_orderly else signal.SIGKILL)
-        assert eventually(lambda: not is_running(directories.machine(machine, "master")))
+        """Shut a machine down or cut its power, and delete its disk.
+
+        A machine without power closes no connection, so its master is only frozen at first.
+        """
+        if is_orderly:
+            os.kill(self.pid(machine), signal.SIGTERM)
+            assert eventually(lambda: not is_running(directories.machine(machine, "master")))
+        else:
+            frozen = identify_process(self.pid(machine))
+            assert frozen is not None
+            send(frozen, signal.SIGSTOP)
+            self._frozen[self.address(machine)] = frozen
         self.masters.remove(machine)
         with suppress(FileNotFoundError):  # The log stays, for the diagnosis of a failed test.
             directories.machine(machine, "master").log.rename(machine.with_suffix(".log"))
