@@ -1,6 +1,7 @@
 """Writes the audit log and the launch log from committed commands."""
 
 import asyncio
+import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from hashlib import sha256
@@ -153,7 +154,7 @@ class AuditLog:
         Raises:
             OSError: The file cannot be read.
         """
-        lines = _Range(first_index, last_index or GAP_PLACE)
+        lines = _Range(first_index, last_index or sys.maxsize)
         result = self._file.check(lines.add)
         return AuditCheck(
             errors=result.errors,

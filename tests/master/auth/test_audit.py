@@ -91,6 +91,14 @@ def test_masters_compare_a_range_of_their_entries(tmp_path: Path) -> None:
     assert first.lines == 3
 
 
+def test_entries_after_a_restore_are_compared_too(tmp_path: Path) -> None:
+    """A restore or a recovery skips trillions of log indexes."""
+    log = AuditLog(tmp_path)
+    for index in (1, 2**44):
+        act(log, index)
+    assert (log.check().lines, log.check().last_index) == (2, 2**44)
+
+
 def test_a_snapshot_of_another_master_leaves_a_gap(tmp_path: Path) -> None:
     log = AuditLog(tmp_path)
     act(log, 5)
