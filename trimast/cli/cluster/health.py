@@ -136,7 +136,11 @@ def _find_master() -> str:
         reports = api.poll_masters()
     if not reports:
         raise Failed(f"no master responds at {', '.join(masters.addresses)}")
-    address = max(reports, key=lambda address: reports[address]["is_leader"])
+    # Release 1.2 gives no verdict. A follower of release 2.0 does, whoever leads.
+    upgraded = [address for address, report in reports.items() if "ignored_settings" in report]
+    if not upgraded:
+        raise Failed("no master of release 2.0 responds")
+    address = max(upgraded, key=lambda address: reports[address]["is_leader"])
     return masters.master_at(address).address
 
 

@@ -10,6 +10,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from trimast.cli.cluster.health import health
+from trimast.net.api_client import ApiClient
 
 RESPONSES = {
     "/ready": (503, b'{"error": "this master knows no leader"}'),
@@ -70,3 +71,14 @@ def test_the_default_is_the_address_on_which_this_machine_listens(
 
 def test_other_addresses_are_wrong_usage() -> None:
     assert CliRunner().invoke(health, ["file:///etc/passwd"]).exit_code == 2
+
+
+def test_the_quorum_is_judged_by_an_upgraded_master(monkeypatch: pytest.MonkeyPatch) -> None:
+    reports: dict[str, dict[str, object]] = {"127.0.0.1:1": {"is_leader": True}}
+    monkeypatch.setenv("TRIMAST_MASTERS", "127.0.0.1:1")
+    monkeypatch.setattr(ApiClient, "poll_masters", lambda _self: reports)
+    result = CliRunner().invoke(health, ["--quorum", "--wait", "0"])
+    assert (result.exit_code, "no master of release 2.0 responds" in result.output) == (1, True)
+
+    reports["127.0.0.1:2"] = {"is_leader": False, "ignored_settings": {}}
+    assert "127.0.0.1:2" in CliRunner().invoke(health, ["--quorum", "--wait", "0"]).output
