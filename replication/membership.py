@@ -147,7 +147,8 @@ class MembershipStatus:
         learners: The number of entries that each catching-up replica lacks, or None if it is not
             connected. Only a leader has learners.
         command_versions: The newest command version that each member reported, or None if the
-            member has not connected since this replica started.
+            member has not connected since this replica started. It includes the spares that are
+            connected or have just been, since a voter becomes one while it restarts.
         is_spare: Whether this replica is on the roster, but not in the configuration.
         is_changing: Whether this replica is making a change of members.
         spares: The replicas that are on the roster, but not in the configuration.

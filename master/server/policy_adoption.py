@@ -73,8 +73,11 @@ class PolicyAdoption:
             if self._replica.leadership.leader is None:
                 raise LeadershipLost
             reports = await self._collect_reports()
-            voters = self._replica.replicated_log.membership().configuration.members
-            if absent := sorted(voters.keys() - reports.keys()):
+            replicated_log = self._replica.replicated_log
+            membership = replicated_log.membership()
+            connected = {peer.replica_id for peer in replicated_log.peers() if peer.connected}
+            needed = {*membership.configuration.members, *connected.intersection(membership.spares)}
+            if absent := sorted(needed - reports.keys()):
                 return (
                     f"the policy needs the settings of {', '.join(absent)}; start that master, or "
                     "remove it"

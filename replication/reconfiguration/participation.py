@@ -25,6 +25,9 @@ log = structlog.get_logger(__name__)
 
 _SEAL_REPLICATION_MAX_S: Final = 0.3
 
+RESTART_MAX_S: Final = 120.0
+"""New commands wait this long for an absent spare, which may be in the middle of its upgrade."""
+
 
 class Participation:
     """This replica's participation in a sequence of configurations.
@@ -57,6 +60,7 @@ class Participation:
         self._seal_deadline_s = 0.0
         self._learners: Mapping[str, NewMember] = {}
         self._roster: Mapping[str, NewMember] = {}
+        self._left_s: dict[str, float] = {}
         self._is_short_of_space = False
         self.instance: RaftInstance = self._new_instance()
         if self._membership.configuration.number == 0 and parts.config.peers:
@@ -79,7 +83,7 @@ class Participation:
             self._membership.disk_id,
             self.instance.may_campaign(),
             self.instance.member_changer.lacking,
-            self._command_versions(),
+            self._spare_versions() | self._command_versions(),
             is_spare=self._membership.replica_id in self._spares,
             is_changing=self.instance.member_changer.is_in_progress,
             spares=self._spares,
@@ -171,7 +175,14 @@ class Participation:
         versions = [version for version in self._command_versions().values() if version is not None]
         return info.command_version < min(versions, default=self._parts.config.command_version)
 
-    def _command_versions(self) -> Mapping[str, int | None]:
+    def _spare_versions(self) -> dict[str, int | None]:
+        reported = self._handshake.command_versions
+        since_s = self._parts.now_s() - RESTART_MAX_S
+        recent = {peer for peer, at_s in self._left_s.items() if at_s > since_s}
+        expected = recent.union(self.peer_infos).intersection(self._spares)
+        return {spare: reported[spare] for spare in sorted(expected) if spare in reported}
+
+    def _command_versions(self) -> dict[str, int | None]:
         reported = self._handshake.command_versions
         known = {**reported, self._membership.replica_id: self._parts.config.command_version}
         return {member: known.get(member) for member in self._membership.configuration.members}
@@ -210,6 +221,7 @@ class Participation:
 
     def session_closed(self, peer: str, *, by_peer: bool) -> None:
         self._handshake.peer_infos.pop(peer, None)
+        self._left_s[peer] = self._parts.now_s()
         self.instance.session_closed(peer, by_peer=by_peer)
 
     def on_newer_configuration(self, peer: str, configuration: Configuration) -> None:
@@ -286,6 +298,7 @@ class Participation:
         contacts = self._handshake.contacts(addresses)
         self._links.set_contacts(contacts)
         self._handshake.forget_others(contacts)
+        self._left_s = {peer: at_s for peer, at_s in self._left_s.items() if peer in contacts}
 
     def _begin(self) -> None:
         for peer in list(self._handshake.peer_infos):

@@ -9,6 +9,7 @@ import pytest
 from tests.harness.conditions import until
 from tests.harness.replication.real_cluster import Recorder, commit, real_cluster, surely_commit
 from trimast.net.errors import CannotListen
+from trimast.replication.membership import MembershipChange, NewMember
 from trimast.replication.node.fail_stop import FatalCause
 from trimast.replication.node.raft_log import RaftLog
 from trimast.replication.replicated_log import Committed, ProposalRefused, RefusalCause
@@ -213,5 +214,24 @@ def test_the_commands_that_a_member_knows_are_remembered_while_it_is_away(tmp_pa
             restarted = await cluster.start(stays)
             await until(lambda: restarted.membership().command_versions[name] == 7)
             assert restarted.membership().command_versions[away] is None
+
+    asyncio.run(story())
+
+
+def test_new_commands_also_wait_for_a_voter_that_has_become_a_spare(tmp_path: Path) -> None:
+    async def story() -> None:
+        async with real_cluster(tmp_path, "abc", command_version=7) as cluster:
+            leader = await cluster.wait_for_leader()
+            members = leader.membership().configuration.members
+            roster = {name: NewMember(member.address) for name, member in members.items()}
+            spare = max(members.keys() - {leader.status().replica_id})
+            rest = [log for name, log in cluster.logs.items() if name != spare]
+            await until(lambda: all(log.membership().command_versions.get(spare) for log in rest))
+            for log in rest:
+                log.set_roster(roster)
+            await cluster.kill(spare)
+            leader.change_members(MembershipChange(remove=frozenset({spare})), lambda _: None)
+            await until(lambda: all(spare in log.membership().spares for log in rest))
+            assert [log.membership().command_versions[spare] for log in rest] == [7, 7]
 
     asyncio.run(story())
