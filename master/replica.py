@@ -30,9 +30,12 @@ from trimast.process.fatal import abort_process
 from trimast.process.garbage_collector import enable_incremental_gc
 from trimast.replication.node.fail_stop import Fatal
 from trimast.replication.node.raft_log import RaftLog
+from trimast.replication.storage.identity import IDENTITY_FILE
 
 OBJECTS_PER_TASK: Final = 16
 """The estimated number of objects per task that Python's garbage collector tracks."""
+NEWCOMER_FILE: Final = "created-by-2.0"
+"""Marks the data directory of a master that has never run release 1.2 with its settings."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,6 +56,7 @@ class Replica:
     directory: PeerDirectory
     leader_check: LeaderCheck
     warm_up: WarmUp
+    is_newcomer: bool
 
     def has_leader(self) -> bool:
         """Return whether a master is known to lead, and has reported what is committed."""
@@ -108,9 +112,12 @@ async def start_replica(config: MasterConfig, given: Collection[str]) -> Replica
     )
     if raft.tls is not None:
         raft = replace(raft, tls=replace(raft.tls, is_revoked=access.is_revoked_master))
+    is_empty = not (config.data_dir / IDENTITY_FILE).exists()
     replicated_log = await RaftLog.start(
         raft, registry_log, leadership, on_fatal=_abort_on_log_failure, observer=metrics
     )
+    if is_empty:
+        (config.data_dir / NEWCOMER_FILE).touch()
     access.is_voter = lambda: replicated_log.membership().is_voter
     recovered_index = replicated_log.status().commit_index
     access.has_replayed = lambda: replicated_log.status().applied_index >= recovered_index
@@ -137,6 +144,7 @@ async def start_replica(config: MasterConfig, given: Collection[str]) -> Replica
         directory=directory,
         leader_check=leader_check,
         warm_up=warm_up,
+        is_newcomer=(config.data_dir / NEWCOMER_FILE).exists(),
     )
 
 

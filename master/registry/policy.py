@@ -20,6 +20,7 @@ from trimast.model.policy import (
     format_setting,
 )
 from trimast.model.refusal import RefusalReason
+from trimast.model.units import DAY_MS
 
 BACKUP_SECRET: Final = SecretKey(BACKUP_CREDENTIALS, user="the cluster")
 """The secret with the keys of the backup store. No user can have this name, so no job gets it."""
@@ -28,6 +29,7 @@ _PROTECTIVE: Final = frozenset(
     {"agent_retention_ms", "history_retention_ms", "backups_kept", "agent_timeout_ms"}
 )
 """The settings with which a lower value deletes data or gives up tasks."""
+_CENTURY_MS: Final = 36_500 * DAY_MS
 
 
 class AdoptPolicy(Command):
@@ -123,6 +125,17 @@ def merge_files(files: Mapping[str, Mapping[str, SettingValue]]) -> PolicyRecord
         if len(set(obeyed.values())) > 1:
             conflicts[name] = _describe_conflict(name, obeyed, values[name])
     return PolicyRecord(tuple(sorted(values.items())), tuple(sorted(conflicts.items())))
+
+
+def presume_lost_settings() -> PolicyRecord:
+    """Return the policy of a cluster whose earlier masters have all left with their files.
+
+    It deletes nothing, and asks for the settings whose loss would hurt most.
+    """
+    kept_forever = {"agent_retention_ms": _CENTURY_MS, "history_retention_ms": _CENTURY_MS}
+    names = sorted((*kept_forever, "backup_store", CREDENTIALS, "results"))
+    reason = "its value is unknown, since all masters of release 1.2 were replaced"
+    return PolicyRecord(tuple(kept_forever.items()), tuple((name, reason) for name in names))
 
 
 def _describe_conflict(name: str, obeyed: Mapping[str, SettingValue], chosen: SettingValue) -> str:

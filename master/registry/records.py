@@ -495,8 +495,8 @@ class PolicyRecord(Value):
     Attributes:
         values: The settings that are set, sorted by name. The `backup_credentials` are among
             the secrets instead.
-        conflicts: The settings on which the masters' files differed when the policy was taken from
-            them, each with their values in words. Setting it again settles a conflict.
+        conflicts: The settings on which the masters' files differed or were lost when the policy
+            was taken from them, each with a description. Setting it again settles a conflict.
     """
 
     values: SettingValues = ()

@@ -14,7 +14,7 @@ from trimast.auth.policy_files import FIRST_POLICY_FILE
 from trimast.auth.principal import ANYBODY, acting_for
 from trimast.master.auth.secret_cipher import NoSecretsKey, SecretCipher
 from trimast.master.leader.events import CommandRequested
-from trimast.master.registry.policy import AdoptPolicy, merge_files
+from trimast.master.registry.policy import AdoptPolicy, merge_files, presume_lost_settings
 from trimast.master.replica import Replica
 from trimast.master.server.operator_requests import LeadershipLost, OperatorRequests
 from trimast.model.identity import IdentityKind, audit_name
@@ -133,6 +133,7 @@ class PolicyAdoption:
             master_id=self._replica.own_id,
             values=msgpack.encode(tuple(values.items())),
             sealed_credentials=sealed,
+            is_newcomer=self._replica.is_newcomer,
         )
 
     async def _commit(self, reports: dict[str, cluster_pb2.GetOwnPolicyReply]) -> str | None:
@@ -141,6 +142,9 @@ class PolicyAdoption:
             for name, report in reports.items()
         }
         policy = merge_files(files)
+        has_founders = self._replica.replicated_log.membership().configuration.number == 1
+        if not (policy.values or has_founders) and all(r.is_newcomer for r in reports.values()):
+            policy = presume_lost_settings()
         store = dict(policy.values).get("backup_store")
         keys = (
             report.sealed_credentials

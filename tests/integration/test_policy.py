@@ -163,10 +163,10 @@ def test_differing_files_are_named_in_a_cluster_without_certificates(
 
     assert eventually(lambda: "history_retention_ms" in read_policy(cluster))
     assert read_policy(cluster) == {"history_retention_ms": YEAR_MS, "credentials": "(1 password)"}
-    assert [problem for problem in list_problems(cluster) if "differed" in problem] == [
-        "the masters' files differed on backups_kept: m1 had 2, m2 had 24, m3 had 24; the cluster "
+    assert [problem for problem in list_problems(cluster) if "not confirmed" in problem] == [
+        "backups_kept is not confirmed: m1 had 2, m2 had 24, m3 had 24; the cluster "
         "uses the value of m2",
-        "the masters' files differed on history_retention_ms: m1 had 150d, m2 had 365d, m3 had "
+        "history_retention_ms is not confirmed: m1 had 150d, m2 had 365d, m3 had "
         "150d; the cluster uses the value of m2",
     ]
     cluster.run("config", "set", "backups_kept", "2")

@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\'trimast/protos/trimast/v1/cluster.proto\x12\ntrimast.v1\"#\n\x13GetOwnPolicyRequest\x12\x0c\n\x04salt\x18\x01 \x01(\x0c\"R\n\x11GetOwnPolicyReply\x12\x11\n\tmaster_id\x18\x01 \x01(\t\x12\x0e\n\x06values\x18\x02 \x01(\x0c\x12\x1a\n\x12sealed_credentials\x18\x03 \x01(\x0c\"-\n\x10GetLeaderRequest\x12\x19\n\x11partitioned_agent\x18\x01 \x01(\t\"\xf3\x02\n\x0eGetLeaderReply\x12\x11\n\tmaster_id\x18\x01 \x01(\t\x12\x0f\n\x07leading\x18\x02 \x01(\x08\x12\x11\n\tleader_id\x18\x03 \x01(\t\x12\x13\n\x0bleader_grpc\x18\x04 \x01(\t\x12\x13\n\x0bleader_http\x18\x05 \x01(\t\x12\x0c\n\x04term\x18\x06 \x01(\x04\x12\r\n\x05\x65poch\x18\x07 \x01(\x04\x12\x14\n\x0c\x63ommit_index\x18\x08 \x01(\x04\x12\x15\n\rapplied_index\x18\t \x01(\x04\x12*\n\x07masters\x18\n \x03(\x0b\x32\x19.trimast.v1.MasterAddress\x12\x1b\n\x0eshort_of_space\x18\x0b \x01(\x08H\x00\x88\x01\x01\x12\x1a\n\x12partitioned_agents\x18\x0c \x01(\r\x12\x13\n\x0b\x61uthorities\x18\r \x01(\x0c\x12\x1c\n\x14registration_backlog\x18\x0e \x01(\r\x12\x0b\n\x03key\x18\x0f \x01(\x0c\x42\x11\n\x0f_short_of_space\"#\n\x12WatchLeaderRequest\x12\r\n\x05\x65poch\x18\x01 \x01(\x04\"!\n\x10WatchLeaderReply\x12\r\n\x05\x65poch\x18\x01 \x01(\x04\"7\n\rMasterAddress\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0c\n\x04grpc\x18\x02 \x01(\t\x12\x0c\n\x04http\x18\x03 \x01(\t\"\'\n\x0fTeardownRequest\x12\x14\n\x0c\x66ramework_id\x18\x01 \x01(\t\"\x0f\n\rTeardownReply\"#\n\rBackupRequest\x12\x12\n\nany_master\x18\x01 \x01(\x08\"s\n\x0b\x42\x61\x63kupReply\x12&\n\x04head\x18\x01 \x01(\x0b\x32\x16.trimast.v1.BackupHeadH\x00\x12\x0e\n\x04\x64\x61ta\x18\x02 \x01(\x0cH\x00\x12$\n\x03\x65nd\x18\x03 \x01(\x0b\x32\x15.trimast.v1.BackupEndH\x00\x42\x06\n\x04part\"\xb9\x01\n\nBackupHead\x12\x12\n\ncluster_id\x18\x01 \x01(\t\x12\x11\n\tmaster_id\x18\x02 \x01(\t\x12\x0f\n\x07leading\x18\x03 \x01(\x08\x12\r\n\x05index\x18\x04 \x01(\x04\x12\x0c\n\x04term\x18\x05 \x01(\x04\x12\r\n\x05\x65poch\x18\x06 \x01(\x04\x12\x0e\n\x06\x61gents\x18\x07 \x01(\x04\x12\x12\n\nframeworks\x18\x08 \x01(\x04\x12\r\n\x05tasks\x18\t \x01(\x04\x12\x14\n\x0cis_encrypted\x18\n \x01(\x08\">\n\tBackupEnd\x12\x12\n\nsize_bytes\x18\x01 \x01(\x04\x12\x0e\n\x06sha256\x18\x02 \x01(\x0c\x12\r\n\x05\x65rror\x18\x03 \x01(\t2\xf1\x02\n\x07\x43luster\x12\x45\n\tGetLeader\x12\x1c.trimast.v1.GetLeaderRequest\x1a\x1a.trimast.v1.GetLeaderReply\x12K\n\x0bWatchLeader\x12\x1e.trimast.v1.WatchLeaderRequest\x1a\x1c.trimast.v1.WatchLeaderReply\x12\x42\n\x08Teardown\x12\x1b.trimast.v1.TeardownRequest\x1a\x19.trimast.v1.TeardownReply\x12>\n\x06\x42\x61\x63kup\x12\x19.trimast.v1.BackupRequest\x1a\x17.trimast.v1.BackupReply0\x01\x12N\n\x0cGetOwnPolicy\x12\x1f.trimast.v1.GetOwnPolicyRequest\x1a\x1d.trimast.v1.GetOwnPolicyReplyb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\'trimast/protos/trimast/v1/cluster.proto\x12\ntrimast.v1\"#\n\x13GetOwnPolicyRequest\x12\x0c\n\x04salt\x18\x01 \x01(\x0c\"g\n\x11GetOwnPolicyReply\x12\x11\n\tmaster_id\x18\x01 \x01(\t\x12\x0e\n\x06values\x18\x02 \x01(\x0c\x12\x1a\n\x12sealed_credentials\x18\x03 \x01(\x0c\x12\x13\n\x0bis_newcomer\x18\x04 \x01(\x08\"-\n\x10GetLeaderRequest\x12\x19\n\x11partitioned_agent\x18\x01 \x01(\t\"\xf3\x02\n\x0eGetLeaderReply\x12\x11\n\tmaster_id\x18\x01 \x01(\t\x12\x0f\n\x07leading\x18\x02 \x01(\x08\x12\x11\n\tleader_id\x18\x03 \x01(\t\x12\x13\n\x0bleader_grpc\x18\x04 \x01(\t\x12\x13\n\x0bleader_http\x18\x05 \x01(\t\x12\x0c\n\x04term\x18\x06 \x01(\x04\x12\r\n\x05\x65poch\x18\x07 \x01(\x04\x12\x14\n\x0c\x63ommit_index\x18\x08 \x01(\x04\x12\x15\n\rapplied_index\x18\t \x01(\x04\x12*\n\x07masters\x18\n \x03(\x0b\x32\x19.trimast.v1.MasterAddress\x12\x1b\n\x0eshort_of_space\x18\x0b \x01(\x08H\x00\x88\x01\x01\x12\x1a\n\x12partitioned_agents\x18\x0c \x01(\r\x12\x13\n\x0b\x61uthorities\x18\r \x01(\x0c\x12\x1c\n\x14registration_backlog\x18\x0e \x01(\r\x12\x0b\n\x03key\x18\x0f \x01(\x0c\x42\x11\n\x0f_short_of_space\"#\n\x12WatchLeaderRequest\x12\r\n\x05\x65poch\x18\x01 \x01(\x04\"!\n\x10WatchLeaderReply\x12\r\n\x05\x65poch\x18\x01 \x01(\x04\"7\n\rMasterAddress\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0c\n\x04grpc\x18\x02 \x01(\t\x12\x0c\n\x04http\x18\x03 \x01(\t\"\'\n\x0fTeardownRequest\x12\x14\n\x0c\x66ramework_id\x18\x01 \x01(\t\"\x0f\n\rTeardownReply\"#\n\rBackupRequest\x12\x12\n\nany_master\x18\x01 \x01(\x08\"s\n\x0b\x42\x61\x63kupReply\x12&\n\x04head\x18\x01 \x01(\x0b\x32\x16.trimast.v1.BackupHeadH\x00\x12\x0e\n\x04\x64\x61ta\x18\x02 \x01(\x0cH\x00\x12$\n\x03\x65nd\x18\x03 \x01(\x0b\x32\x15.trimast.v1.BackupEndH\x00\x42\x06\n\x04part\"\xb9\x01\n\nBackupHead\x12\x12\n\ncluster_id\x18\x01 \x01(\t\x12\x11\n\tmaster_id\x18\x02 \x01(\t\x12\x0f\n\x07leading\x18\x03 \x01(\x08\x12\r\n\x05index\x18\x04 \x01(\x04\x12\x0c\n\x04term\x18\x05 \x01(\x04\x12\r\n\x05\x65poch\x18\x06 \x01(\x04\x12\x0e\n\x06\x61gents\x18\x07 \x01(\x04\x12\x12\n\nframeworks\x18\x08 \x01(\x04\x12\r\n\x05tasks\x18\t \x01(\x04\x12\x14\n\x0cis_encrypted\x18\n \x01(\x08\">\n\tBackupEnd\x12\x12\n\nsize_bytes\x18\x01 \x01(\x04\x12\x0e\n\x06sha256\x18\x02 \x01(\x0c\x12\r\n\x05\x65rror\x18\x03 \x01(\t2\xf1\x02\n\x07\x43luster\x12\x45\n\tGetLeader\x12\x1c.trimast.v1.GetLeaderRequest\x1a\x1a.trimast.v1.GetLeaderReply\x12K\n\x0bWatchLeader\x12\x1e.trimast.v1.WatchLeaderRequest\x1a\x1c.trimast.v1.WatchLeaderReply\x12\x42\n\x08Teardown\x12\x1b.trimast.v1.TeardownRequest\x1a\x19.trimast.v1.TeardownReply\x12>\n\x06\x42\x61\x63kup\x12\x19.trimast.v1.BackupRequest\x1a\x17.trimast.v1.BackupReply0\x01\x12N\n\x0cGetOwnPolicy\x12\x1f.trimast.v1.GetOwnPolicyRequest\x1a\x1d.trimast.v1.GetOwnPolicyReplyb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -34,29 +34,29 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_GETOWNPOLICYREQUEST']._serialized_start=55
   _globals['_GETOWNPOLICYREQUEST']._serialized_end=90
   _globals['_GETOWNPOLICYREPLY']._serialized_start=92
-  _globals['_GETOWNPOLICYREPLY']._serialized_end=174
-  _globals['_GETLEADERREQUEST']._serialized_start=176
-  _globals['_GETLEADERREQUEST']._serialized_end=221
-  _globals['_GETLEADERREPLY']._serialized_start=224
-  _globals['_GETLEADERREPLY']._serialized_end=595
-  _globals['_WATCHLEADERREQUEST']._serialized_start=597
-  _globals['_WATCHLEADERREQUEST']._serialized_end=632
-  _globals['_WATCHLEADERREPLY']._serialized_start=634
-  _globals['_WATCHLEADERREPLY']._serialized_end=667
-  _globals['_MASTERADDRESS']._serialized_start=669
-  _globals['_MASTERADDRESS']._serialized_end=724
-  _globals['_TEARDOWNREQUEST']._serialized_start=726
-  _globals['_TEARDOWNREQUEST']._serialized_end=765
-  _globals['_TEARDOWNREPLY']._serialized_start=767
-  _globals['_TEARDOWNREPLY']._serialized_end=782
-  _globals['_BACKUPREQUEST']._serialized_start=784
-  _globals['_BACKUPREQUEST']._serialized_end=819
-  _globals['_BACKUPREPLY']._serialized_start=821
-  _globals['_BACKUPREPLY']._serialized_end=936
-  _globals['_BACKUPHEAD']._serialized_start=939
-  _globals['_BACKUPHEAD']._serialized_end=1124
-  _globals['_BACKUPEND']._serialized_start=1126
-  _globals['_BACKUPEND']._serialized_end=1188
-  _globals['_CLUSTER']._serialized_start=1191
-  _globals['_CLUSTER']._serialized_end=1560
+  _globals['_GETOWNPOLICYREPLY']._serialized_end=195
+  _globals['_GETLEADERREQUEST']._serialized_start=197
+  _globals['_GETLEADERREQUEST']._serialized_end=242
+  _globals['_GETLEADERREPLY']._serialized_start=245
+  _globals['_GETLEADERREPLY']._serialized_end=616
+  _globals['_WATCHLEADERREQUEST']._serialized_start=618
+  _globals['_WATCHLEADERREQUEST']._serialized_end=653
+  _globals['_WATCHLEADERREPLY']._serialized_start=655
+  _globals['_WATCHLEADERREPLY']._serialized_end=688
+  _globals['_MASTERADDRESS']._serialized_start=690
+  _globals['_MASTERADDRESS']._serialized_end=745
+  _globals['_TEARDOWNREQUEST']._serialized_start=747
+  _globals['_TEARDOWNREQUEST']._serialized_end=786
+  _globals['_TEARDOWNREPLY']._serialized_start=788
+  _globals['_TEARDOWNREPLY']._serialized_end=803
+  _globals['_BACKUPREQUEST']._serialized_start=805
+  _globals['_BACKUPREQUEST']._serialized_end=840
+  _globals['_BACKUPREPLY']._serialized_start=842
+  _globals['_BACKUPREPLY']._serialized_end=957
+  _globals['_BACKUPHEAD']._serialized_start=960
+  _globals['_BACKUPHEAD']._serialized_end=1145
+  _globals['_BACKUPEND']._serialized_start=1147
+  _globals['_BACKUPEND']._serialized_end=1209
+  _globals['_CLUSTER']._serialized_start=1212
+  _globals['_CLUSTER']._serialized_end=1581
 # @@protoc_insertion_point(module_scope)

@@ -45,21 +45,25 @@ class GetOwnPolicyReply(_message.Message):
     MASTER_ID_FIELD_NUMBER: _builtins.int
     VALUES_FIELD_NUMBER: _builtins.int
     SEALED_CREDENTIALS_FIELD_NUMBER: _builtins.int
+    IS_NEWCOMER_FIELD_NUMBER: _builtins.int
     master_id: _builtins.str
     values: _builtins.bytes
     """`SettingValues` of trimast/model/policy.py, in MessagePack."""
     sealed_credentials: _builtins.bytes
     """The keys of the backup store, encrypted like a secret; empty if this master has none."""
+    is_newcomer: _builtins.bool
+    """Release 2.0 has created its data directory, so its settings may not be those of the cluster."""
     def __init__(
         self,
         *,
         master_id: _builtins.str = ...,
         values: _builtins.bytes = ...,
         sealed_credentials: _builtins.bytes = ...,
+        is_newcomer: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["master_id", b"master_id", "sealed_credentials", b"sealed_credentials", "values", b"values"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_newcomer", b"is_newcomer", "master_id", b"master_id", "sealed_credentials", b"sealed_credentials", "values", b"values"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

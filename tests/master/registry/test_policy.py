@@ -6,7 +6,13 @@ import pytest
 
 from tests.harness.registry.story import Story
 from trimast.master.registry.outcome import APPLIED
-from trimast.master.registry.policy import BACKUP_SECRET, AdoptPolicy, SetPolicy, merge_files
+from trimast.master.registry.policy import (
+    BACKUP_SECRET,
+    AdoptPolicy,
+    SetPolicy,
+    merge_files,
+    presume_lost_settings,
+)
 from trimast.master.registry.records import PolicyRecord
 from trimast.master.registry.snapshot import capture
 from trimast.master.registry.state import RegistryState
@@ -89,3 +95,10 @@ def test_a_snapshot_has_the_policy_only_once_it_is_adopted(policy: PolicyRecord 
     for chunk in chunks:
         decoder.take(chunk)
     assert decoder.state.policy == policy
+
+
+def test_lost_settings_are_asked_for_and_nothing_expires_meanwhile() -> None:
+    record = presume_lost_settings()
+    policy = ClusterPolicy.from_values(dict(record.values))
+    assert min(policy.history_retention_ms, policy.agent_retention_ms) > 10_000 * DAY_MS
+    assert dict(record.conflicts).keys() >= {*dict(record.values), "results", "credentials"}

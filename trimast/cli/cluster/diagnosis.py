@@ -496,8 +496,8 @@ def _policy_problems(
     conflicts = {} if summary is None else summary.policy_conflicts
     for name, values in conflicts.items():
         yield Problem(
-            f"the masters' files differed on {name}: {values}",
-            f"confirm or change that: trimast config set {name} {_placeholder_of(name)}",
+            f"{name} is not confirmed: {values}",
+            f"trimast config set {name} {_placeholder_of(name)}; or: trimast config reset {name}",
         )
     for master, report in sorted(reports.items()):
         for name in sorted(report.ignored_settings.keys() - conflicts.keys()):
