@@ -24,7 +24,7 @@ from trimast.model.access import (
 )
 from trimast.model.accounts import UnixAccount, choose_uid
 from trimast.model.agent import AgentTraits
-from trimast.model.identity import MASTERS_ROOT, IdentityKind
+from trimast.model.identity import MASTERS_ROOT, ROOT_USER, IdentityKind
 from trimast.model.ids import JobName
 from trimast.model.passwords import Passwords
 from trimast.model.value import Value
@@ -34,8 +34,6 @@ REVOKED_MAX: Final = 1_000
 """Certificates of masters expire after 90 days."""
 SHUT_OUT_MAX: Final = 10_000
 
-ROOT_USER: Final = "root"
-"""The administrator that `trimast init` creates if root runs it."""
 
 IdentityKey = tuple[IdentityKind, str]
 

@@ -50,6 +50,7 @@ def audit_name(kind: IdentityKind | None, name: str) -> str:
     return name
 
 
+ROOT_USER: Final = "root"
 MASTERS_ROOT: Final = "root@masters"
 """The name of root on the masters, which no user can have; see `AccessState.root_name`."""
 

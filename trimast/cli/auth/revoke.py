@@ -14,7 +14,7 @@ from trimast.cli.connection import Masters, Target, masters_options, resolve_mas
 from trimast.cli.errors import Failed, InvalidUsage, cli_errors, run_async
 from trimast.cli.mesos.reservations import leading_master, release_reservations
 from trimast.model.access import PossessionKind
-from trimast.model.identity import IdentityKind
+from trimast.model.identity import MASTERS_ROOT, ROOT_USER, IdentityKind
 from trimast.model.token_limits import TOKEN_ID_CHARS
 from trimast.net.api_client import quote_name
 from trimast.net.errors import NotFound
@@ -171,7 +171,8 @@ def _delete_unused_volumes(masters: Masters, user: str) -> None:
 def _print_remedies(user: str, left: Inventory) -> None:
     cancel = f"trimast revoke user {user} --cancel"
     if left.keys() & _JOBS:
-        click.echo(f"to keep the jobs, run: trimast handover {user} --to USER", err=True)
+        heir = MASTERS_ROOT if user == ROOT_USER else "USER"
+        click.echo(f"to keep the jobs, run: trimast handover {user} --to {heir}", err=True)
     if left.keys() & _WORK:
         click.echo(f"to remove the work, run: {cancel}", err=True)
     if left.keys() & _VOLUMES:
