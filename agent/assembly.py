@@ -24,13 +24,14 @@ from trimast.agent.core.shutdown import COPY_EXIT_CODE
 from trimast.agent.core.tasks.sandbox_lookup import host_of_task, sandboxes_in_use
 from trimast.agent.core.tasks.task import Task
 from trimast.agent.core.write_ahead import records_of
-from trimast.agent.disk.accounts import Sources
-from trimast.agent.disk.guard import DiskGuard
-from trimast.agent.disk.input_room import InputRoom
+from trimast.agent.disk.controller import DiskController
+from trimast.agent.disk.finished import FinishedSandboxes
+from trimast.agent.disk.free_space import DiskSpaceMonitor, find_floor, find_reserve
+from trimast.agent.disk.policy import Limits
+from trimast.agent.disk.usage import Sources
 from trimast.agent.environments.builds import build_rules
 from trimast.agent.environments.caches import UserCaches
 from trimast.agent.environments.eviction import CacheCollector
-from trimast.agent.environments.hook_directory import HookDirectory
 from trimast.agent.environments.provider import EnvironmentProvider
 from trimast.agent.environments.steps import StepRunner
 from trimast.agent.launcher.messages import Order
@@ -41,20 +42,18 @@ from trimast.agent.results.uploader import Uploader
 from trimast.agent.runtime.accounts import ClusterAccounts
 from trimast.agent.runtime.bridge import validate_bridge_support
 from trimast.agent.runtime.gpu_monitor import GpuWatch
+from trimast.agent.runtime.input_room import InputRoom
 from trimast.agent.runtime.isolation import isolation_settings
 from trimast.agent.runtime.launcher_containerizer import LauncherContainerizer
 from trimast.agent.runtime.launcher_link import LauncherUnusable
 from trimast.agent.runtime.podman.settings import podman_rules
 from trimast.agent.runtime.prober import Prober
 from trimast.agent.sandbox.checksums import Checksums
-from trimast.agent.sandbox.collector.collector import Collector
-from trimast.agent.sandbox.collector.policy import Limits
 from trimast.agent.sandbox.contents import Size
 from trimast.agent.sandbox.disk_usage import DiskLimits
 from trimast.agent.sandbox.fetcher.fetcher import Fetcher
 from trimast.agent.sandbox.fetcher.metrics import FetchMetrics
 from trimast.agent.sandbox.fetcher.settings import fetch_rules
-from trimast.agent.sandbox.footprints import NO_GRID, read_grid
 from trimast.agent.sandbox.log_rotation import LogRotation
 from trimast.agent.sandbox.output_routes import wait_for_recovery
 from trimast.agent.sandbox.result_checker import ResultChecker
@@ -62,7 +61,6 @@ from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.agent.sandbox.volumes import Volumes
 from trimast.agent.server import machine
 from trimast.agent.server.core_failure import FailureHistory, restart_process
-from trimast.agent.server.disk_space import DiskSpaceMonitor, find_reserve
 from trimast.agent.server.effects import EffectPerformer
 from trimast.agent.server.journal import JournalUnusable, JournalWriter
 from trimast.agent.server.machine_usage import MachineMeter
@@ -215,9 +213,7 @@ class RunningAgent:
         self._disk_space = DiskSpaceMonitor(
             work_dir.path,
             reserve_bytes=config.disk_reserve_bytes,
-            on_change=self._on_disk_space_changed,
-            ballast=lambda: self._disk.ballast.size,
-            is_reserve_open=lambda: self._disk.is_reserve_open,
+            on_change=self.submit,
             registry=registry,
         )
         running: set[Path] = set()
@@ -255,29 +251,9 @@ class RunningAgent:
             self._caches,
             registry,
             bytes_max=config.user_cache_bytes_max,
-            headroom=config.gc_disk_headroom,
         )
         self._reserve = find_reserve(config.disk_reserve_bytes)
-        self._grid = NO_GRID if self._access.identity is None else read_grid(work_dir.path)
-        self._collector = Collector(
-            self._sandboxes,
-            Limits(
-                config.sandboxes_max,
-                config.sandbox_age_max_ms,
-                config.gc_disk_headroom,
-                self._reserve,
-            ),
-            self._link.find_running,
-            registry,
-            is_full=self._disk_space.is_short,
-            shrink_cache=self._fetcher.shrink_cache,
-            reclaim_user_caches=self._cache_collector.reclaim,
-            review_shares=lambda is_outdated: self._disk.review_if_changed(is_outdated),
-            list_unfinished=lambda used: self._disk.list_unfinished(used),
-            sum_accounts=lambda: self._disk.sum_accounts(),
-            disk=lambda path: self._disk.read_disk(path),
-            grid=self._grid,
-        )
+        self._finished = FinishedSandboxes(self._sandboxes, self._link.find_running, registry)
         self._checksums: Checksums = Checksums(
             work_dir.sandboxes,
             self._state.incarnation.id,
@@ -285,7 +261,7 @@ class RunningAgent:
             log_bytes_max=config.log_bytes_max,
         )
         self._result_checker = ResultChecker(
-            self._sandboxes, self._checksums, self._collector.deletions.explain
+            self._sandboxes, self._checksums, self._finished.deletions.explain
         )
 
     def _assemble_checkpoints(self) -> None:
@@ -297,8 +273,7 @@ class RunningAgent:
             self._link.find_checkpoints,
             sandboxes=self._sandboxes,
             checksums=self._checksums,
-            on_resized=self._collector.measure_again,
-            grid=self._grid,
+            on_resized=self._finished.measure_again,
         )
         self._checkpoints = CheckpointService(
             self._state,
@@ -328,7 +303,7 @@ class RunningAgent:
             registry,
             steps=self._steps,
         )
-        self._assemble_disk_guard(registry, disk_limits)
+        self._inputs = InputRoom()
         self._containerizer: LauncherContainerizer = LauncherContainerizer(
             work_dir.launcher,
             self._sandboxes,
@@ -337,14 +312,14 @@ class RunningAgent:
             fetcher=self._fetcher,
             store_probe=StoreProbe(config.store_urls, self._access.find_login),
             volumes=self._volumes,
-            podman=podman_rules(config, self._reserve),
+            podman=podman_rules(config),
             environments=environments,
-            admit=self._disk.admit,
-            room=InputRoom(self._disk, self._free_caches),
+            admit=lambda order: self._disk.admit(order),
+            room=self._inputs,
             checkpoints=self._checkpoints.downloader,
-            output_hook=HookDirectory(work_dir.output_hook),
         )
-        self._disk.watch_launcher(self._containerizer.link, self._reserve)
+        self._containerizer.link.watch_disk(find_floor(work_dir.path, self._reserve))
+        self._assemble_disk(registry, disk_limits)
         registry.register(LauncherMetrics(self._containerizer.link))
         self._usage = UsageMetrics(self._has_cgroups)
         registry.register(self._usage)
@@ -363,35 +338,38 @@ class RunningAgent:
             registry=registry,
         )
 
-    def _assemble_disk_guard(self, registry: CollectorRegistry, disk_limits: DiskLimits) -> None:
+    def _assemble_disk(self, registry: CollectorRegistry, disk_limits: DiskLimits) -> None:
+        config = self._config
         sources = Sources(
             state=self._state,
             sandboxes=self._sandboxes,
             volumes=self._volumes,
             caches=self._caches,
-            find_layers=lambda launch: self._containerizer.find_writable(launch),
-            find_main_pids=lambda pids: self._containerizer.find_main_pids(pids),
-            measure_images=lambda device: self._containerizer.images.collector.measure(device),
-            list_pulls=lambda: self._containerizer.images.puller.list_sizes(),
-            list_finished=self._collector.list_sizes,
-            shared=self._collector.shared,
-            ledger=self._collector.ledger,
-            list_fetched=self._fetcher.list_cached,
+            shrink_cache=self._cache_collector.shrink,
+            find_layers=self._containerizer.find_writable,
+            measure_images=self._containerizer.images.collector.measure,
+            free_images=self._containerizer.images.free_unused,
+            list_downloads=self._fetcher.list_cached,
+            shrink_downloads=self._fetcher.shrink_cache,
             list_checkpoints=self._checkpoints.retention.list_sizes,
-            list_checkpoint_footprints=self._checkpoints.retention.list_footprints,
-            fetched_directory=self._work_dir.fetcher,
-            grid=self._grid,
         )
-        self._disk: DiskGuard = DiskGuard(
+        limits = Limits(
+            kept_max=config.sandboxes_max,
+            age_max_ms=config.sandbox_age_max_ms,
+            headroom=config.gc_disk_headroom,
+            reserve=self._reserve,
+            capacity=Size(),
+        )
+        self._disk: DiskController = DiskController(
             self._work_dir.path,
             sources,
+            self._finished,
             self.submit,
-            limits=disk_limits,
-            reserve=Size() if self._access.identity is None else self._reserve,
-            every_ms=self._config.container_disk_watch_interval_ms,
+            limits=limits,
+            task_limits=disk_limits,
+            every_ms=config.container_disk_watch_interval_ms,
+            inputs=self._inputs,
             registry=registry,
-            is_full=self._disk_space.is_short,
-            cleanup=self._collector,
         )
 
     def _assemble_core(self, stamps: RealStamps, disk_limits: DiskLimits) -> None:
@@ -456,7 +434,7 @@ class RunningAgent:
             sandboxes=self._sandboxes,
             checkpoints=self._checkpoints.storage,
             logs=self._logs,
-            explain_deletion=self._collector.deletions.explain,
+            explain_deletion=self._finished.deletions.explain,
             verify=self._checksums.verify,
             metrics=self._metrics,
             registry=registry,
@@ -496,6 +474,7 @@ class RunningAgent:
         self._volumes.open()
         await self._containerizer.open()
         self._state.info = replace(self._state.info, http_port=self._http.port)
+        await asyncio.to_thread(self._work_dir.delete_obsolete_files)
         held = list(sandboxes_in_use(self._state))
         self._state.endpoint = join_host_port(
             local_host(self._for_executors.host), self._for_executors.port
@@ -506,7 +485,6 @@ class RunningAgent:
         self._containerizer.end_unknown()
         self._background_tasks = [
             start_critical_task(self._disk_space.run_checks()),
-            start_critical_task(self._disk.keep_watching()),
             start_critical_task(self._stall_monitor.run()),
             start_critical_task(self._gpus.keep_checking()),
             start_critical_task(self._gpus.keep_measuring()),
@@ -516,7 +494,8 @@ class RunningAgent:
                     lambda: self._meter.usage, self._containerizer.find_main_pids
                 )
             ),
-            start_critical_task(self._collector.keep_collecting(held)),
+            start_critical_task(self._disk.run(held)),
+            start_critical_task(self._containerizer.images.keep_collecting()),
             start_critical_task(self._result_checker.record_missing()),
             start_critical_task(self._cache_collector.keep_collecting()),
             start_critical_task(self._checkpoints.retention.keep_collecting()),
@@ -532,11 +511,6 @@ class RunningAgent:
             from trimast.net.renewal import keep_renewed  # See `agent/auth/guard.py`.
 
             self._background_tasks.append(start_critical_task(keep_renewed(self._access.identity)))
-        collecting = self._containerizer.images.keep_collecting(
-            # Unused images must not keep their user over the share.
-            lambda: self._disk_space.is_short() or self._disk.is_reserve_open
-        )
-        self._background_tasks.append(start_critical_task(collecting))
         log.info(
             "agent_started",
             agent_id=self._state.agent_id,
@@ -591,7 +565,6 @@ class RunningAgent:
         await self._fetcher.close()
         self._volumes.close()
         await self._journal.close()
-        self._collector.close()
         await self._prober.close()
         self._executors.close()
         await self._http.stop()
@@ -604,13 +577,8 @@ class RunningAgent:
             usage=self._meter.usage,
             no_limits_reason=self._containerizer.no_isolation_reason,
             starved_jobs=self._starvation.jobs,
-            disk=self._disk.report(),
+            disk=self._disk.report,
         )
-
-    async def _free_caches(self, user: str) -> None:
-        self._fetcher.shrink_cache(self._config.fetcher_cache_bytes_max)
-        await self._cache_collector.make_room(user)
-        await self._containerizer.images.free_unused()
 
     def _has_cgroups(self) -> bool:
         return not self._containerizer.no_isolation_reason
@@ -647,7 +615,7 @@ class RunningAgent:
             if task is not None and not self._state.is_inherited(task.metadata):
                 sandbox = self._sandbox_of(task)
                 self._result_checker.record_soon(sandbox, is_service=task.metadata.is_service)
-        self._disk.forward(event)
+        self.submit(event)
 
     def _on_link_event(self, event: LinkEvent) -> None:
         if not isinstance(event, ev.OrderReceived):
@@ -660,12 +628,9 @@ class RunningAgent:
             self._access.record_owners(order.tasks)
             # The disk may have filled up since the last check.
             self._disk_space.check()
+            self._disk.wake()
         for part in split_suspect_order(event.order, self._failures.suspects):
             self.submit(replace(event, order=part))
-
-    def _on_disk_space_changed(self, event: ev.DiskSpaceChanged) -> None:
-        self._collector.wake()
-        self.submit(event)
 
     def _on_written(self, batch_id: int, took_s: float) -> None:
         self._metrics.fsync.observe(took_s)

@@ -1,4 +1,4 @@
-"""A launcher on ext4 with user quotas. Some kernels lack them, so `with_cgroups_v2` runs this."""
+"""Tasks on ext4 with user quotas. Some kernels lack them, so `with_cgroups_v2` runs this."""
 
 import os
 from collections.abc import Iterator
@@ -10,8 +10,8 @@ from typing import Final
 import pytest
 
 from tests.harness.faults.loop_disk import loop_disk
-from tests.harness.launcher.rig import Rig, await_that
-from trimast.agent.disk.kernel_quotas import can_limit_growth, limit_growth
+from tests.harness.launcher.rig import Rig
+from trimast.agent.disk.quotas import can_limit_growth, limit_growth
 from trimast.agent.sandbox.contents import Size
 from trimast.model.units import MIB
 
@@ -34,7 +34,7 @@ def rig(disk: Path) -> Iterator[Rig]:
     assert can_limit_growth(disk)
     limit_growth(disk, GREEDY, Size(4 * MIB, 20))
     with closing(Rig(disk)) as running:
-        running.connect(free_bytes_min=MIB)
+        running.connect()
         yield running
 
 
@@ -46,27 +46,14 @@ def start(rig: Rig, name: str, uid: int, script: str) -> None:
 
 
 @pytest.mark.parametrize("fill", [FILL, "fallocate -l 1G data", "seq 30 | xargs touch"])
-def test_a_refused_write_marks_only_the_tasks_of_its_user(rig: Rig, fill: str) -> None:
-    start(rig, "job-other", MODEST, "exec sleep 600")
-    start(rig, "job-fills", GREEDY, f"{fill}; rm *")
-    assert rig.list_marked(until="job-fills") == {"job-fills"}
-    rig.watch("job-other")
-    start(rig, "job-later", GREEDY, "echo whole > result")
-    assert rig.list_marked(until="job-later") == set()
+def test_a_quota_refuses_only_the_writes_of_its_user(rig: Rig, fill: str) -> None:
+    start(rig, "fills", GREEDY, fill)
+    assert read_exit_code(rig) != 0
+    start(rig, "other", MODEST, FILL)
+    assert read_exit_code(rig) == 0
 
 
-def test_a_task_that_starts_at_the_quota_is_marked(rig: Rig) -> None:
-    for name in ("job-first", "job-second"):
-        start(rig, name, GREEDY, f"{FILL}; true")
-        assert rig.list_marked(until=name) == {name}
-
-
-def test_a_new_launcher_finds_who_has_reached_their_quota(rig: Rig) -> None:
-    wait = "until [ -e ../go ]; do sleep 0.1; done"
-    start(rig, "job", GREEDY, f"{wait}; {FILL}; touch full; exec sleep 600")
-    assert rig.next()["phase"] == "running"
-    rig.kill()
-    (rig.boxes / "go").touch()
-    await_that((rig.boxes / "job/full").exists)
-    rig.run()
-    assert rig.connect(free_bytes_min=MIB)["shortages"]
+def read_exit_code(rig: Rig) -> object:
+    while (report := rig.next())["phase"] != "ended":
+        pass
+    return report["exit_code"]

@@ -17,6 +17,7 @@ from typing import Final
 from msgspec import DecodeError, Struct, msgpack
 
 from trimast.agent.checkpoints.segments import SegmentWriter
+from trimast.agent.core.tasks.task import FullDisk
 from trimast.agent.sandbox.contents import walk_toward
 from trimast.agent.sandbox.fetcher.sandbox_tree import DEPTH_MAX, SandboxTree
 from trimast.agent.sandbox.fetcher.settings import FetchFailed
@@ -31,6 +32,8 @@ OBJECT_NAME: Final = "archive.v1"
 """The name of the archive in a result store, below the prefix of its checkpoint."""
 ENTRIES_MAX: Final = 100_000
 PATH_BYTES_MAX: Final = 4000
+_WRITE_S: Final = 1.0
+"""The assumed duration of a write. Linux stamps a file with the time at which a write begins."""
 _LENGTH_BYTES: Final = 2
 _KEPT_TYPES: Final = (stat.S_IFREG, stat.S_IFDIR, stat.S_IFLNK)
 _DAMAGED: Final = "it does not match its checksum"
@@ -79,6 +82,13 @@ def pack(
         archive.write(len(encoded).to_bytes(_LENGTH_BYTES) + encoded)
         if header.size_bytes:
             _add_contents(entry, archive, owner_uid)
+
+
+def check_unchanged(sandbox: Path, directory: str, full_disk: FullDisk) -> None:
+    """Raise OSError if a file was changed on a full disk. It would supersede a complete one."""
+    for entry in _walk(sandbox, directory):
+        if full_disk.since_s - _WRITE_S <= entry.info.st_mtime <= full_disk.until_s:
+            raise OSError(errno.ENOSPC, "the agent's disk was full")
 
 
 def _walk(sandbox: Path, directory: str) -> Iterator[TreeEntry]:

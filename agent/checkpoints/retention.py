@@ -12,8 +12,7 @@ import structlog
 from trimast.agent.checkpoints.storage import CheckpointStorage, HeldCheckpoint
 from trimast.agent.core.state import AgentState
 from trimast.agent.sandbox.checksums import Checksums
-from trimast.agent.sandbox.contents import Size, delete_directory, measure, sum_by_user
-from trimast.agent.sandbox.footprints import NO_GRID, Footprint, Grid, Sample, Sampler, TreeId
+from trimast.agent.sandbox.contents import Size, delete_directory, sum_by_user
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.auth.principal import working_for
 from trimast.model.ids import JOBS, AgentId, TaskKey
@@ -26,7 +25,6 @@ log = structlog.get_logger()
 
 INTERVAL_S: Final = 5.0
 IDS_PER_REQUEST: Final = 1_000
-MEASURED_PER_ROUND: Final = 10
 HANDOFF_POLL_S: Final = 0.2
 STOP_COMMIT_MS: Final = 1_000
 """The time that a leader gets to act on an announced stop. Before that, nothing is leaving."""
@@ -54,40 +52,24 @@ class CheckpointRetention:
         sandboxes: Sandboxes,
         checksums: Checksums,
         on_resized: Callable[[Path], None],
-        grid: Grid = NO_GRID,
     ) -> None:
-        self._grid = grid
         self._state = state
         self._storage = storage
         self._find_needs = find_needs
         self._sandboxes = sandboxes
         self._checksums = checksums
         self._on_resized = on_resized
-        self._sizes: dict[HeldCheckpoint, Size] = {}
-        """The measured sizes, oldest measurement first."""
-        self._footprints: dict[HeldCheckpoint, Footprint] = {}
         self._deletions: dict[str, asyncio.Task[None]] = {}
         """Each user has one batch in progress at a time, since they choose how long it takes."""
 
     def list_sizes(self) -> dict[str, Size]:
-        """Return the size of each user's checkpoints. Hard links share a size with a sandbox."""
-        sizes: list[tuple[str, Size]] = []
-        for held in self._storage.list_held():
-            size = self._sizes.get(held, Size(held.size_bytes, held.segment_count))
-            sizes.append((self._find_owner(held), size))
-        return sum_by_user(sizes)
-
-    def list_footprints(self) -> dict[TreeId, Footprint]:
-        """Return the footprint of each checkpoint. A new one is assumed to be all hard links."""
-        footprints: dict[TreeId, Footprint] = {}
-        for held in self._storage.list_held():
-            assumed = Footprint(contents=Sample(counted=held.size_bytes), is_assumed=True)
-            footprints[TreeId(self._find_owner(held), held)] = self._footprints.get(held, assumed)
-        return footprints
+        """Return the size of each user's checkpoints. A hard link counts as a copy."""
+        return sum_by_user(
+            (self._find_owner(held), Size(held.size_bytes, held.segment_count))
+            for held in self._storage.list_held()
+        )
 
     async def keep_collecting(self) -> None:
-        for held in self._storage.list_held():
-            await self.measure(held)
         await self._sandboxes.is_complete.wait()
         try:
             while True:
@@ -98,7 +80,7 @@ class CheckpointRetention:
                 deletion.cancel()
 
     async def collect(self) -> None:
-        """Delete the checkpoints that are no longer needed, and measure some of the others."""
+        """Delete the checkpoints that are no longer needed."""
         busy_owners = set(self._deletions)  # The response may name what they delete meanwhile.
         needs = await self._ask_leader() or {}
         unneeded: dict[str, dict[HeldCheckpoint, str]] = {}
@@ -110,9 +92,6 @@ class CheckpointRetention:
                 self._deletions[owner] = start_critical_task(self._delete_batch(owner, batch))
         if unneeded:
             await asyncio.wait([self._deletions[owner] for owner in unneeded], timeout=INTERVAL_S)
-        unmeasured = [held for held in self._storage.list_held() if held not in self._sizes]
-        for held in [*unmeasured, *self._sizes][:MEASURED_PER_ROUND]:
-            await self.measure(held)
 
     async def wait_for_handoff(self) -> None:
         """Return when no other agent is about to copy a checkpoint, or no leader responds."""
@@ -129,31 +108,8 @@ class CheckpointRetention:
                 responded_ms = monotonic_ms()
             await asyncio.sleep(HANDOFF_POLL_S)
 
-    async def measure(self, held: HeldCheckpoint) -> None:
-        """Update the size and the footprint of a checkpoint."""
-        sampler = Sampler(self._grid)
-        try:
-            with working_for(held.owner):
-                path = self._storage.path_of(held)
-                size, _ = await asyncio.to_thread(measure, path, sampler.add_entry)
-            footprint = sampler.build()
-        except OSError:
-            if held not in self._storage.list_held():
-                return
-            # While any footprint is assumed, the agent cannot update its usual capacity.
-            size = Size(held.size_bytes, held.segment_count)
-            footprint = Footprint(unsampled_bytes=held.size_bytes)
-        finally:
-            self._forget(held)
-        self._sizes[held] = size
-        self._footprints[held] = footprint
-
     def _find_owner(self, held: HeldCheckpoint) -> str:
         return self._sandboxes.find_recipient(held.id.job, held.id.fence) or held.owner
-
-    def _forget(self, held: HeldCheckpoint) -> None:
-        self._sizes.pop(held, None)
-        self._footprints.pop(held, None)
 
     async def _ask_leader(self) -> dict[HeldCheckpoint, str] | None:
         agent_id = self._state.agent_id
@@ -186,6 +142,5 @@ class CheckpointRetention:
             await asyncio.to_thread(self._storage.delete, held)
         except OSError as error:
             log.warning("checkpoint_not_deleted", job=held.id.job, error=error.strerror)
-        self._forget(held)
         if sandbox is not None:
             self._on_resized(sandbox)

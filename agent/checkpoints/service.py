@@ -120,15 +120,13 @@ class CheckpointService:
         self, order: TakeCheckpoint, sandbox: Path, bytes_max: int | None
     ) -> TakenCheckpoint:
         stop = StopFlag()
-        work = partial(self.storage.take, sandbox, order.plan, stop, bytes_max)
+        work = partial(self.storage.take, sandbox, order.plan, stop, bytes_max, order.full_disk)
         try:
             held = await run_stoppable(self._threads, stop, work)
         except OSError as error:
             # The error may name a file. Only the message of the attempt has it.
             log.warning("checkpoint_not_taken", **order.key._asdict(), errno=error.errno)
             return TakenCheckpoint(error=printable(error.strerror or str(error)))
-        # Without a footprint, its user would pay nothing for it once the sandbox is deleted.
-        self._start(self.retention.measure(held))
         is_stored = False
         if order.results is not None and order.results.store:
             is_stored = await self._uploader.upload(held, order.results, sandbox)

@@ -17,11 +17,12 @@ from typing import Final
 import structlog
 from msgspec import DecodeError, json
 
-from trimast.agent.checkpoints.archive import pack
+from trimast.agent.checkpoints.archive import check_unchanged, pack
 from trimast.agent.checkpoints.segments import SegmentWriter, read_segments
-from trimast.agent.sandbox.collector.trash import TRASH, empty_trash, remove_trees
+from trimast.agent.core.tasks.task import FullDisk
 from trimast.agent.sandbox.fetcher.transfer import StopFlag
 from trimast.agent.sandbox.sandboxes import PRIVATE, owner_of
+from trimast.agent.sandbox.trash import TRASH, empty_trash, remove_trees
 from trimast.model.jobs.checkpoints import CheckpointId, CheckpointPlan, CheckpointSource
 from trimast.model.value import Value
 from trimast.process.durable_files import DISK_FULL_ERRNOS, replace_file, sync_directory
@@ -98,11 +99,18 @@ class CheckpointStorage:
             raise
 
     def take(
-        self, sandbox: Path, plan: CheckpointPlan, stop: StopFlag, bytes_max: int | None = None
+        self,
+        sandbox: Path,
+        plan: CheckpointPlan,
+        stop: StopFlag,
+        bytes_max: int | None = None,
+        full_disk: FullDisk | None = None,
     ) -> HeldCheckpoint:
         """Keep the checkpoint of a task that has exited, unless that was done before a restart."""
         if held := self.find(plan.id):
             return held
+        if full_disk is not None:
+            check_unchanged(sandbox, plan.directory, full_disk)
         if bytes_max is None:
             bytes_max = shutil.disk_usage(sandbox).total  # A sparse file can have any size.
         with self._begin() as archive:

@@ -73,6 +73,7 @@ from trimast.agent.core.state import (
 from trimast.agent.core.tasks.checks import on_probe_completed, on_probe_due, on_time_up
 from trimast.agent.core.tasks.exceeded_limits import on_disk_exceeded
 from trimast.agent.core.tasks.exits import (
+    on_disk_was_full,
     on_exit_observed,
     on_process_exited,
     on_process_missing,
@@ -216,6 +217,8 @@ class Agent:
                 return on_disk_exceeded(state, event)
             case ev.GpusChecked():
                 return on_gpus_checked(state, event)
+            case ev.DiskWasFull():
+                return on_disk_was_full(state, event)
             case ev.DiskSpaceChanged():
                 return on_disk_space_changed(state, event)
             case ev.StallChanged():

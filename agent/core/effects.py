@@ -12,7 +12,7 @@ from trimast.agent.core.log_effects import (
     RefuseOrder,
 )
 from trimast.agent.core.records import Record
-from trimast.agent.core.tasks.task import ProbePurpose
+from trimast.agent.core.tasks.task import FullDisk, ProbePurpose
 from trimast.model.access import AccessRules
 from trimast.model.agent import VolumeRecord
 from trimast.model.agent_link import (
@@ -164,6 +164,7 @@ class TakeCheckpoint(Value):
     fence: int
     plan: CheckpointPlan
     results: ResultPlan | None
+    full_disk: FullDisk | None = None
 
 
 class FetchCheckpoint(Value):

@@ -3,7 +3,7 @@
 from enum import StrEnum
 
 from trimast.agent.core.executor_messages import ExecutorStatus
-from trimast.agent.core.tasks.task import OverDisk, ProbePurpose
+from trimast.agent.core.tasks.task import FullDisk, OverDisk, ProbePurpose
 from trimast.model import agent_link
 from trimast.model.access import AccessRules
 from trimast.model.agent import BrokenGpu, HeldVolume
@@ -124,14 +124,10 @@ class ExitObserved(Value):
     """The processes of a task have exited, but its termination must wait, as for a cleanup.
 
     The event may be repeated, and has no effect unless the task is known to run.
-
-    Attributes:
-        has_layer: True if it has a container, whose writable layer is about to be removed.
     """
 
     key: TaskKey
     fence: int
-    has_layer: bool = False
 
 
 class ProcessPaused(Value):
@@ -186,9 +182,6 @@ class ProcessExited(Value):
     Attributes:
         memory: Set if the kernel killed a process for exceeding the memory limit.
         last_output_line: The last line of stdout, if a job's task has failed with an empty stderr.
-        is_excused: True if it is not to be charged, because the disk was full while it ran.
-        may_have_partial_files: True if it may have written while the disk was full.
-        disk_warning: Why to doubt its results or its checkpoint although they are kept, or "".
     """
 
     key: TaskKey
@@ -198,9 +191,6 @@ class ProcessExited(Value):
     memory: MemoryExceeded | None = None
     summary: RunSummary = NO_SUMMARY
     last_output_line: str = ""
-    is_excused: bool = False
-    may_have_partial_files: bool = False
-    disk_warning: str = ""
 
 
 class UploadDelayed(Value):
@@ -248,8 +238,6 @@ class ProcessVanished(Value):
     key: TaskKey
     fence: int
     reason: VanishReason
-    may_have_partial_files: bool = False
-    """See `ProcessExited`."""
 
 
 class ProcessMissing(Value):
@@ -260,11 +248,19 @@ class ProcessMissing(Value):
 
 
 class DiskExceeded(Value):
-    """A task exceeds its disk limit, or the user of a task or an executor exceeds their share."""
+    """A task exceeds its disk limit, or a task or an executor is filling the disk."""
 
     key: TaskKey
     fence: int
     over: OverDisk
+
+
+class DiskWasFull(Value):
+    """The disk was full while the task of a job ran. Its termination follows."""
+
+    key: TaskKey
+    fence: int
+    interval: FullDisk
 
 
 class DiskSpaceChanged(Value):
@@ -401,6 +397,7 @@ AgentEvent = (
     | ProcessVanished
     | ProcessMissing
     | DiskExceeded
+    | DiskWasFull
     | DiskSpaceChanged
     | StallChanged
     | GpusChecked

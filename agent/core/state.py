@@ -172,6 +172,7 @@ class AgentState:
         holds_terminal_report: True if a held report is terminal.
         terminal_written_ms: When held terminal reports were last written.
         deferred: Records that nothing waits for. They are written with the next batch.
+        excused: The job and number of the latest instances that failed for free on a full disk.
         is_refused_copy: Whether a leader has found that the id belongs to another machine.
     """
 
@@ -209,6 +210,7 @@ class AgentState:
     stopping: PendingStop | None = None
     is_refused_copy: bool = False
     incarnation: Incarnation = NO_INCARNATION
+    excused: deque[tuple[str, int]] = field(default_factory=deque, compare=False)
 
     def is_inherited(self, metadata: TaskMetadata | ExecutorMetadata) -> bool:
         """Return whether an earlier incarnation has accepted a task or an executor.

@@ -1,1 +1,1 @@
-"""Accounts for the disk space of each user, and stops those who exceed their share."""
+"""Keeps room on the disk of the work directory; see "Disk space" in docs/agents-reference.md."""

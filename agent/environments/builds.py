@@ -32,7 +32,6 @@ from trimast.agent.environments.caches import (
     name_environment,
 )
 from trimast.agent.environments.failures import BuildFailed, check_index, check_space, summarize
-from trimast.agent.environments.hook_directory import HOOK_SOURCE
 from trimast.agent.environments.index_settings import select_index_settings
 from trimast.agent.environments.steps import INTERRUPTED, StepRunner, new_step_id, plan_step_bounds
 from trimast.agent.launcher.messages import LaunchPhase, StartTask, TaskReport
@@ -231,8 +230,6 @@ class Builder:
             )
             raise BuildFailed(reason, output)
 
-        await self._install_output_hook(workspace, venv, variables)
-
         install = (uv, "pip", "install", f"--python={venv}", "--no-deps", *wheels)
         await self._install_packages(workspace, install, variables)
 
@@ -240,16 +237,6 @@ class Builder:
         # files with syntax errors, which many packages have as templates or test data.
         compile_rest = (f"{venv}/bin/python", "-IS", "-m", "compileall", "-qq", str(directory))
         await self._run_step(workspace, compile_rest, variables)
-
-    async def _install_output_hook(
-        self, workspace: _Workspace, venv: str, variables: dict[str, str]
-    ) -> None:
-        script = workspace.path / "output_hook.py"
-        await asyncio.to_thread(workspace.write, script, HOOK_SOURCE)
-        command = (f"{venv}/bin/python", "-I", str(script))
-        output = await self._run_step(workspace, command, variables)
-        if output is not None:
-            raise BuildFailed(f"its Python cannot be prepared ({summarize(output)})", output)
 
     async def _install_packages(
         self, workspace: _Workspace, install: Sequence[str], variables: dict[str, str]

@@ -34,10 +34,10 @@ import structlog
 
 from trimast.agent.environments.activation import read_activation
 from trimast.agent.environments.fingerprints import Fingerprints, take_fingerprint
-from trimast.agent.sandbox.collector.trash import TRASH, empty_trash, remove_trees
 from trimast.agent.sandbox.contents import MEASURED_ENTRIES_MAX
 from trimast.agent.sandbox.fetcher.sandbox_tree import Owner
 from trimast.agent.sandbox.sandboxes import PASSABLE, PRIVATE, owner_of
+from trimast.agent.sandbox.trash import TRASH, empty_trash, remove_trees
 from trimast.model.ids import LaunchId
 from trimast.process.clock import monotonic_ms
 from trimast.process.durable_files import DISK_FULL_ERRNOS, sync_directory

@@ -1,4 +1,4 @@
-"""Keeps the cache of each user within its bound, and shrinks caches when the disk is short."""
+"""Keeps the cache of each user within its bound, and shrinks a cache on request."""
 
 import asyncio
 from collections import defaultdict
@@ -13,8 +13,7 @@ import structlog
 from prometheus_client import CollectorRegistry, Gauge
 
 from trimast.agent.environments.caches import UserCache, UserCaches
-from trimast.agent.sandbox.collector.collector import UNLIMITED, read_disk
-from trimast.agent.sandbox.contents import EntryUsage, Size, measure_entries
+from trimast.agent.sandbox.contents import EntryUsage, measure_entries
 from trimast.agent.sandbox.file_clock import FileClock
 from trimast.auth.principal import current_user, working_for
 from trimast.model.units import DAY_MS
@@ -24,12 +23,10 @@ from trimast.process.fair_threads import FairThreads
 log = structlog.get_logger()
 
 INTERVAL_S: Final = 60.0
-EVICTION_WAIT_S: Final = 5.0
-"""After this time, idle caches are evicted too, since a user chooses how long theirs takes."""
 RECENT_MS: Final = 600_000
 """A cache or environment used within this time is likely to be needed again soon.
 
-It is evicted only if the disk is full or its user exceeds the size limit.
+It is evicted only if the need is urgent, or its user exceeds the size limit.
 """
 ABANDONED_MS: Final = 30 * DAY_MS
 """The directory of a user who has had no task here for this long is deleted."""
@@ -71,7 +68,6 @@ class CacheCollector:
 
     Args:
         bytes_max: The bound for the cache and the environments of one user together.
-        headroom: The fraction to keep free, of the space that is free or held by caches.
         now_ms: Returns the monotonic time.
     """
 
@@ -81,14 +77,10 @@ class CacheCollector:
         registry: CollectorRegistry,
         *,
         bytes_max: int,
-        headroom: float,
-        disk: Callable[[Path], tuple[Size, Size]] = read_disk,
         now_ms: Callable[[], int] = monotonic_ms,
     ) -> None:
         self._caches = caches
         self._bytes_max = bytes_max
-        self._headroom = headroom
-        self._disk = disk
         self._now_ms = now_ms
         self._clock_path = caches.root / ".clock"
         self._clock = FileClock()
@@ -106,7 +98,6 @@ class CacheCollector:
         async with asyncio.TaskGroup() as reviews:
             while True:
                 await asyncio.sleep(INTERVAL_S)
-                await self.restore_headroom()
                 for cache in self._caches:
                     reviews.create_task(self.review(cache))
                 await asyncio.to_thread(self._clock.save, self._clock_path)
@@ -127,43 +118,12 @@ class CacheCollector:
             log.info("cache_expired", cache=cache.path.name)
             del self._accounts[cache]
 
-    async def restore_headroom(self) -> None:
-        """Shrink the caches if they leave too little of the disk free."""
-        cached_bytes = self._sum_sizes()
-        if cached_bytes:
-            free, _ = self._disk(self._caches.root.parent)
-            wanted_bytes = int(self._headroom * (free.bytes + cached_bytes))
-            await self.reclaim(wanted_bytes - free.bytes, is_urgent=False)
-
-    async def reclaim(self, amount_bytes: int, is_urgent: bool) -> bool:
-        """Free about this much, the largest cache first. Return whether anything was freed.
+    async def shrink(self, cache: UserCache, amount_bytes: int, is_urgent: bool) -> bool:
+        """Free about this much of a cache, and return whether anything was freed.
 
         Args:
-            is_urgent: Also evict what was used recently, and from the caches of running tasks.
+            is_urgent: Also evict what was used recently, and from the cache of running tasks.
         """
-        evictions: list[asyncio.Task[int]] = []
-        async with asyncio.TaskGroup() as group:
-            for cache in sorted(self._caches, key=lambda cache: -self._accounts[cache].size_bytes):
-                left_bytes = amount_bytes - sum(task.result() for task in evictions if task.done())
-                # An unfinished eviction may be enough, so no running task loses files meanwhile.
-                is_forced = is_urgent and all(task.done() for task in evictions)
-                if left_bytes > 0 and (is_forced or not self._accounts[cache].lock.locked()):
-                    eviction = self._reclaim_from(cache, left_bytes, is_urgent=is_forced)
-                    evictions.append(group.create_task(eviction))
-                    await asyncio.wait(evictions[-1:], timeout=EVICTION_WAIT_S)
-        return any(task.result() for task in evictions)
-
-    async def make_room(self, user: str) -> None:
-        """Free the cache of a user whose input does not fit, and the idle caches of others.
-
-        This has no timeout, because the caller judges the input by the room that results.
-        """
-        # The user's cache comes first, since the remains of the input may be filling the disk.
-        for cache in sorted(self._caches, key=lambda cache: cache.owner[0] != user):
-            owner, _uid = cache.owner
-            await self._reclaim_from(cache, UNLIMITED, is_urgent=owner == user)
-
-    async def _reclaim_from(self, cache: UserCache, amount_bytes: int, *, is_urgent: bool) -> int:
         account = self._accounts[cache]
 
         def work() -> int:
@@ -175,7 +135,7 @@ class CacheCollector:
             account.size_bytes = self._shrink(cache, usage, target_bytes, is_urgent=is_urgent)
             return max(0, _total(usage) - account.size_bytes)
 
-        return await self._run(cache, work) or 0
+        return bool(await self._run(cache, work))
 
     async def _run(self, cache: UserCache, work: Callable[[], int | None]) -> int | None:
         async with self._accounts[cache].lock:

@@ -10,7 +10,6 @@ import signal
 import sys
 
 from trimast.agent.launcher.cgroups.detection import find_groups
-from trimast.agent.launcher.disk.block_counters import ReadTotals
 from trimast.agent.launcher.fork import UMASK
 from trimast.agent.launcher.journal import Journal
 from trimast.agent.launcher.journal_format import JournalVersionError
@@ -26,7 +25,7 @@ _IGNORED_BY_PYTHON = {signal.SIGPIPE, signal.SIGXFSZ}
 def main(directory: str, idle_s: str, root: str = "") -> int:
     """Run a launcher without a keeper."""
     close_inherited_files()
-    return run_launcher(directory, idle_s, root, read_totals=None)
+    return run_launcher(directory, idle_s, root)
 
 
 def close_inherited_files() -> None:
@@ -34,7 +33,7 @@ def close_inherited_files() -> None:
     os.closerange(3, resource.getrlimit(resource.RLIMIT_NOFILE)[1])
 
 
-def run_launcher(directory: str, idle_s: str, root: str, read_totals: ReadTotals | None) -> int:
+def run_launcher(directory: str, idle_s: str, root: str) -> int:
     """Serve agents, and return the exit code."""
     # A shell ignores signals for background jobs, and children inherit that. Tasks must not.
     for number in signal.valid_signals():
@@ -62,7 +61,7 @@ def run_launcher(directory: str, idle_s: str, root: str, read_totals: ReadTotals
             log("record_damaged", where=damage)
         _report_ready()
         cgroups = TaskCgroups(groups)
-        launcher = Launcher(listener, journal, cgroups, read_totals, idle_s=float(idle_s))
+        launcher = Launcher(listener, journal, cgroups, idle_s=float(idle_s))
         launcher.serve()
     except AnotherLauncher:
         return ALREADY_RUNNING

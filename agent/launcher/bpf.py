@@ -1,4 +1,4 @@
-"""Assembles and loads the launcher's few eBPF programs, which need no compiler.
+"""Assembles and loads the eBPF program that closes devices, which needs no compiler.
 
 Source: bpf(2), and RFC 9669, "BPF Instruction Set Architecture".
 """
@@ -14,13 +14,9 @@ LOAD_WORD: Final = 0x61
 SET: Final = 0xB7
 AND: Final = 0x57
 SKIP_IF_NOT: Final = 0x55
-SKIP_IF_WORD_IS_NOT: Final = 0x56
-ATOMIC_ADD: Final = 0xDB
-_LOAD_IMMEDIATE: Final = 0x18
 _EXIT: Final = 0x95
 
 _RESULT_REGISTER: Final = 0
-_PSEUDO_MAP_VALUE: Final = 2
 _PROG_LOAD: Final = 5
 
 
@@ -45,8 +41,3 @@ def assemble(
 
 def assemble_return(value: int) -> tuple[bytes, bytes]:
     return assemble(SET, _RESULT_REGISTER, value=value), assemble(_EXIT, 0)
-
-
-def assemble_address(target: int, array: int) -> tuple[bytes, bytes]:
-    """Return the instructions that load the address of the only value in an open array map."""
-    return assemble(_LOAD_IMMEDIATE, target, source=_PSEUDO_MAP_VALUE, value=array), assemble(0, 0)

@@ -3,13 +3,11 @@ if it is killed.
 
 Only the parent of a process learns its exit status. When a launcher dies, the kernel reparents its
 tasks to the nearest ancestor that is a subreaper, which is this process. The keeper records each
-task's exit status for the next launcher, and exits after the last task. It also records when the
-disk is full; see `disk/shortage_file.py`.
+task's exit status for the next launcher, and exits after the last task.
 
 There is one keeper per launcher, and the two share most of their memory.
 """
 
-import _thread
 import ctypes
 import gc
 import math
@@ -17,16 +15,12 @@ import os
 import signal
 import sys
 import time
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from typing import Any, Final
 
 from trimast.agent.launcher.__main__ import close_inherited_files, run_launcher
 from trimast.agent.launcher.cgroups.detection import leave_agent_unit
-from trimast.agent.launcher.disk.block_counters import ReadTotals, open_counters
-from trimast.agent.launcher.disk.fallocate_monitor import FallocateMonitor
-from trimast.agent.launcher.disk.shortage_file import ShortageRecorder
 from trimast.agent.launcher.json_codec import encode
-from trimast.agent.launcher.log import log
 from trimast.agent.launcher.orphans import CHILDREN, DRAFT_SUFFIX, ORPHANS, Orphan, OrphanExit
 from trimast.agent.launcher.proc_stat import (
     FLAGS,
@@ -40,8 +34,6 @@ from trimast.agent.launcher.proc_stat import (
     mark_of,
     stat_of,
 )
-from trimast.agent.launcher.restrictions import has_no_new_privs
-from trimast.agent.launcher.wire import IGNORE_DISK
 from trimast.process.durable_files import replace_file
 
 LAUNCHER_NAME: Final = "launcher"
@@ -55,7 +47,7 @@ _CLEAN_EXITS: Final = (0, 75)
 """The exit codes of a launcher that left no tasks behind; see `__main__.py`."""
 
 
-def main(directory: str, idle_s: str, cgroup_root: str = "", *options: str) -> None:
+def main(directory: str, idle_s: str, cgroup_root: str = "") -> None:
     """Run until the last task has exited. See `__main__.py` for the arguments."""
     for number in _IGNORED:
         signal.signal(number, signal.SIG_IGN)
@@ -64,58 +56,22 @@ def main(directory: str, idle_s: str, cgroup_root: str = "", *options: str) -> N
         with suppress(OSError):  # Staying costs only a message of systemd.
             leave_agent_unit()
     close_inherited_files()
-    counters = None
-    monitor = None
-    if IGNORE_DISK not in options:
-        counters = _count_blocks(directory)
-        monitor = _monitor_fallocate(directory) if counters is None else None
     # Otherwise the first garbage collection of the launcher would copy all memory that both share.
     gc.freeze()
     launcher = os.fork()
-    if monitor is not None:
-        monitor.start()
     if launcher == 0:
         os.setsid()
         with open("/proc/self/comm", "w", encoding="ascii") as name:
             name.write(LAUNCHER_NAME)
-        sys.exit(run_launcher(directory, idle_s, cgroup_root, counters))
+        sys.exit(run_launcher(directory, idle_s, cgroup_root))
     # The agent reads from this pipe until the launcher is ready or has exited.
     devnull = os.open(os.devnull, os.O_WRONLY)
     os.dup2(devnull, 1)
     os.close(devnull)
-    shortages = ShortageRecorder(directory, counters)
-    _thread.start_new_thread(shortages.keep_watching, ())
-    keep(launcher, directory, shortages)
+    keep(launcher, directory)
 
 
-def _count_blocks(directory: str) -> ReadTotals | None:
-    """Open counters that last until both the keeper and its launcher have exited.
-
-    They are shared because the last process to close them waits for the kernel. That would delay
-    the recovery from a crash of the launcher.
-    """
-    try:
-        return open_counters(directory, ExitStack())
-    except OSError as error:
-        log("block_counters_unavailable", reason=str(error))
-        return None
-
-
-def _monitor_fallocate(directory: str) -> FallocateMonitor | None:
-    """Return a monitor if the agent has no_new_privs, as in a container.
-
-    Setting that here would break sudo and rootless podman.
-    """
-    if not has_no_new_privs():
-        return None
-    try:
-        return FallocateMonitor(directory)
-    except OSError as error:
-        log("fallocate_monitor_unavailable", reason=str(error))
-        return None
-
-
-def keep(launcher: int, directory: str, shortages: ShortageRecorder) -> None:
+def keep(launcher: int, directory: str) -> None:
     """Reap all children, until there are none or the launcher has exited cleanly."""
     is_dead = False
     shutdown_until_s = -math.inf
@@ -143,8 +99,6 @@ def keep(launcher: int, directory: str, shortages: ShortageRecorder) -> None:
             is_dead = True
             _write(directory, f"{CHILDREN}-{mark_of(launcher)}", _children_except(launcher))
         if is_dead and end.si_pid != launcher:
-            with suppress(OSError):  # The other tasks need their parent even if the disk fails.
-                shortages.check()  # The thread's next reading would be too late for this task.
             _record_exit(directory, end, is_at_shutdown=time.monotonic() < shutdown_until_s)
         # Otherwise it is the launcher, or a daemon that a task has left.
         os.waitpid(end.si_pid, 0)

@@ -105,17 +105,18 @@ NO_TOTALS: Final = Totals()
 
 
 class Shortage(Value):
-    """A time in which the disk was full; see `disk/monitor.py`.
+    """A time in which the disk was full; see `disk_monitor.py`.
 
     Attributes:
         since_s: The Unix time at which the disk last had room before, or 0 if that is unknown.
-        is_warning: Whether it leads only to a warning. Either the agent has found no write of the
-            task in that time, or it is uncertain that the disk was full.
+        is_warning: Set only by release 1.2, if no write of the task is known to be in doubt.
+        until_s: The Unix time at which the disk had room again, or 0 if that was not seen.
     """
 
     since_s: float
     lacks_inodes: bool
     is_warning: bool = False
+    until_s: float = 0.0
 
 
 # Orders, from the agent.
@@ -126,7 +127,7 @@ class Hello(Value, tag=True):
 
     Attributes:
         free_bytes_min, free_inodes_min: The disk is full below these amounts. With 0 bytes, the
-            launcher sends no `ShortageReport`, which agents before 1.2 cannot read.
+            launcher sends no `ShortageReport`.
     """
 
     version: int = VERSION
@@ -228,11 +229,7 @@ class ResizeTask(Value, tag=True):
 
 
 class ClearShortage(Value, tag=True):
-    """Mark a shortage as cleared, since the task had written nothing when the disk had room again.
-
-    Attributes:
-        searched_s: The Unix time at which the search of its sandbox began.
-    """
+    """An order of release 1.2, which is ignored. An agent that was rolled back can send it."""
 
     launch: LaunchId
     searched_s: float
@@ -342,7 +339,6 @@ class Greeting(Value, tag=True):
         can_close_devices: True if the launcher can deny tasks access to devices.
         can_mount: True if the launcher obeys `StartTask.read_only`.
         shortages: The marks of all launches, or None if the launcher is older than 1.2.
-        sees_bursts: True if it notices a disk that any program fills between two readings.
     """
 
     version: int
@@ -353,7 +349,6 @@ class Greeting(Value, tag=True):
     can_close_devices: bool = False
     can_mount: bool = False
     shortages: tuple[ShortageReport, ...] | None = None
-    sees_bursts: bool = False
 
 
 class TaskReport(Value, tag=True):

@@ -1,7 +1,6 @@
 """Reads /proc/PID/stat."""
 
 import os
-import time
 
 TICKS_PER_S = os.sysconf("SC_CLK_TCK")
 _BYTES_MAX = 4_096
@@ -48,11 +47,6 @@ def mark_of(pid: int) -> str:
     stat = stat_of(pid)
     start_ticks = int(stat[START_TICKS]) if stat else 0
     return f"{pid}-{start_ticks}"
-
-
-def read_clock_ticks() -> int:
-    """Return the time on the clock of `START_TICKS`, which restarts on every boot."""
-    return int(time.clock_gettime(time.CLOCK_BOOTTIME) * TICKS_PER_S)
 
 
 def boot_id() -> str:

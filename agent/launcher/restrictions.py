@@ -16,7 +16,6 @@ USUAL_CAPABILITIES: Final = (0, 1, 3, 4, 5, 6, 7, 8, 10, 18, 31)
 """The default capabilities by number; `agent/runtime/isolation.py` has their names."""
 _CAPBSET_DROP: Final = 24
 _SET_NO_NEW_PRIVS: Final = 38
-_GET_NO_NEW_PRIVS: Final = 39
 _CAPSET_VERSION_3: Final = 0x20080522
 _KEYCTL: Final = {"x86_64": 250, "aarch64": 219}.get(os.uname().machine)
 """The number of the system call."""
@@ -84,10 +83,6 @@ def drop_privileges(restrictions: Restrictions) -> None:
 def set_no_new_privs() -> None:
     """Set no_new_privs, so that setuid programs grant this thread nothing. Raises OSError."""
     _call(_prctl, _SET_NO_NEW_PRIVS, 1, 0, 0, 0)
-
-
-def has_no_new_privs() -> bool:
-    return bool(_prctl(_GET_NO_NEW_PRIVS, 0, 0, 0, 0) == 1)
 
 
 def leave_keyring() -> None:

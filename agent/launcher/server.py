@@ -12,8 +12,7 @@ from itertools import takewhile
 from typing import Final, assert_never
 
 from trimast.agent.launcher import messages as msg
-from trimast.agent.launcher.disk.block_counters import ReadTotals
-from trimast.agent.launcher.disk.monitor import DiskMonitor
+from trimast.agent.launcher.disk_monitor import DiskMonitor
 from trimast.agent.launcher.exec import ExecProcess, ExecProcesses
 from trimast.agent.launcher.fork import BATCH_MAX
 from trimast.agent.launcher.journal import Journal
@@ -38,7 +37,6 @@ class Launcher:
 
     Args:
         listener: The socket for agents. Only the most recent connection is served.
-        read_totals: The reader of the disk's block counters, or None if it has none.
         idle_s: The launcher exits after this long without an agent or a running task.
     """
 
@@ -47,7 +45,6 @@ class Launcher:
         listener: socket.socket,
         journal: Journal,
         cgroups: TaskCgroups,
-        read_totals: ReadTotals | None,
         *,
         idle_s: float,
     ) -> None:
@@ -57,13 +54,11 @@ class Launcher:
         if reason := cgroups.probe_device_filter():
             log("devices_stay_open", reason=reason)
         self._can_close_devices = not reason
-        # The monitor of `fallocate` does not count, since it cannot see other containers.
-        self._sees_bursts = read_totals is not None
         self._idle_s = idle_s
         self._selector = selectors.DefaultSelector()
         self._supervisor = Supervisor(journal, cgroups, self._selector, self._send)
         self._execs = ExecProcesses(cgroups.enter, self._selector, self._send)
-        self._disk = DiskMonitor(journal, self._send, read_totals)
+        self._disk = DiskMonitor(journal, self._send)
         self._agent: AgentConnection | None = None
         self._to_start: list[msg.StartTask] = []
         self._prefetched = PrefetchQueues()
@@ -75,7 +70,6 @@ class Launcher:
     def serve(self) -> None:
         """Run until the launcher is idle or an agent shuts it down. Raises OSError."""
         self._selector.register(self._listener, selectors.EVENT_READ)
-        self._disk.check()
         self._supervisor.find_orphans()
         while not self._is_done():
             ready = self._selector.select(self._wait_s())
@@ -97,17 +91,13 @@ class Launcher:
             self._supervisor.check_running()
             self._supervisor.kill_leftovers()
             while ended := self._supervisor.read_exits():  # Repeat for failed starts.
-                self._disk.repeat_marks(ended)
                 self._start_successors(ended)
-            if not self._supervisor.live:
-                self._disk.pause()
             self._journal.shrink(self._supervisor.launches)
             self._send_due(seen_s)
             self._flush()
         self._send_due(math.inf)
         self._flush()
         self._cgroups.close()
-        self._disk.close()
         if self._agent is not None:
             self._agent.close()
 
@@ -224,7 +214,7 @@ class Launcher:
             case msg.ResizeTask():
                 self._supervisor.resize(order.launch, order.bounds)
             case msg.ClearShortage():
-                self._disk.clear(order)
+                pass
             case msg.StartExec():
                 assert self._agent is not None
                 launch = self._supervisor.launches.get(order.launch)
@@ -265,7 +255,6 @@ class Launcher:
                 can_close_devices=self._can_close_devices,
                 can_mount=self._supervisor.can_mount,
                 shortages=self._disk.subscribe(hello),
-                sees_bursts=self._sees_bursts,
             )
         )
 

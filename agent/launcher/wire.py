@@ -5,8 +5,6 @@ from typing import Final, Generic, TypeVar
 from trimast.agent.launcher.json_codec import DecodeError, Decoder, encode
 from trimast.agent.launcher.messages import BadMessage, Order, Report, TerminalMessage
 
-IGNORE_DISK: Final = "--ignore-disk"
-"""The option of a keeper whose agent has no disk reserve, and so needs no eBPF or seccomp."""
 SOCKET_NAME: Final = "socket"
 LENGTH_BYTES: Final = 4
 MESSAGE_BYTES_MAX: Final = 32 * 1024 * 1024

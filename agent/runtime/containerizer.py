@@ -10,6 +10,7 @@ from trimast.model.ids import TaskKey
 ContainerEvent = (
     ev.ProcessStarted
     | ev.ImageIdentified
+    | ev.DiskWasFull
     | ev.ExitObserved
     | ev.ProcessPaused
     | ev.StartPostponed

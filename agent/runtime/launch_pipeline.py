@@ -4,17 +4,16 @@ import asyncio
 import errno
 import os
 from collections import Counter, deque
-from collections.abc import Awaitable, Callable, Hashable
+from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from trimast.agent.checkpoints.archive import CheckpointLost
 from trimast.agent.checkpoints.downloads import CheckpointDownloader
 from trimast.agent.core import events as ev
 from trimast.agent.core.effects import StartProcess
 from trimast.agent.core.events import StartFailed
-from trimast.agent.disk.input_room import InputRoom
 from trimast.agent.environments.failures import BuildFailed
 from trimast.agent.environments.provider import EnvironmentProvider
 from trimast.agent.launcher.cgroups.interface import Bounds
@@ -24,6 +23,7 @@ from trimast.agent.results.store_probe import StoreProbe
 from trimast.agent.runtime.command_line import CannotStart, user_of_sandbox
 from trimast.agent.runtime.containerizer import ContainerEvent
 from trimast.agent.runtime.errors import report_internal_error
+from trimast.agent.runtime.input_room import InputRoom
 from trimast.agent.runtime.old_launcher import infer_errno
 from trimast.agent.runtime.preparation import LaunchPreparer, Prepared
 from trimast.agent.runtime.secrets import TaskSecrets
@@ -31,7 +31,7 @@ from trimast.agent.sandbox.call_counts import read_call_counts
 from trimast.agent.sandbox.contents import delete_partial_input, record_input
 from trimast.agent.sandbox.error_line import choose_error_line
 from trimast.agent.sandbox.fetcher.fetcher import Fetcher
-from trimast.agent.sandbox.fetcher.settings import FetchFailed, NoSpace, Unavailable
+from trimast.agent.sandbox.fetcher.settings import FetchFailed, Unavailable
 from trimast.agent.sandbox.fetcher.start_wait import NO_WAIT, PATIENCE_S, StartWait
 from trimast.agent.sandbox.sandboxes import Sandboxes, owner_of
 from trimast.agent.sandbox.volumes import VolumeMissing
@@ -60,8 +60,6 @@ _SELF_TEST: Final = "agent/self-test"
 """The name under which the self-test has its own share of the threads."""
 _AGENT_ERRNOS: Final = {errno.EMFILE, errno.ENFILE, errno.EROFS, *DISK_FULL_ERRNOS}
 """Errors that every launch would meet. They must not use up retries until the stall is detected."""
-
-T = TypeVar("T")
 
 
 class LaunchPreparerPool:
@@ -187,7 +185,6 @@ class LaunchFetcher:
             more. It returns False if the launch is revoked.
         store_probe: If None, stores are not tested.
         environments: None if the preparer refuses tasks with an environment.
-        room: If None, input that runs out of room fails at once.
         checkpoints: If None, tasks with a checkpoint directory fail.
     """
 
@@ -204,7 +201,7 @@ class LaunchFetcher:
         checkpoints: CheckpointDownloader | None = None,
     ) -> None:
         self._checkpoints = checkpoints
-        self._room = room
+        self._room = room or InputRoom()
         self._environments = environments
         self._wait_for_turn = wait_for_turn
         self._store_probe = store_probe
@@ -238,8 +235,6 @@ class LaunchFetcher:
             fetch.cancel()
         if self._waiters:
             await asyncio.wait(self._waiters)
-        if self._room is not None:
-            self._room.close()
 
     async def _wait(
         self, run: LaunchId, fetch: "asyncio.Task[Prepared | StartFailed]", prepared: Prepared
@@ -270,14 +265,14 @@ class LaunchFetcher:
                 if _has_downloads(order):
                     bounds = prepared[0].bounds
                     download = partial(self._download, order, sandbox, user, wait, bounds)
-                    await self._provide(download, _identify_downloads(order), run, user, wait)
+                    await self._room.provide(download, run)
                 if order.options.environment is not None:
                     assert self._environments is not None
                     if self._wait_for_turn is not None and not await self._wait_for_turn(order):
                         return revoked_event(run)
                     start, container = prepared
                     build = partial(self._environments.provide, order, start, wait)
-                    start = await self._provide(build, order.options.environment, run, user, wait)
+                    start = await self._room.provide(build, run)
                     return start, container
         except CheckpointLost as error:
             start_error = StartError.CHECKPOINT_LOST
@@ -292,18 +287,6 @@ class LaunchFetcher:
             return start_failed(run, report_internal_error(order.key, order.fence, error))
         return prepared
 
-    async def _provide(
-        self,
-        step: Callable[[], Awaitable[T]],
-        content: Hashable,
-        run: LaunchId,
-        user: str,
-        wait: StartWait,
-    ) -> T:
-        if self._room is None:
-            return await step()
-        return await self._room.provide(step, launch=run, user=user, content=content, wait=wait)
-
     async def _download(
         self, order: StartProcess, sandbox: Path, user: str, wait: StartWait, bounds: Bounds | None
     ) -> None:
@@ -311,16 +294,12 @@ class LaunchFetcher:
         unix_user = user_of_sandbox(sandbox, order)
         owner = None if unix_user is None else (unix_user.uid, unix_user.gid)
         uris = permitted_uris(order, sandbox)
-        try:
-            await self._fetcher.fetch(
-                uris, sandbox, owner, user, order.inputs, wait=wait, bounds=bounds
-            )
-            if order.checkpoint is not None:
-                assert self._checkpoints is not None
-                await self._checkpoints.restore(order.checkpoint, sandbox, owner, wait)
-        except NoSpace:
-            await asyncio.to_thread(delete_partial_input, sandbox)
-            raise
+        await self._fetcher.fetch(
+            uris, sandbox, owner, user, order.inputs, wait=wait, bounds=bounds
+        )
+        if order.checkpoint is not None:
+            assert self._checkpoints is not None
+            await self._checkpoints.restore(order.checkpoint, sandbox, owner, wait)
         checkpoint = "" if order.checkpoint is None else order.checkpoint.directory
         await asyncio.to_thread(record_input, sandbox, checkpoint)
         self._sandboxes.mark_input(sandbox)
@@ -369,15 +348,6 @@ def requeued_event(run: LaunchId, error: Unavailable) -> StartFailed:
 
 def _has_downloads(order: StartProcess) -> bool:
     return bool(_list_sandbox_uris(order) or order.inputs or order.checkpoint)
-
-
-def _identify_downloads(order: StartProcess) -> Hashable:
-    """Return a value that is equal for launches that download the same files."""
-    jobs = tuple((wanted.job, wanted.index) for wanted in order.inputs)
-    checkpoint_digest = b""
-    if order.checkpoint is not None and order.checkpoint.resume is not None:
-        checkpoint_digest = order.checkpoint.resume.digest
-    return _list_sandbox_uris(order), jobs, checkpoint_digest
 
 
 def _list_sandbox_uris(order: StartProcess) -> tuple[Uri, ...]:

@@ -4,6 +4,7 @@ Where there are no cgroups, tasks have only process groups, and no limits.
 """
 
 import asyncio
+import math
 import signal
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
@@ -13,10 +14,15 @@ import structlog
 
 from trimast.agent.checkpoints.downloads import CheckpointDownloader
 from trimast.agent.core.effects import FindProcess, ResizeProcess, StartProcess
-from trimast.agent.core.events import ProcessPaused, ProcessStarted, StartFailed, StopReason
+from trimast.agent.core.events import (
+    DiskWasFull,
+    ProcessPaused,
+    ProcessStarted,
+    StartFailed,
+    StopReason,
+)
 from trimast.agent.core.limits import Isolation, bounds_of
-from trimast.agent.disk.input_room import InputRoom
-from trimast.agent.environments.hook_directory import HookDirectory
+from trimast.agent.core.tasks.task import FullDisk
 from trimast.agent.environments.provider import EnvironmentProvider
 from trimast.agent.environments.steps import BUILDS
 from trimast.agent.launcher import messages as msg
@@ -26,6 +32,7 @@ from trimast.agent.results.store_probe import StoreProbe
 from trimast.agent.runtime.bridge import Bridges
 from trimast.agent.runtime.containerizer import ContainerEvent
 from trimast.agent.runtime.exec import ExecProcesses
+from trimast.agent.runtime.input_room import InputRoom
 from trimast.agent.runtime.isolation import NO_ISOLATION, IsolationSettings
 from trimast.agent.runtime.launch_pipeline import (
     LaunchFetcher,
@@ -84,7 +91,6 @@ class LauncherContainerizer:
         volumes: If None, tasks with a persistent volume fail.
         podman: By default, tasks with an image fail.
         environments: If None, tasks get no cache, and those with an environment fail.
-        output_hook: Jobs get it while the launcher can miss a briefly full disk.
 
     Attributes:
         link: The connection to the launcher.
@@ -111,7 +117,6 @@ class LauncherContainerizer:
         admit: Admit = lambda _order: None,
         room: InputRoom | None = None,
         checkpoints: CheckpointDownloader | None = None,
-        output_hook: HookDirectory | None = None,
     ) -> None:
         self._environments = environments
         self._isolation = isolation
@@ -150,7 +155,6 @@ class LauncherContainerizer:
             volumes=volumes,
             can_close_devices=lambda: self.link.can_close_devices,
             can_mount=lambda: self.link.can_mount,
-            find_output_hook=lambda: None if self.link.sees_bursts else output_hook,
             admit=admit,
             caches=None if environments is None else environments.caches,
         )
@@ -163,6 +167,7 @@ class LauncherContainerizer:
         )
         self._on_event = on_event
         self._held: dict[LaunchId, HeldTask] = {}
+        self._shortages: dict[LaunchId, msg.Shortage] = {}
         self._prefetch_queue = PrefetchQueue()
         self._to_forget: list[LaunchId] = []
         self._fetches = LaunchFetcher(
@@ -286,6 +291,7 @@ class LauncherContainerizer:
 
     def forget(self, key: TaskKey, fence: int) -> None:
         self._held.pop(LaunchId(key, fence), None)
+        self._shortages.pop(LaunchId(key, fence), None)
         self._containers.forget(LaunchId(key, fence))
         self._bridges.forget(LaunchId(key, fence))
         self._secrets.forget(LaunchId(key, fence))
@@ -441,6 +447,8 @@ class LauncherContainerizer:
         match report:
             case msg.TaskReport():
                 self._on_task_report(report)
+            case msg.ShortageReport():
+                self._shortages[report.launch] = report.shortage
             case msg.TaskList():
                 self._end_unknown(report)
             case msg.UsageReport():
@@ -478,6 +486,9 @@ class LauncherContainerizer:
 
     def _submit_end(self, run: LaunchId, held: HeldTask, report: msg.TaskReport) -> None:
         end = termination_event(run, report, held.order.directory, self._secrets)
+        if shortage := self._shortages.get(run):
+            until_s = shortage.since_s if shortage.is_warning else shortage.until_s or math.inf
+            self._on_event(DiskWasFull(*run, FullDisk(shortage.since_s, until_s)))
         self._containers.set_exit_time(run, report.totals.exited_s)
         if held.is_reported or not report.pid:
             self._submit(run, end)

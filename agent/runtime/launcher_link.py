@@ -13,7 +13,7 @@ from trimast.agent.launcher import messages as msg
 from trimast.agent.launcher.cgroups.interface import PROCESS
 from trimast.agent.launcher.server import peer_pid
 from trimast.agent.launcher.unix_sockets import shorten_socket_path
-from trimast.agent.launcher.wire import IGNORE_DISK, REPORTS, SOCKET_NAME, FrameReader, to_frame
+from trimast.agent.launcher.wire import REPORTS, SOCKET_NAME, FrameReader, to_frame
 from trimast.model.ids import FrameworkId, LaunchId, TaskId, TaskKey
 from trimast.process.fatal import start_critical_task
 from trimast.process.modules import isolated_module_command
@@ -67,8 +67,6 @@ class LauncherLink:
         isolation_reason: The reason why `isolation` is only PROCESS, if it is.
         can_close_devices: Whether the launcher can deny tasks access to devices.
         can_mount: Whether the launcher can make directories read-only for a task.
-        watches_disk: Whether the launcher reports shortages. One from before 1.2 does not.
-        sees_bursts: Whether it also notices a disk that was full only between two readings.
     """
 
     def __init__(
@@ -85,9 +83,6 @@ class LauncherLink:
         self.can_close_devices = False
         self.can_mount = False
         self._hello = msg.Hello()
-        self._on_shortage: Callable[[msg.ShortageReport], None] = lambda _report: None
-        self.watches_disk = False
-        self.sees_bursts = False
         self._cgroups_root = cgroups_root
         self.pid = 0
         self.starts = 0
@@ -102,12 +97,9 @@ class LauncherLink:
         """The pidfd of each keeper (the parent process of a launcher), by pid."""
         self._has_responded = asyncio.Event()
 
-    def watch_disk(
-        self, floor: tuple[int, int], on_shortage: Callable[[msg.ShortageReport], None]
-    ) -> None:
+    def watch_disk(self, floor: tuple[int, int]) -> None:
         """Ask for reports when fewer bytes or inodes are free. Call this before `open`."""
         self._hello = msg.Hello(msg.VERSION, *floor)
-        self._on_shortage = on_shortage
 
     async def open(self) -> None:
         """Connect to the launcher, starting one if necessary. Raises LauncherUnusable."""
@@ -181,10 +173,7 @@ class LauncherLink:
             while data := await reader.read(_READ_BYTES):
                 self._has_responded.set()
                 for report in messages.feed(data):
-                    if isinstance(report, msg.ShortageReport):
-                        self._on_shortage(report)
-                    else:
-                        self._on_report(report)
+                    self._on_report(report)
         except (OSError, msg.BadMessage) as error:
             return str(error)
         return "it has exited"
@@ -234,7 +223,7 @@ class LauncherLink:
             self._on_greeting(greeting)
             for report in (*(greeting.shortages or ()), *first[1:]):
                 if isinstance(report, msg.ShortageReport):  # `on_open` queries everything else.
-                    self._on_shortage(report)
+                    self._on_report(report)
         except BaseException:
             writer.close()
             raise
@@ -252,8 +241,6 @@ class LauncherLink:
         self.isolation_reason = greeting.isolation_reason
         self.can_close_devices = greeting.can_close_devices
         self.can_mount = greeting.can_mount
-        self.watches_disk = greeting.shortages is not None
-        self.sees_bursts = greeting.sees_bursts
         for damage in greeting.damage:
             log.error("launcher_record_damaged", kept=damage)
 
@@ -270,8 +257,6 @@ class LauncherLink:
         try:
             command = isolated_module_command("trimast.agent.launcher.keeper")
             command += [str(self._directory), str(self._idle_s), self._cgroups_root]
-            if not self._hello.free_bytes_min:
-                command.append(IGNORE_DISK)
             keeper = spawn_session(command[0], command, {}, files=(devnull, ready_out, log_file))
         finally:
             for file in (log_file, devnull, ready_out):

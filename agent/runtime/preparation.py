@@ -15,9 +15,7 @@ from msgspec.structs import replace
 from trimast.agent.core.effects import StartProcess
 from trimast.agent.core.limits import bounds_of
 from trimast.agent.core.users import CLIENT
-from trimast.agent.environments.activation import join_paths
 from trimast.agent.environments.caches import CACHE_VARIABLE, UserCaches
-from trimast.agent.environments.hook_directory import HookDirectory
 from trimast.agent.launcher.bridge import Bridge
 from trimast.agent.launcher.cgroups.interface import Bounds
 from trimast.agent.launcher.messages import Restrictions, StartTask, Streams, WatchTask
@@ -65,7 +63,6 @@ class ContainerSpec(Value):
         user: The cluster user who owns the task, or "".
         local_image_id: See `ProcessOptions`.
         waits_for_registry: Whether an unavailable registry postpones the start or fails it.
-        has_output_hook: Whether the hook is mounted, and must be added to PYTHONPATH.
         has_exit_marker: Whether podman needs one; see `exit_marker`.
     """
 
@@ -77,14 +74,13 @@ class ContainerSpec(Value):
     user: str
     local_image_id: str
     waits_for_registry: bool
-    has_output_hook: bool = False
     has_exit_marker: bool = False
 
 
 Prepared = tuple[StartTask, ContainerSpec | None]
-ForContainer = Callable[[StartProcess, StartTask, Path | None, Bounds, list[str], str], Prepared]
-Admit = Callable[[StartProcess], int | None]
-"""See `DiskGuard.admit`."""
+ForContainer = Callable[[StartProcess, StartTask, Path | None, Bounds, list[str]], Prepared]
+Admit = Callable[[StartProcess], None]
+"""Raises Unavailable if the launch must wait for room on the disk."""
 ForBridge = Callable[[LaunchId, tuple[PortMapping, ...]], Bridge]
 
 
@@ -104,7 +100,6 @@ class LaunchPreparer:
         terminals: Provides the socket paths of the tasks' terminals.
         can_close_devices: Returns whether the launcher can deny a task access to devices.
         can_mount: Returns whether the launcher can give a task a private /dev/shm.
-        find_output_hook: Returns the hook if a short write could go unnoticed on this agent.
         caches: If None, tasks get no cache, and those with an environment fail.
     """
 
@@ -122,9 +117,7 @@ class LaunchPreparer:
         caches: UserCaches | None = None,
         admit: Admit = lambda _order: None,
         can_mount: Callable[[], bool] = lambda: False,
-        find_output_hook: Callable[[], HookDirectory | None] = lambda: None,
     ) -> None:
-        self._find_output_hook = find_output_hook
         self._can_mount = can_mount
         self._admit = admit
         self._caches = caches
@@ -146,9 +139,7 @@ class LaunchPreparer:
 
         Raises CannotStart, Unavailable, VolumeMissing, OSError, ValueError.
         """
-        file_bytes_max = self._admit(order)
-        if file_bytes_max is not None:
-            order = _limit_file_size(order, file_bytes_max)
+        self._admit(order)
         job_size = NO_SIZE
         if order.key.framework_id == JOBS:
             default_mib = self._isolation.job_memory_limit_mib
@@ -213,9 +204,6 @@ class LaunchPreparer:
             cwd = dict(order.task.command.environment).get(CWD_VARIABLE, "")
             record_outputs(sandbox, order.results.outputs, cwd)
         variables = environment(order, sandbox, user)
-        hook_path = self._provide_output_hook(order, user)
-        if hook_path:
-            variables["PYTHONPATH"] = join_paths(hook_path, variables.get("PYTHONPATH", ""))
         cache = self._acquire_cache(order, sandbox, user)
         if cache is not None and has_image(order.task):
             podman_options = [*podman_options, mount_option(str(cache), USER_CACHE)]
@@ -271,15 +259,7 @@ class LaunchPreparer:
             if container is not None and container.network is Network.BRIDGE:
                 start = replace(start, bridge=self._for_bridge(launch, container.port_mappings))
             return self._with_gpus(order, start), None
-        return self._for_container(order, start, shared, bounds, podman_options, hook_path)
-
-    def _provide_output_hook(self, order: StartProcess, user: User | None) -> str:
-        """Return the hook's directory if another user could cut the output unnoticed, or ""."""
-        hook = self._find_output_hook()
-        is_isolated_job = order.key.framework_id == JOBS and user is not None
-        if hook is None or not is_isolated_job:
-            return ""
-        return hook.provide()
+        return self._for_container(order, start, shared, bounds, podman_options)
 
     def _check_sandbox_visible(self, start: StartTask) -> None:
         """Raise CannotStart if the task's private /dev/shm would hide its sandbox."""
@@ -376,13 +356,6 @@ class LaunchPreparer:
             shared.chmod(OPEN)
         os.symlink(shared, sandbox / "group")
         return shared
-
-
-def _limit_file_size(order: StartProcess, bytes_max: int) -> StartProcess:
-    container = order.task.container or DEFAULT_CONTAINER
-    others = [rlimit for rlimit in container.rlimits if rlimit.name != "FSIZE"]
-    container = replace(container, rlimits=(*others, Rlimit("FSIZE", bytes_max, bytes_max)))
-    return replace(order, task=replace(order.task, container=container))
 
 
 def _ids_of(user: User | None) -> tuple[int, int]:

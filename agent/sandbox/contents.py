@@ -84,7 +84,7 @@ class Note(StrEnum):
     STORED = ".stored"
     """It exists if the results are in a result store."""
     PARTIAL = ".partial"
-    """It exists if the attempt has written on a full disk, and so is not done."""
+    """It exists if the attempt was stopped for its files, and so is not done."""
     UNSYNCED = ".unsynced"
     """It exists if release 1.0 has concluded that a crash may have truncated files."""
     CHECKSUM = ".checksum"
@@ -353,13 +353,8 @@ def delete_scratch(sandbox: Path) -> None:
     _delete(sandbox, lambda path, info: contents.kind_of(path, info) is not FileKind.RESULT)
 
 
-def measure(
-    sandbox: Path, on_entry: Callable[[TreeEntry, Size], None] = lambda _entry, _size: None
-) -> tuple[Size, Size]:
+def measure(sandbox: Path) -> tuple[Size, Size]:
     """Return the size of a sandbox, and of the files in it that are not results.
-
-    Args:
-        on_entry: Receives each entry, and the size that is counted for it.
 
     Raises OSError, which is a `TreeTooLarge` if the user has made the sandbox unmeasurable.
     """
@@ -377,7 +372,6 @@ def measure(
         if not is_directory:
             size_bytes //= info.st_nlink or 1  # The hard links of a file share its blocks.
         size = Size(size_bytes, 1)
-        on_entry(entry, size)
         total = total.plus(size)
         if not is_directory and contents.kind_of(path, info) is not FileKind.RESULT:
             other = other.plus(size)

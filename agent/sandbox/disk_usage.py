@@ -12,11 +12,10 @@ import structlog
 from trimast.agent.core.tasks.task import Phase, Task
 from trimast.agent.sandbox.contents import UNMEASURABLE_BYTES, Size
 from trimast.agent.sandbox.file_set import FileSet
-from trimast.agent.sandbox.footprints import NO_GRID, Sampler
 from trimast.model.resource_syntax import resources_from_text
 from trimast.model.units import MIB, STAT_BLOCK_BYTES
 from trimast.process.clock import monotonic_ms
-from trimast.process.tree_walk import TreeEntry, TreeTooLarge, skip_forbidden, walk_tree
+from trimast.process.tree_walk import TreeTooLarge, skip_forbidden, walk_tree
 
 log = structlog.get_logger()
 
@@ -57,33 +56,18 @@ def find_requested_bytes(task: Task) -> int:
     return milli_mib * MIB // 1000
 
 
-def measure_tree(
-    root: Path,
-    on_forbidden: Callable[[], None] = lambda: None,
-    sampler: Sampler | None = None,
-    is_wanted: Callable[[], bool] = lambda: True,
-    on_entry: Callable[[TreeEntry, Size], None] = lambda _entry, _size: None,
-) -> Size:
+def measure_tree(root: Path, is_wanted: Callable[[], bool] = lambda: True) -> Size:
     """Return the size of all that is in a directory. Holes take no space, nor do further links.
 
     Args:
-        on_forbidden: Called for each part that is closed to the agent, and so is not counted.
-        sampler: Receives each entry.
         is_wanted: Once it returns False, the walk ends with the size so far.
-        on_entry: Receives each entry, and the size that is counted for it.
 
     Raises OSError, which is a `TreeTooLarge` if the user has made the tree unmeasurable.
     """
-
-    def on_error(path: str, error: OSError) -> None:
-        skip_forbidden(path, error)
-        on_forbidden()
-
-    sampler = sampler or Sampler(NO_GRID)
     blocks = 0
     files = 0
     linked = FileSet()
-    for entry in walk_tree(root, on_error=on_error):
+    for entry in walk_tree(root, on_error=skip_forbidden):
         if not is_wanted():
             break
         info = entry.info
@@ -91,14 +75,6 @@ def measure_tree(
         if not has_links or linked.add(f"{info.st_dev}/{info.st_ino}"):
             blocks += info.st_blocks
             files += 1
-            size = Size(info.st_blocks * STAT_BLOCK_BYTES, 1)
-            sampler.add_entry(entry, size)
-            on_entry(entry, size)
-        else:
-            sampler.add_entry(entry, Size())  # Otherwise the other name would seem to be elsewhere.
-            if sampler.grid.links_use_inodes:
-                files += 1
-                on_entry(entry, Size(0, 1))
     return Size(blocks * STAT_BLOCK_BYTES, files)
 
 

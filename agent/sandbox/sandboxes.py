@@ -5,14 +5,14 @@ import os
 import stat
 import threading
 import time
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 from urllib.parse import quote, unquote
 
-from trimast.agent.sandbox.contents import Note, Size, write_note
+from trimast.agent.sandbox.contents import Note, write_note
 from trimast.agent.sandbox.file_clock import FileClock
 from trimast.auth.principal import current_principal
 from trimast.model.access import Handover, Verb
@@ -20,7 +20,7 @@ from trimast.model.ids import JOBS, AgentId, FrameworkId, LaunchId, TaskId, Task
 from trimast.process.clock import monotonic_ms
 
 START_DELAY_S: Final = 0.05
-"""The longest wait for the garbage collector, for each sandbox that is created."""
+"""The delay of each new sandbox of a user whose old ones are deleted too slowly."""
 PRIVATE: Final = 0o700
 """The mode of a sandbox: only the user of its task, and root, may read it."""
 PASSABLE: Final = 0o711
@@ -40,10 +40,7 @@ class SandboxRecord:
         has_input: Whether it has copies of input; see `record_input`.
         is_stored: Whether its results are in a result store.
         is_recovered: Whether it was released before the agent started.
-        size: Its size, or nothing if it has not been measured.
-        estimate: Until then, what it alone held when it was last measured with a running task.
-        measured_s: The Unix time at which the walk for its size began.
-        has_partial_files: Whether its attempt has written on a full disk, and so is not done.
+        has_partial_files: Whether its attempt was stopped for its files, and so is not done.
     """
 
     key: TaskKey
@@ -55,9 +52,6 @@ class SandboxRecord:
     is_stored: bool = False
     is_recovered: bool = False
     has_partial_files: bool = False
-    size: Size = field(default_factory=Size)
-    estimate: Size = field(default_factory=Size)
-    measured_s: float | None = None
 
 
 class Sandboxes:
@@ -75,9 +69,6 @@ class Sandboxes:
 
     Attributes:
         is_complete: Set when all sandboxes are known. Until then, none may be reported as missing.
-        has_work: Wakes the garbage collector, as when a released sandbox has copies of input.
-        may_start: Cleared by the garbage collector while it is behind.
-        backlog_owners: The users who have caused that. Only their tasks wait for `may_start`.
         slowed_owners: The users with whose deletions the garbage collector is behind.
     """
 
@@ -107,13 +98,7 @@ class Sandboxes:
         """Whether each sandbox is stored that was released before `recover` had found it."""
         self._newly_released: list[Path] = []
         self._live: dict[tuple[TaskKey, int], Path] = {}
-        self._never_measured: dict[str, set[SandboxRecord]] = {}
-        """The sandboxes from before a restart that are in no account yet, by owner."""
         self.is_complete: Final = asyncio.Event()
-        self.has_work: Final = asyncio.Event()
-        self.may_start: Final = threading.Event()
-        self.may_start.set()
-        self.backlog_owners: Collection[str] = ()
         self.slowed_owners: Final[set[str]] = set()
         if not needs_recovery:
             self.is_complete.set()
@@ -121,9 +106,7 @@ class Sandboxes:
     def create(self, agent_id: AgentId, key: TaskKey, fence: int) -> Path:
         """Create a sandbox, in a worker thread. Raises OSError, including if it already exists."""
         owner = self._owner_of(key, fence)
-        if owner in self.backlog_owners:
-            self.may_start.wait(START_DELAY_S)
-        elif owner in self.slowed_owners:
+        if owner in self.slowed_owners:
             time.sleep(START_DELAY_S)
         with self._removal_lock:
             self._creating.append(LaunchId(key, fence))
@@ -261,23 +244,15 @@ class Sandboxes:
     def find_record(self, sandbox: Path) -> SandboxRecord | None:
         return self._records.get(sandbox)
 
-    def mark_measured(self, record: SandboxRecord, *, estimate: Size) -> None:
-        """Remember that a sandbox has been in an account since the agent started."""
-        record.estimate = estimate
-        self._never_measured.get(record.owner, set()).discard(record)
-
-    def list_recovering_owners(self) -> set[str]:
-        """Return the users with sandboxes from before a restart that have yet to be measured."""
-        return {owner for owner, records in self._never_measured.items() if records}
-
     def mark_input(self, path: Path) -> None:
         """Remember that a sandbox has copies of input."""
         self._records[path].has_input = True
 
     def mark_partial(self, key: TaskKey, fence: int) -> None:
-        """Remember that a launch has written on a full disk. This blocks."""
-        if path := self._live.get((key, fence)):
-            self._records[path].has_partial_files = True
+        """Remember that a launch is being stopped for its files. This blocks."""
+        path = self.find(key, fence)
+        if path is not None and (record := self._records.get(path)):
+            record.has_partial_files = True
             with suppress(OSError):  # An empty file needs no block, but it needs an inode.
                 write_note(path, Note.PARTIAL, b"")
 
@@ -295,19 +270,11 @@ class Sandboxes:
         record.since_ms = monotonic_ms()
         record.is_stored = is_stored
         self._released.append(record)
-        if record.has_input:
-            self.has_work.set()
-
-    @property
-    def released(self) -> Sequence[SandboxRecord]:
-        """The sandboxes that `take_released` would return."""
-        return self._released
 
     def take_released(self) -> list[SandboxRecord]:
         """Return the sandboxes that were released since the last call, oldest first."""
         released = self._released
         self._released = []
-        self.has_work.clear()
         return released
 
     async def recover(self, held: Collection[tuple[TaskKey, int]]) -> None:
@@ -318,7 +285,6 @@ class Sandboxes:
             if (record.key, record.fence) in self._creating or record.path in self._records:
                 continue  # It was created meanwhile.
             self._register(record)
-            self._never_measured.setdefault(record.owner, set()).add(record)
             if record.path in self._released_early:
                 record.since_ms = monotonic_ms()
                 record.is_stored = self._released_early[record.path]
@@ -338,7 +304,6 @@ class Sandboxes:
 
     def forget(self, record: SandboxRecord) -> None:
         """Stop serving a sandbox, before it is deleted."""
-        self._never_measured.get(record.owner, set()).discard(record)
         with self._lock:
             del self._records[record.path]
             found = self._launches.get(record.key, {})

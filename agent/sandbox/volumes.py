@@ -28,8 +28,8 @@ from trimast.agent.core.effects import LinkVolumes
 from trimast.agent.core.events import VolumesGone, VolumesLinked
 from trimast.agent.core.volumes import Step, plan
 from trimast.agent.runtime.uids import IMAGE_UIDS
-from trimast.agent.sandbox.collector.trash import remove_trees
 from trimast.agent.sandbox.sandboxes import PASSABLE, PRIVATE
+from trimast.agent.sandbox.trash import remove_trees
 from trimast.auth.principal import current_user, working_for
 from trimast.model.agent import HeldVolume, VolumeRecord
 from trimast.model.jobs.process_options import VolumeMount

@@ -2,6 +2,8 @@
 
 import fcntl
 import os
+import shutil
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -12,6 +14,12 @@ from trimast.process.durable_files import sync_directory
 VOLUMES: Final = "volumes"
 _JOURNAL: Final = "meta/journal"
 _LAUNCHER: Final = "launcher"
+_OBSOLETE_DIRECTORIES: Final = ("ballast", "python", "launcher/open-pulls")
+_OBSOLETE_FILES: Final = (
+    *("foreign-use.json", "sampling-seed"),
+    *("launcher/shortage", "slaves/.capacity.json"),
+)
+"""The state of the disk accounting of release 1.2."""
 
 
 class WorkDirUnusable(Exception):
@@ -54,16 +62,20 @@ class WorkDir:
         return self.path / "checkpoints"
 
     @property
-    def output_hook(self) -> Path:
-        return self.path / "python"
-
-    @property
     def sandboxes(self) -> Path:
         return self.path / "slaves"
 
     @property
     def volumes(self) -> Path:
         return self.path / VOLUMES
+
+    def delete_obsolete_files(self) -> None:
+        """Delete what only release 1.2 has used. This blocks."""
+        for name in _OBSOLETE_DIRECTORIES:
+            shutil.rmtree(self.path / name, ignore_errors=True)
+        for name in _OBSOLETE_FILES:
+            with suppress(OSError):
+                (self.path / name).unlink()
 
     def close(self) -> None:
         """Release the lock."""

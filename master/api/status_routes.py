@@ -240,8 +240,6 @@ class StatusRoutes:
         over_disk_share: dict[str, list[UserDiskUse]] = {}
         without_limits = 0
         without_disk_quotas = 0
-        without_burst_detection = 0
-        disk_users: set[str] = set()
         addresses = AgentAddresses()
         leader = self._leader_check.leadership.leader
         leader_state = None if leader is None else leader.state
@@ -260,9 +258,6 @@ class StatusRoutes:
             disk = disk_use_of(leader_state, agent.agent_id)
             if disk.needs_quotas:
                 without_disk_quotas += 1
-            if disk.misses_bursts:
-                without_burst_detection += 1
-            disk_users.update(use.user for use in disk.users if use.user)
             excessive = [use for use in disk.users if use.is_over_share]
             is_full = state == Condition.SHORT_OF_SPACE  # Its problem names the users.
             if excessive and not is_full:
@@ -306,8 +301,6 @@ class StatusRoutes:
             foreign=list_foreign(leader_state, monotonic_ms()),
             over_disk_share=dict(islice(over_disk_share.items(), AGENTS_NAMED_MAX)),
             without_disk_quotas=without_disk_quotas,
-            # The users of all agents count, because agents in containers can share a disk.
-            without_burst_detection=without_burst_detection if len(disk_users) > 1 else 0,
             omitted=omitted,
         )
 

@@ -91,7 +91,7 @@ class JobRow(Struct, frozen=True, gc=False):
         mixed_inputs: The jobs in `input_from` of which its running and successful instances have
             read different attempts. `reason` then has the remedy.
         done_on_full_disk: The number of successful instances during which the disk of their agent
-            may have been full, but no failed write was found. `reason` then has the remedy.
+            may have been full. `reason` then has the remedy.
     """
 
     name: JobName

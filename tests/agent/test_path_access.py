@@ -18,22 +18,20 @@ _FUNCTIONS: Final = {
 REVIEWED: Final = {
     "It uses only /proc, /sys, /dev and the agent's own files.": """
         auth/guard auth/join checkpoints/segments checkpoints/storage
-        disk/ballast disk/deleted_files disk/open_files disk/remainder launcher/disk/block_counters
         launcher/bridge launcher/cgroups/detection launcher/cgroups/files
         launcher/cgroups/v1 launcher/cgroups/v2 launcher/exec launcher/journal launcher/keeper
         launcher/fork:reset_oom_score launcher/fork:is_protected_from_oom launcher/log
         launcher/meter launcher/namespaces:__init__ launcher/oom_kills launcher/orphans
         launcher/proc_stat launcher/processes launcher/restrictions launcher/server
         launcher/shared_memory launcher/task_cgroups launcher/unix_sockets launcher/vfork:__init__
-        launcher/disk/shortage_file results/syncfs runtime/task_ports environments/hook_directory
+        results/syncfs runtime/task_ports
         runtime/bridge runtime/gpu_monitor runtime/isolation runtime/launcher_link
         runtime/podman/containers:_read_text runtime/podman/containers:_has_argument
         runtime/podman/images runtime/podman/mounts runtime/podman/records runtime/secrets
         runtime/podman/image_collector runtime/podman/pull_journal runtime/uids
-        sandbox/collector/deletions sandbox/collector/trash:empty_trash sandbox/fetcher/cache
+        disk/deletions sandbox/trash:empty_trash sandbox/fetcher/cache
         sandbox/checksums:recover sandbox/compat/crash_marker:mark_unsynced
-        sandbox/collector/capacity runtime/podman/client:_read_io runtime/podman/puller
-        runtime/podman/exit_marker runtime/podman/layers sandbox/footprints:_load_seed
+        runtime/podman/exit_marker
         sandbox/file_clock sandbox/volumes:_read_fence sandbox/volumes:_make
         sandbox/volumes:_read_user sandbox/volumes:record_user
         server/core_failure server/incarnation server/journal server/self_tests server/work_dir
@@ -60,7 +58,7 @@ REVIEWED: Final = {
     "It works relative to a descriptor, and follows no link.": """
         sandbox/fetcher/sandbox_tree:_create_file sandbox/fetcher/sandbox_tree:symlink
     """,
-    "It runs as the user of the task.": "launcher/relay environments/output_hook",
+    "It runs as the user of the task.": "launcher/relay",
     "It opens a stream, not a path.": """
         mesos/executor_api:_stream results/inputs:open server/effects:perform
         checkpoints/downloads:_read_holder

@@ -5,7 +5,6 @@ earlier ones have left. Every load stops at the size of the small disk, even if 
 """
 
 import io
-import json
 import os
 import re
 import signal
@@ -19,12 +18,8 @@ from pathlib import Path
 from random import Random
 from typing import Final
 
-import psutil
 import pytest
 
-from tests.harness.agent.container_node import why_no_real_podman
-from tests.harness.agent.file_holders import HOLDERS, write_holder
-from tests.harness.agent.python_image import build_python_image
 from tests.harness.cluster.small_disk_scene import (
     DISK_INODES,
     DISK_MIB,
@@ -36,9 +31,8 @@ from tests.harness.cluster.small_disk_scene import (
 )
 from tests.harness.conditions import eventually
 from tests.harness.faults.loop_disk import needs_file_system
-from tests.harness.faults.small_disks import needs_small_disks, preallocate_all
+from tests.harness.faults.small_disks import needs_small_disks
 from tests.harness.host_features import AS_IN_A_CONTAINER
-from trimast.agent.launcher.keeper import LAUNCHER_NAME
 from trimast.model.units import MIB
 
 pytestmark = needs_small_disks
@@ -64,10 +58,7 @@ SHAPES: Final = {
     "files": f"{_WRITE} > $step",
     "preallocated": f"touch $step; fallocate --keep-size -l {STEP_BYTES} $step",
     "sparse": f"truncate -s {2 * STEP_BYTES} $step; {_WRITE} >> $step",
-    "deleted": f"[ $step = 1 ] && exec 3> open && rm open; {_WRITE} >&3",
-    "unreadable": f"mkdir $step; {_WRITE} > $step/file; chmod 0 $step",
     "wide": f"seq -f $step-%g {STEP_INODES} | xargs touch",
-    "deep": f"mkdir -p $step/{'d/' * STEP_INODES}",
 }
 """The shell command for one step of each kind of growth."""
 
@@ -87,13 +78,6 @@ def grow(place: str, shape: str, scene: Scene, random: Random) -> str:
     return scene.consume(f"{enter}; {repeat(SHAPES[shape], pause_s)}", *options)
 
 
-def hold_deleted_file(holder: str, scene: Scene, _random: Random) -> str:
-    scene.wait_for_cleanup()  # The free space must be steady.
-    program = write_holder(scene.directory, holder, scene.read_free() - MIB)
-    hold = f"/usr/bin/python3 {program} <> input > output"
-    return scene.consume(f"mkfifo input output; {hold} & read held < output || exit")
-
-
 def print_output(scene: Scene, random: Random) -> str:
     stream = random.choice([1, 2])
     return scene.consume(f"head -c {DISK_MIB}M /dev/zero | tr '\\0' x >&{stream}")
@@ -110,18 +94,14 @@ def leave_outputs(scene: Scene, random: Random) -> str:
     return name
 
 
-def delete_and_fill_volume(scene: Scene, random: Random) -> str:
-    """Fill the disk beside a result, while the agent still counts files that were deleted."""
-    result = f"seq {DISK_INODES // 5} | xargs touch"
-    scratch = f"mkdir d; seq -f d/%g {DISK_INODES // 2} | xargs touch; sleep 2.5; rm -r d; sleep 1"
-    scene.wait(GREEDY, scene.submit(GREEDY, f"{result}; {scratch}"))
-    return grow("volume", "wide", scene, random)
-
-
 def run_small_jobs(scene: Scene, random: Random) -> str:
     step = SHAPES[random.choice(["files", "wide"])]
     name = scene.submit(GREEDY, f"step=1; {step}; true", "--count", str(STEPS))
-    scene.wait(GREEDY, name)
+
+    def is_refused() -> bool:
+        return "has the most" in scene.cluster.run("explain", "job", name, user=GREEDY)
+
+    assert eventually(lambda: scene.has_finished(GREEDY, name) or is_refused())
     return name
 
 
@@ -168,11 +148,10 @@ def build_environment(scene: Scene, _random: Random) -> str:
 _DEEP_PATH: Final = "/".join(["d" * 60] * 60)
 WAYS: Final[dict[str, Callable[[Scene, Random], str]]] = {
     **{f"{place}-{shape}": partial(grow, place, shape) for place in PLACES for shape in SHAPES},
-    **{f"held-by-{holder}": partial(hold_deleted_file, holder) for holder in HOLDERS},
+    "sandbox-deep": lambda scene, _: scene.consume(repeat(f"mkdir -p $step/{'d/' * STEP_INODES}")),
     "output": print_output,
     "memory": allocate_memory,
     "outputs": leave_outputs,
-    "deleted-then-volume": delete_and_fill_volume,
     "small-jobs": run_small_jobs,
     "inputs": copy_inputs,
     "uploads": upload_files,
@@ -199,6 +178,9 @@ def scene(request: pytest.FixtureRequest, privileges: tuple[str, ...]) -> Iterat
 
 def check_way(scene: Scene, way: str, random: Random) -> None:
     name = WAYS[way](scene, random)
+    if way.startswith("volume"):  # It can take this small disk between two readings, and stays.
+        scene.wait_for_cleanup()
+        scene.stop_consuming(name)
     scene.add_result(random.randrange(1, 4096))
     scene.check_results(1)
     scene.stop_consuming(name)
@@ -269,51 +251,6 @@ def pause_agent(scene: Scene) -> AbstractContextManager[None]:
     return pause_process(scene.cluster.pid(scene.cluster.machines[1], "agent"))
 
 
-def find_launcher(scene: Scene) -> psutil.Process:
-    launchers = [
-        process
-        for process in psutil.process_iter(["name", "cmdline"])
-        if process.info["name"] == LAUNCHER_NAME
-        and str(scene.directory) in str(process.info["cmdline"])
-    ]
-    return min(launchers, key=psutil.Process.create_time)  # The others are its forks.
-
-
-@contextmanager
-def pause_agent_and_launcher(scene: Scene) -> Iterator[None]:
-    with pause_agent(scene), pause_process(find_launcher(scene).pid):
-        yield
-
-
-@contextmanager
-def restart_agent_and_launcher(scene: Scene) -> Iterator[None]:
-    with restart_agent(scene):
-        find_launcher(scene).kill()
-        yield
-
-
-@contextmanager
-def fill_disk(scene: Scene) -> Iterator[None]:
-    """Keep the agent's disk full, and tell its tasks by the markers `full` and `free`."""
-    filler = scene.work_dir / "foreign"
-    with pytest.raises(OSError, match="No space"):
-        filler.write_bytes(bytes(DISK_MIB * MIB))
-    (scene.markers / "full").touch()
-    yield
-    filler.unlink()
-    (scene.markers / "free").touch()
-
-
-def join_agent_on_same_disk(scene: Scene) -> None:
-    work_dir = scene.work_dir / "neighbor"
-    work_dir.mkdir()
-    link = scene.directory / "machine-3/agent/data"
-    link.parent.mkdir(parents=True)
-    link.symlink_to(work_dir)
-    scene.cluster.agent_settings["attributes"] = "kind:neighbor"
-    scene.cluster.set_up("join", scene.cluster.token("agent"))
-
-
 def wait_for_marker(path: Path) -> str:
     return f"until [ -e {path} ]; do sleep 0.02; done"
 
@@ -324,10 +261,9 @@ def wait_for_marker(path: Path) -> str:
         (pause_agent, False),
         (pause_agent, True),
         (restart_agent, True),
-        (pause_agent_and_launcher, True),
     ],
 )
-def test_tasks_whose_writes_fail_during_a_burst_run_again(
+def test_on_a_full_disk_a_failure_is_repeated_and_a_success_gets_a_warning(
     scene: Scene, absence: Callable[[Scene], AbstractContextManager[None]], is_deleted: bool
 ) -> None:
     markers = scene.markers
@@ -343,7 +279,6 @@ def test_tasks_whose_writes_fail_during_a_burst_run_again(
     greedy = scene.submit(GREEDY, f"sleep 0.5; {wait}; {fill}; {delete}")
     assert eventually((markers / "ready").exists)
     assert eventually(lambda: "none on 1 shared agent" in scene.cluster.run("status", user=MODEST))
-    assert "1 agent can miss" in scene.cluster.run("status", user=MODEST)
 
     # Without the agent, the writer is faster than every measurement.
     with absence(scene):
@@ -357,137 +292,21 @@ def test_tasks_whose_writes_fail_during_a_burst_run_again(
         scene.wait(MODEST, name)
         assert scene.show(MODEST, name)["job"]["state"] == "done"
         attempts = scene.cluster.run("job", "attempts", name, "--json", user=MODEST)
-        assert ("writes may have failed" in attempts) == (kind != "computes")
-        if kind == "computes":
-            assert "no failed write was found" in attempts
-            assert "may have been full" in scene.cluster.run("job", "show", name, user=MODEST)
-        else:
+        assert ("writes may have failed" in attempts) == (kind == "fails")
+        if kind == "fails":
             assert scene.cluster.run("logs", name, user=MODEST).strip() == "whole"
+        else:
+            assert "may have been full" in scene.cluster.run("job", "show", name, user=MODEST)
     if not is_deleted:
         scene.wait(GREEDY, greedy)
         assert scene.show(GREEDY, greedy)["job"]["state"] == "failed"
-
-
-def test_a_burst_is_noticed_after_agent_and_launcher_have_crashed(scene: Scene) -> None:
-    markers = scene.markers
-    wait = f"touch {markers}/ready; {wait_for_marker(markers / 'full')}"
-    write = f"echo whole; rm {markers}/ready; {wait_for_marker(markers / 'free')}"
-    name = scene.submit(MODEST, f"{wait}; {write}")
-    assert eventually((markers / "ready").exists)
-    with restart_agent_and_launcher(scene), fill_disk(scene):
-        assert eventually(lambda: not (markers / "ready").exists())
-    scene.wait(MODEST, name)
-    assert scene.cluster.run("logs", name, user=MODEST).strip() == "whole"
-
-
-@needs_file_system("ext4")
-@pytest.mark.parametrize("scene", ["ext4"], indirect=True)
-@pytest.mark.parametrize("absence", [pause_agent_and_launcher, restart_agent_and_launcher])
-def test_a_preallocation_between_two_readings_gives_no_short_result(
-    scene: Scene, absence: Callable[[Scene], AbstractContextManager[None]]
-) -> None:
-    markers = scene.markers
-    wait = f"echo first; touch {markers}/ready; {wait_for_marker(markers / 'full')}"
-    write = f"seq 5000; rm {markers}/ready; {wait_for_marker(markers / 'free')}"
-    name = scene.submit(MODEST, f"{wait}; {write}")
-    assert eventually((markers / "ready").exists)
-    keeper = find_launcher(scene).ppid()
-    filler = scene.work_dir / "foreign"
-
-    with absence(scene), pause_process(keeper):
-        preallocate_all(filler)
-        (markers / "full").touch()
-        assert eventually(lambda: not (markers / "ready").exists())
-        filler.unlink()
-        (markers / "free").touch()
-
-    scene.wait(MODEST, name)
-    assert len(scene.cluster.run("logs", name, user=MODEST).split()) == 5001
-
-
-@needs_file_system("ext4")
-@pytest.mark.parametrize("scene", ["ext4"], indirect=True)
-@pytest.mark.parametrize("privileges", [AS_IN_A_CONTAINER], ids=["container"])
-@pytest.mark.parametrize("absence", [pause_agent_and_launcher, restart_agent_and_launcher])
-def test_an_unprivileged_agent_gives_no_short_result_without_a_warning(
-    scene: Scene, absence: Callable[[Scene], AbstractContextManager[None]]
-) -> None:
-    markers = scene.markers
-    # Pipes keep the burst far shorter than the time between two readings.
-    for pipe in ("full", "written"):
-        os.mkfifo(markers / pipe)
-        (markers / pipe).chmod(0o666)
-    pipes = f"exec 3<> {markers}/full 4<> {markers}/written"
-    wait = f"[ -e {markers}/go ] || {{ touch {markers}/waits; read _ <&3; }}"
-    name = scene.submit(MODEST, f"{pipes}; {wait}; echo whole; echo >&4")
-    burst = "fallocate -l 1T data; echo >&3; read _ <&4; : > data"
-    wait = f"touch {markers}/ready; {wait_for_marker(markers / 'go')}"
-    scene.submit(GREEDY, f"{pipes}; {wait}; {burst}; rm {markers}/ready; exec sleep 600")
-    assert eventually(lambda: (markers / "waits").exists() and (markers / "ready").exists())
-
-    with absence(scene):
-        (markers / "go").touch()
-        assert eventually(lambda: not (markers / "ready").exists())
-
-    scene.wait(MODEST, name)
-    is_whole = scene.cluster.run("logs", name, user=MODEST).strip() == "whole"
-    assert is_whole or scene.show(MODEST, name)["job"]["done_on_full_disk"] == 1
-
-
-@needs_file_system("ext4")
-@pytest.mark.parametrize("scene", ["ext4"], indirect=True)
-@pytest.mark.parametrize("privileges", [AS_IN_A_CONTAINER], ids=["container"])
-@pytest.mark.parametrize("python", ["python -uE", "/usr/bin/python3"], ids=["built", "system"])
-def test_a_burst_on_another_agent_of_the_same_disk_gives_no_short_result(
-    scene: Scene, python: str
-) -> None:
-    cluster = scene.cluster
-    markers = scene.markers
-    project = cluster.make_project_directory()
-    (project / "pyproject.toml").write_text('[project]\nname = "report"\nversion = "1"\n')
-    wait = f"echo first; touch {markers}/waits; {wait_for_marker(markers / 'full')}"
-    write = f"""{python} -c 'print("line " * 5000, end="")'; code=$?"""
-    finish = f"touch {markers}/written; {wait_for_marker(markers / 'free')}; exit $code"
-    options = ("--project", str(project), "--retries", "1")
-    name = scene.submit(MODEST, f"{wait}; {write}; {finish}", *options)
-    assert eventually((markers / "waits").exists)
-    keeper = find_launcher(scene).ppid()
-    join_agent_on_same_disk(scene)
-    wait = f"touch {markers}/ready; {wait_for_marker(markers / 'go')}"
-    fill = f"fallocate -l 1T data; touch {markers}/full; {wait_for_marker(markers / 'written')}"
-    burst = f"{wait}; {fill}; rm data; touch {markers}/free"
-    scene.submit(GREEDY, burst, "--constraint", "kind=neighbor")
-    assert eventually((markers / "ready").exists)
-    neighbor = cluster.pid(cluster.machines[2], "agent")
-
-    # The pauses put the whole burst between two readings.
-    with pause_agent_and_launcher(scene), pause_process(keeper), pause_process(neighbor):
-        (markers / "go").touch()
-        assert eventually((markers / "free").exists)
-
-    scene.wait(MODEST, name)
-    assert len(cluster.run("logs", name, user=MODEST).split()) == 5001
-    assert eventually(lambda: "2 agents can miss" in cluster.run("status", user=MODEST))
-
-
-def test_the_python_of_an_image_keeps_its_path_and_gives_no_short_result(scene: Scene) -> None:
-    if reason := why_no_real_podman():
-        pytest.skip(reason)
-    write = """python3 -c 'print("line " * 5000, end="")' > result"""
-    script = f"python3 -c 'import sys; print(sys.path[1])'; ulimit -f 1; {write}"
-    with build_python_image("PYTHONPATH=/of-image") as image:
-        for path, options in {"/of-image": (), "/own": ("--env", "PYTHONPATH=/own")}.items():
-            name = scene.submit(MODEST, script, "--image", image, *options)
-            scene.wait(MODEST, name)
-            assert scene.cluster.run("logs", name, user=MODEST).strip() == path
-            assert "File too large" in scene.cluster.run("job", "show", name, user=MODEST)
 
 
 def test_an_agent_recovers_from_a_disk_that_a_task_and_a_neighbor_filled_in_its_absence(
     scene: Scene,
 ) -> None:
     markers = scene.markers
-    scene.add_result(48 * MIB)
+    scene.finish(MODEST, "head -c 48M /dev/zero > result")
     wait = f"touch {markers}/ready; {wait_for_marker(markers / 'go')}"
     fill = f"[ -e {markers}/full ] || head -c {DISK_MIB}M /dev/zero > data; touch {markers}/full"
     scene.submit(MODEST, f"{wait}; {fill}")
@@ -497,93 +316,22 @@ def test_an_agent_recovers_from_a_disk_that_a_task_and_a_neighbor_filled_in_its_
         (markers / "go").touch()
         assert eventually((markers / "full").exists)
     scene.add_result(1)
-    scene.check_results()
-
-
-@pytest.mark.parametrize("result_mib", [16, 80], ids=["smaller", "larger"])
-def test_results_outlast_a_neighbor_that_fills_the_disk_and_a_restart(
-    scene: Scene, result_mib: int
-) -> None:
-    def is_full_with_all_results() -> bool:
-        scene.check_results()
-        return "short_of_space" in scene.cluster.run("agents", "--json")
-
-    scene.add_result(result_mib * MIB)
-    with fill_disk(scene):
-        assert eventually(is_full_with_all_results)
-        with restart_agent(scene):
-            assert eventually(lambda: "short_of_space" not in scene.cluster.run("agents", "--json"))
-        assert eventually(lambda: "unknown user or program has" in scene.cluster.run("agents"))
-        scene.check_results()
-    scene.add_result(1)
-    scene.check_results()
 
 
 @needs_file_system("xfs")
 @pytest.mark.parametrize("scene", ["xfs"], indirect=True)
-def test_a_write_that_xfs_refuses_despite_free_space_is_not_done(scene: Scene) -> None:
+def test_a_write_that_xfs_refuses_despite_free_space_gets_a_warning(scene: Scene) -> None:
     preallocate = f"fallocate -l $(($(df --output=avail -B1 . | tail -1) - {3 * MIB})) data"
     markers = scene.markers
     wait = f"touch {markers}/ready; {wait_for_marker(markers / 'go')}"
     write = f"dd if=/dev/zero of=result bs=16M count=1; rm {markers}/ready"
     name = scene.submit(GREEDY, f"{wait}; {preallocate}; {write}")
     assert eventually((markers / "ready").exists)
-    with pause_agent(scene):  # Otherwise it would stop the task for its share.
+    with pause_agent(scene):  # Otherwise it would stop the task for its growth.
         (markers / "go").touch()
         assert eventually(lambda: not (markers / "ready").exists())
     scene.wait(GREEDY, name)
-    assert "writes may have failed" in scene.cluster.run(
-        "job", "attempts", name, "--json", user=GREEDY
-    )
-
-
-@needs_file_system("ext4")
-@pytest.mark.parametrize("scene", ["ext4"], indirect=True)
-def test_preallocations_that_fit_cost_no_attempt_but_give_a_warning(scene: Scene) -> None:
-    markers = scene.markers
-    wait = f"touch {markers}/ready; {wait_for_marker(markers / 'go')}"
-    churn = repeat("fallocate -l 64M data; rm data")
-    name = scene.submit(MODEST, f"{wait}; {churn}; rm {markers}/ready")
-    assert eventually((markers / "ready").exists)
-    with pause_agent_and_launcher(scene):
-        (markers / "go").touch()
-        assert eventually(lambda: not (markers / "ready").exists())
-    scene.wait(MODEST, name)
-    assert len(json.loads(scene.cluster.run("job", "attempts", name, "--json", user=MODEST))) == 1
-    assert scene.show(MODEST, name)["job"]["done_on_full_disk"] == 1
-
-
-@needs_file_system("ext4")
-@pytest.mark.parametrize("scene", ["ext4"], indirect=True)
-@pytest.mark.parametrize("privileges", [AS_IN_A_CONTAINER], ids=["container"])
-def test_a_stopped_attempt_has_the_warning(scene: Scene) -> None:
-    name = scene.consume("fallocate -l 500M data")
-    scene.stop_consuming(name)
-    assert "may have been full" in scene.cluster.run("job", "attempts", name, user=GREEDY)
-
-
-@pytest.mark.parametrize("close", ["true", "exec 3>&-"], ids=["open", "closed"])
-def test_a_failed_write_to_a_deleted_file_gives_no_short_result(scene: Scene, close: str) -> None:
-    markers = scene.markers
-    # The pauses let the agent tell the writes to the sandbox from those on the full disk.
-    prepare = "exec 3> part 4< part; rm part; sleep 0.5"
-    wait = f"touch {markers}/ready; {wait_for_marker(markers / 'full')}"
-    write = f"echo whole >&3; {close}; rm {markers}/ready; {wait_for_marker(markers / 'free')}"
-    name = scene.submit(MODEST, f"exec 2> /dev/null; {prepare}; {wait}; {write}; sleep 2; cat <&4")
-    assert eventually((markers / "ready").exists)
-    with pause_agent(scene), fill_disk(scene):
-        assert eventually(lambda: not (markers / "ready").exists())
-    scene.wait(MODEST, name)
-    assert scene.cluster.run("logs", name, user=MODEST).strip() == "whole"
-
-
-def test_a_task_that_hides_its_own_burst_neither_succeeds_nor_repeats_forever(scene: Scene) -> None:
-    fill = f"head -c {DISK_MIB}M /dev/zero > data"
-    name = scene.submit(GREEDY, f"{fill}; echo whole; sleep 0.1; rm data")
-    scene.wait(GREEDY, name)
-    details = scene.show(GREEDY, name)
-    assert details["job"]["state"] == "failed"
-    assert "disk" in details["failures"][0]["message"]
+    assert scene.show(GREEDY, name)["job"]["done_on_full_disk"] == 1
 
 
 def copy_large_input(scene: Scene, _random: Random) -> str:
@@ -608,7 +356,7 @@ def test_input_that_can_never_fit_fails_once(
     name = way(scene, Random(0))
     scene.wait(GREEDY, name)
     [failure] = scene.show(GREEDY, name)["failures"]
-    assert "agent's disk has room for" in failure["message"]
+    assert "do not fit on the agent's disk" in failure["message"]
     scene.add_result(MIB)
 
 

@@ -27,7 +27,7 @@ class UserDiskUse:
         user: The name of the user, or "" if the owner is unknown.
         used_bytes: The space that the user's files take.
         used_inodes: The number of the user's files and directories.
-        is_over_share: Whether the user exceeds their share, or cannot be measured.
+        is_over_share: Whether the disk is nearly full, and refuses the tasks of this largest user.
     """
 
     user: str
@@ -55,7 +55,7 @@ class DiskUse(Value):
         users: Those over their share come first, and then those who use the most.
         volumes: They are sorted by id. A volume whose size is unknown is absent.
         needs_quotas: Whether several users share the disk, and the kernel does not limit them.
-        misses_bursts: Whether a program could fill the disk briefly without being noticed.
+        misses_bursts: Unused. Only the agents of release 1.2 set it.
     """
 
     users: tuple[UserDiskUse, ...] = ()

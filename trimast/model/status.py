@@ -231,11 +231,10 @@ class AgentSummary:
         successors: For each missing agent whose machine was reinstalled, the agent that runs there.
         without_limits: The number of connected agents that enforce no limits on their tasks.
         foreign: The addresses or ids of up to 1,000 agents of another cluster that try to register.
-        over_disk_share: The users who exceed their share of the disk, by agent id, for up to 20
+        over_disk_share: The users whose tasks a nearly full disk refuses, by agent id, for up to 20
             agents that are not `short_of_space`.
         without_disk_quotas: The number of agents whose disk users share without kernel quotas.
-        without_burst_detection: The number of agents that can miss a briefly full disk, or 0
-            unless several users have data in the cluster.
+        without_burst_detection: Always 0. It remains for the clients of release 1.2.
         omitted: The number of entries that each shortened attribute lacks, by its name.
     """
 

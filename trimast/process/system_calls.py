@@ -18,9 +18,6 @@ from functools import cache
 from typing import Final
 
 _PIDFD_SEND_SIGNAL: Final = 424
-_FSOPEN: Final = 430
-_FSCONFIG: Final = 431
-_FSMOUNT: Final = 432
 _QUOTACTL_FD: Final = 443
 _PIDFD_OPEN: Final = 434
 """The same numbers on all architectures for which there are wheels of gRPC."""
@@ -29,24 +26,12 @@ _WAITID: Final = {"x86_64": 247, "aarch64": 95, "riscv64": 95, "ppc64le": 272, "
     os.uname().machine
 )
 _SETGROUPS: Final = {"x86_64": 116, "aarch64": 159, "riscv64": 159, "ppc64le": 81, "s390x": 206}
-_KCMP: Final = {"x86_64": 312, "aarch64": 272, "riscv64": 272, "ppc64le": 354, "s390x": 343}
-_KCMP_FILES: Final = 2
-_PERF_EVENT_OPEN: Final = {"x86_64": 298, "aarch64": 241}
-_PERF_FLAG_FD_CLOEXEC: Final = 8
-_SECCOMP: Final = {"x86_64": 317, "aarch64": 277}
-_SECCOMP_SET_MODE_FILTER: Final = 1
-_FS_CLOEXEC: Final = 1
-_FSCONFIG_CMD_CREATE: Final = 6
 _MS_REC_BIND: Final = 16384 | 4096
 _MS_REC_PRIVATE: Final = 16384 | (1 << 18)
 _MNT_DETACH: Final = 2
 _IN_CHANGES: Final = 0xFCE
 """All events of inotify(7) but IN_ACCESS, IN_OPEN and IN_CLOSE_NOWRITE."""
 _IN_ONLYDIR_DONT_FOLLOW: Final = 0x03000000
-_AT_SYMLINK_NOFOLLOW: Final = 0x100
-_STATX_BTIME: Final = 0x800
-_STATX: Final = struct.Struct("=I76xqI164x")
-"""The mask and the birth time in a `struct statx`."""
 _MFD_CLOEXEC: Final = 0x01
 _M_ARENA_MAX: Final = -8
 _SPAWN_SETSIGDEF: Final = 0x04
@@ -74,11 +59,6 @@ def pidfd_send_signal(handle: int, number: int) -> None:
     _syscall(_PIDFD_SEND_SIGNAL, handle, number, 0, 0)
 
 
-def has_same_descriptors(thread: int, other: int) -> bool:
-    """Return whether two threads share their table of descriptors; see kcmp(2). Raises OSError."""
-    return _syscall(_find_number("kcmp", _KCMP), thread, other, _KCMP_FILES, 0, 0) == 0
-
-
 def memfd_create(name: str) -> int:
     """Return the descriptor of a new file in memory, which is closed on exec. Raises OSError."""
     file: int = _LIBC.memfd_create(os.fsencode(name), _MFD_CLOEXEC)
@@ -97,21 +77,6 @@ def watch_for_changes(events: int, directory: os.PathLike[str]) -> None:
     """Add a directory and its direct entries to a descriptor of inotify. Raises OSError."""
     mask = _IN_CHANGES | _IN_ONLYDIR_DONT_FOLLOW
     _check(_LIBC.inotify_add_watch(events, os.fsencode(directory), mask))
-
-
-def read_birth_time(directory: int, name: str) -> float:
-    """Return the Unix time at which an entry of an open directory was created; see statx(2).
-
-    Raises OSError, also if the file system does not record that.
-    """
-    if not hasattr(_LIBC, "statx"):
-        raise OSError(errno.ENOSYS, "the C library lacks statx(2)")
-    result = ctypes.create_string_buffer(_STATX.size)
-    _check(_LIBC.statx(directory, os.fsencode(name), _AT_SYMLINK_NOFOLLOW, _STATX_BTIME, result))
-    mask, seconds, nanoseconds = _STATX.unpack(result.raw)
-    if not mask & _STATX_BTIME:
-        raise OSError(errno.ENOTSUP, "the file system has no birth times")
-    return float(seconds + nanoseconds / 1e9)
 
 
 def read_child_usage(pid: int) -> tuple[int, int]:
@@ -185,17 +150,6 @@ def detach_mount(target: str) -> None:
     _check(_LIBC.umount2(os.fsencode(target), _MNT_DETACH))
 
 
-def mount_detached(file_system: str) -> int:
-    """Return the root of a new mount that has no path, and ends when closed. Raises OSError."""
-    name = ctypes.create_string_buffer(file_system.encode())
-    context = _syscall(_FSOPEN, ctypes.addressof(name), _FS_CLOEXEC)
-    try:
-        _syscall(_FSCONFIG, context, _FSCONFIG_CMD_CREATE, 0, 0, 0)
-        return _syscall(_FSMOUNT, context, _FS_CLOEXEC, 0)
-    finally:
-        os.close(context)
-
-
 def share_one_heap() -> None:
     """Let all later threads allocate from the same heap; see mallopt(3).
 
@@ -221,30 +175,6 @@ def bpf(command: int, attributes: bytes) -> int:
     number = _find_number("bpf", _BPF)
     kept = ctypes.create_string_buffer(attributes)
     return _syscall(number, command, ctypes.addressof(kept), len(attributes))
-
-
-def perf_event_open(attributes: bytes) -> int:
-    """Return the descriptor of an event that follows this thread on all CPUs. Raises OSError.
-
-    Args:
-        attributes: A `struct perf_event_attr`; see perf_event_open(2).
-    """
-    number = _find_number("perf_event_open", _PERF_EVENT_OPEN)
-    kept = ctypes.create_string_buffer(attributes)
-    return _syscall(number, ctypes.addressof(kept), 0, -1, -1, _PERF_FLAG_FD_CLOEXEC)
-
-
-def add_seccomp_filter(instructions: Sequence[bytes], flags: int) -> int:
-    """Filter this thread's calls. Return a listener if the flags ask for one. Raises OSError.
-
-    Args:
-        instructions: Each is a `struct sock_filter`; see seccomp(2).
-    """
-    number = _find_number("seccomp", _SECCOMP)
-    code = ctypes.create_string_buffer(b"".join(instructions))
-    header = struct.pack("HP", len(instructions), ctypes.addressof(code))
-    program = ctypes.create_string_buffer(header)
-    return _syscall(number, _SECCOMP_SET_MODE_FILTER, flags, ctypes.addressof(program))
 
 
 def spawn_session(

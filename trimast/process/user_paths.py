@@ -18,7 +18,7 @@ from functools import cache
 from typing import Final
 
 from trimast.process.system_calls import file_access_as
-from trimast.process.tree_walk import TreeEntry, walk_tree
+from trimast.process.tree_walk import walk_tree
 
 _OPENAT2: Final = 437
 _NO_MAGICLINKS: Final = 0x02
@@ -156,11 +156,6 @@ def _open_entries(root: os.PathLike[str]) -> Iterator[tuple[str, os.stat_result]
             yield f"/proc/self/fd/{file}", os.fstat(file)
         finally:
             os.close(file)
-
-
-def open_entry(entry: TreeEntry) -> int:
-    """Open the current entry of a walk for reading. It may have been replaced. Raises OSError."""
-    return os.open(entry.name, os.O_RDONLY | _SAFE_FLAGS, dir_fd=entry.parent)
 
 
 def open_beneath(root: int, path: str, flags: int, mode: int = 0) -> int:

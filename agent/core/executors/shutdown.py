@@ -114,7 +114,7 @@ def on_executor_ended(
     """Handle the exit of an executor's process, which terminates all of its tasks."""
     message = _describe_exit(event)
     if executor.failure_reason is StatusReason.CONTAINER_LIMITATION_DISK:
-        message = "Executor terminated: its user exceeds their share of the agent's disk"
+        message = "Executor terminated: it was filling the agent's disk"
     elif executor.failure_reason is not None:
         message = (
             f"Executor terminated: it did not subscribe {_TIMEOUT_DETAILS[executor.failure_reason]}"

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from trimast.agent.core.effects import AgentEffect
 from trimast.agent.core.events import (
+    DiskWasFull,
     ExitObserved,
     ProcessExited,
     ProcessMissing,
@@ -25,11 +26,22 @@ from trimast.agent.core.tasks.exceeded_limits import (
     time_remedy,
 )
 from trimast.agent.core.tasks.reports import announce_exit, finish_task
-from trimast.agent.core.tasks.task import Exit, Kill, Phase
+from trimast.agent.core.tasks.task import Exit, Kill, Phase, Task
 from trimast.agent.core.tasks.uploads import conclude, report_with_checkpoint
-from trimast.model.jobs.info import JOBS
+from trimast.model.jobs.info import JOBS, InstanceId
 from trimast.model.status_update import NO_SUMMARY, StatusReason, StatusSource
 from trimast.model.task_lifecycle import TaskState
+
+EXCUSED_MAX: Final = 2
+"""The failures of an instance on a full disk that use no retry. It may have filled that itself."""
+_EXCUSED_REMEMBERED_MAX: Final = 10_000
+
+
+def on_disk_was_full(state: AgentState, event: DiskWasFull) -> list[AgentEffect]:
+    task = state.tasks.get(event.key)
+    if task is not None and task.fence == event.fence:
+        task.full_disk = event.interval
+    return []
 
 
 def on_exit_observed(state: AgentState, event: ExitObserved, stamps: Stamps) -> list[AgentEffect]:
@@ -73,8 +85,8 @@ def on_process_exited(state: AgentState, event: ProcessExited, stamps: Stamps) -
     if task.metadata.merges_stderr and event.last_output_line:
         summary = replace(summary, last_error_line=event.last_output_line)
     # After a failure, the task's own last line says more.
-    if event.disk_warning and task_state is not TaskState.FAILED:
-        summary = replace(summary, last_error_line=event.disk_warning)
+    if task.full_disk is not None and task_state is not TaskState.FAILED:
+        summary = replace(summary, last_error_line=DISK_WARNING)
     end = Exit(
         state=task_state,
         reason=reason,
@@ -83,43 +95,29 @@ def on_process_exited(state: AgentState, event: ProcessExited, stamps: Stamps) -
         signal=event.signal,
         limitation=limitation,
         summary=summary,
-        may_have_partial_files=event.may_have_partial_files,
     )
     has_exited_by_itself = task.kill is None and task.over_disk is None and event.memory is None
-    if event.is_excused and has_exited_by_itself:
-        message += _DISK_MAY_HAVE_BEEN_FULL if event.disk_warning else _DISK_WAS_FULL
-        end = _excuse(end, message)
-    elif task.kill is None and task.over_disk is not None and task.over_disk.is_excused:
-        end = _excuse(end, message)
-    elif event.may_have_partial_files and end.state is TaskState.FINISHED:
-        end = replace(
-            end,
-            state=TaskState.FAILED,
-            reason=StatusReason.CONTAINER_LIMITATION_DISK,
-            message=f"{message}{_DISK_WAS_FULL}{_DISK_REMEDY}",
-            exit_code=None,
-        )
-    elif event.may_have_partial_files and has_exited_by_itself:
-        # The program may have been unable to write its own error.
-        line = summary.last_error_line or f"the agent's disk was full{_DISK_REMEDY}"
-        end = replace(
-            end,
-            message=f"{message}{_DISK_WAS_FULL}{_DISK_REMEDY}",
-            summary=replace(summary, last_error_line=line),
-        )
+    if task.full_disk is not None and has_exited_by_itself and task_state is TaskState.FAILED:
+        end = _explain_full_disk(state, task, end)
     return conclude(state, stamps, task, end)
 
 
-def _excuse(end: Exit, message: str) -> Exit:
-    """Return the exit as a loss, after which a job's instance runs again without using a retry."""
+def _explain_full_disk(state: AgentState, task: Task, end: Exit) -> Exit:
+    """Return a failure as a loss, which uses no retry, unless that has happened too often."""
+    # The attempt number is no count, since it continues that of earlier jobs with this name.
+    attempt = InstanceId.parse(task.key.task_id)
+    instance = (attempt.job, attempt.number)
+    message = f"{end.message}{_DISK_WAS_FULL}"
+    if state.excused.count(instance) >= EXCUSED_MAX:
+        # The program may have been unable to write its own error.
+        line = end.summary.last_error_line or f"the agent's disk was full{_DISK_REMEDY}"
+        summary = replace(end.summary, last_error_line=line)
+        return replace(end, message=f"{message}{_DISK_REMEDY}", summary=summary)
+    state.excused.append(instance)
+    if len(state.excused) > _EXCUSED_REMEMBERED_MAX:
+        state.excused.popleft()
     return replace(
-        end,
-        state=TaskState.LOST,
-        reason=None,
-        message=message,
-        exit_code=None,
-        signal=None,
-        may_have_partial_files=True,
+        end, state=TaskState.LOST, reason=None, message=message, exit_code=None, signal=None
     )
 
 
@@ -158,7 +156,6 @@ def on_process_vanished(
         limitation=None,
         summary=NO_SUMMARY,
         source=StatusSource.AGENT,
-        may_have_partial_files=event.may_have_partial_files,
     )
     return report_with_checkpoint(state, stamps, task, end)
 
@@ -186,8 +183,9 @@ def on_process_missing(
 
 _DISK_WAS_FULL: Final = ", but the agent's disk was full, so its writes may have failed"
 _DISK_REMEDY: Final = "; write less, or free space on the agent"
-_DISK_MAY_HAVE_BEEN_FULL: Final = (
-    ", but the agent's disk may have been full, so its writes may have failed"
+DISK_WARNING: Final = (
+    "the agent's disk may have been full for a while; check the results if the program ignores"
+    " errors"
 )
 _REASONS_WITH_INTACT_FILES: Final = (VanishReason.LAUNCHER_DIED, VanishReason.CONTAINER_UNKNOWN)
 _VANISH_MESSAGES: Final = {

@@ -135,11 +135,7 @@ class Kill:
 
 
 class Exit(Value):
-    """The contents of the terminal report about a process that has exited.
-
-    Attributes:
-        may_have_partial_files: True if a full disk may have cut its files short.
-    """
+    """The contents of the terminal report about a process that has exited."""
 
     state: TaskState
     reason: StatusReason | None
@@ -149,7 +145,6 @@ class Exit(Value):
     limitation: Resources | None
     summary: RunSummary
     source: StatusSource = StatusSource.EXECUTOR
-    may_have_partial_files: bool = False
 
 
 class TaskMonitoring(Value):
@@ -173,13 +168,18 @@ class OverDisk(Value):
 
     Attributes:
         reason: The whole message, if the task is killed for something else than these sizes.
-        is_excused: True if it is killed only as a precaution, and so is lost instead of failed.
     """
 
     used_bytes: int
     limit_bytes: int
     reason: str = ""
-    is_excused: bool = False
+
+
+class FullDisk(Value):
+    """The Unix times between which the disk was full, at least now and then."""
+
+    since_s: float
+    until_s: float
 
 
 class TaskMetadata(Value):
@@ -274,6 +274,7 @@ class Task:
         predecessor: The task whose resources it inherits, or None once it has them.
         is_revoked: True if the masters revoked it. This has no effect once it has started.
         over_disk: Set if the agent is killing it for exceeding its disk limit.
+        full_disk: Set if its writes may have failed. The launcher repeats that after a restart.
         wants_links, has_volumes: Whether links to its volumes in its executor's sandbox were
             requested, and whether they exist.
         healthy, check: The latest results of its checks.
@@ -307,6 +308,7 @@ class Task:
     kill: Kill | None = None
     is_paused: bool = False
     over_disk: OverDisk | None = None
+    full_disk: FullDisk | None = None
     wants_links: bool = False
     has_volumes: bool = False
     healthy: bool | None = None

@@ -28,7 +28,6 @@ from trimast.model.task_lifecycle import TaskState
 HELD_ROUNDS: Final = 25
 """How much longer RUNNING is held, so that a short task needs one report despite its upload."""
 _OVER_DISK: Final = TakenCheckpoint(error="the attempt has used too much disk space")
-_DISK_FULL: Final = TakenCheckpoint(error="the agent's disk was full")
 
 
 def conclude(state: AgentState, stamps: Stamps, task: Task, end: Exit) -> list[AgentEffect]:
@@ -76,22 +75,15 @@ def report_with_checkpoint(
     plan = task.metadata.checkpoint
     if plan is None or (end.state is TaskState.FINISHED and not plan.is_taken_after_success):
         return _report(state, stamps, task, end)
-    if (refusal := _find_refusal(task, end)) is not None:
-        summary = replace(end.summary, checkpoint=refusal)
-        return _report(state, stamps, task, replace(end, summary=summary))
-    assert state.agent_id is not None
-    take = TakeCheckpoint(state.agent_id, task.key, task.fence, plan, task.metadata.results)
-    return [*_hold_report(state, stamps, task, end), take]
-
-
-def _find_refusal(task: Task, end: Exit) -> TakenCheckpoint | None:
-    """Return why an attempt must leave no checkpoint, or None."""
     if task.over_disk is not None:
         # A checkpoint is never deleted for space, so this one would keep the disk full.
-        return _OVER_DISK
-    if end.may_have_partial_files:
-        return _DISK_FULL  # It would supersede a complete one.
-    return None
+        summary = replace(end.summary, checkpoint=_OVER_DISK)
+        return _report(state, stamps, task, replace(end, summary=summary))
+    assert state.agent_id is not None
+    take = TakeCheckpoint(
+        state.agent_id, task.key, task.fence, plan, task.metadata.results, task.full_disk
+    )
+    return [*_hold_report(state, stamps, task, end), take]
 
 
 def on_checkpoint_taken(

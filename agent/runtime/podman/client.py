@@ -6,25 +6,21 @@
 import asyncio
 import contextlib
 import json
-import math
 import os
 import shutil
-import signal
 import sys
-import time
 from collections import Counter
 from collections.abc import Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, Final
 
-from trimast.agent.environments.memos import Memo
 from trimast.agent.launcher import proc_stat
 from trimast.agent.runtime.command_line import PATH
 from trimast.agent.runtime.podman import error_messages
-from trimast.agent.runtime.podman.command import LABEL_LAUNCH, LABEL_OWNER, find_variable
+from trimast.agent.runtime.podman.command import LABEL_LAUNCH, LABEL_OWNER
 from trimast.agent.runtime.podman.error_messages import summarize
 from trimast.agent.runtime.podman.settings import PodmanRules
 from trimast.model.jobs.image_reference import is_local
@@ -37,9 +33,7 @@ PING_TIMEOUT_S: Final = 330.0
 OUTPUT_BYTES_MAX: Final = 32 * 1024 * 1024
 """The authors of images and registries choose much of what podman prints."""
 ERROR_BYTES_MAX: Final = 64 * 1024
-VARIABLES_CHARS_MAX: Final = 1024 * 1024
 MEMORY_MIB_MAX: Final = 2048
-_REMEMBERED_IMAGES_MAX: Final = 8
 _MEMORY_POLL_S: Final = 0.2
 _IMAGE_COMMANDS: Final = ("pull", "manifest", "save")
 """Commands whose memory depends on an image, and is therefore limited."""
@@ -84,35 +78,6 @@ class RegistryUnavailable(PodmanFailed):
 
 class StoreFull(PodmanFailed):
     """A pull has run out of disk space."""
-
-
-@dataclass(slots=True)
-class Progress:
-    """The progress of a running podman command.
-
-    Attributes:
-        written_bytes: What its processes have written to block devices, as the kernel counts it.
-        process: The main process, once it has started.
-        errors: The end of its stderr.
-    """
-
-    written_bytes: int = 0
-    process: asyncio.subprocess.Process | None = None
-    errors: bytearray = field(default_factory=bytearray)
-
-    @contextlib.contextmanager
-    def paused(self) -> Iterator[None]:
-        """Pause the main process. Its children then lack input, but can still exit with it."""
-        self._signal(signal.SIGSTOP)
-        try:
-            yield
-        finally:
-            self._signal(signal.SIGCONT)
-
-    def _signal(self, number: int) -> None:
-        if self.process is not None and self.process.returncode is None:
-            with contextlib.suppress(ProcessLookupError):
-                os.kill(self.process.pid, number)
 
 
 class ContainerOutcome(Value):
@@ -160,6 +125,7 @@ class StoredImage:
 
     names: tuple[str, ...]
     is_used: bool
+    size_bytes: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -181,7 +147,6 @@ class Podman:
         self._installation: Installation | None = None
         self._is_needed = False
         self._running_commands = Counter[str]()
-        self._python_paths = Memo[str](time.monotonic, _REMEMBERED_IMAGES_MAX)
 
     def program(self) -> str:
         """Return the path of podman. Raises PodmanFailed."""
@@ -227,7 +192,6 @@ class Podman:
         credentials: Path | None = None,
         *,
         downloads: Path | None = None,
-        progress: Progress | None = None,
     ) -> str:
         """Pull an image by its full name, and return its id. Raises PodmanFailed.
 
@@ -240,7 +204,7 @@ class Podman:
             options.append(f"--authfile={credentials}")
         timeout_s = self._rules.pull_timeout_ms / 1000
         code, output, errors = await self._run(
-            "pull", *options, name, timeout_s=timeout_s, variables=variables, progress=progress
+            "pull", *options, name, timeout_s=timeout_s, variables=variables
         )
         if code < 0:  # Its last line is about its progress.
             raise PodmanFailed(f"podman pull {name} was killed by signal {-code}")
@@ -298,18 +262,6 @@ class Podman:
         """Return the digests of an image's manifests, the main one first. Raises PodmanFailed."""
         output = await self._call("image", "inspect", f"--format={_DIGESTS}", image_id)
         return list(dict.fromkeys(word.rpartition("@")[2] for word in output.split()))
-
-    async def find_python_path(self, image_id: str) -> str:
-        """Return the PYTHONPATH that an image sets, or "". Raises PodmanFailed, ValueError."""
-        known = self._python_paths.get(image_id)
-        if known is not None:
-            return known
-        output = await self._call("image", "inspect", "--format={{json .Config.Env}}", image_id)
-        if len(output) > VARIABLES_CHARS_MAX:
-            raise ValueError(f"the image's variables exceed {VARIABLES_CHARS_MAX} characters")
-        python_path = find_variable("PYTHONPATH", json.loads(output) or ())
-        self._python_paths.put(image_id, python_path, math.inf)  # An id names fixed contents.
-        return python_path
 
     async def is_index(self, name: str, credentials: Path | None) -> bool:
         """Return whether a name stands for a list of architectures.
@@ -407,7 +359,6 @@ class Podman:
         *args: str,
         timeout_s: float = COMMAND_TIMEOUT_S,
         variables: dict[str, str] | None = None,
-        progress: Progress | None = None,
     ) -> tuple[int, str, str]:
         command = [self.program(), *self._rules.args, *args]
         if args[0] == "pull":  # Without the agent, nothing would limit its disk and memory.
@@ -420,7 +371,6 @@ class Podman:
                 timeout_s,
                 variables,
                 limits_memory=args[0] in _IMAGE_COMMANDS,
-                progress=progress,
             )
         finally:
             self._running_commands[args[0]] -= 1
@@ -433,7 +383,6 @@ async def _run(
     variables: dict[str, str] | None = None,
     *,
     limits_memory: bool = False,
-    progress: Progress | None = None,
 ) -> tuple[int, str, str]:
     """Run a command, and return its exit code, stdout and stderr. Raises PodmanFailed.
 
@@ -453,14 +402,12 @@ async def _run(
         )
     except OSError as error:
         raise PodmanFailed(f"{command[0]} cannot be run: {error.strerror}") from None
-    progress = progress or Progress()
-    progress.process = process
-    watchdog = asyncio.create_task(_watch(process.pid, progress)) if limits_memory else None
+    watchdog = asyncio.create_task(_watch(process.pid)) if limits_memory else None
     try:
         async with asyncio.timeout(timeout_s):
             output, errors = await asyncio.gather(
-                _read_tail(process.stdout, bytearray(), OUTPUT_BYTES_MAX + 1),
-                _read_tail(process.stderr, progress.errors, ERROR_BYTES_MAX),
+                _read_tail(process.stdout, OUTPUT_BYTES_MAX + 1),
+                _read_tail(process.stderr, ERROR_BYTES_MAX),
             )
             await process.wait()
         if watchdog is not None and watchdog.done():
@@ -487,40 +434,29 @@ async def _run(
     )
 
 
-async def _watch(group: int, progress: Progress) -> None:
+async def _watch(group: int) -> None:
     """Measure a process group until it exceeds `MEMORY_MIB_MAX`, and kill it."""
     used_bytes = 0
     while used_bytes <= MEMORY_MIB_MAX * MIB:
         await asyncio.sleep(_MEMORY_POLL_S)
-        used_bytes, io = await asyncio.to_thread(_measure_group, group)
-        if io:  # Otherwise podman has just exited.
-            progress.written_bytes = io["write_bytes"] - io["cancelled_write_bytes"]
+        used_bytes = await asyncio.to_thread(_measure_group, group)
     with contextlib.suppress(ProcessLookupError):
         os.killpg(group, 9)
 
 
-def _measure_group(group: int) -> tuple[int, Counter[str]]:
-    """Return the resident bytes and the I/O of podman and its children, which unpack layers."""
+def _measure_group(group: int) -> int:
+    """Return the resident bytes of podman and its children, which unpack layers."""
     pages = 0
-    io = Counter[str]()
     for pid in map(int, filter(str.isdecimal, os.listdir("/proc"))):
-        with contextlib.suppress(OSError):  # It has exited, or the kernel counts no writes.
+        with contextlib.suppress(OSError):  # It has exited.
             if os.getpgid(pid) == group and (stat := proc_stat.stat_of(pid)):
                 pages += int(stat[proc_stat.RESIDENT_PAGES])
-                io.update(_read_io(pid))
-    return pages * os.sysconf("SC_PAGE_SIZE"), io
+    return pages * os.sysconf("SC_PAGE_SIZE")
 
 
-def _read_io(pid: int) -> dict[str, int]:
-    """Return the I/O counters of a process and its reaped children. Raises OSError."""
-    lines = Path(f"/proc/{pid}/io").read_text().splitlines()
-    return {name: int(count) for name, count in (line.split(": ") for line in lines)}
-
-
-async def _read_tail(
-    stream: asyncio.StreamReader | None, tail: bytearray, bytes_max: int
-) -> bytearray:
-    """Keep the last bytes of a pipe in `tail`, and return that when the pipe is closed."""
+async def _read_tail(stream: asyncio.StreamReader | None, bytes_max: int) -> bytearray:
+    """Return the last bytes of a pipe when it is closed."""
+    tail = bytearray()
     assert stream is not None
     while chunk := await stream.read(_CHUNK_BYTES):
         tail += chunk
@@ -565,6 +501,7 @@ def _parse_image(image: Any) -> StoredImage:
     return StoredImage(
         tuple(image.get("Names") or ()),
         is_used=bool(image["Containers"]),
+        size_bytes=int(image.get("Size") or 0),
     )
 
 

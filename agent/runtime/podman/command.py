@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import Final
 
 from trimast.agent.core.effects import StartProcess
-from trimast.agent.environments.activation import join_paths
 from trimast.agent.launcher.cgroups.interface import PERIOD_US, Bounds
 from trimast.agent.launcher.json_codec import encode
 from trimast.agent.runtime.command_line import CannotStart, User, checkpoint_variables, user_of
@@ -26,8 +25,6 @@ SANDBOX: Final = "/mnt/mesos/sandbox"
 """The path of the sandbox inside a container, as in Mesos."""
 USER_CACHE: Final = "/var/cache/trimast"
 """The path of the user's cache inside a container whose XDG_CACHE_HOME names it."""
-OUTPUT_HOOK: Final = "/.trimast-python"
-"""The directory of Python's output hook inside a container that needs it."""
 IMAGE_ID: Final = "\0image"
 """Stands for the id of the image until that is pulled. No program starts with this argument."""
 LABEL_OWNER: Final = "trimast.work_dir"
@@ -339,21 +336,6 @@ def env_file_of(order: StartProcess) -> str:
     return "".join(
         f"{name}={value}\n" for name, value in _environment(order) if _fits_env_file(name, value)
     )
-
-
-def find_variable(name: str, assignments: Iterable[str], default: str = "") -> str:
-    """Return the last value of a variable among strings of the form `NAME=VALUE`."""
-    parts = (assignment.partition("=") for assignment in assignments)
-    return {key: value for key, _, value in parts}.get(name, default)
-
-
-def add_output_hook(env_file: str, path_of_image: str) -> str:
-    """Return an environment file that puts the hook before the PYTHONPATH of the task or image."""
-    chosen_path = find_variable("PYTHONPATH", env_file.split("\n"), path_of_image)
-    python_path = join_paths(OUTPUT_HOOK, chosen_path)
-    if not _fits_env_file("PYTHONPATH", python_path):
-        return env_file
-    return f"{env_file}PYTHONPATH={python_path}\n"  # podman uses the last line with a name.
 
 
 def _fits_env_file(name: str, value: str) -> bool:

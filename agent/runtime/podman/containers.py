@@ -20,13 +20,13 @@ from msgspec.structs import replace
 
 from trimast.agent.core import events as ev
 from trimast.agent.core.events import ProcessExited, ProcessPaused, ProcessStarted
-from trimast.agent.disk.input_room import InputRoom
 from trimast.agent.launcher.launch import is_killed
 from trimast.agent.launcher.messages import StartTask
 from trimast.agent.launcher.processes import signal_group
 from trimast.agent.runtime.command_line import CannotStart
 from trimast.agent.runtime.containerizer import ContainerEvent
 from trimast.agent.runtime.errors import report_internal_error
+from trimast.agent.runtime.input_room import InputRoom
 from trimast.agent.runtime.launch_pipeline import (
     error_event,
     plan_instance_wait,
@@ -39,8 +39,9 @@ from trimast.agent.runtime.podman.client import (
     Podman,
     PodmanFailed,
     RegistryUnavailable,
+    StoreFull,
 )
-from trimast.agent.runtime.podman.command import IMAGE_ID, add_output_hook
+from trimast.agent.runtime.podman.command import IMAGE_ID
 from trimast.agent.runtime.podman.exit_marker import (
     create_marker,
     has_exited_early,
@@ -51,7 +52,6 @@ from trimast.agent.runtime.podman.exits import events_after_exit, needs_outcome,
 from trimast.agent.runtime.podman.gateways import Gateways
 from trimast.agent.runtime.podman.images import Images, ProvidedImage
 from trimast.agent.runtime.podman.mounts import pin_volumes, unpin_volumes
-from trimast.agent.runtime.podman.puller import ImageTooLarge
 from trimast.agent.runtime.podman.records import (
     ContainerRecord,
     ContainerRecords,
@@ -60,7 +60,7 @@ from trimast.agent.runtime.podman.records import (
     remove_empty_cgroups,
 )
 from trimast.agent.runtime.preparation import ContainerSpec
-from trimast.agent.sandbox.fetcher.settings import FetchFailed, NoSpace, ReserveReached, Unavailable
+from trimast.agent.sandbox.fetcher.settings import FetchFailed, NoSpace, Unavailable
 from trimast.auth.principal import working_for
 from trimast.model.ids import JOBS, LaunchId
 from trimast.process.fatal import start_critical_task
@@ -123,7 +123,7 @@ class Containers:
         start_timeout_s: float = 60.0,
         room: InputRoom | None = None,
     ) -> None:
-        self._room = room
+        self._room = room or InputRoom()
         self._podman = podman
         self._gateways = Gateways()
         self._images = images
@@ -284,17 +284,12 @@ class Containers:
     async def _resolve(self, run: LaunchId, wanted: ContainerSpec) -> ContainerSpec:
         """Return the spec with the id of its image, and all that depends on it or on podman."""
         image = await self._obtain_image(run, wanted)
-        env_file = wanted.env_file
-        if wanted.has_output_hook:
-            python_path = await self._podman.find_python_path(image.image_id)
-            env_file = add_output_hook(env_file, python_path)
         record = replace(wanted.record, image_digest=image.digest)
         installation = await self._podman.describe()
         return replace(
             wanted,
             image=image.image_id,
             record=record,
-            env_file=env_file,
             has_exit_marker=is_marker_needed(installation.release),
         )
 
@@ -306,10 +301,8 @@ class Containers:
         async def try_pull() -> ProvidedImage:
             try:
                 return await self._pull(wanted)
-            except ImageTooLarge as error:
-                if error.has_filled_disk:
-                    raise NoSpace(str(error)) from None
-                raise ReserveReached(str(error)) from None
+            except StoreFull as error:
+                raise NoSpace(str(error)) from None
             except RegistryUnavailable as error:
                 if wanted.waits_for_registry:
                     raise Unavailable(str(error)) from None
@@ -317,11 +310,7 @@ class Containers:
 
         wait = plan_instance_wait(run, self._on_event)
         step = partial(wait.retry, try_pull)
-        if self._room is None:
-            return await step()
-        return await self._room.provide(
-            step, launch=run, user=wanted.user, content=wanted.image, wait=wait
-        )
+        return await self._room.provide(step, run)
 
     async def _pull(self, wanted: ContainerSpec) -> ProvidedImage:
         await self._podman.check()
@@ -421,7 +410,7 @@ class Containers:
                 self._on_event(event)
             else:
                 if container.is_reported or self._records.has_started(container.record.name):
-                    self._on_event(ev.ExitObserved(*run, has_layer=True))
+                    self._on_event(ev.ExitObserved(*run))
                 await self._end(container, event)
                 return
 

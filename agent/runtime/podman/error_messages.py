@@ -1,10 +1,8 @@
 """Interprets the stderr of podman, which reports its errors only as text."""
 
-import re
 from typing import Final
 
 _SUMMARY_CHARS_MAX: Final = 500
-_COPIED_LAYER: Final = re.compile(rb"^Copying blob (sha256:[0-9a-f]{64})", re.MULTILINE)
 _NOT_AN_INDEX: Final = "single images as manifest lists"
 """Part of the error with which podman declines to show the manifest of one architecture."""
 _NO_SPACE: Final = "no space left on device"
@@ -22,11 +20,6 @@ _TRANSIENT_REGISTRY_ERRORS: Final = (
 def summarize(stderr: str) -> str:
     """Return podman's error in one line, or "" if it has printed none."""
     return _last_line(stderr).removeprefix("Error: ")[:_SUMMARY_CHARS_MAX]
-
-
-def list_copied_layers(stderr: bytes) -> set[str]:
-    """Return the digests of the layers that a pull has begun to copy."""
-    return {digest.decode() for digest in _COPIED_LAYER.findall(stderr)}
 
 
 def is_out_of_space(stderr: str) -> bool:

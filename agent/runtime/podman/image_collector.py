@@ -7,17 +7,15 @@ modification time is its last use. An image without a file, or with another name
 import asyncio
 import os
 from collections import Counter
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Final
 
 import structlog
-from msgspec import DecodeError
 
 from trimast.agent.runtime.podman.client import Podman, PodmanFailed, StoredImage
-from trimast.agent.runtime.podman.layers import read_store
-from trimast.agent.sandbox.contents import Size
+from trimast.agent.sandbox.contents import Size, sum_by_user
 from trimast.agent.sandbox.file_clock import FileClock
 from trimast.model.jobs.image_reference import parse_image_reference
 from trimast.process.clock import monotonic_ms
@@ -78,7 +76,7 @@ class ImageCollector:
             if owners != self._measured_owners:
                 self._sizes = await self._sum_sizes(owners, device)
                 self._measured_owners = owners
-        except (PodmanFailed, OSError, DecodeError) as error:
+        except (PodmanFailed, OSError) as error:
             log.warning("images_not_measured", reason=str(error))
         return self._sizes
 
@@ -96,20 +94,22 @@ class ImageCollector:
         store, _downloads = await self._podman.find_pull_directories()
         if (await asyncio.to_thread(store.stat)).st_dev != device:
             return {}
-        return await asyncio.to_thread(lambda: read_store(store).measure_images(owners))
+        # A layer counts for each image that has it.
+        return sum_by_user(
+            (owners[image_id], Size(image.size_bytes))
+            for image_id, image in (await self._podman.list_images()).items()
+            if image_id in owners
+        )
 
     def record_use(self, image_id: str) -> None:
         with suppress(FileNotFoundError):
             os.utime(self._directory / image_id)
 
-    async def keep_collecting(self, keep_s: float, is_disk_short: Callable[[], bool]) -> None:
+    async def keep_collecting(self, keep_s: float) -> None:
         """Collect periodically, until cancelled."""
         while True:
             await asyncio.sleep(INTERVAL_S)
-            unused_s = UNUSED_MIN_S
-            if not is_disk_short():
-                unused_s = max(unused_s, keep_s)
-            await self.try_collect(unused_s)
+            await self.try_collect(max(UNUSED_MIN_S, keep_s))
 
     async def try_collect(self, unused_s: float = UNUSED_MIN_S) -> None:
         """Call `collect`, and log its failure."""

@@ -6,9 +6,9 @@ with an image of any registry, which another user may have pulled.
 
 import asyncio
 import hashlib
-from collections.abc import Callable, Collection
+import shutil
+import tempfile
 from contextlib import suppress
-from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 from weakref import WeakValueDictionary
@@ -17,7 +17,6 @@ from trimast.agent.core.limits import ImagePull
 from trimast.agent.runtime.podman.client import Podman, PodmanFailed
 from trimast.agent.runtime.podman.image_collector import ImageCollector
 from trimast.agent.runtime.podman.pull_journal import Pull, PullJournal
-from trimast.agent.runtime.podman.puller import ImageTooLarge, Puller
 from trimast.agent.runtime.podman.settings import PodmanRules
 from trimast.model.identity import is_name
 from trimast.model.jobs.image_reference import (
@@ -44,14 +43,6 @@ class ProvidedImage(Value):
         return cls(image_id, digest=image_id)
 
 
-@dataclass
-class _Waiters:
-    """The tasks of a user that want the same image. They wait for one pull."""
-
-    lock: asyncio.Lock = field(default_factory=asyncio.Lock)
-    overflow_count: int = 0
-
-
 class Images:
     """The images of this agent's tasks.
 
@@ -64,23 +55,20 @@ class Images:
         self._rules = rules
         self._receipts = receipts
         self.collector: Final = ImageCollector(podman, receipts / "images")
-        self.puller: Final = Puller(podman, receipts.with_name("open-pulls"), rules.disk_reserve)
         self._journal = PullJournal(podman, receipts.with_name("unsynced-pulls"))
         self._repairing = asyncio.Lock()
         self._slots = FairSlots("pulls", PULLS_MAX)
-        self._waiters = WeakValueDictionary[tuple[str, str], _Waiters]()
+        self._pull_locks = WeakValueDictionary[tuple[str, str], asyncio.Lock]()
         # An agent that may no longer pull could not get its images back.
         self._may_collect = rules.keep_ms > 0 and rules.pull is not ImagePull.NEVER
 
-    async def keep_collecting(self, is_disk_short: Callable[[], bool]) -> None:
-        """Remove unused images and the layers of failed pulls, until cancelled."""
-        loops = [self.puller.keep_cleaning(is_disk_short)]
+    async def keep_collecting(self) -> None:
+        """Remove the images that have been unused for long, until cancelled."""
         if self._may_collect:
-            loops.append(self.collector.keep_collecting(self._rules.keep_ms / 1000, is_disk_short))
-        await asyncio.gather(*loops)
+            await self.collector.keep_collecting(self._rules.keep_ms / 1000)
 
     async def free_unused(self) -> None:
-        """Remove the images that may give way on a full disk."""
+        """Remove the images that may give way when the disk is short of space."""
         if self._may_collect:
             await self.collector.try_collect()
 
@@ -191,11 +179,8 @@ class Images:
         reference = parse_image_reference(image)
         policy = self._rules.pull
         may_reuse = policy is ImagePull.NEVER or not (always or policy is ImagePull.ALWAYS)
-        waiters = self._waiters.setdefault((user, image), _Waiters())
-        overflows_before = waiters.overflow_count
-        async with waiters.lock:
-            if waiters.overflow_count != overflows_before:
-                raise ImageTooLarge(image)
+        # The tasks of a user that want the same image wait for one pull.
+        async with self._pull_locks.setdefault((user, image), asyncio.Lock()):
             if may_reuse:
                 names = [reference.full_name(LOCAL_REGISTRY), reference.full_name()]
                 for name in dict.fromkeys(names):
@@ -206,11 +191,7 @@ class Images:
                 raise PodmanFailed(
                     f"image {image} is not on this machine, and the agent has --image-pull never"
                 )
-            try:
-                return await self._repair_and_pull(user, reference.full_name())
-            except ImageTooLarge:
-                waiters.overflow_count += 1
-                raise
+            return await self._repair_and_pull(user, reference.full_name())
 
     def _may_use(self, user: str, name: str, image_id: str) -> bool:
         """Return whether the operator has provided an image, or this user has pulled it."""
@@ -259,7 +240,7 @@ class Images:
             present = None
         try:
             async with self._journal.record(user, name, frozenset(present or ())) as pull:
-                image_id = await self._pull(user, name, present)
+                image_id = await self._pull(user, name)
         except PodmanFailed:
             await self._journal.sync()  # Some layers may have arrived.
             raise
@@ -270,12 +251,26 @@ class Images:
             await asyncio.to_thread(self.collector.record_owner, image_id, user)
         return image_id
 
-    async def _pull(self, user: str, name: str, present: Collection[str] | None = None) -> str:
+    async def _pull(self, user: str, name: str) -> str:
         async with self._slots.hold(user):
-            image_id = await self.puller.pull(user, name, self._find_credentials(user), present)
+            image_id = await self._pull_and_clean_up(user, name)
         await asyncio.to_thread(self._write_receipt, user, name, image_id)
         await asyncio.to_thread(self.collector.record_pull, image_id, name, is_new=False)
         return image_id
+
+    async def _pull_and_clean_up(self, user: str, name: str) -> str:
+        """Pull an image. If that is cancelled, delete its downloads and its incomplete layer."""
+        _store, parent = await self._podman.find_pull_directories()
+        downloads = await asyncio.to_thread(tempfile.mkdtemp, prefix="trimast-pull-", dir=parent)
+        try:
+            credentials = self._find_credentials(user)
+            return await self._podman.pull(name, credentials, downloads=Path(downloads))
+        except asyncio.CancelledError:
+            with suppress(PodmanFailed):
+                await self._podman.find_pull_directories()  # This deletes incomplete layers.
+            raise
+        finally:
+            await asyncio.to_thread(shutil.rmtree, downloads, ignore_errors=True)
 
     def _find_credentials(self, user: str) -> Path | None:
         if self._rules.auth_directory is None or not is_name(user):

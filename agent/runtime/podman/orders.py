@@ -11,11 +11,9 @@ from trimast.agent.launcher.messages import UNRESTRICTED, StartTask
 from trimast.agent.runtime.command_line import CannotStart
 from trimast.agent.runtime.podman.client import Podman, PodmanFailed, environment
 from trimast.agent.runtime.podman.command import (
-    OUTPUT_HOOK,
     ContainerLayout,
     env_file_of,
     locate_volumes,
-    mount_option,
     run_arguments,
 )
 from trimast.agent.runtime.podman.records import (
@@ -68,12 +66,10 @@ class PodmanOrders:
         shared: Path | None,
         bounds: Bounds,
         options: list[str],
-        hook_path: str,
     ) -> Prepared:
         """Return the order to run podman, and the container's spec. Raises CannotStart, OSError.
 
         Args:
-            hook_path: The directory of Python's output hook, or "" if the task needs none.
         """
         assert order.task.container is not None
         image = order.task.container.image
@@ -100,8 +96,6 @@ class PodmanOrders:
             raise CannotStart(str(error)) from None
         sandbox = Path(start.directory)
         volumes = locate_volumes(order, name, sandbox, self._rules)
-        if hook_path:
-            options = [*options, mount_option(hook_path, OUTPUT_HOOK, read_only=True)]
         arguments = run_arguments(
             order,
             layout,
@@ -140,7 +134,6 @@ class PodmanOrders:
             local_image_id=order.options.local_image_id,
             # Frameworks and services restart without a limit, and an update should fail early.
             waits_for_registry=order.key.framework_id == JOBS and not order.options.is_service,
-            has_output_hook=bool(hook_path),
         )
         podman_start = replace(
             start,

@@ -1,13 +1,12 @@
 """The settings of podman: which program, and what containers may access on the machine."""
 
 import shlex
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from trimast.agent.config import AgentConfig
 from trimast.agent.core.limits import ImagePull
-from trimast.agent.sandbox.contents import Size
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,14 +30,13 @@ class PodmanRules:
     parameters: tuple[str, ...] = ()
     image_uids: range = range(0)
     auth_directory: Path | None = None
-    disk_reserve: Size = field(default_factory=Size)
     keep_ms: int = 0
 
 
 NO_PODMAN: Final = PodmanRules(program="")
 
 
-def podman_rules(config: AgentConfig, disk_reserve: Size) -> PodmanRules:
+def podman_rules(config: AgentConfig) -> PodmanRules:
     return PodmanRules(
         program=config.podman,
         args=tuple(shlex.split(config.podman_args)),
@@ -51,6 +49,5 @@ def podman_rules(config: AgentConfig, disk_reserve: Size) -> PodmanRules:
         parameters=config.podman_parameters,
         image_uids=config.client_image_uids,
         auth_directory=config.image_auth_dir,
-        disk_reserve=disk_reserve,
         keep_ms=config.image_keep_ms,
     )

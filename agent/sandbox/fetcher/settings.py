@@ -27,10 +27,6 @@ class NoSpace(FetchFailed):
     """The disk has run out of bytes or inodes. `InputRoom` decides whether waiting can help."""
 
 
-class ReserveReached(NoSpace):
-    """The input was stopped at the reserve, so other tasks need not have lacked room."""
-
-
 def classify_os_error(error: OSError) -> FetchFailed:
     reason = error.strerror or str(error)
     if error.errno in DISK_FULL_ERRNOS:

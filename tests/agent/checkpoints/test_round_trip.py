@@ -22,15 +22,15 @@ from trimast.agent.auth.guard import AGENT_ROUTES
 from trimast.agent.auth.peers import PeerRoute
 from trimast.agent.checkpoints import archive, uploads
 from trimast.agent.checkpoints import retention as retention_module
-from trimast.agent.checkpoints.archive import CheckpointLost
+from trimast.agent.checkpoints.archive import CheckpointLost, check_unchanged
 from trimast.agent.checkpoints.downloads import CheckpointDownloader
 from trimast.agent.checkpoints.retention import CheckpointRetention, FindNeeds
 from trimast.agent.checkpoints.storage import CheckpointStorage
+from trimast.agent.core.tasks.task import FullDisk
 from trimast.agent.sandbox.checksums import Checksums, Integrity
 from trimast.agent.sandbox.fetcher.settings import NoSpace, Unavailable
 from trimast.agent.sandbox.fetcher.start_wait import NO_WAIT
 from trimast.agent.sandbox.fetcher.transfer import StopFlag
-from trimast.agent.sandbox.footprints import Footprint
 from trimast.agent.sandbox.output_routes import OutputRoutes
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.auth.identification import Identifier
@@ -382,11 +382,11 @@ def test_a_handover_moves_only_the_checkpoints_of_its_job_to_the_new_account(
     assert list(retention.list_sizes()) == [payer]
 
 
-def test_a_checkpoint_that_cannot_be_measured_counts_in_full(attempts: Attempts) -> None:
-    attempts.take()
-    [held] = attempts.storage.list_held()
-    attempts.storage.path_of(held).rename(attempts.root / "moved")
-    retention = make_retention(attempts, attempts.sandboxes)
-    asyncio.run(retention.collect())
-    [footprint] = retention.list_footprints().values()
-    assert footprint == Footprint(unsampled_bytes=held.size_bytes)
+def test_a_checkpoint_with_a_file_from_the_time_of_a_full_disk_is_refused(tmp_path: Path) -> None:
+    (tmp_path / "state").mkdir()
+    (tmp_path / "state/part").touch()
+    os.utime(tmp_path / "state/part", (100, 100))
+    for before_or_after in (FullDisk(50, 99), FullDisk(102, 200)):
+        check_unchanged(tmp_path, "state", before_or_after)
+    with pytest.raises(OSError, match="disk was full"):
+        check_unchanged(tmp_path, "state", FullDisk(99, 101))

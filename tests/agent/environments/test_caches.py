@@ -11,12 +11,10 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from tests.harness.agent.job_tasks import KEY
-from tests.harness.conditions import eventually
 from trimast.agent.environments import caches as caches_module
 from trimast.agent.environments import fingerprints
 from trimast.agent.environments.caches import UserCache, UserCaches
 from trimast.agent.environments.eviction import ABANDONED_MS, RECENT_MS, CacheCollector
-from trimast.agent.sandbox.contents import Size
 from trimast.model.ids import LaunchId
 from trimast.process.clock import monotonic_ms
 
@@ -70,8 +68,6 @@ class Rig:
             self.caches,
             CollectorRegistry(),
             bytes_max=int(units * UNIT),
-            headroom=0.1,
-            disk=lambda _: (Size(), Size()),
             now_ms=lambda: monotonic_ms() + self.ahead_ms,
         )
 
@@ -194,55 +190,28 @@ def test_hard_links_count_once_and_symlinks_are_not_followed(rig: Rig) -> None:
 def test_only_a_full_disk_takes_what_was_used_recently(rig: Rig) -> None:
     rig.fill()
     collector = rig.create_collector(100)
-    assert asyncio.run(collector.reclaim(100 * UNIT, is_urgent=False))
+    assert asyncio.run(collector.shrink(rig.cache, 100 * UNIT, is_urgent=False))
     assert rig.list_kept() == {"used", "recent", "model", "downloads"}
-    assert asyncio.run(collector.reclaim(100 * UNIT, is_urgent=True))
-    assert not asyncio.run(collector.reclaim(100 * UNIT, is_urgent=True))
+    assert asyncio.run(collector.shrink(rig.cache, 100 * UNIT, is_urgent=True))
+    assert not asyncio.run(collector.shrink(rig.cache, 100 * UNIT, is_urgent=True))
     assert rig.list_kept() == {"used"}
 
 
-def test_a_slow_eviction_takes_only_idle_files_of_another_user(
-    rig: Rig, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    rig.fill()
-    slow = rig.caches.acquire(LAUNCH._replace(fence=LAUNCH.fence + 1), "mal", OWNER)
-    (slow.home / "large").write_bytes(os.urandom(20 * UNIT))
-    collector = rig.create_collector(100)
-    asyncio.run(collector.review(slow))
-    monkeypatch.setattr("trimast.agent.environments.eviction.EVICTION_WAIT_S", 0)
-    old = rig.cache.environments / "old"
-    monkeypatch.setattr(slow, "sweep", lambda: eventually(lambda: not old.exists()))
-    assert asyncio.run(collector.reclaim(10 * UNIT, is_urgent=True))
-    assert rig.list_kept() == {"used", "recent", "model", "downloads"}
-
-
-def test_room_for_input_comes_first_from_the_cache_of_its_user(
-    rig: Rig, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    cache = rig.caches.acquire(LAUNCH._replace(fence=LAUNCH.fence + 1), "bob", OWNER)
-    partial = cache.home / "partial"
-    partial.write_bytes(os.urandom(UNIT))
-    was_kept: list[bool] = []
-    monkeypatch.setattr(rig.cache, "sweep", lambda: was_kept.append(partial.exists()))
-    asyncio.run(rig.create_collector(100).make_room("bob"))
-    assert was_kept == [False]
-
-
-def test_an_idle_cache_gives_up_only_as_much_as_the_headroom_needs(rig: Rig) -> None:
+def test_an_idle_cache_gives_up_only_as_much_as_is_missing(rig: Rig) -> None:
     rig.download("model")
     rig.download("downloads")
     rig.caches.release(LAUNCH)
     rig.ahead_ms = 2 * RECENT_MS
     collector = rig.create_collector(100)
     asyncio.run(collector.review(rig.cache))
-    asyncio.run(collector.restore_headroom())
+    asyncio.run(collector.shrink(rig.cache, UNIT // 2, is_urgent=False))
     assert rig.list_kept() == {"model"}
 
 
 def test_the_environment_of_a_long_task_is_recent_when_the_task_finishes(rig: Rig) -> None:
     os.utime(rig.build("used").with_suffix(".ready"), (0, 0), follow_symlinks=False)
     rig.caches.release(LAUNCH)
-    asyncio.run(rig.create_collector(100).reclaim(UNIT, is_urgent=False))
+    asyncio.run(rig.create_collector(100).shrink(rig.cache, UNIT, is_urgent=False))
     assert rig.list_kept() == {"used"}
 
 
@@ -253,7 +222,7 @@ def test_a_step_of_the_clock_ages_no_cache(rig: Rig, monkeypatch: pytest.MonkeyP
     true_ns = time.time_ns
     monkeypatch.setattr(time, "time_ns", lambda: true_ns() + 7_200 * 10**9)
     monkeypatch.setattr(time, "time", lambda: time.time_ns() / 10**9)
-    asyncio.run(collector.reclaim(100 * UNIT, is_urgent=False))
+    asyncio.run(collector.shrink(rig.cache, 100 * UNIT, is_urgent=False))
     assert rig.list_kept() == {"used", "recent", "model", "downloads"}
 
 

@@ -29,7 +29,6 @@ def test_the_greeting_has_version_and_pid(rig: Rig) -> None:
     assert isinstance(greeting.pop("can_mount"), bool)  # It depends on the privileges.
     assert greeting == {
         "shortages": [],
-        "sees_bursts": False,
         "type": "Greeting",
         "version": 1,
         "pid": rig.process.pid,

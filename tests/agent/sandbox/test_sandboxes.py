@@ -6,15 +6,15 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from prometheus_client import CollectorRegistry
 
 from tests.harness import conditions
+from tests.harness.agent.disk_rig import create_controller
 from tests.harness.agent.one_agent import AGENT, KEY, OTHER
 from tests.harness.agent.sandbox_files import make_deep
-from trimast.agent.sandbox.collector.collector import Collector
-from trimast.agent.sandbox.collector.policy import Limits
-from trimast.agent.sandbox.collector.trash import TRASH
+from trimast.agent.disk.policy import Limits
+from trimast.agent.sandbox.contents import Size
 from trimast.agent.sandbox.sandboxes import Sandboxes, open_to_container, owner_of
+from trimast.agent.sandbox.trash import TRASH
 from trimast.model.ids import TaskId, TaskKey
 
 
@@ -26,15 +26,13 @@ def collect(
     kept_max: int = 9,
     age_max_ms: int = 10**9,
 ) -> None:
-    async def no_leader(_launches: object) -> None:
-        return None
 
     async def main() -> None:
-        collecting = asyncio.create_task(collector.keep_collecting(held or set()))
+        collecting = asyncio.create_task(collector.run(held or set()))
         await conditions.until(until)
         collecting.cancel()
 
-    collector = Collector(boxes, Limits(kept_max, age_max_ms), no_leader, CollectorRegistry())
+    collector = create_controller(boxes, Limits(kept_max, age_max_ms, 0.0, Size(), Size()))
     asyncio.run(main())
     collector.close()
 

@@ -151,7 +151,7 @@ case "$* " in
     "run "* | "monitor "* | "ps "*) exec "$python" -I -S "$module" "$@" ;;
     "info "*json*)
         store=/proc # Syncing it takes no time.
-        if [ -d "$HOME/overlay-layers" ]; then store=$HOME; fi
+        if [ -e "$HOME/podman/store_at_home" ]; then store=$HOME; fi
         printf '{"graphRoot": "%s", "imageCopyTmpDir": "%s"}' "$store" "$HOME"
         ;;
     "info "*)
@@ -160,7 +160,6 @@ case "$* " in
         echo "$version $HOME/fake" # This is the path of the runtime.
         ;;
     "image inspect "*"{{.Digest}}"*) list_digests ;;
-    "image inspect "*.Config.Env*) echo null ;;
     "image inspect "* | "image exists "*) inspect_image ;;
     "images "*) list_images ;;
     "manifest "*) inspect_manifest ;;

@@ -13,8 +13,9 @@ from prometheus_client import CollectorRegistry
 from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.leader.led_cluster import SETTINGS, WALL_OFFSET_MS
 from tests.harness.master.job_api import JobEdge, hold_no_file
-from trimast.agent.sandbox.collector.collector import Collector
-from trimast.agent.sandbox.collector.policy import Limits, Reason
+from trimast.agent.disk.finished import FinishedSandboxes
+from trimast.agent.disk.policy import Delete, Kind, Reason, Row
+from trimast.agent.sandbox.contents import Size
 from trimast.agent.sandbox.output_routes import OutputRoutes
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.auth.principal import ANYBODY, Principal, acting_for
@@ -79,7 +80,7 @@ class ServedCluster:
         self.address: Final = self._serve(app)
         self.client: Final = JobApi(ApiClient([self.address], 5))
         self.sandboxes: dict[AgentId, Sandboxes] = {}
-        self._collectors: dict[AgentId, Collector] = {}
+        self._collectors: dict[AgentId, FinishedSandboxes] = {}
         self._infos = {
             each: self._add_agent(each, directory) for each in map(AgentId, ("a1", "a2"))
         }
@@ -134,8 +135,9 @@ class ServedCluster:
         async def collect() -> None:
             key = TaskKey(JOBS, TaskId(sandbox.parent.parent.name))
             boxes.release(agent_id, key, int(sandbox.name))
-            await collector.take_released()
-            await collector.delete({boxes._records[sandbox]: Reason.DISK})
+            await asyncio.gather(*await collector.take_released(lambda _path: Size()))
+            row = Row(boxes.find_record(sandbox), "", Kind.RESULT, Size())
+            await asyncio.gather(*await collector.delete([Delete(row, Reason.DISK, Size())]))
 
         self._call(collect())
 
@@ -163,7 +165,7 @@ class ServedCluster:
 
         boxes = Sandboxes(directory / agent_id)
         self.sandboxes[agent_id] = boxes
-        collector = Collector(boxes, Limits(9, 10**9), self._find_running, CollectorRegistry())
+        collector = FinishedSandboxes(boxes, self._find_running, CollectorRegistry())
         self._collectors[agent_id] = collector
         app = web.Application(middlewares=[identify])
         OutputRoutes(boxes, threading.Lock(), explain_deletion=collector.deletions.explain).mount(

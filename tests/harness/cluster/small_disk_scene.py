@@ -104,11 +104,6 @@ class Scene:
                 [result] = Path(copy).rglob("result")
                 assert result.read_bytes() == bytes(size_bytes)
 
-    def check_all_output(self) -> None:
-        """Read the output of every job, which fails if a sandbox was deleted."""
-        for name, user in self._owners.items():
-            self.cluster.run("logs", name, user=user)
-
     def read_free(self) -> int:
         return shutil.disk_usage(self.work_dir).free
 
@@ -138,7 +133,8 @@ def start_scene(
     privileges: tuple[str, ...] = (),
     *,
     has_image_store: bool = False,
-    reserve_mib: int = 4,
+    disk_mib: int = BLOCK_DISK_MIB,
+    has_default_limits: bool = False,
 ) -> Iterator[Scene]:
     """Start the cluster.
 
@@ -146,6 +142,9 @@ def start_scene(
         file_system: That of the agent's disk, which is a tmpfs by default.
         privileges: The command that limits the agent.
         has_image_store: Whether podman keeps its images on that disk, too.
+        disk_mib: The size of a disk with a `file_system`.
+        has_default_limits: Whether the reserve and the walks suit a real disk. No sandbox then
+            has a limit of its own.
     """
     # Tasks share /tmp with the machine if the work directory is below it.
     with tempfile.TemporaryDirectory(prefix="trimast-test-", dir="/var/lib") as path:
@@ -158,7 +157,7 @@ def start_scene(
             podman_args += (f"--root={work_dir}/store", f"--runroot={directory}/run")
         disk: AbstractContextManager[object]
         if file_system:
-            disk = loop_disk(work_dir, BLOCK_DISK_MIB, file_system)
+            disk = loop_disk(work_dir, disk_mib, file_system)
         else:
             disk = small_disk(work_dir, DISK_MIB, inodes=DISK_INODES)
         with (
@@ -169,10 +168,13 @@ def start_scene(
             cluster.agent_settings |= {
                 "resources": "cpus:8;mem:4096;disk:1000",
                 "podman_args": " ".join(podman_args),
-                "disk_reserve_bytes": reserve_mib * MIB,
-                "container_disk_watch_interval_ms": 100,
                 "fetcher_file_roots": [str(directory / "archives")],
             }
+            if has_default_limits:
+                cluster.agent_settings["sandbox_bytes_max"] = 0
+            else:
+                cluster.agent_settings["disk_reserve_bytes"] = 4 * MIB
+                cluster.agent_settings["container_disk_watch_interval_ms"] = 100
             _, for_agents = TOKEN.findall(cluster.set_up("init", "--cluster", "prod"))
             cluster.set_up("join", for_agents)
             cluster.log_in(GREEDY, "developer")

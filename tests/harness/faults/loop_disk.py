@@ -23,7 +23,6 @@ _LOOP_MAJOR: Final = 7
 _KINDS: Final = {
     "ext4": ("mkfs.ext4 -E lazy_journal_init", "noinit_itable"),
     "ext4-with-quotas": ("mkfs.ext4 -O quota", "usrquota"),
-    "ext4-bigalloc": ("mkfs.ext4 -O bigalloc", "defaults"),
     "xfs": ("mkfs.xfs", "defaults"),
 }
 """The command that creates each kind of file system, and its mount options."""

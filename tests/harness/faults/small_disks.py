@@ -1,7 +1,6 @@
 """Small disks for machines of a test, which it can fill up. Needs root."""
 
 import os
-import shutil
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -30,17 +29,6 @@ def small_disk(path: Path, size_mib: int, *, inodes: int | None = None) -> Itera
         yield
     finally:
         subprocess.run(["umount", "--lazy", path], check=True)
-
-
-def preallocate_all(path: Path) -> None:
-    """Fill a disk with a new file, without writing to it."""
-    with path.open("wb") as file:
-        length = shutil.disk_usage(path).total
-        while length:
-            try:
-                os.posix_fallocate(file.fileno(), path.stat().st_size, length)
-            except OSError:
-                length //= 2
 
 
 def fill_up(disk: Path) -> None:

@@ -120,7 +120,7 @@ class Rig:
         assert process.stdout is not None
         return len(process.stdout.read(1))
 
-    def connect(self, *, free_bytes_min: int = 0) -> Plain:
+    def connect(self) -> Plain:
         """Connect to the launcher, and return its greeting."""
         if self.connection is not None:
             self.connection.close()
@@ -132,7 +132,7 @@ class Rig:
         os.close(directory)
         self.reader = FrameReader(REPORTS)
         self.told = []
-        self.say(type="Hello", version=1, free_bytes_min=free_bytes_min)
+        self.say(type="Hello", version=1)
         greeting = self.next()
         self.has_cgroups = greeting["isolation"] != PROCESS
         self.launcher = greeting["pid"]
@@ -158,17 +158,6 @@ class Rig:
             assert data, "the launcher has hung up"
             self.told += map(report_fields, self.reader.feed(data))
         return self.told.pop(0)
-
-    def list_marked(self, *, until: str) -> set[str]:
-        """Return the tasks for which a shortage is reported until one task has succeeded."""
-        marked = set()
-        while True:
-            report = self.next()
-            if report["type"] == "ShortageReport":
-                marked.add(report["launch"])
-            elif report["launch"] == until and report["phase"] != "running":
-                assert report["exit_code"] == 0, report
-                return marked
 
     def order(self, name: str, line: str, **more: Any) -> Plain:
         for stream in ("stdout", "stderr"):

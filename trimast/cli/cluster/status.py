@@ -157,15 +157,8 @@ def _facts(diagnosis: Diagnosis, now_ms: int) -> Iterator[tuple[str, str]]:
             yield "Limits", f"not enforced on {pluralize(unlimited, 'agent')}; see: trimast agents"
         if unprotected := summary.agents.without_disk_quotas:
             agents = pluralize(unprotected, "shared agent")
-            risk = "so a user can evade their share"
+            risk = "so a user can fill the disk"
             yield "Disk quotas", f"none on {agents}, {risk}; mount the work directory with usrquota"
-        if unwatched := summary.agents.without_burst_detection:
-            agents = pluralize(unwatched, "agent")
-            yield (
-                "Failed writes",
-                f"{agents} can miss a briefly full disk; drain and restart those that were upgraded"
-                " with running tasks, or else use XFS for the work directory",
-            )
         yield "Jobs", outdated + _format_jobs(summary.jobs)
         yield "Last backup", _format_backup(summary.backup, now_ms)
         if is_only_on_master(summary.backup.path):

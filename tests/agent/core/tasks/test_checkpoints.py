@@ -1,7 +1,5 @@
 """The masters learn of an exit only together with its checkpoint."""
 
-import asyncio
-
 import pytest
 from msgspec.structs import replace
 
@@ -21,11 +19,10 @@ from trimast.agent.core.dispatch import Agent
 from trimast.agent.core.effects import ExitAgent, TakeCheckpoint, UploadResults
 from trimast.agent.core.records import records_from_bytes, records_to_bytes
 from trimast.agent.core.recovery import recover
-from trimast.agent.core.tasks.task import OverDisk
+from trimast.agent.core.tasks.task import FullDisk, OverDisk
 from trimast.agent.core.write_ahead import records_of
-from trimast.agent.disk.failed_writes import FailedWrites
 from trimast.model.agent_link import KillTask, RunTask
-from trimast.model.ids import JOBS, JobName, LaunchId
+from trimast.model.ids import JOBS, JobName
 from trimast.model.jobs.checkpoints import CheckpointId, CheckpointPlan, TakenCheckpoint
 from trimast.model.jobs.results import ResultPlan
 from trimast.model.jobs.start_error import StartError
@@ -93,37 +90,16 @@ def test_a_success_a_reboot_and_a_filled_disk_leave_none(events: list[ev.AgentEv
     assert last_report(agent, KEY).state.is_terminal
 
 
-def as_victim(events: list[ev.AgentEvent], *, has_written: bool) -> list[ev.AgentEvent]:
-    writes = FailedWrites(
-        lambda _launch: asyncio.sleep(0, []), lambda _since_s: asyncio.sleep(0, set())
-    )
-    writes.add(LaunchId(KEY, 7), 0, is_traceable=not has_written)
-    writes.assign_blame(LaunchId(KEY, 7), is_innocent=True)
-    return [asyncio.run(writes.amend(event)) for event in events]
-
-
 @pytest.mark.parametrize(
-    ("results", "events", "has_written"),
-    [
-        (None, [FAILURE], False),
-        (None, [SUCCESS], True),
-        (None, [STOP, FAILURE], True),
-        (None, [ev.ProcessVanished(KEY, 7, ev.VanishReason.LAUNCHER_DIED)], True),
-        (STORE, [FAILURE, ev.UploadEnded(KEY, 7, "")], True),
-    ],
+    "events",
+    [[FAILURE], [STOP, FAILURE], [ev.ProcessVanished(KEY, 7, ev.VanishReason.LAUNCHER_DIED)]],
 )
-def test_the_victim_of_a_full_disk_leaves_none_and_says_why(
-    results: ResultPlan | None, events: list[ev.AgentEvent], has_written: bool
+def test_a_checkpoint_is_checked_against_the_time_of_a_full_disk(
+    events: list[ev.AgentEvent],
 ) -> None:
-    agent = starting(results=results)
-    assert run(agent, *as_victim(events, has_written=has_written)) == []
-    summary = last_report(agent, KEY).summary
-    assert summary is not None
-    assert summary.checkpoint == TakenCheckpoint(error="the agent's disk was full")
-
-
-def test_a_stopped_attempt_that_wrote_nothing_to_the_full_disk_keeps_its_progress() -> None:
-    assert run(starting(), *as_victim([STOP, FAILURE], has_written=False))
+    interval = FullDisk(1.0, 2.0)
+    [order] = run(starting(), ev.DiskWasFull(KEY, 7, interval), *events)
+    assert order.full_disk == interval
 
 
 def test_a_restarted_agent_takes_the_checkpoint_again() -> None:

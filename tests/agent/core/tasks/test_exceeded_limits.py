@@ -29,12 +29,6 @@ def test_a_task_that_exceeds_its_disk_is_killed_and_its_final_status_has_the_rea
     assert record.update.limitation == disk_limitation(EXCEEDED.over)
 
 
-def test_a_task_that_is_killed_as_a_precaution_is_lost() -> None:
-    agent = agent_with_running_task()
-    agent.handle(DiskExceeded(KEY, 7, OverDisk(0, 0, "why", is_excused=True)), 0)
-    assert agent.handle(KILLED, 0)[0] == LogTaskFinished(KEY, 7, TaskState.LOST, "why", None)
-
-
 def test_a_task_is_killed_only_once() -> None:
     agent = agent_with_running_task()
     agent.handle(EXCEEDED, 0)

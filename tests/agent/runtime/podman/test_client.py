@@ -1,7 +1,6 @@
 """Calls of podman, and its failures."""
 
 import asyncio
-import json
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from pathlib import Path
@@ -158,39 +157,17 @@ def test_too_much_output_is_an_error(rules: PodmanRules, monkeypatch: pytest.Mon
         ask(rules, Podman.list_images)
 
 
-def test_the_variables_of_an_image_are_limited_and_read_once(
-    rules: PodmanRules, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    podman = Podman(rules)
-    asyncio.run(podman.find_python_path("good"))
-    monkeypatch.setattr("trimast.agent.runtime.podman.client.VARIABLES_CHARS_MAX", 2)
-    assert asyncio.run(podman.find_python_path("good")) == ""
-    with pytest.raises(ValueError, match="variables exceed 2 characters"):
-        asyncio.run(podman.find_python_path("far"))
-
-
-def test_a_layer_is_charged_to_the_first_user_who_pulls_it(rules: PodmanRules) -> None:
+def test_an_image_is_charged_to_the_first_user_who_pulls_it(rules: PodmanRules) -> None:
     provide(rules, "far", "ann")
     provide(rules, "far", "bob")
     store = Path.home()
-    lists = {
-        "layers": [{"id": "base", "diff-size": 10**9}, {"id": "top", "parent": "base"}],
-        "images": [{"id": "good", "layer": "base"}, {"id": "far", "layer": "top"}],
-    }
-    for kind, entries in lists.items():
-        (store / f"overlay-{kind}").mkdir()
-        (store / f"overlay-{kind}/{kind}.json").write_text(json.dumps(entries))
-    for number in range(20):
-        (store / f"overlay/top/{number}").mkdir(parents=True)
+    (store / "podman/store_at_home").touch()
 
     def measure(device: int) -> dict[str, Size]:
         images = Images(Podman(rules), rules, Path.home() / "receipts")
         return asyncio.run(images.collector.measure(device))
 
-    [(user, size)] = measure(store.stat().st_dev).items()
-    assert user == "ann"
-    assert size.bytes < 10**9
-    assert size.files >= 20
+    assert measure(store.stat().st_dev).keys() == {"ann"}
     assert measure(store.stat().st_dev + 1) == {}
 
 

@@ -1,0 +1,353 @@
+"""The rows of the table for finished sandboxes, and their deletion.
+
+A sandbox is released when the masters know that its task has terminated, and so only after its
+results were uploaded. Users choose how long work on their sandboxes takes, so each has a share of
+the threads, and no round depends on the end of that work.
+"""
+
+import asyncio
+from collections import Counter as Tally
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final
+
+import structlog
+from prometheus_client import CollectorRegistry, Counter, Gauge
+
+from trimast.agent.disk.deletions import DeletionRecord
+from trimast.agent.disk.jobs import FindRunning, Job, Jobs
+from trimast.agent.disk.policy import BATCH_MAX, Delete, Kind, Reason, Row
+from trimast.agent.sandbox import contents
+from trimast.agent.sandbox.contents import Note, Size, sum_sizes
+from trimast.agent.sandbox.sandboxes import Sandboxes, SandboxRecord
+from trimast.agent.sandbox.trash import empty_trash, move_to_trash
+from trimast.auth.principal import current_user, working_for
+from trimast.model.jobs.info import JOBS, InstanceId
+from trimast.process.fair_threads import FairThreads
+from trimast.process.fatal import start_critical_task
+from trimast.process.tree_walk import TreeTooLarge
+
+log = structlog.get_logger()
+
+READ_GRACE_MS: Final = 20_000
+"""How long the results of a job that has just finished are exempt from `kept_max`."""
+BACKLOG_MAX: Final = 32
+"""A user's tasks start more slowly while more copies of input or batches wait to be deleted."""
+_VISITS_PER_CALL: Final = 32
+
+
+@dataclass(slots=True, eq=False)
+class _Sandbox:
+    """A released sandbox.
+
+    Attributes:
+        job: None for the task of a framework.
+        size: Until the sandbox is measured, that of the last walk while its task ran.
+        scratch: The part of the size that is input or scratch.
+        visit: The work that is due or in progress: INPUT or SCRATCH to delete that and to measure
+            the sandbox, RESULT only to measure it.
+    """
+
+    record: SandboxRecord
+    job: Job | None
+    size: Size
+    scratch: Size = field(default_factory=Size)
+    visit: Kind | None = None
+    is_too_large: bool = False
+
+    @property
+    def is_needed(self) -> bool:
+        """See `Row`. An attempt that was stopped for its files must not block its own retry."""
+        is_unfinished = self.job is not None and self.job.is_unfinished
+        return is_unfinished and not self.record.has_partial_files
+
+
+@dataclass(slots=True)
+class _Backlog:
+    """The unfinished work on the sandboxes of one user."""
+
+    visits: deque[_Sandbox] = field(default_factory=deque)
+    input_count: int = 0
+    visitor: asyncio.Task[None] | None = None
+    deletions: dict[asyncio.Task[None], Size] = field(default_factory=dict)
+
+
+class FinishedSandboxes:
+    """The released sandboxes. Each is measured once, and again after the agent has changed it."""
+
+    def __init__(
+        self, sandboxes: Sandboxes, find_running: FindRunning, registry: CollectorRegistry
+    ) -> None:
+        self._sandboxes = sandboxes
+        self.jobs: Final = Jobs(find_running)
+        self.deletions: Final = DeletionRecord(sandboxes.root / ".deletions.json")
+        self._finished: dict[SandboxRecord, _Sandbox] = {}
+        self._backlogs: dict[str, _Backlog] = {}
+        self._unknown: set[_Sandbox] = set()
+        """The sandboxes from before the agent's start that have yet to be measured."""
+        self._visit_threads = FairThreads("measure", 4, current_user=current_user)
+        self._delete_threads = FairThreads("delete", 2, current_user=current_user)
+        self._deleted = Counter(
+            "trimast_agent_sandboxes_deleted_total",
+            "Deleted sandboxes, by reason. With disk_full, an unfinished job has lost results.",
+            ["reason"],
+            registry=registry,
+        )
+        for reason in Reason:
+            self._deleted.labels(reason)
+        Gauge(
+            "trimast_agent_sandboxes_kept",
+            "Sandboxes of terminated tasks. Those of unfinished jobs may exceed sandboxes_max.",
+            registry=registry,
+        ).set_function(lambda: len(self._finished))
+        Gauge(
+            "trimast_agent_collector_behind",
+            "1 while tasks start more slowly, because the disk cannot delete sandboxes as fast.",
+            registry=registry,
+        ).set_function(lambda: bool(sandboxes.slowed_owners))
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether all sandboxes from before the agent's start have been measured."""
+        return not self._unknown
+
+    async def open(self) -> list[asyncio.Task[None]]:
+        """Load the reasons of earlier deletions, and start to finish those deletions."""
+        await asyncio.to_thread(self.deletions.load)
+        return [self._start_deletion("", Size(), lambda: empty_trash(self._sandboxes.root))]
+
+    async def take_released(self, estimate: Callable[[Path], Size]) -> list[asyncio.Task[None]]:
+        """Take over the newly released sandboxes, and return the work that this has started."""
+        started: list[asyncio.Task[None]] = []
+        for number, record in enumerate(self._sandboxes.take_released(), 1):
+            job = None
+            if record.key.framework_id == JOBS:
+                name = InstanceId.parse(record.key.task_id).job
+                job = self.jobs.add_sandbox(record.owner, name, record.fence)
+            sandbox = _Sandbox(record, job, estimate(record.path))
+            # Frameworks expect to find fetched files, so theirs stay while there is room.
+            visit = Kind.INPUT if record.has_input and job else Kind.RESULT
+            started += self._schedule(sandbox, visit)
+            self._finished[record] = sandbox
+            if record.is_recovered:
+                self._unknown.add(sandbox)
+            if number % BATCH_MAX == 0:
+                await asyncio.sleep(0)
+        return started
+
+    def measure_again(self, path: Path) -> None:
+        """Update the size of a released sandbox that has changed."""
+        record = self._sandboxes.find_record(path)
+        if record in self._finished and self._finished[record].visit is None:
+            self._schedule(self._finished[record], Kind.RESULT)
+
+    def list_trash(self) -> list[Row]:
+        """Return a row for the unfinished deletions of each user."""
+        return [
+            Row("trash", user, Kind.TRASH, sum_sizes(backlog.deletions.values()))
+            for user, backlog in self._backlogs.items()
+        ]
+
+    def list_rows(self, now_ms: int) -> Iterator[Row]:
+        """Yield the rows of all sandboxes. There are many, so this runs in a worker thread."""
+        for sandbox in list(self._finished.values()):
+            record = sandbox.record
+            visit = sandbox.visit
+            scratch = sandbox.scratch
+            age_ms = now_ms - record.since_ms
+            if any(scratch):
+                kind = Kind.INPUT if record.has_input else Kind.SCRATCH
+                if visit is not None:
+                    kind = Kind.TRASH
+                yield Row(record, record.owner, kind, scratch, age_ms=age_ms)
+            is_recent = False
+            if sandbox.job is not None:
+                is_recent = min(age_ms, now_ms - sandbox.job.seen_unfinished_ms) < READ_GRACE_MS
+            yield Row(
+                key=record,
+                owner=record.owner,
+                kind=_classify(sandbox) if visit is None else Kind.PINNED,
+                size=sandbox.size.minus(scratch),
+                age_ms=age_ms,
+                is_needed=sandbox.is_needed,
+                is_recent=is_recent,
+            )
+
+    def find_job(self, row: Row) -> Job | None:
+        """Return the job whose results a row has, if any."""
+        if row.kind not in (Kind.STORED, Kind.RESULT):
+            return None
+        return self._find(row).job
+
+    def is_justified(self, deletion: Delete, now_ms: int) -> bool:
+        """Return whether to delete. Only a lack of space justifies acting without the leader."""
+        job = self.find_job(deletion.row)
+        if job is None:
+            return True
+        if self._find(deletion.row).is_needed != deletion.row.is_needed:
+            return False  # A late response has arrived since the decision.
+        return deletion.reason in (Reason.DISK, Reason.DISK_FULL) or job.is_confirmed(now_ms)
+
+    async def delete(self, deletions: Iterable[Delete]) -> list[asyncio.Task[None]]:
+        """Start to delete sandboxes, or their input or scratch, and return that work."""
+        victims: dict[_Sandbox, Reason] = {}
+        pruned: dict[_Sandbox, Kind] = {}
+        for row, reason, _amount in deletions:
+            if row.kind in (Kind.STORED, Kind.RESULT):
+                victims[self._find(row)] = reason
+            elif row.kind in (Kind.INPUT, Kind.SCRATCH):
+                pruned[self._find(row)] = row.kind
+        started: list[asyncio.Task[None]] = []
+        for sandbox, kind in pruned.items():
+            if sandbox not in victims and sandbox.visit is None:
+                started += self._schedule(sandbox, kind)
+        if pruned:
+            log.info("sandboxes_pruned", count=len(pruned))
+        if victims:
+            started += await self._delete_whole(victims)
+        return started
+
+    def close(self) -> None:
+        """Cancel the work that has not started."""
+        self.jobs.close()
+        for backlog in self._backlogs.values():
+            for task in (backlog.visitor, *backlog.deletions):
+                if task is not None:
+                    task.cancel()
+
+    def _find(self, row: Row) -> _Sandbox:
+        assert isinstance(row.key, SandboxRecord)
+        return self._finished[row.key]
+
+    async def _delete_whole(self, victims: dict[_Sandbox, Reason]) -> list[asyncio.Task[None]]:
+        """Delete sandboxes. Readers cannot find them from before their first file is deleted."""
+        self._report(victims)
+        by_owner: dict[str, list[_Sandbox]] = {}
+        for sandbox, reason in victims.items():
+            if sandbox.job is not None:
+                self.deletions.add(sandbox.job.name, sandbox.record.fence, reason)
+                self.jobs.remove_sandbox(sandbox.job)
+            del self._finished[sandbox.record]
+            self._sandboxes.forget(sandbox.record)
+            by_owner.setdefault(sandbox.record.owner, []).append(sandbox)
+        await asyncio.to_thread(self.deletions.save)
+        return [self._start_removal(owner, owned) for owner, owned in by_owner.items()]
+
+    def _report(self, victims: dict[_Sandbox, Reason]) -> None:
+        for reason, count in Tally(victims.values()).items():
+            self._deleted.labels(reason).inc(count)
+            log.info("sandboxes_deleted", count=count, reason=str(reason))
+        losses = Tally(box.job for box, reason in victims.items() if reason is Reason.DISK_FULL)
+        for job, count in losses.items():
+            assert job is not None
+            log.error(
+                "running_job_lost_results",
+                job=job.name,
+                owner=job.owner,
+                count=count,
+                remedy="free some space, or give the job a result store with --results",
+            )
+
+    def _start_removal(self, owner: str, owned: Sequence[_Sandbox]) -> asyncio.Task[None]:
+        def remove() -> None:
+            prefix = move_to_trash(self._sandboxes, [sandbox.record for sandbox in owned])
+            empty_trash(self._sandboxes.root, prefix)
+
+        return self._start_deletion(owner, sum_sizes(sandbox.size for sandbox in owned), remove)
+
+    def _start_deletion(
+        self, user: str, size: Size, work: Callable[[], None]
+    ) -> asyncio.Task[None]:
+        def on_done(task: asyncio.Task[None]) -> None:
+            del self._backlogs[user].deletions[task]
+            self._review_backlog(user)
+
+        with working_for(user):
+            task = start_critical_task(self._delete_threads.run(work))
+        task.add_done_callback(on_done)
+        self._backlogs.setdefault(user, _Backlog()).deletions[task] = size
+        self._review_backlog(user)
+        return task
+
+    def _schedule(self, sandbox: _Sandbox, visit: Kind) -> list[asyncio.Task[None]]:
+        """Queue a visit, and return the user's visitor if it has had to be started."""
+        user = sandbox.record.owner
+        backlog = self._backlogs.setdefault(user, _Backlog())
+        sandbox.visit = visit
+        if visit is Kind.RESULT:
+            backlog.visits.append(sandbox)
+        else:
+            backlog.visits.appendleft(sandbox)  # What frees space comes first.
+            backlog.input_count += visit is Kind.INPUT
+        self._review_backlog(user)
+        if backlog.visitor is not None:
+            return []
+        with working_for(user):
+            backlog.visitor = start_critical_task(self._visit_all(user, backlog))
+        return [backlog.visitor]
+
+    async def _visit_all(self, user: str, backlog: _Backlog) -> None:
+        while backlog.visits:
+            count = min(_VISITS_PER_CALL, len(backlog.visits))
+            batch = [backlog.visits.popleft() for _ in range(count)]
+            backlog.input_count -= sum(sandbox.visit is Kind.INPUT for sandbox in batch)
+            await self._visit_threads.run(_visit_each, batch)
+            self._unknown.difference_update(batch)
+            self._review_backlog(user)
+        backlog.visitor = None
+        self._review_backlog(user)
+
+    def _review_backlog(self, user: str) -> None:
+        backlog = self._backlogs[user]
+        if max(backlog.input_count, len(backlog.deletions)) > BACKLOG_MAX:
+            self._sandboxes.slowed_owners.add(user)
+        else:
+            self._sandboxes.slowed_owners.discard(user)
+        if not (backlog.visits or backlog.visitor or backlog.deletions):
+            del self._backlogs[user]
+
+
+def _classify(sandbox: _Sandbox) -> Kind:
+    # No reader can list the results of a sandbox that is too large to be measured.
+    if sandbox.record.is_stored or sandbox.is_too_large:
+        return Kind.STORED
+    return Kind.RESULT
+
+
+def _visit_each(batch: Iterable[_Sandbox]) -> None:
+    for sandbox in batch:
+        record = sandbox.record
+        if record.is_stored and not record.is_recovered:
+            with suppress(OSError):  # After a restart, its results are then merely kept for longer.
+                contents.write_note(record.path, Note.STORED, b"")
+        _prune(sandbox)
+        _measure(sandbox)
+        sandbox.visit = None
+
+
+def _prune(sandbox: _Sandbox) -> None:
+    record = sandbox.record
+    try:
+        if sandbox.visit is Kind.INPUT:
+            record.has_input = False
+            contents.delete_input(record.path)
+        elif sandbox.visit is Kind.SCRATCH:
+            contents.delete_scratch(record.path)
+    except OSError as error:
+        log.warning("sandbox_not_collected", path=str(record.path), error=error.strerror)
+
+
+def _measure(sandbox: _Sandbox) -> None:
+    scratch = Size()
+    try:
+        sandbox.size, scratch = contents.measure(sandbox.record.path)
+    except FileNotFoundError:  # An operator has deleted it.
+        sandbox.size = Size()
+    except OSError as error:
+        log.warning("sandbox_not_measured", path=str(sandbox.record.path), error=str(error))
+        sandbox.is_too_large = isinstance(error, TreeTooLarge)
+    # Scratch that could not be deleted stays until the whole sandbox goes.
+    sandbox.scratch = Size() if sandbox.visit is Kind.SCRATCH else scratch

@@ -1,0 +1,101 @@
+"""Knows which jobs are unfinished, and so still need their results. Only the leader can tell."""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from trimast.model.ids import JobName
+from trimast.process.clock import monotonic_ms
+from trimast.process.fatal import start_critical_task
+
+ASK_AGAIN_MS: Final = 2_000
+"""How long the leader's statement about a job is used."""
+JOBS_PER_REQUEST: Final = 1_000
+RESPONSE_WAIT_S: Final = 1.0
+"""After this time, a round continues with the earlier statements."""
+_NEVER_MS: Final = -(1 << 62)
+
+FindRunning = Callable[[Sequence[tuple[JobName, int]]], Awaitable[Sequence[bool] | None]]
+"""Asks the leader if the jobs with these names and fences are unfinished; None if it is away."""
+
+
+@dataclass(slots=True, eq=False)
+class Job:
+    """A job that has finished sandboxes on this agent.
+
+    Attributes:
+        fence: The highest fence among those sandboxes.
+        is_unfinished: Whether the job or one that reads it is unfinished, as far as is known.
+        asked_ms: When the leader last said whether it is.
+        seen_unfinished_ms: When the leader last said that it is.
+    """
+
+    owner: str
+    name: JobName
+    fence: int = 0
+    sandbox_count: int = 0
+    is_unfinished: bool = True
+    asked_ms: int = _NEVER_MS
+    seen_unfinished_ms: int = _NEVER_MS
+
+    def is_confirmed(self, now_ms: int) -> bool:
+        return now_ms - self.asked_ms < ASK_AGAIN_MS
+
+
+class Jobs:
+    """The jobs. Without a leader, the last statement holds, and a job without one is unfinished."""
+
+    def __init__(self, find_running: FindRunning) -> None:
+        self._find_running = find_running
+        self._jobs: dict[tuple[str, JobName], Job] = {}
+        self._request: asyncio.Task[bool] | None = None
+
+    def add_sandbox(self, owner: str, name: JobName, fence: int) -> Job:
+        job = self._jobs.setdefault((owner, name), Job(owner, name))
+        job.sandbox_count += 1
+        job.fence = max(job.fence, fence)
+        if not job.is_unfinished:  # It has been retried, or its name has been used again.
+            job.is_unfinished = True
+            job.asked_ms = _NEVER_MS
+        return job
+
+    def remove_sandbox(self, job: Job) -> None:
+        job.sandbox_count -= 1
+        if not job.sandbox_count:
+            del self._jobs[job.owner, job.name]
+
+    def list_unfinished(self) -> list[Job]:
+        """Return the jobs that count as unfinished. Any thread may call this."""
+        return [job for job in list(self._jobs.values()) if job.is_unfinished]
+
+    async def confirm(self, jobs: Iterable[Job]) -> bool:
+        """Ask the leader about some jobs, and return whether the state of any has changed."""
+        if self._request is not None and not self._request.done():
+            return False
+        self._request = start_critical_task(self._ask(list(jobs)))
+        await asyncio.wait([self._request], timeout=RESPONSE_WAIT_S)
+        return self._request.done() and self._request.result()
+
+    def close(self) -> None:
+        if self._request is not None:
+            self._request.cancel()
+
+    async def _ask(self, jobs: Sequence[Job]) -> bool:
+        has_changed = False
+        for begin in range(0, len(jobs), JOBS_PER_REQUEST):
+            batch = jobs[begin : begin + JOBS_PER_REQUEST]
+            launches = [(job.name, job.fence) for job in batch]
+            states = await self._find_running(launches)
+            if states is None:
+                break
+            now_ms = monotonic_ms()
+            for job, (_, fence), is_unfinished in zip(batch, launches, states, strict=True):
+                if job.fence != fence:
+                    continue  # The response says nothing about its newest sandbox.
+                has_changed |= job.is_unfinished != is_unfinished
+                job.is_unfinished = is_unfinished
+                job.asked_ms = now_ms
+                if is_unfinished:
+                    job.seen_unfinished_ms = now_ms
+        return has_changed

@@ -1,0 +1,319 @@
+"""Decides what to delete, which task to stop, and whose tasks to refuse.
+
+It has no clock, no disk, and no memory of earlier rounds. Sizes are estimates, so the caller acts,
+measures, and asks again. See docs/decisions/0161-three-thresholds-for-the-disk.md.
+"""
+
+import heapq
+from collections import Counter
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from enum import IntEnum, StrEnum, auto
+from itertools import islice, takewhile
+from typing import Final, NamedTuple
+
+from trimast.agent.sandbox.contents import Size, sum_sizes
+
+BYTES: Final = 0
+INODES: Final = 1
+"""The indexes into a `Size`. Both units follow the same rules."""
+STOP_FRACTION: Final = 0.05
+ROOM_BYTES_MAX: Final = 1000 * 1024**3
+"""A larger disk needs no larger margins, since its tasks write no faster."""
+HORIZON_S: Final = 120
+"""A task is stopped only if its growth would fill the disk within this time."""
+SPARED_PARTS: Final = 16
+"""A user keeps results that together are smaller than the reserve divided by this."""
+BATCH_MAX: Final = 1_000
+"""The most deletions of one round."""
+
+
+class Kind(IntEnum):
+    """What a row stands for. The kinds up to `RESULT` are deleted for space, in this order."""
+
+    INPUT = auto()
+    SCRATCH = auto()
+    CACHE = auto()
+    STORED = auto()
+    """A finished sandbox that no reader needs, since a result store has its results."""
+    RESULT = auto()
+    """Any other finished sandbox."""
+    TASK = auto()
+    """The files of a task or an executor that has not been released."""
+    PINNED = auto()
+    """A volume, a checkpoint, or other files that cannot be deleted now."""
+    TRASH = auto()
+    """Files whose deletion has begun."""
+
+
+class Reason(StrEnum):
+    """Why a sandbox is deleted."""
+
+    AGE = "age"
+    COUNT = "count"
+    DISK = "disk"
+    DISK_FULL = "disk_full"
+    """Its job has not finished, but nothing else could be deleted."""
+
+
+class Row(NamedTuple):
+    """Files of one user that are kept or deleted together.
+
+    Attributes:
+        key: Identifies the files to the caller.
+        size: What they take on the disk of the work directory.
+        growth: What a task adds per second, also to its volumes and its user's cache.
+        age_ms: The time since a sandbox was released.
+        used_bytes: What counts toward the limit of a task, on any disk.
+        is_needed: Whether the job of a sandbox, or one that reads its results, is unfinished.
+        is_recent: Whether that job has only just finished, so that its owner is about to read it.
+    """
+
+    key: Hashable
+    owner: str
+    kind: Kind
+    size: Size
+    growth: Size = Size()
+    age_ms: int = 0
+    used_bytes: int = 0
+    limit_bytes: int | None = None
+    is_needed: bool = False
+    is_recent: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Limits:
+    """The settings, and the size of the disk.
+
+    Attributes:
+        kept_max, age_max_ms: The limits for the sandboxes of finished jobs and tasks.
+        headroom: The fraction of the room that deletions keep free.
+        reserve: The agent accepts no tasks with less free space. With 0, it stops none for space.
+        capacity: The size of the disk. Clones can make the sum of the rows larger.
+    """
+
+    kept_max: int
+    age_max_ms: int
+    headroom: float
+    reserve: Size
+    capacity: Size
+
+
+class Delete(NamedTuple):
+    """Delete a row. Of a cache, only `amount` has to go."""
+
+    row: Row
+    reason: Reason
+    amount: Size
+
+
+class Stop(NamedTuple):
+    """Stop a task, either for its own limit or because it is filling the disk."""
+
+    row: Row
+    is_over_limit: bool
+
+
+class Refuse(NamedTuple):
+    """Start no tasks of a user, who has `total` on the disk."""
+
+    user: str
+    total: Size
+
+
+Action = Delete | Stop | Refuse
+
+
+class Thresholds(NamedTuple):
+    """The free space in one unit below which the agent deletes, stops a task, and is full."""
+
+    delete: int
+    stop: int
+    reserve: int
+
+
+def decide(free: Size, rows: Sequence[Row], limits: Limits) -> list[Action]:
+    """Return the actions of one round. A refusal lasts until the next round."""
+    deletions = _choose_expired(rows, limits)
+    thresholds = find_thresholds(free, rows, limits)
+    trash = sum_sizes(row.size for row in rows if row.kind is Kind.TRASH)
+    for unit in (BYTES, INODES):
+        expected = free[unit] + trash[unit] + _sum_freed(deletions, unit)
+        if expected < thresholds[unit].delete:
+            deleted = {deletion.row for deletion in deletions}
+            remaining = [row for row in rows if row not in deleted]
+            deletions += _choose_for_space(remaining, unit, expected, thresholds[unit])
+
+    actions: list[Action] = [Stop(row, is_over_limit=True) for row in rows if _is_over_limit(row)]
+    for unit in (BYTES, INODES):
+        # The trash does not count here, because a slow deletion must not let a task fill the disk.
+        left = free[unit] + _sum_freed(deletions, unit)
+        if left >= thresholds[unit].stop:
+            continue
+        left = max(left, thresholds[unit].reserve)  # Otherwise any byte would count on a full disk.
+        if not any(isinstance(action, Stop) for action in actions):
+            actions += _choose_task(rows, unit, left)
+        if left + trash[unit] < thresholds[unit].stop:
+            actions += _choose_user(rows, unit, left)
+    return [*actions, *deletions[:BATCH_MAX]]
+
+
+def find_thresholds(free: Size, rows: Sequence[Row], limits: Limits) -> list[Thresholds]:
+    """Return the thresholds of each unit.
+
+    They are fractions of the *room*, which is the free space plus all rows. So a disk that other
+    programs have filled to 90 % still works.
+    """
+    thresholds: list[Thresholds] = []
+    for unit, reserve in enumerate(limits.reserve):
+        room = free[unit] + sum(row.size[unit] for row in rows)
+        room = min(room, limits.capacity[unit], ROOM_BYTES_MAX)
+        delete = max(int(limits.headroom * room), 4 * reserve)
+        stop = 0
+        if reserve:
+            stop = max(int(min(STOP_FRACTION, limits.headroom / 2) * room), 2 * reserve)
+        thresholds.append(Thresholds(delete, stop, reserve))
+    return thresholds
+
+
+def is_short(free: Size, rows: Sequence[Row], limits: Limits) -> bool:
+    """Return whether the free space is below the first threshold."""
+    thresholds = find_thresholds(free, rows, limits)
+    return any(free[unit] < thresholds[unit].delete for unit in (BYTES, INODES))
+
+
+def has_surplus(rows: Sequence[Row], limits: Limits) -> bool:
+    """Return whether a sandbox would expire if all jobs were finished."""
+    ages_ms = [row.age_ms for row in rows if _is_sandbox(row)]
+    return len(ages_ms) > limits.kept_max or max(ages_ms, default=0) > limits.age_max_ms
+
+
+def _choose_expired(rows: Sequence[Row], limits: Limits) -> list[Delete]:
+    """Return the sandboxes that are too old or too many.
+
+    Those of unfinished jobs do not count. Otherwise a large job would push out all other results.
+    """
+    deletions: list[Delete] = []
+    kept: list[Row] = []
+    for row in rows:
+        if not _is_sandbox(row) or row.is_needed:
+            continue
+        if row.age_ms > limits.age_max_ms:
+            deletions.append(Delete(row, Reason.AGE, row.size))
+        else:
+            kept.append(row)
+    if len(kept) > limits.kept_max:
+        ordered = _in_fair_order(kept, Counter(row.owner for row in kept), lambda _row: 1)
+        surplus = islice(ordered, len(kept) - limits.kept_max)
+        readable = takewhile(lambda row: not row.is_recent, surplus)
+        deletions += (Delete(row, Reason.COUNT, row.size) for row in readable)
+    return deletions
+
+
+def _choose_for_space(
+    rows: Sequence[Row], unit: int, free: int, thresholds: Thresholds
+) -> list[Delete]:
+    """Return what can be fetched or computed again, and then the results of the largest user."""
+    totals = _sum_by_owner(rows, unit)
+    garbage = [row for row in rows if row.kind < Kind.RESULT]
+    garbage.sort(key=lambda row: (row.kind, -totals[row.owner], -row.age_ms))
+    deletions: list[Delete] = []
+    for row in garbage:
+        if free >= thresholds.delete:
+            return deletions
+        amount = row.size
+        if row.kind is Kind.CACHE and unit == BYTES:
+            amount = Size(min(row.size.bytes, thresholds.delete - free), 0)
+        deletions.append(Delete(row, Reason.DISK, amount))
+        free += amount[unit]
+    return deletions + _choose_results(rows, unit, free, thresholds)
+
+
+def _choose_results(
+    rows: Sequence[Row], unit: int, free: int, thresholds: Thresholds
+) -> list[Delete]:
+    is_full = free < thresholds.reserve
+    results = [row for row in rows if row.kind is Kind.RESULT and (is_full or not row.is_needed)]
+    held = _sum_by_owner(results, unit)
+    results = [row for row in results if held[row.owner] > thresholds.reserve // SPARED_PARTS]
+    totals = _sum_by_owner(filter(_is_lasting, rows), unit)
+    chosen: list[Row] = []
+    for row in _in_fair_order(results, totals, lambda row: row.size[unit]):
+        # An unfinished job loses only as much as the agent needs to accept tasks again.
+        target = 2 * thresholds.reserve if row.is_needed else thresholds.delete
+        if free >= target:
+            break
+        chosen.append(row)
+        free += row.size[unit]
+    deletions: list[Delete] = []
+    # The last one may be large enough to make the deletion of older, small ones pointless.
+    for row in sorted(chosen, key=lambda row: row.size[unit]):
+        if free - row.size[unit] >= thresholds.delete:
+            free -= row.size[unit]
+        else:
+            reason = Reason.DISK_FULL if row.is_needed else Reason.DISK
+            deletions.append(Delete(row, reason, row.size))
+    return deletions
+
+
+def _choose_task(rows: Sequence[Row], unit: int, left: int) -> list[Stop]:
+    """Return the task that grows fastest, unless it is too slow to be the danger."""
+    tasks = (row for row in rows if row.kind is Kind.TASK)
+    fastest = max(tasks, key=lambda row: row.growth[unit], default=None)
+    if fastest is None or fastest.growth[unit] * HORIZON_S < left:
+        return []
+    return [Stop(fastest, is_over_limit=False)]
+
+
+def _choose_user(rows: Sequence[Row], unit: int, left: int) -> list[Refuse]:
+    """Return the largest user, unless they hold so little that another program is the cause."""
+    lasting = list(filter(_is_lasting, rows))
+    return [
+        Refuse(user, sum_sizes(row.size for row in lasting if row.owner == user))
+        for user, total in _sum_by_owner(lasting, unit).most_common(1)
+        if total > left
+    ]
+
+
+def _in_fair_order(
+    rows: Iterable[Row], totals: Mapping[str, int], cost: Callable[[Row], int]
+) -> Iterator[Row]:
+    """Yield the oldest row of the user with the largest total, with the needed rows last.
+
+    This ends early if that user has no row left, since nobody pays for one who holds more.
+    """
+    stacks: dict[str, list[Row]] = {owner: [] for owner in totals}
+    for row in sorted(rows, key=lambda row: (row.is_needed, -row.age_ms))[::-1]:
+        stacks[row.owner].append(row)
+    heap = [(-total, owner) for owner, total in totals.items()]
+    heapq.heapify(heap)
+    while heap:
+        negated_total, owner = heapq.heappop(heap)
+        if not stacks[owner]:
+            return
+        row = stacks[owner].pop()
+        yield row
+        heapq.heappush(heap, (negated_total + cost(row), owner))
+
+
+def _is_sandbox(row: Row) -> bool:
+    return row.kind in (Kind.STORED, Kind.RESULT)
+
+
+def _is_lasting(row: Row) -> bool:
+    return row.kind in (Kind.RESULT, Kind.TASK, Kind.PINNED)
+
+
+def _is_over_limit(row: Row) -> bool:
+    return row.limit_bytes is not None and row.used_bytes > row.limit_bytes
+
+
+def _sum_by_owner(rows: Iterable[Row], unit: int) -> Counter[str]:
+    totals = Counter[str]()
+    for row in rows:
+        totals[row.owner] += row.size[unit]
+    return totals
+
+
+def _sum_freed(deletions: Iterable[Delete], unit: int) -> int:
+    return sum(deletion.amount[unit] for deletion in deletions)

@@ -1,1 +1,0 @@
-"""Deletes what finished tasks have left on the disk, the least valuable files first."""

@@ -1,0 +1,283 @@
+"""The controller deletes real files from a disk whose size is simulated."""
+
+import asyncio
+import os
+import threading
+from pathlib import Path
+
+import pytest
+from aiohttp import web
+from aiohttp.test_utils import TestClient, TestServer
+
+from tests.harness import conditions
+from tests.harness.agent.disk_rig import Rig, kept, rig, write
+from tests.harness.agent.one_agent import AGENT, KEY, on_disk, said, started, task_info
+from tests.harness.agent.sandbox_files import get_file, make_deep
+from tests.harness.callers import authenticate_as
+from trimast.agent.core.events import RunTasks
+from trimast.agent.disk import controller, finished
+from trimast.agent.disk.deletions import DeletionRecord
+from trimast.agent.disk.finished import READ_GRACE_MS
+from trimast.agent.sandbox import output_routes, trash
+from trimast.agent.sandbox.contents import record_outputs
+from trimast.agent.sandbox.output_files import read_results
+from trimast.agent.sandbox.output_routes import OutputRoutes
+from trimast.agent.sandbox.sandboxes import Sandboxes
+from trimast.auth.principal import ANYBODY, current_user
+from trimast.model.agent_link import RunTask
+from trimast.model.ids import JobName
+from trimast.process import tree_walk
+
+__all__ = ["rig"]
+
+
+def results_in(sandbox: Path, pattern: str = "*") -> list[object]:
+    return [fields["path"] for fields, _ in read_results(sandbox, pattern, threading.Lock())]
+
+
+def test_input_is_no_result_and_is_deleted_at_once_unless_the_task_changed_it(rig: Rig) -> None:
+    box = rig.start("job", ref=1, edited=1, data__a=1, mixed__a=0)
+    write(box, edited=1, mixed__new=0)
+    assert results_in(box) == ["edited", "mixed/new"]
+    assert (results_in(box, "r*"), results_in(box, "ref")) == ([], ["ref"])
+    rig.end(box)
+    rig.collect()
+    assert sorted(path.name for path in box.rglob("*")) == ["edited", "mixed", "new"]
+    assert b"unchanged copy" in get_file(rig.boxes, "/jobs/job/files?pattern=ref")[1]
+    assert b'"error": ""' in get_file(rig.boxes, "/jobs/job/files?pattern=unwritten")[1]
+
+
+def test_an_input_that_is_named_as_an_output_stays(rig: Rig) -> None:
+    box = rig.start("job", model=1, ref=1)
+    record_outputs(box, ["model"])
+    rig.end(box)
+    rig.collect()
+    assert os.listdir(box) == results_in(box) == ["model"]
+
+
+def test_a_directory_of_input_that_became_a_link_is_not_followed(rig: Rig) -> None:
+    box = rig.start("job", data__a=1)
+    (box / "data").rename(rig.root / "outside")
+    (box / "data").symlink_to(rig.root / "outside")
+    rig.end(box)
+    rig.collect()
+    assert (rig.root / "outside/a").exists()
+
+
+def test_input_goes_before_scratch_and_scratch_before_results(rig: Rig) -> None:
+    fetched = rig.end(rig.start("task", has_job=False, ref=10), stdout=5)
+    box = rig.start("job")
+    record_outputs(box, ["out"])
+    rig.end(box, out__a=5, junk__a=10, stdout=0)
+    assert (results_in(box), results_in(box, "j*")) == (["stdout", "out/a"], ["junk/a"])
+    left = []
+    for rig.foreign in (50, 63, 73, 83):
+        rig.collect()
+        left.append(kept(fetched / "ref", box / "junk", fetched, box / "out/a"))
+    assert left[:3] == ["xxxx", "-xxx", "--xx"]
+    assert left[3] in ("---x", "--x-")
+
+
+def test_a_request_for_deleted_scratch_is_an_error(rig: Rig) -> None:
+    box = rig.start("job")
+    record_outputs(box, ["out", "?.csv"])
+    rig.end(box, junk=10)
+    rig.foreign = 85
+    rig.collect()
+    for pattern in ("junk", "j*", "*.csv", ".tmp/a"):
+        assert b"--outputs" in get_file(rig.boxes, f"/jobs/job/files?pattern={pattern}")[1]
+    for pattern in ("*", "out/*.png", "out/a", "a.csv", "stdout"):
+        assert b'"error": ""' in get_file(rig.boxes, f"/jobs/job/files?pattern={pattern}")[1]
+
+
+def test_the_user_who_holds_the_most_loses_the_oldest_and_no_more(rig: Rig) -> None:
+    boxes = [rig.run("a", "ann", 10), *(rig.run("b", "bob", 10) for _ in range(4))]
+    rig.foreign = 46
+    rig.collect()
+    assert kept(*boxes) == "x-xxx"
+
+
+def test_the_size_of_a_sandbox_has_all_that_is_deleted_with_it(rig: Rig) -> None:
+    box = rig.start("job")
+    record_outputs(box, ["stdout"])
+    rig.end(box, stdout=0, is_stored=True)
+    rig.collect()
+    assert rig.controller.report.users[0].used_inodes == len(list(box.parents[2].rglob("*")))
+
+
+def test_stored_results_go_first_also_after_a_restart(rig: Rig) -> None:
+    boxes = [rig.run("a", "ann", 20), rig.run("b", "bob", 10, is_stored=True)]
+    rig.collect()
+    rig.restart(kept_max=100)
+    rig.foreign = 65
+    rig.collect()
+    assert kept(*boxes) == "x-"
+
+
+def test_a_running_job_loses_results_only_to_a_full_disk_and_that_is_recorded(rig: Rig) -> None:
+    rig.running = {"big"}
+    boxes = [*(rig.run("big", units=10) for _ in range(3)), rig.run("old", "bob", 2)]
+    small = rig.run("small", "carl")
+    rig.foreign = 65
+    rig.collect()
+    assert kept(*boxes, small) == "xxxxx"
+    rig.foreign = 67
+    rig.collect()
+    assert kept(*boxes, small) == "-xxxx"
+    deleted = "trimast_agent_sandboxes_deleted_total"
+    assert rig.registry.get_sample_value(deleted, {"reason": "disk_full"}) == 1
+    record = DeletionRecord(rig.root / ".deletions.json")
+    record.load()
+    assert "still running" in record.explain(JobName("big"), since=0)
+    assert record.explain(JobName("big"), since=9) == ""
+
+
+def test_one_user_cannot_push_out_the_results_of_another(rig: Rig) -> None:
+    rig.restart(kept_max=3)
+    rig.running = {"many"}
+    boxes = [rig.run("result", "ann"), *(rig.run("many", "carl") for _ in range(4))]
+    rig.collect()
+    rig.running = set()
+    rig.collect()
+    assert kept(*boxes) == "xxxxx"  # Its owner has time to read it.
+    rig.ahead_ms += READ_GRACE_MS
+    rig.collect()
+    assert kept(*boxes) == "x--xx"
+
+
+def test_a_job_counts_as_running_without_a_leader_and_after_a_retry(rig: Rig) -> None:
+    boxes = [rig.run("job") for _ in range(2)]
+    rig.restart(kept_max=1)
+    rig.running, rig.ahead_ms = None, 2 * 10**9
+    rig.collect()
+    assert kept(*boxes) == "xx"
+    rig.running, rig.ahead_ms = set(), 0
+    rig.collect()
+    rig.running, rig.ahead_ms = None, 2 * 10**9
+    rig.collect()
+    rig.running = {"job"}
+    rig.collect()
+    assert kept(*boxes) == "xx"
+
+
+def test_a_crash_leaves_no_half_of_a_sandbox(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+    rig.restart(kept_max=0)
+    rig.run("job")
+    with monkeypatch.context() as patch:
+        patch.setattr(trash, "remove_trees", lambda _paths: None)
+        rig.collect()
+    rig.restart(kept_max=0)
+    assert rig.boxes.all_launches() == []
+    trash.empty_trash(rig.root)
+    assert os.listdir(rig.root / trash.TRASH) == []
+
+
+def test_the_reason_is_saved_before_a_deletion(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+    after_crash = DeletionRecord(rig.root / ".deletions.json")
+    monkeypatch.setattr(trash, "remove_trees", lambda _paths: after_crash.load())
+    rig.restart(kept_max=0)
+    rig.run("job")
+    rig.collect()
+    assert "too many sandboxes" in after_crash.explain(JobName("job"), since=0)
+
+
+def test_no_sandbox_is_missing_before_recovery(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(output_routes, "RECOVERY_WAIT_S", 0)
+    rig.run("job")
+
+    async def story() -> None:
+        boxes, app = Sandboxes(rig.root, needs_recovery=True), web.Application()
+        authenticate_as(app, ANYBODY)
+        output_routes.wait_for_recovery(app, boxes)
+        OutputRoutes(boxes, threading.Lock()).mount(app)
+        async with TestClient(TestServer(app)) as client:
+            assert (await client.get("/jobs/job/files")).status == 503
+            await boxes.recover(())
+            assert b"stdout" in await (await client.get("/jobs/job/files")).read()
+
+    asyncio.run(story())
+
+
+def test_slow_deletions_delay_only_their_user(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+    gate = threading.Event()
+    removed: list[tuple[str, int]] = []
+
+    def remove_slowly(paths: list[str]) -> None:
+        if current_user() == "bob":
+            gate.wait()
+        removed.append((current_user(), len(paths)))
+
+    async def story() -> None:
+        try:
+            for number, owner in enumerate(["bob"] * 5 + ["ann"]):
+                box = rig.run(f"job{number}", owner)
+                while rig.boxes.find_record(box):
+                    await rig.controller.run_round()
+            await conditions.until(lambda: removed == [("ann", 1)])
+            assert rig.boxes.slowed_owners == {"bob"}
+            assert rig.registry.get_sample_value("trimast_agent_collector_behind") == 1
+        finally:
+            gate.set()
+        await conditions.until(lambda: len(removed) == 6 and not rig.boxes.slowed_owners)
+
+    monkeypatch.setattr(trash, "remove_trees", remove_slowly)
+    rig.restart(kept_max=0)
+    monkeypatch.setattr(controller, "WORK_WAIT_S", 0)
+    monkeypatch.setattr(finished, "BACKLOG_MAX", 2)
+    rig.ahead_ms += 3_600_000
+    monkeypatch.setattr(finished, "READ_GRACE_MS", 0)
+    asyncio.run(story())
+
+
+@pytest.mark.parametrize(("used_units", "is_kept"), [(0, True), (45, False)])
+def test_a_cache_goes_before_results_as_far_as_it_is_unused(
+    rig: Rig, used_units: int, is_kept: bool
+) -> None:
+    rig.cache.units = 45
+    rig.cache.used_units = used_units
+    box = rig.run("job", units=50)
+    rig.collect()
+    assert box.exists() == is_kept
+
+
+def start_task(rig: Rig) -> Path:
+    said(rig.agent, RunTasks((RunTask(KEY.framework_id, task_info(KEY), 7, ""),)))
+    on_disk(rig.agent)
+    rig.agent.handle(started(KEY), 0)
+    box = rig.boxes.create(AGENT, KEY, 7)
+    rig.collect()
+    return box
+
+
+@pytest.mark.parametrize(
+    ("foreign", "units", "reason"), [(0, 96, ""), (50, 47, "this task grew fastest")]
+)
+def test_a_task_is_stopped_for_its_limit_or_its_growth(
+    rig: Rig, foreign: int, units: int, reason: str
+) -> None:
+    rig.foreign = foreign
+    write(start_task(rig), data=units)
+    rig.collect()
+    [stop] = rig.stops
+    assert reason in stop.over.reason
+    assert bool(stop.over.limit_bytes) != bool(reason)
+    assert rig.controller.report.users[0].is_over_share
+
+
+def test_a_sandbox_that_cannot_be_measured_is_over_its_limit(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(tree_walk, "DEPTH_MAX", 2)
+    make_deep(start_task(rig), 4)
+    rig.collect()
+    assert "cannot be measured" in rig.stops[0].over.reason
+
+
+def test_a_stopped_attempt_does_not_block_its_retry_even_after_a_restart(rig: Rig) -> None:
+    rig.running = {"job"}
+    box = rig.start("job")
+    rig.boxes.mark_partial(*next(iter(rig.boxes.live())))
+    rig.end(box, data=96)
+    rig.restart(kept_max=100)
+    rig.collect()
+    assert kept(box) == "-"

@@ -1,0 +1,187 @@
+"""The disk controller of an agent, which deletes real files from a disk whose size is simulated."""
+
+import asyncio
+import math
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
+
+import pytest
+from prometheus_client import CollectorRegistry
+
+from tests.harness.agent.one_agent import AGENT, welcomed_agent
+from trimast.agent.core.events import DiskExceeded
+from trimast.agent.core.state import AgentState
+from trimast.agent.disk import controller, jobs
+from trimast.agent.disk.controller import DiskController
+from trimast.agent.disk.finished import READ_GRACE_MS, FinishedSandboxes
+from trimast.agent.disk.free_space import UNLIMITED
+from trimast.agent.disk.policy import Limits
+from trimast.agent.disk.usage import Sources
+from trimast.agent.environments.caches import UserCaches
+from trimast.agent.runtime.input_room import InputRoom
+from trimast.agent.sandbox.contents import Size, record_input
+from trimast.agent.sandbox.disk_usage import DiskLimits
+from trimast.agent.sandbox.sandboxes import Sandboxes
+from trimast.agent.sandbox.volumes import Volumes
+from trimast.model.ids import FrameworkId, JobName, TaskId, TaskKey
+from trimast.model.jobs.info import JOBS, task_id_of
+from trimast.process.clock import monotonic_ms
+
+UNIT = 256 * 1024
+"""Sizes are multiples of this, which is much more than the directories of a sandbox take."""
+ROOMY = Size(UNLIMITED, UNLIMITED)
+
+
+def create_controller(
+    boxes: Sandboxes,
+    limits: Limits,
+    find_running: jobs.FindRunning = lambda _launches: asyncio.sleep(0),
+    *,
+    registry: CollectorRegistry | None = None,
+    state: AgentState | None = None,
+    cached: "Cache | None" = None,
+    submit: Callable[[DiskExceeded], None] = lambda _event: None,
+    disk: Callable[[Path], tuple[Size, Size]] = lambda _root: (ROOMY, ROOMY),
+) -> DiskController:
+    """Return a controller for some sandboxes. By default, it has no leader and plenty of room."""
+    registry = registry or CollectorRegistry()
+    cached = cached or Cache()
+    sources = Sources(
+        state=state or welcomed_agent().state,
+        sandboxes=boxes,
+        volumes=Volumes(boxes.root / "volumes", lambda _event: None),
+        caches=UserCaches(boxes.root / "caches", "boot"),
+        shrink_cache=lambda *_: asyncio.sleep(0, False),
+        find_layers=lambda _launch: asyncio.sleep(0, ()),
+        measure_images=lambda _device: asyncio.sleep(0, {}),
+        free_images=lambda: asyncio.sleep(0),
+        list_downloads=cached.list_sizes,
+        shrink_downloads=cached.shrink,
+        list_checkpoints=dict,
+    )
+    return DiskController(
+        boxes.root,
+        sources,
+        FinishedSandboxes(boxes, find_running, registry),
+        submit,
+        limits=limits,
+        task_limits=DiskLimits(has_quota=False, usual_bytes=95 * UNIT),
+        every_ms=0,
+        inputs=InputRoom(),
+        registry=registry,
+        disk=disk,
+    )
+
+
+class Cache:
+    """The downloads of a user, of which only `units - used_units` can be deleted."""
+
+    def __init__(self) -> None:
+        self.units = 0
+        self.used_units = 0
+
+    def list_sizes(self) -> dict[str, Size]:
+        return {"carl": Size(self.units * UNIT)}
+
+    def shrink(self, amount_bytes: int) -> bool:
+        before = self.units
+        self.units = max(self.used_units, self.units - math.ceil(amount_bytes / UNIT))
+        return self.units < before
+
+
+class Rig:
+    """An agent with room for 100 units and a reserve of 2."""
+
+    def __init__(self, root: Path) -> None:
+        self.root = root
+        self.foreign = 0
+        self.now_ms = monotonic_ms()
+        self.ahead_ms = READ_GRACE_MS
+        self.running: set[str] | None = set()
+        self.cache = Cache()
+        self.agent = welcomed_agent()
+        self.stops: list[DiskExceeded] = []
+        self._owners: list[str] = []
+        self.restart(kept_max=100)
+
+    def restart(self, kept_max: int) -> None:
+        self.boxes = Sandboxes(self.root, owner_of=self._find_owner)
+        self.registry = CollectorRegistry()
+        self.controller = create_controller(
+            self.boxes,
+            Limits(kept_max, 10**9, 0.1, reserve=Size(2 * UNIT, 0), capacity=Size()),
+            self._find_running,
+            registry=self.registry,
+            state=self.agent.state,
+            cached=self.cache,
+            submit=self.stops.append,
+            disk=self._disk,
+        )
+        asyncio.run(self.controller.recover(()))
+
+    def _find_owner(self, _key: TaskKey, fence: int) -> str:
+        return self._owners[fence] if fence < len(self._owners) else "ann"
+
+    def start(self, job: str, owner: str = "ann", *, has_job: bool = True, **files: int) -> Path:
+        fence = len(self._owners)
+        self._owners.append(owner)
+        key = TaskKey(JOBS if has_job else FrameworkId("f"), task_id_of(JobName(job), fence, 0))
+        path = self.boxes.create(AGENT, key, fence)
+        if files:
+            write(path, **files)
+            record_input(path)
+            self.boxes.mark_input(path)
+        return path
+
+    def end(self, path: Path, *, is_stored: bool = False, **files: int) -> Path:
+        write(path, **files)
+        key = TaskKey(FrameworkId(path.parents[3].name), TaskId(path.parents[1].name))
+        self.boxes.release(AGENT, key, int(path.name), is_stored=is_stored)
+        return path
+
+    def run(self, job: str, owner: str = "ann", units: int = 0, *, is_stored: bool = False) -> Path:
+        return self.end(self.start(job, owner), is_stored=is_stored, stdout=units)
+
+    def collect(self) -> None:
+        async def rounds() -> None:
+            while await self.controller.run_round():
+                pass
+
+        self.ahead_ms += jobs.ASK_AGAIN_MS
+        self.now_ms = monotonic_ms()
+        asyncio.run(rounds())
+
+    async def _find_running(self, launches: Sequence[tuple[JobName, int]]) -> list[bool] | None:
+        return None if self.running is None else [job in self.running for job, _ in launches]
+
+    def _disk(self, root: Path) -> tuple[Size, Size]:
+        free = (100 - self.foreign - self.cache.units) * UNIT - measure(root).bytes
+        return Size(free, UNLIMITED), Size(100 * UNIT, UNLIMITED)
+
+
+def measure(root: Path) -> Size:
+    return Size(UNIT * sum(path.lstat().st_size // UNIT for path in root.rglob("*")))
+
+
+def write(sandbox: Path, **files: int) -> None:
+    for name, units in files.items():
+        path = sandbox / name.replace("__", "/")
+        path.parent.mkdir(exist_ok=True)
+        path.write_bytes(b"x" * (units * UNIT))
+
+
+def kept(*sandboxes: Path) -> str:
+    return "".join("x" if path.exists() else "-" for path in sandboxes)
+
+
+@pytest.fixture
+def rig(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Rig]:
+    """Yield a rig that waits for each walk and deletion, however busy the machine is."""
+    rig = Rig(tmp_path)
+    monkeypatch.setattr(controller, "WORK_WAIT_S", 3_600)
+    monkeypatch.setattr(jobs, "RESPONSE_WAIT_S", 3_600)
+    # The clock stands still within a round, so that no statement of the leader expires there.
+    for module in (controller, jobs):
+        monkeypatch.setattr(module, "monotonic_ms", lambda: rig.now_ms + rig.ahead_ms)
+    yield rig
+    rig.controller.close()
