@@ -45,7 +45,7 @@ from trimast.agent.runtime.gpu_monitor import GpuWatch
 from trimast.agent.runtime.input_room import InputRoom
 from trimast.agent.runtime.isolation import isolation_settings
 from trimast.agent.runtime.launcher_containerizer import LauncherContainerizer
-from trimast.agent.runtime.launcher_link import LauncherUnusable
+from trimast.agent.runtime.launcher_link import LauncherUnusable, check_running_launcher
 from trimast.agent.runtime.podman.settings import podman_rules
 from trimast.agent.runtime.prober import Prober
 from trimast.agent.sandbox.checksums import Checksums
@@ -111,6 +111,8 @@ async def run_agent(config: AgentConfig) -> int:
     share_default_threads(current_user)
     try:
         work_dir = open_work_dir(config.work_dir)
+        floor = find_floor(work_dir.path, find_reserve(config.disk_reserve_bytes))
+        await check_running_launcher(work_dir.launcher, floor)
         if config.join:
             from trimast.agent.auth.join import join_if_new  # See `agent/auth/guard.py`.
 

@@ -13,7 +13,6 @@ import pytest
 from tests.harness.sources import name_of, sources
 
 TRANSLATORS = {
-    "agent/runtime/old_launcher.py": "older launchers",
     "agent/runtime/podman/error_messages.py": "Podman",
     "agent/sandbox/error_line.py": "the programs of tasks",
     "master/recovery/encryption.py": "pyrage",

@@ -24,7 +24,6 @@ from trimast.agent.runtime.command_line import CannotStart, user_of_sandbox
 from trimast.agent.runtime.containerizer import ContainerEvent
 from trimast.agent.runtime.errors import report_internal_error
 from trimast.agent.runtime.input_room import InputRoom
-from trimast.agent.runtime.old_launcher import infer_errno
 from trimast.agent.runtime.preparation import LaunchPreparer, Prepared
 from trimast.agent.runtime.secrets import TaskSecrets
 from trimast.agent.sandbox.call_counts import read_call_counts
@@ -396,7 +395,7 @@ def termination_event(
             return start_failed(
                 run,
                 report.reason,
-                is_declined=_lacks_descriptors(report),
+                is_declined=report.errno == errno.EMFILE,  # The launcher lacks descriptors.
                 start_error=report.start_error,
             )
         case LaunchPhase.REVOKED:
@@ -406,13 +405,6 @@ def termination_event(
         case _:
             assert report.phase is LaunchPhase.UNKNOWN, report
             return ev.ProcessMissing(*run)
-
-
-def _lacks_descriptors(report: TaskReport) -> bool:
-    """Return whether a start has failed because the launcher had too many open files."""
-    if report.errno is not None:
-        return report.errno == errno.EMFILE
-    return infer_errno(report.reason) == errno.EMFILE
 
 
 def _summarize(report: TaskReport, sandbox: str, secrets: TaskSecrets) -> tuple[RunSummary, str]:

@@ -38,8 +38,7 @@ _PING: Final = msg.WatchTask(
     boot_id="",
     directory="",
 )
-"""A query for a task that cannot exist. A launcher outlives upgrades of its agent, and those of all
-releases respond to this in constant time."""
+"""A query for a task that cannot exist. A launcher responds to it in constant time."""
 _INCOMPATIBLE_REMEDY: Final = (
     "Its tasks keep running. Start the agent of the launcher's version, with --recover cleanup if"
     " you want to stop them"
@@ -205,23 +204,12 @@ class LauncherLink:
         raise LauncherUnusable(f"no launcher can be reached: {reason}; its log is {log_path}")
 
     async def _dial(self) -> tuple[asyncio.StreamReader, FrameReader[msg.Report]]:
-        with shorten_socket_path(f"{self._directory}/{SOCKET_NAME}") as path:
-            reader, writer = await asyncio.open_unix_connection(path)
+        reader, writer = await _open_socket(self._directory)
         try:
-            writer.write(to_frame(self._hello))
-            async with asyncio.timeout(RESPONSE_TIMEOUT_S):
-                messages = FrameReader(REPORTS)
-                first: list[msg.Report] = []
-                while not first:
-                    data = await reader.read(_READ_BYTES)
-                    if not data:
-                        raise ConnectionResetError(_describe_hang_up(writer))
-                    first = messages.feed(data)
-            greeting = first[0]
-            if not isinstance(greeting, msg.Greeting):
-                raise msg.BadMessage(f"the launcher's first message is {first[0]}")
+            messages = FrameReader(REPORTS)
+            greeting, others = await _greet(reader, writer, messages, self._hello)
             self._on_greeting(greeting)
-            for report in (*(greeting.shortages or ()), *first[1:]):
+            for report in (*(greeting.shortages or ()), *others):
                 if isinstance(report, msg.ShortageReport):  # `on_open` queries everything else.
                     self._on_report(report)
         except BaseException:
@@ -282,6 +270,53 @@ class LauncherLink:
         os.close(handle)
         with contextlib.suppress(ChildProcessError):
             os.waitpid(keeper, os.WNOHANG)
+
+
+async def check_running_launcher(directory: Path, floor: tuple[int, int]) -> None:
+    """Raise LauncherUnusable if a launcher from before release 1.2 is running.
+
+    Args:
+        floor: See `LauncherLink.watch_disk`.
+    """
+    # `LauncherLink.open` deals with a launcher that is missing or does not respond.
+    with contextlib.suppress(OSError, msg.BadMessage):
+        reader, writer = await _open_socket(directory)
+        with contextlib.closing(writer):
+            hello = msg.Hello(msg.VERSION, *floor)
+            greeting, _ = await _greet(reader, writer, FrameReader(REPORTS), hello)
+            if greeting.version == msg.VERSION and greeting.shortages is None:
+                writer.write(to_frame(msg.Detach()))  # The connection has revoked an earlier one.
+                raise LauncherUnusable(
+                    f"the launcher (process {greeting.pid}) is older than release 1.2. Its tasks"
+                    " keep running, and nothing was changed. Start the agent of release 1.2, drain"
+                    " it, and restart it, which replaces the launcher. Then upgrade it"
+                )
+
+
+async def _open_socket(directory: Path) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    with shorten_socket_path(f"{directory}/{SOCKET_NAME}") as path:
+        return await asyncio.open_unix_connection(path)
+
+
+async def _greet(
+    reader: asyncio.StreamReader,
+    writer: asyncio.StreamWriter,
+    messages: FrameReader[msg.Report],
+    hello: msg.Hello,
+) -> tuple[msg.Greeting, list[msg.Report]]:
+    """Return the greeting, and the reports that came with it. Raises OSError, BadMessage."""
+    writer.write(to_frame(hello))
+    first: list[msg.Report] = []
+    async with asyncio.timeout(RESPONSE_TIMEOUT_S):
+        while not first:
+            data = await reader.read(_READ_BYTES)
+            if not data:
+                raise ConnectionResetError(_describe_hang_up(writer))
+            first = messages.feed(data)
+    greeting, *others = first
+    if not isinstance(greeting, msg.Greeting):
+        raise msg.BadMessage(f"the launcher's first message is {greeting}")
+    return greeting, others
 
 
 def _describe_hang_up(writer: asyncio.StreamWriter) -> str:

@@ -17,7 +17,6 @@ from zlib import crc32
 
 from msgspec import DecodeError, json
 
-from trimast.agent.sandbox.compat.crash_marker import is_unsynced, mark_unsynced
 from trimast.agent.sandbox.contents import TMP, Note, sync_results
 from trimast.agent.sandbox.output_files import read_results
 from trimast.agent.sandbox.sandboxes import is_of_job
@@ -27,7 +26,7 @@ from trimast.process.durable_files import replace_file
 
 DAMAGED: Final = "its machine has restarted, and the files had not reached the disk"
 CONTENT_BYTES_MAX: Final = 1024 * 1024
-_BOUNDS_FILE: Final = ".incarnation"
+BOUNDS_FILE: Final = ".incarnation"
 _CHECKED: Final = "contents"
 _SYNCED: Final = "sizes"
 _EXEMPT: Final = "exempt"
@@ -107,7 +106,7 @@ class Checksums:
         """Learn which of the sandboxes from before this start have been through a restart."""
         incarnation = self._bounds.incarnation
         highest = max((int(sandbox.name) for sandbox in sandboxes), default=0)
-        path = self._root / _BOUNDS_FILE
+        path = self._root / BOUNDS_FILE
         adopted = frozenset[str]()
         try:
             self._bounds = json.decode(path.read_bytes(), type=_Bounds)
@@ -125,7 +124,6 @@ class Checksums:
                 once_adopted=self._bounds.once_adopted | self._bounds.adopted,
             )
             with suppress(OSError):  # The disk is full. The next start tries again.
-                mark_unsynced(self._root, sandboxes)
                 replace_file(path, json.encode(self._bounds), draft=f"{path}.new", sync=True)
         # The agent may have been killed between an exit and its checksum.
         for sandbox in sandboxes:
@@ -163,7 +161,7 @@ class Checksums:
             return Integrity.INTACT
         recorded = _read_checksum(sandbox)
         if recorded is None:
-            if self._is_legacy(sandbox) and not is_unsynced(sandbox):
+            if self._is_legacy(sandbox) and not os.path.exists(f"{sandbox}{Note.UNSYNCED}"):
                 return Integrity.INTACT
             return Integrity.UNRECORDED
         kind, _, _ = recorded.partition(":")

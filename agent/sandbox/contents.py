@@ -48,7 +48,7 @@ MEASURED_ENTRIES_MAX: Final = 10_000
 UNMEASURABLE_BYTES: Final = 2**40
 """The size that `measure_entries` assumes for a tree that is too deep, so that it is evicted."""
 STAMPS_BYTES_MAX: Final = 2 * 1024 * 1024
-"""The memory up to which input is recorded by path, the only form that release 1.1 can read."""
+"""The memory up to which input is recorded by path."""
 _CHECKS_RESULT_FILE: Final = "/checks-result-file"
 """Marks the `OUTPUTS` notes since release 1.2. As a pattern, it matches no path of a sandbox."""
 _STAMP_BYTES: Final = 256

@@ -9,6 +9,7 @@ from typing import Final
 
 from trimast.agent.launcher.journal import NAME as LAUNCHER_JOURNAL
 from trimast.agent.launcher.journal_format import HEADER_BYTES, JournalVersionError, check_version
+from trimast.agent.sandbox.checksums import BOUNDS_FILE
 from trimast.process.durable_files import sync_directory
 
 VOLUMES: Final = "volumes"
@@ -106,6 +107,13 @@ def open_work_dir(path: Path) -> WorkDir:
 
 def _check_format(path: Path) -> None:
     """Refuse the directory of an incompatible version before anything in it is changed."""
+    sandboxes = path / "slaves"
+    # Only this marker of a crash says which results of release 1.0 may be truncated.
+    if (sandboxes / ".running").exists() and not (sandboxes / BOUNDS_FILE).exists():
+        raise WorkDirUnusable(
+            f"work_dir {path} was last used by release 1.0, and was left unchanged. Start the agent"
+            " of release 1.2 there, drain it, and stop it before you upgrade it"
+        )
     for journal in (path / _JOURNAL, path / _LAUNCHER / LAUNCHER_JOURNAL):
         try:
             with journal.open("rb") as file:

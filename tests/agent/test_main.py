@@ -3,8 +3,10 @@
 import asyncio
 import os
 import signal
+import socket
 import subprocess
 import sys
+import threading
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
@@ -17,7 +19,10 @@ from tests.harness.agent.whole_agent import AgentProcess
 from tests.harness.conditions import until
 from trimast.agent.assembly import run_agent
 from trimast.agent.config import AgentConfig
+from trimast.agent.launcher.messages import VERSION, Greeting
 from trimast.agent.launcher.processes import process_facts
+from trimast.agent.launcher.unix_sockets import shorten_socket_path
+from trimast.agent.launcher.wire import to_frame
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
 
@@ -267,3 +272,33 @@ def test_an_agent_is_ready_without_a_master_and_holds_its_port_and_directory(
 def test_the_help_names_the_command_that_users_type() -> None:
     command = [sys.executable, "-m", "trimast.agent", "--help"]
     assert subprocess.check_output(command, text=True).startswith("Usage: trimast agent ")
+
+
+def test_a_launcher_from_before_1_2_is_refused_and_nothing_is_changed(tmp_path: Path) -> None:
+    for name in ("launcher", "meta", "slaves", "fetch"):
+        (tmp_path / name).mkdir()
+    for name in ("lock", "fetch/cached"):
+        (tmp_path / name).touch()
+
+    def greet() -> None:
+        connection, _ = listener.accept()
+        with connection:
+            connection.sendall(to_frame(Greeting(VERSION, os.getpid())))
+            while connection.recv(1024):
+                pass
+
+    with socket.socket(socket.AF_UNIX) as listener:
+        with shorten_socket_path(f"{tmp_path}/launcher/socket") as path:
+            listener.bind(path)
+        listener.listen()
+        threading.Thread(target=greet, daemon=True).start()
+        before = set(tmp_path.rglob("*"))
+        assert "Start the agent of release 1.2, drain it" in fail_to_start(tmp_path)
+    assert set(tmp_path.rglob("*")) == before
+
+
+def test_the_directory_of_a_crashed_agent_of_1_0_is_refused(tmp_path: Path) -> None:
+    (tmp_path / "slaves").mkdir()
+    (tmp_path / "slaves/.running").touch()
+    assert "Start the agent of release 1.2" in fail_to_start(tmp_path)
+    assert os.listdir(tmp_path) == ["slaves"]

@@ -30,7 +30,7 @@ REVIEWED: Final = {
         runtime/podman/images runtime/podman/mounts runtime/podman/records runtime/secrets
         runtime/podman/image_collector runtime/podman/pull_journal runtime/uids
         disk/deletions sandbox/trash:empty_trash sandbox/fetcher/cache
-        sandbox/checksums:recover sandbox/compat/crash_marker:mark_unsynced
+        sandbox/checksums:recover
         runtime/podman/exit_marker
         sandbox/file_clock sandbox/volumes:_read_fence sandbox/volumes:_make
         sandbox/volumes:_read_user sandbox/volumes:record_user

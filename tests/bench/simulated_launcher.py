@@ -21,7 +21,7 @@ def serve(listener: socket.socket) -> None:
         for order in orders:
             match order:
                 case msg.Hello():
-                    agent.send(msg.Greeting(msg.VERSION, 1, (), isolation=CGROUP_2))
+                    agent.send(msg.Greeting(msg.VERSION, 1, (), isolation=CGROUP_2, shortages=()))
                 case msg.StartTask():
                     pid += 1
                     launch = Launch(order.launch, msg.LaunchPhase.RUNNING, pid, pid, boot)
@@ -36,4 +36,6 @@ def serve(listener: socket.socket) -> None:
 
 
 if __name__ == "__main__":
-    serve(socket.socket(fileno=0))
+    with socket.socket(fileno=0) as stdin:
+        serve(stdin)  # The agent first checks the release of its launcher.
+        serve(stdin)

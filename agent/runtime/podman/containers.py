@@ -455,7 +455,10 @@ class Containers:
             log.warning("container_outcome_unknown", name=record.name, reason=str(error))
             return None
         if state is None:
-            return _assume_outcome(record, event)
+            if needs_outcome(event):
+                reason = "it no longer exists"
+                log.warning("container_outcome_unknown", name=record.name, reason=reason)
+            return None
         outcome = state.outcome
         # `podman run` copies the output, so a part of that is missing if it was the first to exit.
         is_unobserved = isinstance(event, ev.ProcessVanished) and not container.exited_s
@@ -596,18 +599,6 @@ class Containers:
         self._background_tasks.add(task)
         task.add_done_callback(self._background_tasks.discard)
         return task
-
-
-def _assume_outcome(record: ContainerRecord, event: ContainerEvent) -> ContainerOutcome | None:
-    """Return the outcome of a container that no longer exists, or None if it is unknown."""
-    if not needs_outcome(event):
-        return None
-    if record.is_from_before_1_2 and isinstance(event, ProcessExited):
-        # An upgrade must not cost the success that the earlier release was about to report.
-        log.warning("container_exit_code_unconfirmed", name=record.name, exit_code=event.exit_code)
-        return ContainerOutcome(has_run=True, exit_code=event.exit_code, is_oom=False)
-    log.warning("container_outcome_unknown", name=record.name, reason="it no longer exists")
-    return None
 
 
 async def _back_off(tries: int) -> None:

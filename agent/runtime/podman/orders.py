@@ -122,7 +122,6 @@ class PodmanOrders:
             lacks_image_uids=is_cluster_user and not self._rules.image_uids,
             runs_entrypoint=not order.task.command.value,
             is_unpinned=order.options.is_service and is_tag(image.name) and not image.always_pull,
-            is_from_before_1_2=False,
         )
         spec = ContainerSpec(
             image=image.name,

@@ -41,8 +41,7 @@ class ContainerRecord(Value):
         is_unpinned: Its version may lack a pin, so the masters are told which image it runs.
         lacks_image_uids: It would run as the user of its image if the agent had `image_uids`.
         runs_entrypoint: The image has chosen the program.
-        is_from_before_1_2: An earlier release has started it, and may have removed it without
-            storing its outcome.
+        is_from_before_1_2: Unused. It keeps its position in the records of release 1.2.
         outcome: What podman has reported after the exit of `podman run`; None until then.
     """
 
@@ -58,7 +57,7 @@ class ContainerRecord(Value):
     lacks_image_uids: bool = False
     runs_entrypoint: bool = False
     is_unpinned: bool = True
-    is_from_before_1_2: bool = True
+    is_from_before_1_2: bool = False
     outcome: ContainerOutcome | None = None
 
 

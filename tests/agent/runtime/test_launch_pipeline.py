@@ -267,11 +267,9 @@ def test_the_self_test_does_not_wait_for_the_hand_over_of_large_volumes() -> Non
     [
         ("any wording", errno.EMFILE, True),
         ("[Errno 24] is only text", 0, False),
-        ("its cgroup cannot be created: [Errno 24] Too many open files", None, True),
-        ("[Errno 2] No such file or directory: '[Errno 24]'", None, False),
     ],
 )
-def test_a_launcher_of_any_release_declines_tasks_when_it_lacks_descriptors(
+def test_a_launcher_declines_tasks_when_it_lacks_descriptors(
     tmp_path: Path, reason: str, number: int | None, is_declined: bool
 ) -> None:
     launch = Launch(LaunchId(KEY, 7), LaunchPhase.FAILED, reason=reason, errno=number)

@@ -10,7 +10,6 @@ from pathlib import Path
 import pytest
 from prometheus_client import CollectorRegistry
 
-from trimast.agent.launcher.proc_stat import boot_id
 from trimast.agent.sandbox.checksums import CONTENT_BYTES_MAX, Checksums, Integrity
 from trimast.agent.sandbox.contents import Note
 from trimast.agent.sandbox.log_rotation import LogRotation
@@ -139,19 +138,13 @@ def test_a_restarted_agent_records_the_exits_that_it_has_missed(disk: Disk) -> N
     assert checksums.verify(running) is Integrity.UNRECORDED
 
 
-@pytest.mark.parametrize(
-    ("is_same_boot", "crashed_after_s", "integrity"),
-    [(False, 5, Integrity.UNRECORDED), (False, 100, Integrity.INTACT), (True, 5, Integrity.INTACT)],
-)
-def test_results_of_the_old_release_are_judged_by_its_crash_marker(
-    disk: Disk, is_same_boot: bool, crashed_after_s: int, integrity: Integrity
-) -> None:
-    sandbox = disk.run()
-    marker = disk.sandboxes.root / ".running"
-    marker.write_text(boot_id() if is_same_boot else "another boot")
-    os.utime(marker, (0, sandbox.stat().st_ctime + crashed_after_s))
-    for incarnation in ("first", "second"):
-        assert disk.start(incarnation).verify(sandbox) is integrity
+def test_results_of_release_1_0_stay_lost_once_a_crash_has_marked_them(disk: Disk) -> None:
+    marked = disk.run()
+    intact = disk.run()
+    Path(f"{marked}{Note.UNSYNCED}").touch()
+    checksums = disk.start("first")
+    assert checksums.verify(marked) is Integrity.UNRECORDED
+    assert checksums.verify(intact) is Integrity.INTACT
 
 
 def test_a_task_that_outlives_the_upgrade_needs_a_checksum_after_a_reboot(disk: Disk) -> None:

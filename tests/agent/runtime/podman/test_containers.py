@@ -43,7 +43,7 @@ from trimast.agent.runtime.podman import containers
 from trimast.agent.runtime.podman.client import ContainerOutcome, Podman, PodmanFailed
 from trimast.agent.runtime.podman.containers import RECORDS, clean_up_leftovers
 from trimast.agent.runtime.podman.images import Images
-from trimast.agent.runtime.podman.records import ContainerRecord, ContainerRecords
+from trimast.agent.runtime.podman.records import ContainerRecords
 from trimast.agent.runtime.podman.settings import PodmanRules
 from trimast.agent.sandbox.contents import Note
 from trimast.local.lifecycle import free_ports
@@ -444,22 +444,17 @@ def test_the_next_agent_reports_the_same_outcome_for_a_removed_container(
     tell_fake(story)
 
 
-@pytest.mark.parametrize("is_from_release_1_1", [False, True])
-def test_a_container_that_is_gone_without_an_outcome_succeeds_only_after_an_upgrade(
-    tell_fake: Tell, is_from_release_1_1: bool
-) -> None:
+def test_a_container_that_is_gone_without_an_outcome_does_not_succeed(tell_fake: Tell) -> None:
     async def story(node: ContainerNode) -> None:
         node.start("true")
         await node.next(ev.ProcessExited)
         [record] = ContainerRecords(node.root / "launcher" / RECORDS).all()
         fields = json.loads(encode(replace(record, outcome=None)))
-        if is_from_release_1_1:
-            del fields[ContainerRecord.__struct_fields__.index("is_unpinned") + 1 :]
         (node.root / "launcher" / RECORDS / f"{record.name}.json").write_text(json.dumps(fields))
         await node.restart()
         node.find()
         end = await node.termination()
-        assert end == (SUCCESS if is_from_release_1_1 else UNCONFIRMED)
+        assert end == UNCONFIRMED
 
     tell_fake(story)
 
