@@ -33,7 +33,6 @@ from trimast.agent.environments.builds import build_rules
 from trimast.agent.environments.caches import UserCaches
 from trimast.agent.environments.eviction import CacheCollector
 from trimast.agent.environments.provider import EnvironmentProvider
-from trimast.agent.environments.steps import StepRunner
 from trimast.agent.launcher.messages import Order
 from trimast.agent.mesos.executor_streams import ExecutorStreams
 from trimast.agent.results.manifests import ManifestWriter
@@ -58,6 +57,7 @@ from trimast.agent.sandbox.log_rotation import LogRotation
 from trimast.agent.sandbox.output_routes import wait_for_recovery
 from trimast.agent.sandbox.result_checker import ResultChecker
 from trimast.agent.sandbox.sandboxes import Sandboxes
+from trimast.agent.sandbox.steps import StepRunner
 from trimast.agent.sandbox.volumes import Volumes
 from trimast.agent.server import machine
 from trimast.agent.server.core_failure import FailureHistory, restart_process
@@ -114,7 +114,7 @@ async def run_agent(config: AgentConfig) -> int:
         floor = find_floor(work_dir.path, find_reserve(config.disk_reserve_bytes))
         await check_running_launcher(work_dir.launcher, floor)
         if config.join:
-            from trimast.agent.auth.join import join_if_new  # See `agent/auth/guard.py`.
+            from trimast.agent.server.join import join_if_new  # See `agent/auth/guard.py`.
 
             await join_if_new(config, work_dir.journal)
         agent = RunningAgent(config, work_dir, after_failure=restart_process)

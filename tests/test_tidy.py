@@ -41,7 +41,18 @@ _RAFT = _TRANSPORT | {"trimast.replication.raft"}
 _RECONFIGURATION = _RAFT | {"trimast.replication.reconfiguration"}
 _CLIENTS = _SHARED | {"trimast.framework", "trimast.jobs", "trimast.local"}
 
+_AGENT_PARTS = (
+    *("core", "sandbox", "results", "environments", "auth", "checkpoints", "runtime", "disk"),
+    *("mesos", "server"),
+)
+"""The directories of the agent above the launcher. Each may import only those before it."""
+_AGENT_BASE = _SHARED | {f"trimast.agent.{name}" for name in ("launcher", "config", "errors")}
+
 MAY_IMPORT = {
+    **{
+        f"agent/{part}": _AGENT_BASE | {f"trimast.agent.{name}" for name in _AGENT_PARTS[:count]}
+        for count, part in enumerate(_AGENT_PARTS, 1)
+    },
     "agent": _SHARED | {"trimast.agent"},
     "agent/core": _MODEL | {"trimast.agent.core", *_LAUNCHER_VALUES},
     "agent/launcher": {

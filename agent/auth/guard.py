@@ -14,7 +14,6 @@ from prometheus_client import CollectorRegistry
 from trimast.agent.auth.owners import OrderedLaunches, RequestOwners
 from trimast.agent.config import AgentConfig
 from trimast.agent.launcher.json_codec import DecodeError, Decoder, encode
-from trimast.agent.mesos.executor_api import PATHS as EXECUTOR_PATHS
 from trimast.auth.access_log import AccessLog
 from trimast.auth.hash_chain import ChainedFile
 from trimast.auth.identity_directory import write_private
@@ -30,6 +29,7 @@ from trimast.net.http_guard import HttpAccess, Routes, restrict_to_local_users
 from trimast.net.http_server import JSON_LINES, json_error
 from trimast.output.protocol import PEER_PREFIX
 
+EXECUTOR_PATHS: Final = ("/api/v1/executor", "/slave(1)/api/v1/executor")
 if TYPE_CHECKING:  # Agents without a certificate save 4 MiB if they do not import `cryptography`.
     from trimast.auth.identification import Identifier
     from trimast.auth.own_identity import OwnIdentity

@@ -16,8 +16,8 @@ from msgspec.structs import replace
 
 from trimast.agent.checkpoints.archive import OBJECT_NAME, CheckpointLost, unpack, verify
 from trimast.agent.checkpoints.storage import CheckpointStorage, HeldCheckpoint
-from trimast.agent.results.inputs import AGENT_TIMEOUT_S, validate_mounted
 from trimast.agent.sandbox.contents import delete_directory
+from trimast.agent.sandbox.fetcher.job_inputs import AGENT_TIMEOUT_S, validate_mounted
 from trimast.agent.sandbox.fetcher.sandbox_tree import Owner, SandboxTree
 from trimast.agent.sandbox.fetcher.settings import FetchFailed, Unavailable, classify_os_error
 from trimast.agent.sandbox.fetcher.start_wait import StartWait

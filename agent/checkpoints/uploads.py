@@ -17,9 +17,10 @@ import structlog
 
 from trimast.agent.checkpoints.archive import OBJECT_NAME
 from trimast.agent.checkpoints.storage import CheckpointStorage, HeldCheckpoint
-from trimast.agent.results.access import check_listed, find_destination
+from trimast.agent.results.access import find_destination
 from trimast.agent.results.directory import DirectoryWriter
 from trimast.agent.results.uploader import CHECK_INTERVAL_S, DaemonThreads
+from trimast.agent.sandbox.fetcher.job_inputs import check_listed
 from trimast.agent.sandbox.fetcher.transfer import StopFlag
 from trimast.model.jobs.checkpoints import checkpoint_prefix
 from trimast.model.jobs.results import ResultPlan

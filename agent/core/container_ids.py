@@ -1,8 +1,10 @@
-"""Container ids for Mesos tools. A task's run directory has the same name."""
+"""The names of launches: container ids for Mesos tools and run directories, and cgroups."""
 
+import hashlib
 from zlib import crc32
 
-from trimast.model.ids import TaskKey
+from trimast.agent.launcher.json_codec import encode
+from trimast.model.ids import LaunchId, TaskKey
 
 _DIGITS_MAX = 20
 
@@ -21,3 +23,8 @@ def fence_of(name: str, key: TaskKey) -> int | None:
     if name not in {digits, container_id(key, fence)}:
         return None
     return fence
+
+
+def cgroup_name(launch: LaunchId) -> str:
+    """Return a task's cgroup name: a digest, since ids may be too long or invalid as file names."""
+    return f"task-{hashlib.sha256(encode(launch)).hexdigest()[:32]}"

@@ -11,6 +11,8 @@ from trimast.model.resources import Resources
 from trimast.model.task import Limits
 from trimast.model.units import MIB
 
+OOM_SCORE_WITHOUT_REQUEST: Final = 1_000
+OOM_SCORE_ABOVE_REQUEST: Final = 500
 SHARES_PER_CORE: Final = 1024
 SHARES_MIN: Final = 2
 QUOTA_US_MIN: Final = 1_000

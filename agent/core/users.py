@@ -9,6 +9,8 @@ from trimast.model.agent_link import RunTask
 from trimast.model.task import ExecutorKind
 from trimast.model.value import Value
 
+IMAGE_UIDS: Final = 65_536
+"""The number of uids that an image may use."""
 CLIENT: Final = "client:"
 """The prefix of the Unix user that the agent creates for a cluster user, as in `client:ann`.
 

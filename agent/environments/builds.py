@@ -24,6 +24,8 @@ from typing import Final
 from msgspec.structs import replace
 
 from trimast.agent.config import AgentConfig
+from trimast.agent.core.container_ids import cgroup_name
+from trimast.agent.core.limits import OOM_SCORE_WITHOUT_REQUEST
 from trimast.agent.environments.caches import (
     CACHE_VARIABLE,
     UserCache,
@@ -33,14 +35,11 @@ from trimast.agent.environments.caches import (
 )
 from trimast.agent.environments.failures import BuildFailed, check_index, check_space, summarize
 from trimast.agent.environments.index_settings import select_index_settings
-from trimast.agent.environments.steps import INTERRUPTED, StepRunner, new_step_id, plan_step_bounds
-from trimast.agent.launcher.messages import LaunchPhase, StartTask, TaskReport
-from trimast.agent.runtime.command_line import PATH
-from trimast.agent.runtime.isolation import cgroup_name
-from trimast.agent.runtime.job_size import OOM_SCORE_WITHOUT_REQUEST
+from trimast.agent.launcher.messages import PATH, LaunchPhase, StartTask, TaskReport
 from trimast.agent.sandbox.fetcher.fetcher import Fetcher
 from trimast.agent.sandbox.fetcher.sandbox_tree import Owner
 from trimast.agent.sandbox.fetcher.settings import FetchFailed, Unavailable
+from trimast.agent.sandbox.steps import INTERRUPTED, StepRunner, new_step_id, plan_step_bounds
 from trimast.model.command import Uri
 from trimast.model.jobs.info import InstanceId
 from trimast.model.jobs.process_options import Environment

@@ -23,12 +23,12 @@ from trimast.agent.environments.builds import Builder, BuildRequest, BuildRules
 from trimast.agent.environments.caches import UserCaches
 from trimast.agent.environments.failures import BuildFailed
 from trimast.agent.environments.memos import FailedBuilds, Memo
-from trimast.agent.environments.steps import StepRunner
 from trimast.agent.launcher.messages import StartTask
 from trimast.agent.sandbox.fetcher.fetcher import Fetcher
 from trimast.agent.sandbox.fetcher.sandbox_tree import SandboxTree
 from trimast.agent.sandbox.fetcher.settings import FetchFailed, NoSpace, Unavailable
 from trimast.agent.sandbox.fetcher.start_wait import StartWait
+from trimast.agent.sandbox.steps import StepRunner
 from trimast.model.command import Uri
 from trimast.model.jobs.choices import BUILD_LOG, ENVIRONMENT_ARCHIVE
 from trimast.process.durable_files import write_all

@@ -17,6 +17,7 @@ from trimast.model.ids import LaunchId
 from trimast.model.jobs.start_error import StartError
 from trimast.model.value import Value
 
+PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 VERSION: Final = 1
 
 User = tuple[int, int, tuple[int, ...]]

@@ -7,6 +7,7 @@ from typing import Final, assert_never
 
 from aiohttp import web
 
+from trimast.agent.auth.guard import EXECUTOR_PATHS
 from trimast.agent.core.container_ids import container_id
 from trimast.agent.core.events import (
     AgentEvent,
@@ -51,7 +52,6 @@ from trimast.process.clock import wall_ms
 from trimast.protos.mesos.v1 import mesos_pb2
 from trimast.protos.mesos.v1.executor import executor_pb2
 
-PATHS: Final = ("/api/v1/executor", "/slave(1)/api/v1/executor")
 HEARTBEAT_S: Final = 30 * 60.0
 CONNECTION_CHECK_S: Final = 1.0
 """The interval at which an idle stream checks whether its connection has closed."""
@@ -86,7 +86,7 @@ class ExecutorApi:
         self._owners = ConnectionOwners()
 
     def mount(self, app: web.Application) -> None:
-        for path in PATHS:
+        for path in EXECUTOR_PATHS:
             app.router.add_route("*", path, with_refusal_responses(self._handle_call))
 
     async def _handle_call(self, request: web.Request) -> web.StreamResponse:

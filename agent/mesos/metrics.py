@@ -2,6 +2,7 @@
 
 import shutil
 from collections import Counter
+from collections import Counter as Tally
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final
@@ -10,8 +11,7 @@ from prometheus_client import CollectorRegistry
 
 from trimast.agent.core.state import AgentState
 from trimast.agent.core.tasks.task import Phase
-from trimast.agent.mesos.inventory import framework_ids
-from trimast.agent.server.metrics import milli_in_use
+from trimast.agent.mesos.inventory import framework_ids, resources_in
 from trimast.mesos.metrics import RESOURCES, resource_metrics, system_metrics
 from trimast.model.task_lifecycle import TERMINAL_STATES, TaskState
 
@@ -127,3 +127,18 @@ class MetricsSnapshot:
             amounts = total.scalar_milli(name) / 1000, used_milli[name] / 1000
             found.update(resource_metrics("slave", name, *amounts))
         return found
+
+
+def milli_in_use(state: AgentState) -> Tally[str]:
+    """Return the resources requested by running tasks and executors, in thousandths."""
+    requests = Tally(
+        task.metadata.resources for task in state.tasks.values() if task.holds_resources
+    )
+    # Equal requests are parsed once.
+    shares = [(resources_in(text), count) for text, count in requests.items()]
+    shares += [(executor.metadata.info.resources, 1) for executor in state.executors.values()]
+    used: Tally[str] = Tally()
+    for share, count in shares:
+        for name, milli in share.amounts.scalars:
+            used[name] += milli * count
+    return used

@@ -9,9 +9,9 @@ from typing import Final
 import structlog
 
 from trimast.agent.core.effects import StoreManifest
-from trimast.agent.results.access import check_listed, find_listed
 from trimast.agent.results.directory import Destination, DirectoryWriter
 from trimast.agent.results.uploader import DaemonThreads
+from trimast.agent.sandbox.fetcher.job_inputs import check_listed, find_listed
 from trimast.model.agent_link import ManifestWritten, WriteManifest
 from trimast.model.jobs.manifest import manifest_key
 from trimast.process.fair_slots import FairSlots

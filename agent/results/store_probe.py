@@ -9,9 +9,10 @@ from typing import Final, NamedTuple
 
 import structlog
 
-from trimast.agent.results.access import check_listed, find_destination
+from trimast.agent.results.access import find_destination
 from trimast.agent.results.directory import Destination, DirectoryWriter
 from trimast.agent.results.uploader import THREADS_MAX, THREADS_PER_USER, DaemonThreads
+from trimast.agent.sandbox.fetcher.job_inputs import check_listed
 from trimast.model.jobs.results import ResultPlan
 from trimast.process.fair_slots import FairSlots, NoFreeSlot
 from trimast.stores.errors import StoreError

@@ -12,9 +12,10 @@ from functools import cache
 from pathlib import Path
 from typing import Any, Final
 
-from trimast.agent.results.access import check_listed, find_destination
+from trimast.agent.results.access import find_destination
 from trimast.agent.results.directory import Destination, DirectoryWriter
 from trimast.agent.sandbox.contents import is_result_file_checked
+from trimast.agent.sandbox.fetcher.job_inputs import check_listed
 from trimast.agent.sandbox.file_set import FileSet
 from trimast.agent.sandbox.output_files import find_empty_directories, read_results
 from trimast.model.jobs.patterns import matches_output

@@ -26,8 +26,8 @@ import structlog
 
 from trimast.agent.core.effects import UploadResults
 from trimast.agent.core.events import UploadDelayed, UploadEnded
+from trimast.agent.errors import report_internal_error
 from trimast.agent.results.transfer import Transfer, store_batch
-from trimast.agent.runtime.errors import report_internal_error
 from trimast.model.backoff import retry_delay_ms
 from trimast.model.ids import LaunchId
 from trimast.process.fair_slots import FairSlots

@@ -5,15 +5,13 @@ import pwd
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
 
 from trimast.agent.core.effects import StartProcess
 from trimast.agent.core.users import CLIENT
+from trimast.agent.launcher.messages import PATH
 from trimast.model.accounts import CLUSTER_UIDS
 from trimast.model.command import CommandInfo
 from trimast.model.jobs.checkpoints import CHECKPOINT_VARIABLE
-
-PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 
 class CannotStart(Exception):

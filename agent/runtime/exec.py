@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Final
 
 from trimast.agent.launcher import messages as msg
-from trimast.agent.runtime.file_offers import offer_files, remove_stale_offers
 from trimast.agent.runtime.pipes import Pipes, open_pipes, open_terminal
+from trimast.agent.sandbox.file_offers import offer_files, remove_stale_offers
 from trimast.model.ids import LaunchId
 
 END_TIMEOUT_S: Final = 5.0

@@ -7,12 +7,11 @@ from typing import Final
 
 from trimast.agent.config import ALL, BRIDGE_SUBNET, CLUSTER, AgentConfig
 from trimast.agent.core.limits import BoundsRules, Isolation
-from trimast.agent.launcher.json_codec import encode
+from trimast.agent.core.users import IMAGE_UIDS
 from trimast.agent.runtime.accounts import ClusterAccounts
 from trimast.agent.runtime.gpu_devices import MachineGpus, machine_gpus
-from trimast.agent.runtime.uids import IMAGE_UIDS, IMAGE_UIDS_FILE_NAME, UidAllocator, UidClaims
+from trimast.agent.runtime.uids import IMAGE_UIDS_FILE_NAME, UidAllocator, UidClaims
 from trimast.model.container import CAPABILITIES
-from trimast.model.ids import LaunchId
 
 DEFAULT_CAPABILITIES: Final = (
     "CHOWN",
@@ -114,11 +113,6 @@ def isolation_settings(
         job_memory_limit_mib=config.job_memory_limit_mib,
         can_unshare="SYS_ADMIN" in _read_capabilities(_OWN_STATUS),
     )
-
-
-def cgroup_name(launch: LaunchId) -> str:
-    """Return a task's cgroup name: a digest, since ids may be too long or invalid as file names."""
-    return f"task-{_digest(encode(launch).decode())[:32]}"
 
 
 def _digest(text: str) -> str:

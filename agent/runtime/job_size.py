@@ -5,14 +5,17 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from trimast.agent.core.limits import BoundsRules, bounds_of
+from trimast.agent.core.limits import (
+    OOM_SCORE_ABOVE_REQUEST,
+    OOM_SCORE_WITHOUT_REQUEST,
+    BoundsRules,
+    bounds_of,
+)
 from trimast.model.jobs.threads import OPENMP_OVERRIDES, OPENMP_VARIABLE, THREAD_VARIABLES
 from trimast.model.resources import Resources
 from trimast.model.task import Limits, TaskInfo
 from trimast.model.units import MIB
 
-OOM_SCORE_WITHOUT_REQUEST: Final = 1_000
-OOM_SCORE_ABOVE_REQUEST: Final = 500
 _UNBUFFERED: Final = ("PYTHONUNBUFFERED", "1")
 """Python would hold back its output until a buffer is full, and lose it if the task is stopped."""
 

@@ -16,13 +16,12 @@ from trimast.agent.core.effects import StartProcess
 from trimast.agent.core.events import StartFailed
 from trimast.agent.environments.failures import BuildFailed
 from trimast.agent.environments.provider import EnvironmentProvider
+from trimast.agent.errors import report_internal_error
 from trimast.agent.launcher.cgroups.interface import Bounds
 from trimast.agent.launcher.messages import LaunchPhase, TaskReport
-from trimast.agent.results.inputs import classify_store_error
 from trimast.agent.results.store_probe import StoreProbe
 from trimast.agent.runtime.command_line import CannotStart, user_of_sandbox
 from trimast.agent.runtime.containerizer import ContainerEvent
-from trimast.agent.runtime.errors import report_internal_error
 from trimast.agent.runtime.input_room import InputRoom
 from trimast.agent.runtime.preparation import LaunchPreparer, Prepared
 from trimast.agent.runtime.secrets import TaskSecrets
@@ -30,6 +29,7 @@ from trimast.agent.sandbox.call_counts import read_call_counts
 from trimast.agent.sandbox.contents import delete_partial_input, record_input
 from trimast.agent.sandbox.error_line import choose_error_line
 from trimast.agent.sandbox.fetcher.fetcher import Fetcher
+from trimast.agent.sandbox.fetcher.job_inputs import classify_store_error
 from trimast.agent.sandbox.fetcher.settings import FetchFailed, Unavailable
 from trimast.agent.sandbox.fetcher.start_wait import NO_WAIT, PATIENCE_S, StartWait
 from trimast.agent.sandbox.sandboxes import Sandboxes, owner_of

@@ -24,7 +24,6 @@ from trimast.agent.core.events import (
 from trimast.agent.core.limits import Isolation, bounds_of
 from trimast.agent.core.tasks.task import FullDisk
 from trimast.agent.environments.provider import EnvironmentProvider
-from trimast.agent.environments.steps import BUILDS
 from trimast.agent.launcher import messages as msg
 from trimast.agent.launcher.cgroups.interface import PROCESS
 from trimast.agent.launcher.messages import ResizeTask, SignalTask, StartTask, WatchTask
@@ -54,6 +53,7 @@ from trimast.agent.runtime.terminals import Terminals
 from trimast.agent.runtime.usage import TaskUsage, UsageQuery
 from trimast.agent.sandbox.fetcher.fetcher import Fetcher
 from trimast.agent.sandbox.sandboxes import Sandboxes, owner_of
+from trimast.agent.sandbox.steps import BUILDS
 from trimast.agent.sandbox.volumes import Volumes
 from trimast.model.ids import JOBS, LaunchId, TaskKey
 

@@ -12,6 +12,7 @@ from typing import Final
 import structlog
 from msgspec.structs import replace
 
+from trimast.agent.core.container_ids import cgroup_name
 from trimast.agent.core.effects import StartProcess
 from trimast.agent.core.limits import bounds_of
 from trimast.agent.core.users import CLIENT
@@ -29,7 +30,7 @@ from trimast.agent.runtime.command_line import (
     runs_as_image_user,
     user_of,
 )
-from trimast.agent.runtime.isolation import IsolationSettings, cgroup_name
+from trimast.agent.runtime.isolation import IsolationSettings
 from trimast.agent.runtime.job_size import NO_SIZE, JobSize, size_of
 from trimast.agent.runtime.podman.command import SANDBOX, USER_CACHE, mount_option
 from trimast.agent.runtime.podman.mounts import ContainerVolumes

@@ -16,13 +16,13 @@ from trimast.agent.core.events import ProbeCompleted
 from trimast.agent.core.gpus import GPU_VARIABLES
 from trimast.agent.environments.activation import read_activation
 from trimast.agent.environments.caches import CACHE_VARIABLE
+from trimast.agent.errors import report_internal_error
 from trimast.agent.runtime.command_line import (
     CannotStart,
     environment,
     program_and_arguments,
     user_of_sandbox,
 )
-from trimast.agent.runtime.errors import report_internal_error
 from trimast.agent.runtime.exec import ExecFailed, ExecOrder, ExecProcesses
 from trimast.agent.sandbox.sandboxes import Sandboxes, owner_of
 from trimast.model.addresses import join_host_port

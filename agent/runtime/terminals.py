@@ -6,11 +6,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from trimast.agent.core.container_ids import cgroup_name
 from trimast.agent.launcher.messages import Terminal
 from trimast.agent.launcher.relay import INPUT_HEADER, INPUT_RECEIPT
 from trimast.agent.launcher.terminal import input_frame, resize_frame
 from trimast.agent.launcher.unix_sockets import shorten_socket_path
-from trimast.agent.runtime.isolation import cgroup_name
 from trimast.agent.runtime.pipes import END_OF_INPUT, read_some
 from trimast.model.ids import LaunchId
 

@@ -62,8 +62,6 @@ class UidClaims:
 
 UIDS_FILE_NAME: Final = "client_uids.json"
 IMAGE_UIDS_FILE_NAME: Final = "client_image_uids.json"
-IMAGE_UIDS: Final = 65_536
-"""The number of uids that an image may use."""
 _DECODER: Final = Decoder[dict[str, int]](dict[str, int])
 
 

@@ -26,8 +26,8 @@ import structlog
 
 from trimast.agent.core.effects import LinkVolumes
 from trimast.agent.core.events import VolumesGone, VolumesLinked
+from trimast.agent.core.users import IMAGE_UIDS
 from trimast.agent.core.volumes import Step, plan
-from trimast.agent.runtime.uids import IMAGE_UIDS
 from trimast.agent.sandbox.sandboxes import PASSABLE, PRIVATE
 from trimast.agent.sandbox.trash import remove_trees
 from trimast.auth.principal import current_user, working_for

@@ -14,7 +14,7 @@ from trimast.agent.core.gpus import gpus_in_use
 from trimast.agent.core.log_effects import OrderRefusal
 from trimast.agent.core.state import AgentState
 from trimast.agent.core.tasks.task import ProbePurpose
-from trimast.agent.mesos.inventory import resources_in
+from trimast.agent.mesos.metrics import milli_in_use
 from trimast.agent.runtime.launcher_link import LauncherLink
 from trimast.agent.runtime.usage import TaskUsage
 from trimast.model.checks import ProbeKind
@@ -77,21 +77,6 @@ class AgentMetrics:
 
     def count_command(self, result: str) -> None:
         self.commands.labels(result).inc()
-
-
-def milli_in_use(state: AgentState) -> Tally[str]:
-    """Return the resources requested by running tasks and executors, in thousandths."""
-    requests = Tally(
-        task.metadata.resources for task in state.tasks.values() if task.holds_resources
-    )
-    # Equal requests are parsed once.
-    shares = [(resources_in(text), count) for text, count in requests.items()]
-    shares += [(executor.metadata.info.resources, 1) for executor in state.executors.values()]
-    used: Tally[str] = Tally()
-    for share, count in shares:
-        for name, milli in share.amounts.scalars:
-            used[name] += milli * count
-    return used
 
 
 class _Gauges(Collector):

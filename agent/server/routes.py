@@ -11,7 +11,6 @@ from prometheus_client import CollectorRegistry
 
 from trimast.agent.auth.guard import AgentAccess
 from trimast.agent.auth.owners import RequestOwners
-from trimast.agent.auth.peers import AuthorizeInput, PeerRoute
 from trimast.agent.checkpoints.route import send_checkpoint
 from trimast.agent.checkpoints.storage import CheckpointStorage
 from trimast.agent.config import ALWAYS, ONLY_ON_LOOPBACK, AgentConfig
@@ -41,6 +40,7 @@ from trimast.agent.server.exec_routes import ExecChecks, ExecHandler, TerminalHa
 from trimast.agent.server.forward_routes import ForwardHandler
 from trimast.agent.server.input_routes import InputHandler
 from trimast.agent.server.metrics import AgentMetrics
+from trimast.agent.server.peer_routes import AuthorizeInput, PeerRoute
 from trimast.agent.server.usage_routes import add_task_usage_route, add_usage_routes
 from trimast.auth.principal import current_principal
 from trimast.mesos.facts import AGENT

@@ -17,7 +17,7 @@ _FUNCTIONS: Final = {
 }
 REVIEWED: Final = {
     "It uses only /proc, /sys, /dev and the agent's own files.": """
-        auth/guard auth/join checkpoints/segments checkpoints/storage
+        auth/guard server/join checkpoints/segments checkpoints/storage
         launcher/bridge launcher/cgroups/detection launcher/cgroups/files
         launcher/cgroups/v1 launcher/cgroups/v2 launcher/exec launcher/journal launcher/keeper
         launcher/fork:reset_oom_score launcher/fork:is_protected_from_oom launcher/log
@@ -60,7 +60,7 @@ REVIEWED: Final = {
     """,
     "It runs as the user of the task.": "launcher/relay",
     "It opens a stream, not a path.": """
-        mesos/executor_api:_stream results/inputs:open server/effects:perform
+        mesos/executor_api:_stream sandbox/fetcher/job_inputs:open server/effects:perform
         checkpoints/downloads:_read_holder
         sandbox/fetcher/archives:_unpack_tar sandbox/fetcher/archives:_unpack_zip
     """,

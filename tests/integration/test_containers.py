@@ -13,7 +13,7 @@ from tests.harness.conditions import eventually
 from tests.harness.programs.chart import HELM, NO_HELM
 from tests.harness.programs.containers import IMAGE, Podman, what_is_missing
 from tests.harness.programs.kubernetes_pods import Release
-from trimast.agent.runtime.command_line import PATH
+from trimast.agent.launcher.messages import PATH
 from trimast.model.accounts import CLUSTER_UIDS
 
 pytestmark = [

@@ -18,7 +18,7 @@ from tempfile import TemporaryDirectory
 from typing import Any, Final
 
 from trimast.agent.launcher import proc_stat
-from trimast.agent.runtime.command_line import PATH
+from trimast.agent.launcher.messages import PATH
 from trimast.agent.runtime.podman import error_messages
 from trimast.agent.runtime.podman.command import LABEL_LAUNCH, LABEL_OWNER
 from trimast.agent.runtime.podman.error_messages import summarize

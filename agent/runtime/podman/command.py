@@ -8,13 +8,13 @@ from pathlib import Path
 from typing import Final
 
 from trimast.agent.core.effects import StartProcess
+from trimast.agent.core.users import IMAGE_UIDS
 from trimast.agent.launcher.cgroups.interface import PERIOD_US, Bounds
 from trimast.agent.launcher.json_codec import encode
 from trimast.agent.runtime.command_line import CannotStart, User, checkpoint_variables, user_of
 from trimast.agent.runtime.gpu_devices import gpu_devices, visible_gpu_variables
 from trimast.agent.runtime.podman.mounts import ContainerVolumes, VolumeSource, is_empty
 from trimast.agent.runtime.podman.settings import PodmanRules
-from trimast.agent.runtime.uids import IMAGE_UIDS
 from trimast.agent.sandbox.volumes import DATA
 from trimast.model.command import CommandInfo
 from trimast.model.container import ContainerInfo, ImageInfo, Network, Rlimit, Volume

@@ -20,12 +20,12 @@ from msgspec.structs import replace
 
 from trimast.agent.core import events as ev
 from trimast.agent.core.events import ProcessExited, ProcessPaused, ProcessStarted
+from trimast.agent.errors import report_internal_error
 from trimast.agent.launcher.launch import is_killed
 from trimast.agent.launcher.messages import StartTask
 from trimast.agent.launcher.processes import signal_group
 from trimast.agent.runtime.command_line import CannotStart
 from trimast.agent.runtime.containerizer import ContainerEvent
-from trimast.agent.runtime.errors import report_internal_error
 from trimast.agent.runtime.input_room import InputRoom
 from trimast.agent.runtime.launch_pipeline import (
     error_event,

@@ -16,11 +16,10 @@ from urllib.parse import unquote, urlsplit
 import structlog
 
 from trimast.agent.launcher.cgroups.interface import Bounds
-from trimast.agent.results.access import locate_object
-from trimast.agent.results.inputs import InputDownload, download_object
 from trimast.agent.sandbox.contents import Size
 from trimast.agent.sandbox.fetcher.cache import FetchCache
 from trimast.agent.sandbox.fetcher.download import Downloader
+from trimast.agent.sandbox.fetcher.job_inputs import InputDownload, download_object, locate_object
 from trimast.agent.sandbox.fetcher.metrics import FetchMetrics, FetchResult
 from trimast.agent.sandbox.fetcher.sandbox_tree import Owner, SandboxTree
 from trimast.agent.sandbox.fetcher.settings import FetchFailed, FetchRules, classify_os_error

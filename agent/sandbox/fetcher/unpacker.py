@@ -15,18 +15,18 @@ from typing import Final
 
 from msgspec import msgpack
 
-from trimast.agent.environments.steps import new_step_id, plan_step_bounds
+from trimast.agent.core.container_ids import cgroup_name
+from trimast.agent.core.limits import OOM_SCORE_WITHOUT_REQUEST
 from trimast.agent.launcher.cgroups.interface import Bounds
 from trimast.agent.launcher.messages import Restrictions, StartTask, TaskReport
-from trimast.agent.runtime.file_offers import offer_files
-from trimast.agent.runtime.isolation import cgroup_name
-from trimast.agent.runtime.job_size import OOM_SCORE_WITHOUT_REQUEST
 from trimast.agent.sandbox.fetcher import unpack_worker
 from trimast.agent.sandbox.fetcher.archives import NotSmall, unpack
 from trimast.agent.sandbox.fetcher.sandbox_tree import SandboxTree
 from trimast.agent.sandbox.fetcher.settings import FetchFailed, FetchRules, Unavailable
 from trimast.agent.sandbox.fetcher.transfer import StopFlag, run_stoppable
 from trimast.agent.sandbox.fetcher.unpack_worker import UnpackRequest, UnpackResponse
+from trimast.agent.sandbox.file_offers import offer_files
+from trimast.agent.sandbox.steps import new_step_id, plan_step_bounds
 from trimast.model.command import Uri
 from trimast.process.fair_slots import FairSlots
 from trimast.process.modules import isolated_module_command

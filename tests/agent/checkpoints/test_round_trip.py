@@ -19,7 +19,6 @@ from tests.harness.agent.one_agent import AGENT, welcomed_agent
 from tests.harness.certificates import NOW, Known, identity_of
 from tests.harness.conditions import until
 from trimast.agent.auth.guard import AGENT_ROUTES
-from trimast.agent.auth.peers import PeerRoute
 from trimast.agent.checkpoints import archive, uploads
 from trimast.agent.checkpoints import retention as retention_module
 from trimast.agent.checkpoints.archive import CheckpointLost, check_unchanged
@@ -33,6 +32,7 @@ from trimast.agent.sandbox.fetcher.start_wait import NO_WAIT
 from trimast.agent.sandbox.fetcher.transfer import StopFlag
 from trimast.agent.sandbox.output_routes import OutputRoutes
 from trimast.agent.sandbox.sandboxes import Sandboxes
+from trimast.agent.server.peer_routes import PeerRoute
 from trimast.auth.identification import Identifier
 from trimast.model.access import Handover
 from trimast.model.identity import IdentityKind

@@ -20,7 +20,6 @@ from tests.harness.agent.one_agent import AGENT, KEY
 from trimast.agent.core.effects import UploadResults
 from trimast.agent.core.events import UploadEnded
 from trimast.agent.results import directory, uploader
-from trimast.agent.results.access import locate_object
 from trimast.agent.results.transfer import (
     SMALL_BYTES_MAX,
     SMALL_ENTRIES_MAX,
@@ -29,6 +28,7 @@ from trimast.agent.results.transfer import (
     store_batch,
 )
 from trimast.agent.results.uploader import THREADS_PER_QUEUE, Uploader
+from trimast.agent.sandbox.fetcher.job_inputs import locate_object
 from trimast.model.jobs.results import ResultPlan, normalize_store, owner_directory
 from trimast.stores.confined_store import ConfinedReader
 from trimast.stores.errors import StoreError

@@ -11,7 +11,7 @@ from tests.harness.launcher.rig import launch_id
 from trimast.agent.launcher.messages import ExecReport, LaunchPhase, SignalExec, StartExec
 from trimast.agent.launcher.unix_sockets import receive_files
 from trimast.agent.runtime.exec import ExecFailed, ExecOrder, ExecProcesses
-from trimast.agent.runtime.file_offers import offer_files
+from trimast.agent.sandbox.file_offers import offer_files
 
 ORDER = ExecOrder(launch_id("t"), "sh", ["sh"], Path("/box"), has_pipes=True)
 

@@ -8,13 +8,13 @@ from tests.harness.agent.one_agent import agent_with_running_task, new_agent, pr
 from tests.harness.virtual_time_loop import run_in_virtual_time
 from trimast.agent.core.log_effects import OrderRefusal
 from trimast.agent.mesos.inventory import list_executor_entries
+from trimast.agent.mesos.metrics import milli_in_use
 from trimast.agent.runtime.usage import TaskUsage
 from trimast.agent.server.metrics import (
     SAMPLE_INTERVAL_S,
     UNSCRAPED_ROUNDS_MAX,
     AgentMetrics,
     UsageMetrics,
-    milli_in_use,
 )
 
 

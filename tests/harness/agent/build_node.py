@@ -28,12 +28,12 @@ from trimast.agent.core.limits import Isolation
 from trimast.agent.environments.builds import BuildRules
 from trimast.agent.environments.caches import UserCaches
 from trimast.agent.environments.provider import EnvironmentProvider
-from trimast.agent.environments.steps import StepRunner
 from trimast.agent.runtime.containerizer import ContainerEvent
 from trimast.agent.runtime.isolation import IsolationSettings
 from trimast.agent.runtime.launcher_containerizer import LauncherContainerizer
 from trimast.agent.runtime.uids import UidAllocator
 from trimast.agent.sandbox.sandboxes import Sandboxes
+from trimast.agent.sandbox.steps import StepRunner
 from trimast.model.command import CommandInfo, Uri
 from trimast.model.ids import JOBS, LaunchId, TaskId, TaskKey
 from trimast.model.jobs.choices import ENVIRONMENT_ARCHIVE

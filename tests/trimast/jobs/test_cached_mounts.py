@@ -14,9 +14,9 @@ from tests.harness.clients.job_output import JOB, finish_stored, get, run
 from tests.harness.clients.served_cluster import ServedCluster
 from tests.harness.conditions import eventually
 from tests.harness.programs.store_servers import rclone_mount
-from trimast.agent.results.inputs import InputDownload, download_object
 from trimast.agent.results.store_probe import StoreProbe
 from trimast.agent.results.transfer import Transfer
+from trimast.agent.sandbox.fetcher.job_inputs import InputDownload, download_object
 from trimast.agent.sandbox.fetcher.sandbox_tree import SandboxTree
 from trimast.agent.sandbox.fetcher.settings import FetchFailed, Unavailable
 from trimast.agent.sandbox.fetcher.transfer import CheckedWriter, StopFlag

@@ -13,7 +13,7 @@ from tests.harness.clients.served_cluster import ServedCluster
 from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.leader.led_cluster import LINK, SETTINGS
 from tests.harness.registry.job_story import job_info
-from trimast.agent.results.inputs import InputDownload
+from trimast.agent.sandbox.fetcher.job_inputs import InputDownload
 from trimast.agent.sandbox.fetcher.sandbox_tree import SandboxTree
 from trimast.agent.sandbox.fetcher.settings import FetchFailed, Unavailable
 from trimast.agent.sandbox.fetcher.transfer import StopFlag

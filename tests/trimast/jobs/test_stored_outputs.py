@@ -10,7 +10,7 @@ from click.testing import CliRunner, Result
 
 from tests.harness.clients.job_output import A1, A2, EVE, JOB, NAME, finish_stored, get, run
 from tests.harness.clients.served_cluster import ServedCluster
-from trimast.agent.results.inputs import InputDownload
+from trimast.agent.sandbox.fetcher.job_inputs import InputDownload
 from trimast.agent.sandbox.fetcher.sandbox_tree import SandboxTree
 from trimast.agent.sandbox.fetcher.settings import FetchFailed, Unavailable
 from trimast.agent.sandbox.fetcher.transfer import StopFlag
@@ -147,7 +147,7 @@ def test_an_input_is_not_lost_if_its_store_returns_just_after_the_read(
         away.rename(stored.parent)
         return error
 
-    monkeypatch.setattr("trimast.agent.results.inputs.allow_for_cache", mount_store)
+    monkeypatch.setattr("trimast.agent.sandbox.fetcher.job_inputs.allow_for_cache", mount_store)
     with closing(SandboxTree(tmp_path, None)) as tree, pytest.raises(Unavailable):
         InputDownload(wanted, tree, StopFlag(), 100, copied={0: 0}).run()
 

@@ -7,11 +7,11 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePrivateKey
 
 from tests.harness.certificates import authority, issued
-from trimast.agent.auth import join as auth_join
-from trimast.agent.auth.join import join_if_new
 from trimast.agent.config import AgentConfig
 from trimast.agent.core.records import AgentRegistered, records_to_bytes
 from trimast.agent.launcher.journal_format import frame
+from trimast.agent.server import join as server_join
+from trimast.agent.server.join import join_if_new
 from trimast.auth.identity_directory import TlsFilesRefused, masters_in
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import AgentId
@@ -54,8 +54,8 @@ def settings(directory: Path, join: str = TOKEN) -> AgentConfig:
 
 def test_every_try_has_the_same_key(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     masters = Masters(tries=4)
-    monkeypatch.setattr(auth_join, "join", masters.join)
-    monkeypatch.setattr(auth_join, "RETRY_S", 0)
+    monkeypatch.setattr(server_join, "join", masters.join)
+    monkeypatch.setattr(server_join, "RETRY_S", 0)
 
     async def killed_while_it_waits() -> None:
         joined = asyncio.create_task(join_if_new(settings(tmp_path), tmp_path / "journal"))
@@ -79,7 +79,7 @@ def test_a_token_that_cannot_be_read_is_named(tmp_path: Path) -> None:
 
 def test_an_agent_with_tasks_keeps_its_id(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     masters = Masters(tries=1)
-    monkeypatch.setattr(auth_join, "join", masters.join)
+    monkeypatch.setattr(server_join, "join", masters.join)
     journal = tmp_path / "journal"
     journal.write_bytes(frame(records_to_bytes([AgentRegistered(AgentId("S7"))])))
     asyncio.run(join_if_new(settings(tmp_path), journal))

@@ -12,14 +12,14 @@ from tests.harness.agent.job_tasks import KEY
 from tests.harness.agent.one_agent import AGENT
 from tests.harness.certificates import NOW, Known, digest_of, identity_of, issued
 from trimast.agent.auth.guard import AGENT_ROUTES
-from trimast.agent.auth.peers import PeerRoute
 from trimast.agent.checkpoints.storage import CheckpointStorage
-from trimast.agent.results.inputs import InputDownload
+from trimast.agent.sandbox.fetcher.job_inputs import InputDownload
 from trimast.agent.sandbox.fetcher.sandbox_tree import SandboxTree
 from trimast.agent.sandbox.fetcher.settings import FetchFailed, Unavailable
 from trimast.agent.sandbox.fetcher.transfer import StopFlag
 from trimast.agent.sandbox.output_routes import OutputRoutes
 from trimast.agent.sandbox.sandboxes import Sandboxes
+from trimast.agent.server.peer_routes import PeerRoute
 from trimast.auth.identification import Identifier
 from trimast.model.identity import IdentityKind
 from trimast.model.jobs.results import InputRead, InputSource, JobInput
