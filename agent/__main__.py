@@ -8,7 +8,7 @@ import gc
 import sys
 from typing import Final
 
-from trimast.agent.assembly import run_agent
+from trimast.agent.assembly.agent import run_agent
 from trimast.agent.config import OPTION_GROUPS, AgentConfig
 from trimast.agent.server.address import follow_address
 from trimast.auth.argv_tokens import hide_tokens

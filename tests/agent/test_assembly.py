@@ -8,7 +8,7 @@ import pytest
 
 from tests.harness.agent.fake_master import CLUSTER_UUID, FakeMaster, run_task
 from tests.harness.agent.whole_agent import tell
-from trimast.agent.assembly import RunningAgent
+from trimast.agent.assembly.agent import RunningAgent
 from trimast.agent.core.events import StopRequested
 from trimast.link.orders import LINK_VERSION
 from trimast.model.agent_link import AgentRejected, Ping

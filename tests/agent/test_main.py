@@ -17,7 +17,7 @@ from structlog.testing import capture_logs
 from tests.harness.agent.fake_master import FakeMaster
 from tests.harness.agent.whole_agent import AgentProcess
 from tests.harness.conditions import until
-from trimast.agent.assembly import run_agent
+from trimast.agent.assembly.agent import run_agent
 from trimast.agent.config import AgentConfig
 from trimast.agent.launcher.messages import VERSION, Greeting
 from trimast.agent.launcher.processes import process_facts

@@ -12,7 +12,7 @@ import aiohttp
 
 from tests.harness.agent.fake_master import FakeMaster
 from tests.harness.agent.whole_agent import tell
-from trimast.agent.assembly import RunningAgent
+from trimast.agent.assembly.agent import RunningAgent
 from trimast.mesos.recordio import RecordReader, to_record
 from trimast.model.container import ContainerInfo
 from trimast.model.task_lifecycle import TERMINAL_STATES, TaskState

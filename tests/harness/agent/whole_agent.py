@@ -19,7 +19,7 @@ from tests.harness.agent.fake_master import FakeMaster
 from tests.harness.conditions import until
 from tests.harness.launcher.leftover_cgroups import remove_left_groups
 from tests.harness.processes import list_processes
-from trimast.agent.assembly import RunningAgent
+from trimast.agent.assembly.agent import RunningAgent
 from trimast.agent.config import AgentConfig
 from trimast.agent.core.limits import Isolation
 from trimast.agent.runtime.isolation import IsolationSettings

@@ -1,0 +1,1 @@
+"""Connects the parts of an agent. `agent.py` assembles the others in order."""

@@ -1,0 +1,36 @@
+"""The components that all parts of an agent share."""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from prometheus_client import CollectorRegistry
+
+from trimast.agent.auth.guard import AgentAccess
+from trimast.agent.config import AgentConfig
+from trimast.agent.core import events as ev
+from trimast.agent.core.state import AgentState
+from trimast.agent.sandbox.disk_usage import DiskLimits
+from trimast.agent.server.master_link import MasterLink
+from trimast.agent.server.metrics import AgentMetrics
+from trimast.agent.server.work_dir import WorkDir
+from trimast.net.leader_finder import LeaderFinder
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Context:
+    """What exists before the other parts are assembled.
+
+    Attributes:
+        submit: Passes an event to the core.
+    """
+
+    config: AgentConfig
+    work_dir: WorkDir
+    state: AgentState
+    access: AgentAccess
+    finder: LeaderFinder
+    link: MasterLink
+    registry: CollectorRegistry
+    metrics: AgentMetrics
+    disk_limits: DiskLimits
+    submit: Callable[[ev.AgentEvent], None]

@@ -1,0 +1,61 @@
+"""Assembles the HTTP servers of an agent from its routes."""
+
+from trimast.agent.assembly.context import Context
+from trimast.agent.assembly.execution import Execution
+from trimast.agent.assembly.storage import Storage
+from trimast.agent.sandbox.output_routes import wait_for_recovery
+from trimast.agent.server.routes import add_routes
+from trimast.net.http_server import HttpServer, add_recent_log_route, new_application
+from trimast.net.metrics import add_metrics_route
+from trimast.net.open_files import http_connections_max
+
+
+class HttpServers:
+    """The main server, and the one for executors. Without TLS, they are the same."""
+
+    def __init__(self, context: Context, storage: Storage, execution: Execution) -> None:
+        config = context.config
+        app = new_application()
+        identity = context.access.identity
+        if identity is None:
+            add_metrics_route(app, context.registry)
+        else:
+            add_metrics_route(app, context.registry, identity.expiry_times)
+        add_recent_log_route(app)
+        wait_for_recovery(app, storage.sandboxes)
+        executor_api = add_routes(
+            app,
+            context.state,
+            config,
+            access=context.access,
+            authorize_input=context.link.authorize_input,
+            work_dir=context.work_dir.path,
+            masters=lambda: context.finder.addresses,
+            leader_host=lambda: context.link.leader_host,
+            containerizer=execution.containerizer,
+            sandboxes=storage.sandboxes,
+            checkpoints=storage.checkpoints.storage,
+            logs=storage.logs,
+            explain_deletion=storage.finished.deletions.explain,
+            verify=storage.checksums.verify,
+            metrics=context.metrics,
+            registry=context.registry,
+            executors=execution.executors,
+            submit=context.submit,
+        )
+        connections_max = http_connections_max()
+        self.main = HttpServer(
+            app,
+            host=config.http_host,
+            port=config.http_port,
+            connections_max=connections_max,
+            tls=None if identity is None else identity.server_context(),
+        )
+        self.for_executors = self.main
+        if identity is not None:
+            # Executors do not speak TLS. They have tokens, and only they can reach loopback.
+            app = new_application()
+            self.for_executors = HttpServer(
+                app, host="127.0.0.1", port=0, connections_max=connections_max
+            )
+        executor_api.mount(app)
