@@ -60,7 +60,7 @@ from trimast.master.mesos.scheduler_service import SchedulerService
 from trimast.master.mesos.zookeeper import LeaderPublisher
 from trimast.master.metrics.gauges import QuorumCollector, StateCollector
 from trimast.master.recovery.archive import CONTENT_DIRECTORY
-from trimast.master.recovery.online_backups import BackupScheduler
+from trimast.master.recovery.online_backups import BackupScheduler, BackupSender
 from trimast.master.replica import Replica, configure_gc, start_replica
 from trimast.master.server.agent_service import AgentService
 from trimast.master.server.file_watch import FileWatch
@@ -411,7 +411,7 @@ def _mount_api(
     route_owners = [
         AccessRoutes(access, leader_check),
         AuditRoutes(access, leader_check, audit_copier.validate_complete),
-        BackupRoutes(access.unknown_identities, leader_check, leader.backup_sender),
+        BackupRoutes(access.unknown_identities, leader_check, BackupSender(leader.backup_source)),
         uploads,
         LockoutRoutes(access, leader_check),
         MasterRoutes(leader_check, leader.autopilot.change_manually),

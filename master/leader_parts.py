@@ -14,7 +14,6 @@ from trimast.master.mesos.operator_events import ClusterWatch
 from trimast.master.mesos.scheduler_codec import StreamEffect
 from trimast.master.recovery.backup_credentials import BackupCredentials
 from trimast.master.recovery.online_backups import (
-    BackupSender,
     BackupSource,
     add_backup_metrics,
     read_log_position,
@@ -48,7 +47,6 @@ class LeaderParts:
     adoption: PolicyAdoption
     backup_credentials: BackupCredentials
     backup_source: BackupSource
-    backup_sender: BackupSender
     operator_requests: OperatorRequests
     autopilot: AutopilotDriver
     admission: Admission
@@ -79,7 +77,6 @@ def start_leader_parts(config: MasterConfig, replica: Replica) -> LeaderParts:
         policy=replica.policy.read,
         find_credentials=backup_credentials.find_options,
     )
-    backup_sender = BackupSender(backup_source)
     add_backup_metrics(prometheus, backup_source)
     operator_requests = OperatorRequests()
     adoption = PolicyAdoption(replica, operator_requests, cipher)
@@ -99,7 +96,6 @@ def start_leader_parts(config: MasterConfig, replica: Replica) -> LeaderParts:
     cluster = ClusterService(
         replica.leader_check,
         registry_log,
-        backup_sender,
         operator_requests,
         admission,
         key_digest=access.key_digest,
@@ -141,7 +137,6 @@ def start_leader_parts(config: MasterConfig, replica: Replica) -> LeaderParts:
         adoption=adoption,
         backup_credentials=backup_credentials,
         backup_source=backup_source,
-        backup_sender=backup_sender,
         operator_requests=operator_requests,
         autopilot=AutopilotDriver(replica, operator_requests, is_provisioned=bool(config.join)),
         admission=admission,

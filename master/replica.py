@@ -16,6 +16,7 @@ from trimast.master.server.change_watch import ChangeWatch
 from trimast.master.server.leader_changes import LeaderChanges
 from trimast.master.server.leader_check import LeaderCheck
 from trimast.master.server.leadership import Leadership
+from trimast.master.server.old_data import OLD_DATA, check_data_directory
 from trimast.master.server.peers import PeerDirectory
 from trimast.master.server.policy import CurrentPolicy
 from trimast.master.server.registry_log import RegistryLog
@@ -70,9 +71,11 @@ async def start_replica(config: MasterConfig, given: Collection[str]) -> Replica
     Args:
         given: See `CurrentPolicy`.
     """
+    check_data_directory(config.data_dir)
     own_id = MasterId(config.id)
     prometheus = new_registry()
     registry_log = RegistryLog()
+    registry_log.met_old_data = _abort_on_old_data
     registry_log.clock.load(config.data_dir)
     policy = CurrentPolicy(config, registry_log.state, given)
     registry_log.observers.append(lambda _entry: policy.refresh())
@@ -108,7 +111,6 @@ async def start_replica(config: MasterConfig, given: Collection[str]) -> Replica
         is_cold=warm_up.is_cold,
         validate_seal=lambda sealed, is_final: registry_log.validate_seal(sealed, is_final),
         on_cpu_wait=CpuPriority().on_cpu_wait,
-        is_upgrade_complete=lambda: registry_log.state.has_rules_of_1_2,
     )
     if raft.tls is not None:
         raft = replace(raft, tls=replace(raft.tls, is_revoked=access.is_revoked_master))
@@ -159,3 +161,7 @@ def configure_gc(replica: Replica) -> None:
 
 def _abort_on_log_failure(fatal: Fatal) -> None:
     abort_process("log_failed", cause=fatal.cause, error=str(fatal))
+
+
+def _abort_on_old_data() -> None:
+    abort_process("log_too_old", error=f"the leader {OLD_DATA}")

@@ -69,14 +69,14 @@ class ReplicationConfig:
     until all members support them.
     """
 
+    oldest_command_version: int = 0
+    """Peers with a lower `command_version` are refused."""
+
     is_cold: Callable[[], bool] = lambda: False
     """Returns whether the application would be slow to take over, so that others campaign first."""
 
     on_cpu_wait: Callable[[float], None] = lambda _wait_s: None
     """Called several times per second with the seconds that the event loop has waited to run."""
-
-    is_upgrade_complete: Callable[[], bool] = lambda: True
-    """Returns whether no release before 1.2 will read this replica's snapshots anymore."""
 
     validate_seal: SealCheck = lambda _configuration, _is_final: None
     """Returns why the next members lack state that the application keeps beside the log, or None.

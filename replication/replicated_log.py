@@ -175,7 +175,6 @@ class PeerStatus:
         zone: The failure domain of a connected peer, or "".
         is_stopping: Whether the peer has announced an orderly stop, and has not returned since.
         is_outdated: Whether the peer is a spare whose release is too old to apply the log.
-        sends_reports: Whether a connected peer reports its health. Release 1.0 does not.
         is_unconfirmed: Whether the peer is a voter that has not responded to this leader yet.
             Its `contact_ago_ms` then counts from the election, which its death may have caused.
     """
@@ -189,7 +188,6 @@ class PeerStatus:
     zone: str = ""
     is_stopping: bool = False
     is_outdated: bool = False
-    sends_reports: bool = False
     is_unconfirmed: bool = False
 
     @property

@@ -45,14 +45,12 @@ def describe_agent(state: AgentState) -> agent_link.Hello:
         can_bridge=state.rules.can_bridge,
         volume_roots=state.rules.volume_roots,
         moved_from=state.rules.moved_from,
-        keeps_job_volumes=state.rules.keeps_job_volumes,
         job_volumes=tuple(volume_id for volume_id, exists in volumes.items() if exists),
         broken_gpus=state.broken_gpus,
         stall=state.stall,
         incarnation=state.incarnation,
         is_stopping=state.is_ending_tasks,
         cluster_uuid=state.cluster_uuid,
-        keeps_checkpoints=True,
     )
 
 

@@ -329,7 +329,7 @@ def on_stall_changed(state: AgentState, event: ev.StallChanged) -> list[AgentEff
         return []  # The next hello contains it.
     return [
         agent_link.Stall(state.link.link_id, event.reason),
-        # Masters of release 1.0 know no other reason to withhold tasks from a connected agent.
+        # A stall is a launch obstacle too, so an earlier message may have claimed a shortage.
         DiskSpace(state.link.link_id, is_short=bool(state.launch_obstacle)),
     ]
 

@@ -15,7 +15,7 @@ from trimast.model.value import Value
 
 
 class AgentRegistered(Value, tag=True):
-    """The ids of the agent and of its cluster. Releases before 1.2 skip the second field."""
+    """The ids of the agent and of its cluster."""
 
     agent_id: AgentId
     cluster_uuid: str = ""

@@ -62,8 +62,6 @@ def begin_stopping(
     effects: list[AgentEffect] = []
     if end_tasks and state.link is not None:
         effects.append(agent_link.StopAnnounced(state.link.link_id))
-        # Masters of release 1.0 know no other reason to withhold tasks from a connected agent.
-        effects.append(agent_link.DiskSpace(state.link.link_id, is_short=True))
     for executor in list(state.executors.values()):
         if end_tasks or executor.metadata.ends_with_agent:
             effects += shut_down(state, executor, now_ms, reports_killed=False)

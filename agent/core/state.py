@@ -54,7 +54,6 @@ class AgentRules(Value):
     """True if the machine has GPUs, even if they belong to other agents."""
     can_bridge: bool = False
     volume_roots: tuple[str, ...] = ()
-    keeps_job_volumes: bool = False
     job_volumes: tuple[str, ...] = ()
     """The ids of the named volumes that were on the disk when the agent started."""
     moved_from: str = ""

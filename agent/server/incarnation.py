@@ -1,7 +1,4 @@
-"""Observes the machine to find the agent's incarnation, and keeps that in the work directory.
-
-It has a file of its own, because release 1.0 could not read a journal with another kind of record.
-"""
+"""Observes the machine to find the agent's incarnation, and keeps that in the work directory."""
 
 import hashlib
 import os

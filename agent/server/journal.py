@@ -20,7 +20,6 @@ from trimast.agent.launcher.journal_format import (
     read_frames,
 )
 from trimast.agent.launcher.json_codec import DecodeError
-from trimast.agent.server.compat.records import upgrade_record
 from trimast.process.durable_files import DISK_FULL_ERRNOS, sync_directory, write_all
 from trimast.process.fatal import abort_process, start_critical_task
 
@@ -57,7 +56,7 @@ def read_journal(path: Path) -> list[Record]:
             file.truncate(good_bytes)
         os.fsync(journal)
     sync_directory(path.parent)
-    return list(map(upgrade_record, records))
+    return records
 
 
 class JournalWriter:

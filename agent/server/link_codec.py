@@ -15,18 +15,9 @@ from msgspec.structs import replace
 from trimast.agent.core import events as ev
 from trimast.link.access import access_rules_from_proto, client_grant_from_proto
 from trimast.link.agent_messages import MACHINE_REPORT, NOTICES, SERVICE_TASK, hello_to_proto
-from trimast.link.compat.mesos_messages import (
-    FRAMEWORK_CHANGED,
-    RUN_TASK,
-    executor_of,
-    status_report_to_proto,
-)
-from trimast.link.compat.option_variables import upgrade_order
-from trimast.link.launches import launch_from_proto, refuse_unknown_fields
+from trimast.link.launches import launch_from_proto
 from trimast.link.orders import (
     KILL,
-    LINK_VERSION,
-    OWN_MESSAGES_SINCE,
     PAUSE,
     SINGLE_ORDERS,
     held_volume_to_proto,
@@ -54,7 +45,7 @@ from trimast.model.resource_syntax import resources_from_text
 from trimast.model.resources import NOTHING, Resources
 from trimast.model.status_update import StatusUpdate
 from trimast.model.task import NO_COMMAND, ExecutorInfo, ExecutorKind, TaskInfo
-from trimast.net.messages import BadMessage, check_text, in_batches, valid_text
+from trimast.net.messages import BadMessage, in_batches
 from trimast.protos.trimast.v1 import access_pb2
 from trimast.protos.trimast.v1 import agent_link_pb2 as pb
 
@@ -106,11 +97,6 @@ def _decode_order(message: pb.MasterMessage) -> ev.Order:
         case "launches":
             runs, errors = _read_each(_decode_launch, message.launches.tasks)
             return _with_errors(ev.RunTasks(runs), errors)
-        case "run":
-            runs, errors = _read_each(run_task_from_proto, message.run.tasks)
-            return _with_errors(ev.RunTasks(runs), errors)
-        case "framework_changed":
-            return FRAMEWORK_CHANGED.read(message.framework_changed)
         case "kill":
             return ev.KillTasks(tuple(map(KILL.read, message.kill.tasks)))
         case "pause":
@@ -126,17 +112,11 @@ def _decode_order(message: pb.MasterMessage) -> ev.Order:
             return _sanitize(SINGLE_ORDERS[name].read(getattr(message, name)))
 
 
-def message_to_protos(
-    message: AgentMessage, link_version: int = LINK_VERSION
-) -> Iterator[pb.AgentMessage]:
-    """Encode a message, split into as few parts as gRPC's size limit allows.
-
-    Args:
-        link_version: The newest version of the link that the master understands.
-    """
+def message_to_protos(message: AgentMessage) -> Iterator[pb.AgentMessage]:
+    """Encode a message, split into as few parts as gRPC's size limit allows."""
     match message:
         case StatusReports():
-            yield from reports_to_protos(message.reports, link_version)
+            yield from reports_to_protos(message.reports)
         case VolumesDestroyed():
             for volumes in in_batches(map(held_volume_to_proto, message.volumes)):
                 yield pb.AgentMessage(volumes_destroyed=pb.VolumesDestroyed(volumes=volumes))
@@ -168,19 +148,13 @@ def message_to_protos(
                     inventory.services.extend(map(SERVICE_TASK.write, message.services))
                 yield pb.AgentMessage(inventory=inventory)
         case Hello():
-            yield pb.AgentMessage(hello=hello_to_proto(message, link_version))
+            yield pb.AgentMessage(hello=hello_to_proto(message))
         case _:
             name = _FIELD_OF[type(message)]
             yield pb.AgentMessage(**{name: NOTICES[name].write(message)})
 
 
-def reports_to_protos(
-    reports: Iterable[StatusUpdate], link_version: int
-) -> Iterator[pb.AgentMessage]:
-    if link_version < OWN_MESSAGES_SINCE:
-        for mesos_batch in in_batches(map(status_report_to_proto, reports)):
-            yield pb.AgentMessage(reports=pb.StatusReports(reports=mesos_batch))
-        return
+def reports_to_protos(reports: Iterable[StatusUpdate]) -> Iterator[pb.AgentMessage]:
     for batch in in_batches(map(report_to_proto, reports)):
         message = pb.AgentMessage()
         message.updates.reports.extend(batch)
@@ -263,28 +237,7 @@ def _decode_launch(message: pb.Launch) -> RunTask:
         order = launch_from_proto(message)
         _check_task(order)
     except Exception as error:  # Catch our own bugs too: the master would resend forever.
-        template = pb.LaunchTemplate.FromString(message.template)
-        executor = template.task.executor
-        group = _placeholder_executor(
-            executor.executor_id, is_default=executor.kind == executor.DEFAULT
-        )
-        order = _refused_order(message, template, TaskId(message.task_id), group, error)
-    _check_identity(order)
-    return order
-
-
-def run_task_from_proto(message: pb.RunTask) -> RunTask:
-    """Decode an order of version 1 of the link. Raises BadMessage for an invalid key or fence."""
-    try:
-        check_text(message.task)
-        refuse_unknown_fields(message.task)
-        order = upgrade_order(RUN_TASK.read(message))
-        _check_resources(order.task.resources)
-    except Exception as error:  # Catch our own bugs too: the master would resend forever.
-        task_id = TaskId(valid_text(message.task.task_id.value))
-        executor_id, is_default = executor_of(message)
-        group = _placeholder_executor(executor_id, is_default=is_default)
-        order = _refused_order(message, message, task_id, group, error)
+        order = _refused_order(message, error)
     _check_identity(order)
     return order
 
@@ -326,14 +279,12 @@ def _check_resources(resources: Resources) -> None:
         raise BadMessage(f"Task's resources cannot be recorded: {error}") from None
 
 
-def _refused_order(
-    message: pb.Launch | pb.RunTask,
-    template: pb.LaunchTemplate | pb.RunTask,
-    task_id: TaskId,
-    executor: ExecutorInfo | None,
-    error: Exception,
-) -> RunTask:
+def _refused_order(message: pb.Launch, error: Exception) -> RunTask:
     """Return the minimum that is needed to refuse a task, along with the rest of its group."""
+    template = pb.LaunchTemplate.FromString(message.template)
+    task_id = TaskId(message.task_id)
+    wanted = template.task.executor
+    executor = _placeholder_executor(wanted.executor_id, is_default=wanted.kind == wanted.DEFAULT)
     return RunTask(
         framework_id=FrameworkId(template.framework_id),
         task=TaskInfo(task_id, task_id, AgentId(""), NOTHING, NO_COMMAND, executor=executor),

@@ -77,8 +77,7 @@ _NOT_PROTOBUF: Final[Order] = UnreadableOrder(("a message that is not valid prot
 class _Outbox:
     """The unsent messages of one link. Reports of one event loop iteration share a message."""
 
-    def __init__(self, link_version: int) -> None:
-        self._link_version = link_version
+    def __init__(self) -> None:
         self._messages: deque[agent_link_pb2.AgentMessage | MessageFromExecutor] = deque()
         self._executor_slots = FairSlots("executor messages", OUTBOX_MESSAGES_MAX)
         self._reports = UnsentReports()
@@ -97,7 +96,7 @@ class _Outbox:
                 self._executor_slots.acquire_nowait(message.framework_id)
                 self._messages.append(message)
             case _:
-                self._messages.extend(message_to_protos(message, self._link_version))
+                self._messages.extend(message_to_protos(message))
         self._filled.set()
 
     async def take(self) -> agent_link_pb2.AgentMessage:
@@ -107,12 +106,12 @@ class _Outbox:
             await self._filled.wait()
         if not self._messages:
             reports = self._reports.take(REPORTS_PER_MESSAGE_MAX)
-            self._messages.extend(reports_to_protos(reports, self._link_version))
+            self._messages.extend(reports_to_protos(reports))
         message = self._messages.popleft()
         if not isinstance(message, MessageFromExecutor):
             return message
         self._executor_slots.release(message.framework_id)
-        [encoded] = message_to_protos(message, self._link_version)
+        [encoded] = message_to_protos(message)
         return encoded
 
 
@@ -287,7 +286,7 @@ class MasterLink:
         self._stop_searching()
         self._link_id = link_id = LinkId(self._link_id + 1)
         self._invitation = invitation
-        self._outbox = _Outbox(invitation.link_version)
+        self._outbox = _Outbox()
         self._standby.is_linked = True
         self._notice.set_linked(True)
         self.leader_host = host_in(invitation.address)

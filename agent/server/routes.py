@@ -35,7 +35,6 @@ from trimast.agent.sandbox.files import PathLookup
 from trimast.agent.sandbox.log_rotation import LogRotation
 from trimast.agent.sandbox.output_routes import OutputRoutes
 from trimast.agent.sandbox.sandboxes import Sandboxes
-from trimast.agent.server.compat.output_route import add_legacy_output_route
 from trimast.agent.server.exec_routes import ExecChecks, ExecHandler, TerminalHandler
 from trimast.agent.server.forward_routes import ForwardHandler
 from trimast.agent.server.input_routes import InputHandler
@@ -108,7 +107,6 @@ def add_routes(
         PeerRoute(access.identifier, authorize_input, outputs, checkpoints).mount(app)
     else:
         app.router.add_get(PEER_CHECKPOINT_PATH, partial(send_checkpoint, checkpoints))
-    add_legacy_output_route(app, sandboxes, logs.lock, logs.hold, verify)
     renderer = Renderer(registry, "agent")
     add_usage_routes(app, state, renderer, containerizer.usage)
     add_task_usage_route(app, state, sandboxes, containerizer.usage)

@@ -8,7 +8,6 @@ from typing import Final
 import grpc.aio
 
 from trimast.link.agent_messages import hello_to_proto
-from trimast.link.orders import LINK_VERSION
 from trimast.model.agent_link import Hello
 from trimast.process.fatal import start_critical_task
 from trimast.protos.trimast.v1 import agent_link_pb2 as pb
@@ -100,7 +99,7 @@ class StandbyNotice:
     def _encode(self, hello: Hello) -> pb.AgentMessage:
         if self._is_leaving:
             return pb.AgentMessage(goodbye=pb.Goodbye())
-        standby = pb.Standby(hello=hello_to_proto(hello, LINK_VERSION), is_urgent=self._is_urgent)
+        standby = pb.Standby(hello=hello_to_proto(hello), is_urgent=self._is_urgent)
         return pb.AgentMessage(standby=standby)
 
     def _review_urgency(self) -> None:

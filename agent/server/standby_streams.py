@@ -15,7 +15,6 @@ import grpc.aio
 import structlog
 
 from trimast.agent.server.standby_notice import Call, StandbyNotice
-from trimast.link.orders import OWN_MESSAGES_SINCE
 from trimast.model.backoff import retry_delay_ms
 from trimast.net.leader_finder import LeaderFinder
 from trimast.process.fatal import start_critical_task
@@ -37,6 +36,10 @@ LINKED_SPREAD_PER_AGENT_S: Final = 0.002
 returns thus gets about 500 connections a second, or 2,000 while there is no leader."""
 SPREAD_MAX_S: Final = 4.0
 """The limit while there is no link, since the work of an absent agent is soon replaced."""
+_OLD_MASTERS: Final = (
+    "leads masters from before release 1.2 (upgrade them, or run this agent on 1.2)"
+)
+"""A cluster gets its id as soon as all masters run release 1.2 or later."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,14 +47,12 @@ class Invitation:
     """A stream on which a leader expects the agent's hello.
 
     Attributes:
-        link_version: The newest version of the link that the master understands.
         messages: The rest of the stream. gRPC yields None for a message that is not protobuf.
     """
 
     master_id: str
     address: str
     epoch: int
-    link_version: int
     cluster_uuid: str
     channel: grpc.aio.Channel
     call: Call
@@ -187,6 +188,9 @@ class StandbyStreams:
                 if error := self._finder.validate_master(greeting.master):
                     self._log_refusal(address, error)
                     break
+                if greeting.is_invitation and not greeting.cluster_uuid:
+                    self._log_refusal(address, _OLD_MASTERS)
+                    break
                 if not is_waiting:
                     # Now that the peer has sent data, the kernel knows who owns the connection.
                     if error := self._finder.validate_port_owner(address, is_connected=True):
@@ -199,7 +203,7 @@ class StandbyStreams:
                     is_waiting = True
                     await self._finder.keep_alive(address)
                 await self._on_greeting(address, greeting)
-                if not greeting.is_invitation and greeting.link_version >= OWN_MESSAGES_SINCE:
+                if not greeting.is_invitation:
                     self._notice.add(call)
                 if greeting.is_invitation:
                     if (write := self._notice.remove(call)) is not None:
@@ -209,7 +213,6 @@ class StandbyStreams:
                             master_id=master_id,
                             address=address,
                             epoch=message.epoch,
-                            link_version=greeting.link_version or 1,
                             cluster_uuid=greeting.cluster_uuid,
                             channel=channel,
                             call=call,

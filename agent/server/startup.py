@@ -106,7 +106,6 @@ def rules_of(config: AgentConfig) -> AgentRules:
         can_bridge=not validate_bridge_support(),
         volume_roots=tuple(map(os.path.normpath, config.volume_host_roots)),
         moved_from=config.moved_from,
-        keeps_job_volumes=True,
         job_volumes=list_job_volumes(config.work_dir / VOLUMES),
     )
 

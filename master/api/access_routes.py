@@ -12,7 +12,7 @@ from trimast.master.api.errors import ApiError
 from trimast.master.api.pages import Listing
 from trimast.master.api.router import Body, Call, Count, route
 from trimast.master.auth.guard import MasterAccess
-from trimast.master.auth.http_credentials import CallerLogin, find_caller_login
+from trimast.master.auth.http_credentials import find_caller_login
 from trimast.master.registry.auth import (
     LOCKOUT_IN_PROGRESS,
     CreateToken,
@@ -264,13 +264,8 @@ class AccessRoutes:
         valid_ms = body.valid_ms or body.expires_at_ms - call.leader.state.to_wall(clock_ms)
         if error := validate_token_limits(body.kind, uses=body.uses, valid_ms=valid_ms):
             raise ApiError(400, error)
-        # Masters of release 1.0 cannot store the author, and an upgrade may need new tokens.
-        author = ""
-        if call.registry.has_rules_of_1_1:
-            author = current_principal().by
-        origin = CallerLogin()
-        if call.registry.has_rules_of_1_2:
-            origin = find_caller_login(call.request, call.registry.access)
+        author = current_principal().by
+        origin = find_caller_login(call.request, call.registry.access)
         try:
             trusted = parse_agent_limits(body.resources, body.attributes)
         except ValueError as error:
@@ -287,7 +282,7 @@ class AccessRoutes:
             login_ms=body.login_ms,
             author_login=origin.key,
             author_session=origin.session,
-            valid_ms=valid_ms if call.registry.has_rules_of_1_2 else 0,
+            valid_ms=valid_ms,
         )
         await call.commit(CreateToken(record))
 

@@ -34,7 +34,7 @@ class RemovedAgent:
     """The result of a removal.
 
     Attributes:
-        has_valid_key: Whether its key remains, because not all masters run release 1.2.
+        has_valid_key: Whether its key remains. Clients of release 1.2 then warn.
     """
 
     has_valid_key: bool

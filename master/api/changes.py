@@ -8,7 +8,7 @@ recognized again, so its response only needs the confirmation that any read need
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from hashlib import blake2b
 from random import Random
 from typing import Annotated, Final, TypeVar
@@ -66,7 +66,7 @@ def identify_request(request: web.Request, options: ChangeOptions, body: bytes) 
     user = current_principal().by
     if not options.request_id:
         return ClientRequest(user, _KEYS.randbytes(_KEY_BYTES))
-    # As in releases 1.0 and 1.1, the submissions of different jobs may have the same id.
+    # The submissions of different jobs may have the same id.
     name = ""
     with suppress(ValueError, RecursionError):  # The route reports a malformed body.
         name = msgspec.json.decode(body, type=_NamedObject).name
@@ -111,11 +111,6 @@ class Change:
     leader_check: LeaderCheck
     operator_requests: OperatorRequests
     _is_confirmed: bool = False
-    _has_outcomes: bool = field(init=False)
-
-    def __post_init__(self) -> None:
-        # One attempt follows one set of rules, even if new ones are adopted meanwhile.
-        self._has_outcomes = self.registry.has_rules_of_1_2
 
     @property
     def outcome(self) -> RequestOutcome | None:
@@ -125,7 +120,7 @@ class Change:
 
     @property
     def _is_remembered(self) -> bool:
-        return bool(self.options.request_id) and self._has_outcomes
+        return bool(self.options.request_id)
 
     async def run(
         self,
@@ -168,7 +163,7 @@ class Change:
 
         def build(number: int) -> LeaderEvent:
             event = build_event(number)
-            if is_last and isinstance(event, CommandRequested) and self._has_outcomes:
+            if is_last and isinstance(event, CommandRequested):
                 return replace(event, client_request=self.request)
             return event
 
@@ -209,8 +204,7 @@ class Change:
 
     async def _withdraw(self) -> None:
         if not self._is_remembered:
-            problem = "needs a request id, and release 1.2 on all masters"
-            raise ApiError(400, f"request_withdraw: {problem}")
+            raise ApiError(400, "request_withdraw: needs a request id")
         if self.outcome is not None and not self.outcome.is_final:
             raise _report_interruption()
         await self._finish(RequestOutcome(_WITHDRAWN))

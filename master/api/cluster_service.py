@@ -10,15 +10,8 @@ from typing import Any, Final
 import grpc
 import grpc.aio
 
-from trimast.auth.access_log import record_read
 from trimast.auth.principal import current_principal
 from trimast.master.leader.events import CommandRequested
-from trimast.master.recovery.online_backups import (
-    AUDITED_ACTION,
-    AUDITED_READ,
-    UNCONFIRMED,
-    BackupSender,
-)
 from trimast.master.registry.frameworks import RemoveFramework
 from trimast.master.server.admission import Admission
 from trimast.master.server.grpc_status import abort, status_of
@@ -27,14 +20,12 @@ from trimast.master.server.operator_requests import LeadershipLost, OperatorRequ
 from trimast.master.server.partitioned_agents import PartitionedAgents, partitioned_agent
 from trimast.master.server.policy_adoption import PolicyAdoption
 from trimast.master.server.registry_log import RegistryLog
-from trimast.master.server.streamed_replies import ReplyAborted
 from trimast.model.ids import FrameworkId
 from trimast.model.passwords import SALT_BYTES
 from trimast.model.refusal import Refused
 from trimast.process.event_loop import rest
 from trimast.process.fatal import start_critical_task
 from trimast.protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
-from trimast.replication.recovery.backup_file import BackupRefused
 
 _Context = grpc.aio.ServicerContext[Any, Any]
 
@@ -44,7 +35,6 @@ class ClusterService(cluster_pb2_grpc.ClusterServicer):
         self,
         leader_check: LeaderCheck,
         registry_log: RegistryLog,
-        backup_sender: BackupSender,
         operator_requests: OperatorRequests,
         admission: Admission,
         *,
@@ -56,7 +46,6 @@ class ClusterService(cluster_pb2_grpc.ClusterServicer):
         self._admission = admission
         self._leader_check = leader_check
         self._registry_log = registry_log
-        self._backup_sender = backup_sender
         self._operator_requests = operator_requests
         self._partitioned_agents = PartitionedAgents(time.monotonic)
         self.leader_watch = LeaderWatch(lambda: registry_log.state.epoch)
@@ -134,29 +123,6 @@ class ClusterService(cluster_pb2_grpc.ClusterServicer):
             detail = f"{response.outcome.reason}: {response.outcome.detail}"
             await abort(context, status_of(response.outcome.reason), detail)
         return cluster_pb2.TeardownReply()
-
-    # Writes replies itself instead of yielding them, so that slow readers time out.
-    async def Backup(  # type: ignore[override] # noqa: N802 - gRPC's name
-        self, request: cluster_pb2.BackupRequest, context: _Context
-    ) -> None:
-        leading = False
-        if request.any_master:
-            record_read(AUDITED_READ)
-        else:
-            leader = await self._leader_check.leader_or_redirect(context)
-            try:
-                await self._operator_requests.record(leader, AUDITED_ACTION)
-            except LeadershipLost as lost:
-                await abort(context, grpc.StatusCode.UNAVAILABLE, str(lost))
-            leading = await self._leader_check.is_confirmed()
-            if not leading:
-                await abort(context, grpc.StatusCode.UNAVAILABLE, UNCONFIRMED)
-        try:
-            await self._backup_sender.send(context, leading=leading)
-        except ReplyAborted as error:
-            await abort(context, grpc.StatusCode.RESOURCE_EXHAUSTED, str(error))
-        except BackupRefused as error:
-            await abort(context, grpc.StatusCode.INTERNAL, str(error))
 
 
 @lru_cache(maxsize=2)

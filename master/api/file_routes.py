@@ -12,11 +12,11 @@ import aiohttp
 import msgspec
 from aiohttp import web
 
+from trimast.auth.access_log import record_refused
 from trimast.auth.principal import current_principal
 from trimast.master.api.errors import ApiError
 from trimast.master.api.router import Body, Call, Count, route
 from trimast.master.auth.interceptor import Caller, CallLimits
-from trimast.master.content.service import recording_refusal, store_upload
 from trimast.master.content.store import ContentStore, NoSpace
 from trimast.master.server.peers import PeerDirectory
 from trimast.model.access import Verb
@@ -24,7 +24,7 @@ from trimast.model.command import URIS_MAX, content_name
 from trimast.net.content import PIECE_BYTES
 from trimast.net.http_guard import identity_headers
 from trimast.net.http_peer import HttpPeer, detail_in
-from trimast.net.uploads import BYTES_MAX_IN_1_0, FILES_PATH, MISSING_PATH, NEEDS_UPGRADE
+from trimast.net.uploads import FILES_PATH, MISSING_PATH
 
 IDLE_MAX_S: Final = 30.0
 """An upload without new data for this long is discarded, which frees its share of the store."""
@@ -85,7 +85,9 @@ class FileRoutes:
             replicate: Let this master send it to the others, and respond once a majority has it.
         """
         with self._admit(call, call.request.content_length or 0):
-            sha256 = await store_upload(self.store, _read_chunks(call.request))
+            principal = current_principal()
+            budget = self.store.budget_for(principal)
+            sha256 = await self.store.put(_read_chunks(call.request), budget, principal.uploader)
             if replicate:
                 await self._ask_majority(call.request, partial(self._copy, sha256))
             return UploadedFile(sha256)
@@ -137,14 +139,12 @@ class FileRoutes:
         refusal = self.limits.refusal(Caller.OPERATOR, open_now, call.request.remote or "")
         if refusal is not None:
             raise ApiError(503, refusal)
-        # An older master could not copy the file, and would not be ready while a job needs it.
-        if size_bytes > BYTES_MAX_IN_1_0 and not call.registry.has_rules_of_1_1:
-            raise ApiError(413, NEEDS_UPGRADE)
         try:
-            with self.limits.counting(Caller.OPERATOR), recording_refusal():
+            with self.limits.counting(Caller.OPERATOR):
                 self.store.check_size(size_bytes)
                 yield
         except NoSpace as error:
+            record_refused("files of a job", str(error))
             raise ApiError(413, str(error)) from None
         except OSError as error:
             raise ApiError(503, f"cannot store the file: {error.strerror}") from None

@@ -58,7 +58,7 @@ class RequestForwarder:
         if addresses is None or leader_id == directory.own_id:
             return _try_again("no master leads", ErrorCode.NO_LEADER)
         leader = directory.master_at(addresses.http)
-        if _wants_redirect(request) or _would_change_user(leader):
+        if request.headers.get(FORWARD_HEADER) == "no" or _would_change_user(leader):
             return _redirect(request, leader)
         # A client that has given up may have made later changes, which this one would undo. A proxy
         # can keep the connection of such a client open, so a long pause counts as well.
@@ -75,7 +75,7 @@ class RequestForwarder:
         if addresses is None:
             return json_error(404, f"no master has the id {master_id!r:.80}; see /v1/masters")
         master = directory.master_at(addresses.http)
-        if _wants_redirect(request) or _would_change_user(master):
+        if request.headers.get(FORWARD_HEADER) == "no" or _would_change_user(master):
             return _redirect(request, master)
         deadline = asyncio.timeout(ADDRESSEE_TIMEOUT_S)
         response = await self._forward(request, b"", master, deadline, is_read=True)
@@ -136,13 +136,6 @@ class RequestForwarder:
 
 def _redirect(request: web.Request, master: HttpPeer) -> web.Response:
     return web.Response(status=307, headers={"Location": str(master.url(request.raw_path))})
-
-
-def _wants_redirect(request: web.Request) -> bool:
-    # The client of 1.0.0 would take a follower that keeps it waiting for a deposed leader. It is
-    # recognized by its headers, since it sends fewer than HTTP libraries and proxies do.
-    is_old_client = set(request.headers) - {"Authorization"} == {"Host", "Content-Length"}
-    return is_old_client or request.headers.get(FORWARD_HEADER) == "no"
 
 
 def _would_change_user(leader: HttpPeer) -> bool:

@@ -11,7 +11,6 @@ from trimast.master.api.router import Body, Call, route
 from trimast.master.registry.jobs.handover import (
     JOBS_MAX,
     HandOverJobs,
-    list_affected_agents,
     list_handed_over,
     list_outside_paths,
 )
@@ -19,7 +18,6 @@ from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.request_outcomes import RequestOutcome
 from trimast.master.registry.secrets import validate_use
 from trimast.master.registry.state import RegistryState
-from trimast.master.views.rows import machine_report_of
 from trimast.model.access import Verb
 from trimast.model.ids import JobName
 
@@ -72,31 +70,9 @@ class HandoverRoutes:
             raise ApiError(404, f"{body.user} has no unfinished jobs; see: trimast jobs")
         if len(names) > JOBS_MAX:
             raise ApiError(400, f"{len(names)} jobs are too many; name up to {JOBS_MAX} at a time")
-        _check_agents(call, body.user, names)
         command = HandOverJobs(body.user, body.to, names, body.use_existing_secrets)
         response = await call.commit(command)
         return _describe(call, response.index)
-
-
-def _check_agents(call: Call, user: str, names: tuple[JobName, ...]) -> None:
-    """Raise ApiError if an agent is known to be too old for a handover."""
-    for agent_id in list_affected_agents(call.registry, user, names):
-        link = call.leader.state.agents.link_of.get(agent_id)
-        if link is not None and link.predates_release_1_2:
-            raise ApiError(
-                409,
-                f"nothing was handed over: the agent {agent_id} would leave its tasks and volumes"
-                f" to {user}; upgrade it to release 1.2",
-            )
-
-
-def _warn_about_agents(call: Call, user: str, names: list[JobName]) -> Iterator[str]:
-    for agent_id in list_affected_agents(call.registry, user, names):
-        if machine_report_of(call.leader.state, agent_id).disk is None:
-            yield (
-                f"the release of the agent {agent_id} is not known now; {user} gets its tasks and"
-                " volumes once it is connected and runs release 1.2"
-            )
 
 
 def _describe(call: Call, index: int) -> HandoverResult:
@@ -105,8 +81,6 @@ def _describe(call: Call, index: int) -> HandoverResult:
     unfinished = (job for job in jobs if job.ended_at_ms is None)
     warnings = [warning for job in unfinished for warning in _list_warnings(registry, job, index)]
     names = [job.info.name for job in jobs]
-    if jobs:
-        warnings += _warn_about_agents(call, jobs[0].owner, names)
     return HandoverResult(list(names), warnings)
 
 

@@ -245,7 +245,7 @@ class JoinRoutes:
             _check_addresses(addresses)
         identity = IdentityRecord(kind, name, (key,), addresses)
         login = None
-        if kind is IdentityKind.USER and leader.state.registry.has_rules_of_1_2:
+        if kind is IdentityKind.USER:
             login = LoginRecord(key, signing.host, current_peer(), wall_ms())
         refusal = EnrollIdentity(digest, identity, login).validate(self._access(), self._now_ms())
         _check(refusal)

@@ -143,8 +143,6 @@ class LockoutRoutes:
 
         access = call.leader.state.registry.access
         seal = require_signer(self._access, access).seal
-        if not call.registry.has_rules_of_1_2:
-            raise ApiError(409, "first upgrade all masters, or remove them: trimast master remove")
         if not is_recipient(theft.recipient):
             raise ApiError(400, "recipient: is not the public half of a recovery key")
         suspects = await run_in_slices(find_suspects(call.registry, theft))

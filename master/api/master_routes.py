@@ -266,8 +266,6 @@ class AutopilotRoutes:
         await self.autopilot.initialize()
         if not call.registry.access.has_authority:
             raise ApiError(404, "the autopilot needs a cluster with certificates: see trimast init")
-        if not call.registry.autopilot.size:
-            raise ApiError(404, "the autopilot needs release 1.2: first upgrade all masters")
         status = self.autopilot.status()
         if status is None:
             raise NotLeader

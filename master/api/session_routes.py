@@ -81,8 +81,9 @@ class SessionRoutes:
     @route("POST", "/v1/sessions", None, is_repeatable=True)
     async def open_session(self, call: Call, body: NewSession) -> None:
         """Exchange a link for a session, which all masters accept."""
-        address = current_peer() if call.registry.has_rules_of_1_2 else ""
-        command = OpenSession(digest_of_secret(body.link), digest_of_secret(body.secret), address)
+        command = OpenSession(
+            digest_of_secret(body.link), digest_of_secret(body.secret), current_peer()
+        )
         async with self._proposing.hold(current_user()):
             access = call.registry.access
             refusal = command.validate(access, call.leader.clock_ms())

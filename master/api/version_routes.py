@@ -129,7 +129,7 @@ class VersionRoutes:
             info = replace(info, count=job.info.count)
         command = SubmitJob(
             info,
-            keeps_count=call.registry.has_rules_of_1_1,
+            keeps_count=True,
             pinned_image=pinned_image_of(job, version.number),
             check_index=check_index,
             owner=job.owner,
@@ -150,12 +150,15 @@ class VersionRoutes:
         image = image_name_of(info.run.template)
         if not image or "@" in image:
             raise ApiError(409, f"{info.name} follows no tag; submit it with --image NAME:TAG")
-        command = SubmitJob(
-            info, f"pull-{body.nonce}", keeps_count=True, pulls=True, owner=job.owner
-        )
         # The command repeats the definition, and would undo an update that overtakes it.
-        if call.registry.has_rules_of_1_2:
-            command = replace(command, check_index=job.modify_index)
+        command = SubmitJob(
+            info,
+            f"pull-{body.nonce}",
+            keeps_count=True,
+            pulls=True,
+            check_index=job.modify_index,
+            owner=job.owner,
+        )
         return await commit_job(call, command, self._hold_files)
 
 

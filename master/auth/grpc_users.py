@@ -65,7 +65,6 @@ class GrpcUsers:
 
 _STREAMS: Final = {
     "/trimast.v1.AgentLink/Connect": "connect as an agent",
-    "/trimast.v1.Content/Put": "send files of a job",
     "/trimast.v1.SchedulerLink/SubscribeBatched": "run a framework",
     "/trimast.v1.SchedulerLink/Subscribe": "run a framework",
 }

@@ -7,7 +7,6 @@ its stream. At the limit, streams that have not sent a first message are evicted
 from __future__ import annotations
 
 import asyncio
-import inspect
 from collections import Counter as Tally
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from contextlib import aclosing, asynccontextmanager, contextmanager, suppress
@@ -176,8 +175,7 @@ class CallLimits(grpc.aio.ServerInterceptor):
     def _wrap(self, method: str, handler: _Handler) -> Callable[..., Any]:
         """Wrap the handler's behavior so that calls are counted, and refused beyond the limit."""
         behavior = _behavior_of(handler)
-        yields_replies = inspect.isasyncgenfunction(behavior)
-        is_timed = not yields_replies and caller_of(method) is not Caller.WATCHER
+        is_timed = not handler.response_streaming and caller_of(method) is not Caller.WATCHER
 
         async def serve(request: Any, context: _Context) -> Any:
             with self._counts.counting(method, context, is_timed=is_timed):
@@ -190,7 +188,7 @@ class CallLimits(grpc.aio.ServerInterceptor):
                         request = _parse_message(handler, request)
                     await self._check_principal(method, context, request)
                     async with self._admit(method, context, request):
-                        if yields_replies:
+                        if handler.response_streaming:
                             return await _write_replies(behavior(request, context), context)
                         return await behavior(request, context)
                 except _MalformedRequest as error:

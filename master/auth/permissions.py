@@ -116,11 +116,9 @@ FOR_MACHINES: Final = frozenset({_CONTENT + "Get"})
 FOR_MASTERS: Final = frozenset({_CONTENT + "Survey", _CLUSTER + "GetOwnPolicy"})
 
 VERBS: Final[Mapping[str, Verb]] = {
-    _CONTENT + "Put": Verb.RUN,
     _FRAMEWORKS + "Subscribe": Verb.RUN,
     _FRAMEWORKS + "SubscribeBatched": Verb.RUN,
     _CLUSTER + "Teardown": Verb.CONTROL,
-    _CLUSTER + "Backup": Verb.ADMIN,
 }
 
 

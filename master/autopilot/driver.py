@@ -100,10 +100,9 @@ class AutopilotDriver:
                     await asyncio.sleep(STEP_S)
 
     async def initialize(self) -> None:
-        """Store the first settings, once all masters support them. Raises LeadershipLost."""
+        """Store the first settings. Raises LeadershipLost."""
         registry = self._registry
-        is_supported = registry.has_rules_of_1_2 and registry.access.has_authority
-        if registry.autopilot.size or not is_supported:
+        if registry.autopilot.size or not registry.access.has_authority:
             return
         configuration = self._log.membership().configuration
         # Earlier releases have promised to remove no master, and have not recorded which masters

@@ -8,7 +8,7 @@ majorities, so that none slips between the last count and the seal. See `docs/de
 import asyncio
 import time
 from collections import Counter
-from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping
+from collections.abc import AsyncIterator, Callable, Collection, Mapping
 from contextlib import aclosing, asynccontextmanager
 from dataclasses import dataclass, field
 from typing import Final
@@ -257,17 +257,14 @@ class ContentQuorum:
     async def _hand_over_all(self, handover: _Handover) -> None:
         proposed = set[str]().union(*self._proposed.values())
         references = await find_references(self._registry.jobs)
-        needed: Iterable[str] = references.owners
-        if not self._registry.has_rules_of_1_2:
-            needed = references.required  # Older masters copy no files of finished jobs.
         for batch in split_names(proposed):
             await self._hand_over(handover, batch)
-        for batch in split_names(needed):
+        for batch in split_names(references.owners):
             await self._hand_over(handover, batch)
         # Without one member, a copy of each file stays. Its successor then copies the optional ones
         # afterwards, so that they do not prolong the time without failure tolerance.
         leaving = self._configuration().members.keys() - handover.configuration.members.keys()
-        if self._registry.has_rules_of_1_2 and len(leaving) > 1:
+        if len(leaving) > 1:
             for batch in split_names(references.optional):
                 await self._hand_over_optional(handover, batch)
 

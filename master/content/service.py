@@ -1,38 +1,19 @@
 """Serves the input files of jobs."""
 
-from collections.abc import AsyncIterator, Iterator
-from contextlib import contextmanager
+from collections.abc import AsyncIterator
 from typing import Any
 
 import grpc
 import grpc.aio
 from prometheus_client import CollectorRegistry, Gauge
 
-from trimast.auth.access_log import record_refused
-from trimast.auth.principal import current_principal
 from trimast.master.content.replicator import ContentReplicator
-from trimast.master.content.store import ContentStore, NoSpace
+from trimast.master.content.store import ContentStore
 from trimast.master.content.survey import NAMES_MAX, Survey
 from trimast.net.content import NOT_COPIED_YET
 from trimast.protos.trimast.v1 import content_pb2, content_pb2_grpc
 
 _Context = grpc.aio.ServicerContext[Any, Any]
-
-
-async def store_upload(store: ContentStore, chunks: AsyncIterator[bytes]) -> str:
-    """Store a file within the caller's share, and return its SHA-256. Raises NoSpace, OSError."""
-    principal = current_principal()
-    return await store.put(chunks, store.budget_for(principal), principal.uploader)
-
-
-@contextmanager
-def recording_refusal() -> Iterator[None]:
-    """Write to the access log if the block raises NoSpace."""
-    try:
-        yield
-    except NoSpace as error:
-        record_refused("files of a job", str(error))
-        raise
 
 
 class ContentService(content_pb2_grpc.ContentServicer):
@@ -47,19 +28,6 @@ class ContentService(content_pb2_grpc.ContentServicer):
             "unused files are evicted for new ones.",
             registry=registry,
         ).set_function(lambda: store.held_bytes)
-
-    async def Put(  # noqa: N802 - gRPC's name
-        self, request_iterator: AsyncIterator[content_pb2.ContentChunk], context: _Context
-    ) -> content_pb2.PutContentReply:
-        chunks = (chunk.data async for chunk in request_iterator)
-        try:
-            with recording_refusal():
-                sha256 = await store_upload(self._store, chunks)
-        except NoSpace as error:
-            await context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, str(error))
-        except OSError as error:
-            await context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, str(error.strerror))
-        return content_pb2.PutContentReply(sha256=sha256)
 
     async def Get(  # noqa: N802 - gRPC's name
         self, request: content_pb2.GetContentRequest, context: _Context

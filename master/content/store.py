@@ -71,8 +71,8 @@ may still be submitted or retried.
 SUBMITTED_WITHIN_S: Final = 60.0
 """How long a new file is protected from eviction while its job has not been submitted."""
 VERIFIED_AHEAD_BYTES_MAX: Final = 16 * MIB
-"""A file up to this size is verified before it is served, since agents of 1.0 and 1.1 try no second
-copy. A larger one would keep its reader waiting, and is verified while it is served.
+"""A file up to this size is verified before it is served, so that no reader gets damaged data.
+A larger one would keep its reader waiting, and is verified while it is served.
 """
 _DAMAGE_ERRNOS: Final = frozenset({errno.EIO, errno.EBADMSG})
 THREADS: Final = 4

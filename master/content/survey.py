@@ -11,13 +11,11 @@ import grpc.aio
 
 from trimast.master.server.peers import MasterAddress, PeerDirectory
 from trimast.model.ids import MasterId
-from trimast.net.content import NOT_COPIED_YET
 from trimast.net.grpc_channel import open_channel
 from trimast.protos.trimast.v1 import content_pb2, content_pb2_grpc
 
 NAMES_MAX: Final = 1_000
 TIMEOUT_S: Final = 3.0
-_BEYOND_ANY_FILE: Final = 2**40
 
 Masters = Mapping[MasterId, MasterAddress]
 
@@ -96,23 +94,5 @@ class Surveyor:
 
 async def _ask_peer(channel: grpc.aio.Channel, survey: Survey) -> Holdings:
     request = content_pb2.SurveyRequest(names=survey.names, keep=survey.keep, copy=survey.copy)
-    try:
-        reply = await content_pb2_grpc.ContentStub(channel).Survey(request, timeout=TIMEOUT_S)
-    except grpc.aio.AioRpcError as error:
-        if error.code() is not grpc.StatusCode.UNIMPLEMENTED:
-            raise
-        held = [name for name in survey.names if await _probe(channel, name)]
-        return Holdings(frozenset(held), error="before release 1.2, it copies no files on request")
+    reply = await content_pb2_grpc.ContentStub(channel).Survey(request, timeout=TIMEOUT_S)
     return Holdings(survey.names.intersection(reply.held), reply.partial_bytes, reply.error)
-
-
-async def _probe(channel: grpc.aio.Channel, name: str) -> bool:
-    """Return whether a master of release 1.0 or 1.1 has a file, by reading beyond its end."""
-    request = content_pb2.GetContentRequest(name=name, offset=_BEYOND_ANY_FILE)
-    try:
-        await content_pb2_grpc.ContentStub(channel).Get(request, timeout=TIMEOUT_S).read()
-    except grpc.aio.AioRpcError as error:
-        if error.code() in {grpc.StatusCode.NOT_FOUND, NOT_COPIED_YET}:
-            return False
-        raise
-    return True

@@ -66,7 +66,6 @@ from trimast.master.registry.jobs.progress import FinishRestart, RecordProgress
 from trimast.master.registry.jobs.records import size_of_info
 from trimast.master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
 from trimast.master.registry.jobs.retries import RetryWithVersion
-from trimast.master.registry.jobs.routes import validate_route_labels
 from trimast.master.registry.jobs.starts import PrefetchInstances, RecordReservation, StartInstances
 from trimast.master.registry.jobs.submission import (
     ControlJob,
@@ -129,19 +128,13 @@ def on_command_requested(
         if error is not None:  # It would only fill the log.
             refusal = Refused(RefusalReason.OVERLOADED, error)
             return [RespondToOperator(event.request, refusal, 0)]
-        error = validate_route_labels(state.registry, command.info, user, is_enrolled=is_enrolled)
-        if error is not None:  # A follower of release 1.0 could hang while it parses the labels.
-            refusal = Refused(RefusalReason.JOB_EXISTS, f"labels: {error}")
-            return [RespondToOperator(event.request, refusal, 0)]
     if isinstance(command, HandOverJobs):
-        budget = budget_for(state.settings, state.registry.grant_of(command.recipient))
+        budget = budget_for(state.settings, state.registry.access.grant_of(command.recipient))
     if (
         isinstance(command, SetRoles)
         and (error := validate_role_limits(state, command)) is not None
     ):
         return [RespondToOperator(event.request, Refused(RefusalReason.INVALID, error), 0)]
-    # Masters of release 1.0 would record the refusal, and their audit logs would differ.
-    is_folded = event.is_refusal_folded and state.registry.has_rules_of_1_1
     proposal = propose(
         state,
         command,
@@ -150,7 +143,7 @@ def on_command_requested(
         by,
         is_enrolled=is_enrolled,
         budget=budget,
-        is_refusal_folded=is_folded,
+        is_refusal_folded=event.is_refusal_folded,
         client_request=event.client_request,
     )
     return [proposal]

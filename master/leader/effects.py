@@ -273,8 +273,7 @@ def propose(
         is_enrolled, budget, is_refusal_folded, client_request: See `Entry`.
     """
     clock_ms = state.clock_ms(now_ms)
-    # Earlier rules know only one time, from which they compute deadlines.
-    at_ms = state.wall_ms(now_ms) if state.registry.has_rules_of_1_2 else clock_ms
+    at_ms = state.wall_ms(now_ms)
     entry = Entry(
         epoch=state.epoch,
         at_ms=at_ms,

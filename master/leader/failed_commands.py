@@ -46,9 +46,7 @@ def note_outcome(state: LeaderState, event: CommandDecided, now_ms: int) -> list
     job = state.registry.jobs.records.get(JobName(scope.name))
     if scope.kind != "job" or job is None or job.ended_at_ms is not None or job.is_set_aside:
         return []
-    # Under older rules, the sentence is what tells this hold from that of a user.
-    hold_type = SetJobAside if state.registry.has_rules_of_1_2 else ControlJob
-    hold = hold_type(job.info.name, JobAction.HOLD, f"{SET_ASIDE}: {outcome.detail}")
+    hold = SetJobAside(job.info.name, JobAction.HOLD, f"{SET_ASIDE}: {outcome.detail}")
     return [propose(state, hold, now_ms)]
 
 

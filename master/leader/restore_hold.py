@@ -84,7 +84,7 @@ def publish_survivors(state: LeaderState, link_id: LinkId, now_ms: int) -> list[
     Each pong calls this too, which makes up for a proposal that was refused or overtaken.
     """
     registry = state.registry
-    if not (registry.restore.is_held and registry.has_rules_of_1_1):
+    if not registry.restore.is_held:
         return []
     link = state.agents.links.get(link_id)
     if link is None or state.agents.status(link.agent_id).connection is not Connection.READY:

@@ -80,7 +80,6 @@ class LeaderState:
         clock_offset_ms: The cluster clock minus the monotonic clock. It is fixed for the epoch.
         uncounted_ms: The time during which this leader could not hear its clients, and which
             deadlines do not count. The server sets it.
-        proposed_uuid: A random id for the cluster, in case it has none. The server sets it.
         agents: Whether each agent works. Only `apply_agent_event` changes it.
         launching: The launches that the log has not decided yet.
         accepts: The ACCEPT calls that wait for the log, by correlation id.
@@ -129,7 +128,6 @@ class LeaderState:
     last_offers_ms: int = -1_000_000
     allocation_runs: int = 0
     uncounted_ms: int = 0
-    proposed_uuid: str = ""
     jobs: JobScheduler = field(init=False)
     _ids_given: int = 0
     _accepts_begun: int = 0

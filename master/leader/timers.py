@@ -112,7 +112,7 @@ def adopt_rules(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     if state.registry.rules_version >= COMMAND_VERSION:
         return []
     state.schedule_by(PeriodicTask.ADOPT_RULES, now_ms + RULES_AGAIN_MS, now_ms)
-    return [propose(state, AdoptRules(COMMAND_VERSION, state.proposed_uuid), now_ms)]
+    return [propose(state, AdoptRules(COMMAND_VERSION), now_ms)]
 
 
 _PERIODIC_TASKS: Final[Mapping[PeriodicTask, Callable[[LeaderState, int], list[LeaderEffect]]]] = {

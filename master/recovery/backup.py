@@ -34,6 +34,7 @@ from trimast.master.recovery.data_directories import (
     registry_after,
 )
 from trimast.master.recovery.encryption import decrypt_parts, is_encrypted, read_keys
+from trimast.master.registry.command import OLDEST_VERSION
 from trimast.master.registry.snapshot import capture
 from trimast.master.registry.state import RegistryState
 from trimast.master.server.registry_codec import SnapshotDecoder
@@ -165,6 +166,11 @@ def _verify(location: str, file: BackupFile, *, is_age: bool, size_bytes: int) -
     except (BadMessage, ValueError) as error:
         raise BackupRefused(f"{location}: the registry in it cannot be read: {error}") from error
     state = decoder.state
+    if state.rules_version < OLDEST_VERSION:
+        raise BackupRefused(
+            f"{location} is from before all masters ran release 1.2; restore it with release 1.2,"
+            " and take a new backup"
+        )
     files = frozenset(
         name for name, digest in digests.items() if is_name_of(name, digest.hexdigest())
     )

@@ -11,6 +11,7 @@ import click
 from trimast.master.recovery.registry_counts import RegistryCounts, count
 from trimast.master.registry.snapshot import capture
 from trimast.master.registry.state import RegistryState
+from trimast.master.server.old_data import OLD_DATA
 from trimast.master.server.registry_log import RegistryLog
 from trimast.process.service_account import acting_as, find_account
 from trimast.replication.recovery.inspection import Findings, inspect
@@ -74,10 +75,20 @@ def as_owner_of(directory: Path) -> AbstractContextManager[None]:
 
 
 def registry_after(findings: Findings, index: int) -> RegistryState:
-    """Return the registry after entry `index`. Raises one of `READ_ERRORS` if it is damaged."""
+    """Return the registry after entry `index`.
+
+    Raises:
+        Failed: It is from before release 1.2.
+        One of `READ_ERRORS`: It is damaged.
+    """
     registry = RegistryLog()
+    registry.met_old_data = _refuse_old_data
     findings.replay_to(index, registry)
     return registry.state
+
+
+def _refuse_old_data() -> None:
+    raise Failed(f"this directory {OLD_DATA}")
 
 
 def count_records(state: RegistryState) -> RegistryCounts:

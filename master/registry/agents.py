@@ -4,7 +4,7 @@ The registry limits the resources and attributes of an agent with a certificate 
 trusted with, so no other code has to check the agent's claims.
 """
 
-from typing import ClassVar, Final
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -42,7 +42,7 @@ class AdmitAgent(Command):
     """Registers an agent, or updates one that has reconnected or changed.
 
     Attributes:
-        incarnation, is_stopping: From its hello. The rules of release 1.0 ignore them.
+        incarnation, is_stopping: From its hello.
         has_moved: Whether it claims a new IP address, and has connected from that address.
     """
 
@@ -51,10 +51,6 @@ class AdmitAgent(Command):
     incarnation: Incarnation = NO_INCARNATION
     is_stopping: bool = False
     has_moved: bool = False
-
-    @property
-    def since(self) -> int:
-        return 3 if self.has_moved else self.SINCE
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
         """Admit the agent, limited to the traits that it is trusted with.
@@ -98,14 +94,12 @@ class AdmitAgent(Command):
                 joined_ms=known.joined_ms,
                 is_successor=known.is_successor,
             )
-            if state.has_rules_of_1_2:
-                # Its outage lasts until the end of its handshake, which may never come.
-                agent = replace(agent, absence=known.absence)
-        elif state.has_rules_of_1_2:
+            # Its outage lasts until the end of its handshake, which may never come.
+            agent = replace(agent, absence=known.absence)
+        else:
             agent = replace(agent, joined_ms=commit.clock_ms)
-        if state.has_rules_of_1_1:
-            agent = self._with_incarnation(agent, known, commit.index)
-            agent = _with_machine_name(state, agent)
+        agent = self._with_incarnation(agent, known, commit.index)
+        agent = _with_machine_name(state, agent)
         if state.removed_agents.pop(self.agent_id, None) is not None:
             # Jobs may still list results on it, and its former incarnation is not known.
             agent = replace(agent, is_audit_due=True)
@@ -152,7 +146,7 @@ def _move(
 
 def _has_lost_key(state: RegistryState, agent_id: AgentId) -> bool:
     """Return whether a removal is the reason why an agent has no identity."""
-    if not (state.has_rules_of_1_2 and state.access.has_authority):
+    if not state.access.has_authority:
         return False
     agent = state.agents.get(agent_id)
     if agent is None:
@@ -169,8 +163,6 @@ def _with_machine_name(state: RegistryState, agent: AgentRecord) -> AgentRecord:
 
 class UpdateAgent(Command):
     """Records that an agent is stopping, or its incarnation if earlier rules have admitted it."""
-
-    SINCE: ClassVar[int] = 2
 
     agent_id: AgentId
     info: AgentInfo
@@ -194,8 +186,6 @@ class UpdateAgent(Command):
 class RecordAgentCopy(Command):
     """Records the address of a refused copy of an agent, so that every master can show it."""
 
-    SINCE: ClassVar[int] = 2
-
     agent_id: AgentId
     address: str
 
@@ -212,8 +202,6 @@ class RecordAgentCopy(Command):
 
 class RecordAbsences(Command):
     """Stores the deadlines of absent agents, or with None that they have returned."""
-
-    SINCE: ClassVar[int] = 2
 
     absences: tuple[tuple[AgentId, Absence | None], ...]
 
@@ -294,12 +282,6 @@ class DrainAgent(Command):
             return f"activate agent {self.agent_id}"
         return f"drain agent {self.agent_id}"
 
-    @property
-    def since(self) -> int:
-        if self.drain is not None and self.drain.grace_max_ms is not None:
-            return 2
-        return self.SINCE
-
 
 class RecordBrokenGpus(Command):
     """Records the GPUs that an agent reported as broken, so that every master can show them."""
@@ -327,8 +309,6 @@ class RecordAgentStall(Command):
     Attributes:
         reason: Why the agent cannot start tasks, or "" if it has recovered.
     """
-
-    SINCE: ClassVar[int] = 2
 
     agent_id: AgentId
     reason: str
@@ -381,8 +361,7 @@ class RemoveAgent(Command):
         else:
             delete_agent(state, agent_id)
         # This comes last, because the access state has no undo log.
-        if state.has_rules_of_1_2:
-            self._revoke_key(state, commit)
+        self._revoke_key(state, commit)
         return APPLIED
 
     def _revoke_key(self, state: RegistryState, commit: Commit) -> None:
@@ -449,7 +428,7 @@ def _forget_oldest_unreachable(state: RegistryState) -> None:
         and not any(state.tasks_of_agent(agent_id))
         and agent_id not in state.reserved
         and agent_id not in state.volumes
-        and not (state.has_rules_of_1_2 and is_agent_needed(state, agent_id))
+        and not is_agent_needed(state, agent_id)
     ]
     for agent_id in idle[: max(0, len(idle) - UNREACHABLE_MAX)]:
         delete_agent(state, agent_id)
@@ -460,17 +439,14 @@ def delete_agent(state: RegistryState, agent_id: AgentId) -> None:
     del state.agents[agent_id]
     for by_agent in (state.used, state.reserved, state.volumes):
         by_agent.pop(agent_id, None)
-    if state.has_rules_of_1_2:
-        state.jobs.set_survivors(agent_id, ())
-        # If it returns with a release before 1.2, it cannot name its cluster.
-        state.removed_agents[agent_id] = state.clock_ms
-        keep_newest(state.removed_agents, REMOVED_MAX)
+    state.jobs.set_survivors(agent_id, ())
+    # It may return without having learned the id of its cluster.
+    state.removed_agents[agent_id] = state.clock_ms
+    keep_newest(state.removed_agents, REMOVED_MAX)
 
 
 class ReplaceAgent(Command):
     """Records the successor of an absent agent, or a change in whether its data is missed."""
-
-    SINCE: ClassVar[int] = 3
 
     agent_id: AgentId
     successor_id: AgentId
@@ -503,8 +479,6 @@ class ForgetAgent(Command):
         retention_ms: The leader's `agent_retention_ms`.
     """
 
-    SINCE: ClassVar[int] = 3
-
     agent_id: AgentId
     retention_ms: int
 
@@ -524,8 +498,6 @@ class ForgetAgent(Command):
 
 class ExpireAgent(Command):
     """Deletes the key and the id of an agent that has had no record for `RETURN_WITHIN_MS`."""
-
-    SINCE: ClassVar[int] = 3
 
     agent_id: AgentId
 

@@ -42,8 +42,6 @@ def apply(state: RegistryState, index: int, entry: Entry) -> Outcome:
         state.at_ms = entry.at_ms
         state.jobs.commit_index = index
         state.jobs.skew_ms = state.clock.skew_ms
-        state.jobs.has_rules_of_1_1 = state.has_rules_of_1_1
-        state.jobs.has_rules_of_1_2 = state.has_rules_of_1_2
         request = entry.client_request
         if request is not None and (refusal := validate_request(state, request)):
             return refusal
@@ -61,9 +59,7 @@ def apply(state: RegistryState, index: int, entry: Entry) -> Outcome:
 
 def _advance_clock(state: RegistryState, entry: Entry) -> None:
     """Take the time from an entry. It has passed even if the command is refused or raises."""
-    clock_ms = entry.at_ms
-    if state.has_rules_of_1_2:
-        clock_ms = max(state.clock_ms, entry.at_ms - entry.skew_ms)
+    clock_ms = max(state.clock_ms, entry.at_ms - entry.skew_ms)
     state.clock = ClockReading(entry.epoch, ClusterMs(clock_ms), entry.at_ms - clock_ms)
 
 
@@ -71,7 +67,7 @@ def _apply_if_allowed(state: RegistryState, index: int, entry: Entry) -> Outcome
     command = entry.command
     # The leader checked before it proposed, but owners and permissions may have changed since.
     if entry.is_enrolled and isinstance(command, OWNED_COMMANDS):
-        error = validate_access(state, command, entry.by, state.grant_of(entry.by))
+        error = validate_access(state, command, entry.by, state.access.grant_of(entry.by))
         if error is not None:
             return refused(RefusalReason.NOT_ALLOWED, error)
     user = state.owner_name(entry.by)

@@ -49,7 +49,7 @@ class AccessCommand(Command):
         outcome = self.change(access, self._read_time(commit))
         if outcome is APPLIED:
             # Agents learn of new uids only with a new version of the access rules.
-            if state.rules_version >= MapAccount.SINCE and access.version != state.access.version:
+            if access.version != state.access.version:
                 access.assign_uids()
                 if state.has_rules_of_2_0:
                     access.separate_root()
@@ -97,8 +97,6 @@ def invalid(detail: str) -> Refused:
 
 LOGINS_MAX: Final = 100
 """The maximum number of logins per user. A further login replaces an old one."""
-KEYS_MAX: Final = 16
-"""The limit before the rules of release 1.2, at which a further login is refused."""
 
 
 class CreateToken(AccessCommand):
@@ -106,17 +104,9 @@ class CreateToken(AccessCommand):
 
     token: TokenRecord
 
-    @property
-    def since(self) -> int:
-        if self.token.author_login or self.token.valid_ms or self.token.template is not None:
-            return 3
-        if self.token.author or self.token.login_ms:
-            return 2
-        return 1
-
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
         # Otherwise expired tokens, which only a new token deletes, would fill the limit forever.
-        if state.has_rules_of_1_2 and len(state.access.tokens) >= TOKENS_MAX:
+        if len(state.access.tokens) >= TOKENS_MAX:
             state.access.delete_expired_tokens(commit.clock_ms)
         return super().apply(state, commit)
 
@@ -176,7 +166,7 @@ class EnrollIdentity(AccessCommand):
 
     Attributes:
         token: The digest of the token.
-        login: The origin of a user's key; None for machines, and before the rules of release 1.2.
+        login: The origin of a user's key; None for machines.
     """
 
     GIVES_ACCESS: ClassVar[bool] = True
@@ -185,14 +175,10 @@ class EnrollIdentity(AccessCommand):
     identity: IdentityRecord
     login: LoginRecord | None = None
 
-    @property
-    def since(self) -> int:
-        return 1 if self.login is None else 3
-
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
         moved = self._find_moved_master(state.access)
         outcome = super().apply(state, commit)
-        if moved is not None and outcome is APPLIED and state.has_rules_of_1_2:
+        if moved is not None and outcome is APPLIED:
             # Of the masters with one address, the last one holds it. The others are dead.
             identities = state.access.identities
             identities[moved.kind, moved.name] = identities.pop((moved.kind, moved.name))
@@ -280,8 +266,6 @@ class EnrollIdentity(AccessCommand):
             return invalid(f"another machine is {wanted.kind} {wanted.name}; {remedy}")
         if wanted.kind is IdentityKind.MASTER and wanted.name in access.retired_masters:
             return invalid(f"{wanted.name} is the id of a retired master; choose another id")
-        if self.login is None and known is not None and len(known.keys) >= KEYS_MAX:
-            return invalid(f"{wanted.name} has {KEYS_MAX} machines already: upgrade all masters")
         return None
 
     def __str__(self) -> str:
@@ -331,7 +315,7 @@ class ForgetMaster(AccessCommand):
 
 
 def forget_master(state: RegistryState, name: str) -> AccessCommand:
-    """Return the command that forgets a master. Earlier rules can only revoke it."""
+    """Return the command that forgets a master. The rules of release 1.2 can only revoke it."""
     if state.has_rules_of_2_0:
         return ForgetMaster(name)
     return RevokeIdentity(IdentityKind.MASTER, name)
@@ -358,7 +342,7 @@ class RevokeIdentity(AccessCommand):
             outcome: Outcome = APPLIED
         else:
             outcome = super().apply(state, commit)
-        if identity is not None and is_master and state.has_rules_of_1_2:
+        if identity is not None and is_master:
             state.access.remember_host(identity)
         if outcome is APPLIED and self.kind is not IdentityKind.USER and state.has_rules_of_2_0:
             state.access.shut_machine_out((self.kind, self.name))
@@ -433,8 +417,6 @@ class MapAccount(AccessCommand):
     Attributes:
         login: The name of the account, or "" to return to the assigned uid.
     """
-
-    SINCE: ClassVar[int] = 2
 
     GIVES_ACCESS: ClassVar[bool] = True
 
@@ -561,8 +543,6 @@ class ReplaceAuthority(AccessCommand):
 
     Only a file on the leader's disk leads to this command, so a lockout need not refuse it.
     """
-
-    SINCE: ClassVar[int] = 3
 
     expired: AuthorityRecord
     replacement: AuthorityRecord

@@ -1,6 +1,6 @@
 """The commands of the autopilot, and the masters that it may use."""
 
-from typing import ClassVar, Final
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -20,8 +20,6 @@ class ConfigureAutopilot(Command):
         is_on, size: See `AutopilotRecord`. None keeps the setting.
         remove, admit: The masters that may no longer be spares, and those that may again.
     """
-
-    SINCE: ClassVar[int] = 3
 
     is_on: bool | None = None
     size: int | None = None
@@ -58,8 +56,6 @@ class RecordAutopilotDecision(Command):
         detail: The decision in words.
         is_wait: Whether it is a decision to change nothing, which the registry does not keep.
     """
-
-    SINCE: ClassVar[int] = 3
 
     state: str
     detail: str

@@ -13,6 +13,8 @@ from trimast.master.registry.request_outcomes import ClientRequest
 from trimast.master.registry.state import RegistryState
 from trimast.model.value import Value
 
+OLDEST_VERSION: Final = 3
+"""The version of release 1.2, the oldest whose rules this release can follow."""
 EXCLUSIVE_WEIGHT: Final = 1_000_000
 """The weight of a command that shares its log entry with no other."""
 
@@ -40,7 +42,7 @@ class Commit(Value):
 
     @property
     def clock_ms(self) -> ClusterMs:
-        """The cluster clock, for deadlines. Before the rules of release 1.2, it equals `at_ms`."""
+        """The cluster clock, for deadlines."""
         return ClusterMs(self.at_ms - self.skew_ms)
 
 
@@ -51,8 +53,8 @@ class Command(Value, tag=True):
     its format in the log.
     """
 
-    SINCE: ClassVar[int] = 1
-    """The first command version that has this command: see `versions.py`."""
+    SINCE: ClassVar[int] = OLDEST_VERSION
+    """The command version that all masters need for this command: see `versions.py`."""
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
         """Apply the command to any state, or return a refusal.

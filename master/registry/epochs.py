@@ -15,7 +15,7 @@ class BeginEpoch(Command):
     """First command of a new leader. From here on, commands of earlier leaders are refused.
 
     Attributes:
-        cause: Why the epoch begins, for display only. Release 1.0 neither writes nor reads it.
+        cause: Why the epoch begins, for display only.
     """
 
     leader_id: MasterId

@@ -111,16 +111,12 @@ class BeginDrill(Command):
 class BeginDiskDrill(BeginDrill):
     """Announces that the syncs of the leader's log are about to hang."""
 
-    SINCE = 2
-
     def __str__(self) -> str:
         return f"drill: stall the disk of the leader {self.master_id} for {self.duration_s} s"
 
 
 class BeginIsolationDrill(BeginDrill):
     """Announces that the leader is about to drop all Raft messages."""
-
-    SINCE = 2
 
     def __str__(self) -> str:
         return f"drill: isolate the leader {self.master_id} for {self.duration_s} s"

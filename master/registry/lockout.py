@@ -1,7 +1,7 @@
 """Lists what a theft exposes, and locks the thief out. See `docs/decisions/0125`."""
 
 from dataclasses import dataclass
-from typing import ClassVar, Final
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -139,8 +139,6 @@ class BeginLockout(AccessCommand):
         recipient: The public half of the new recovery key.
     """
 
-    SINCE: ClassVar[int] = 3
-
     replaces: AuthorityRecord
     authority: AuthorityRecord
     lockout: LockoutRecord
@@ -194,8 +192,6 @@ class BeginLockout(AccessCommand):
 class ResealSecret(Command):
     """Stores the value of a secret under the new registry key, unless it has been set since."""
 
-    SINCE: ClassVar[int] = 3
-
     key: SecretKey
     replaces: bytes
     sealed: bytes
@@ -213,8 +209,6 @@ class ResealSecret(Command):
 
 class FinishLockout(AccessCommand):
     """Lets the cluster give out credentials again, once `authority` is the only one."""
-
-    SINCE: ClassVar[int] = 3
 
     authority: AuthorityRecord
 

@@ -1,6 +1,6 @@
 """Commands that end logins, and that open and end the sessions of browsers."""
 
-from typing import ClassVar, Final
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -22,8 +22,6 @@ class CreateLink(AccessCommand):
     Attributes:
         digest, key: See `BrowserSession`.
     """
-
-    SINCE: ClassVar[int] = 2
 
     digest: bytes
     key: bytes
@@ -56,18 +54,12 @@ class OpenSession(AccessCommand):
 
     Attributes:
         link, session: The digest of its secret.
-        address: The IP address of the browser; "" before the rules of release 1.2.
+        address: The IP address of the browser.
     """
-
-    SINCE: ClassVar[int] = 2
 
     link: bytes
     session: bytes
     address: str = ""
-
-    @property
-    def since(self) -> int:
-        return 3 if self.address else self.SINCE
 
     def validate(self, access: AccessState, at_ms: int) -> Refused | None:
         """Return the refusal that the command would get at this time, or None."""
@@ -97,8 +89,6 @@ class OpenSession(AccessCommand):
 class EndSession(AccessCommand):
     """Ends a link or a session of a user, and the tokens that were created with it."""
 
-    SINCE: ClassVar[int] = 3
-
     user: str
     digest: bytes
 
@@ -122,8 +112,6 @@ class EndLogin(AccessCommand):
     Attributes:
         is_forced: End it even if that leaves no administrator with a login.
     """
-
-    SINCE: ClassVar[int] = 3
 
     user: str
     key: bytes
@@ -159,8 +147,6 @@ def _is_login_of(access: AccessState, key: bytes, user: str) -> bool:
 class ExpireSessions(AccessCommand):
     """Removes the links and sessions that have expired, which closes their open streams."""
 
-    SINCE: ClassVar[int] = 2
-
     def find_expired(self, access: AccessState, at_ms: int) -> list[bytes]:
         sessions = access.sessions.values()
         return [session.digest for session in sessions if session.ends_at_ms <= at_ms]
@@ -176,8 +162,6 @@ class ExpireSessions(AccessCommand):
 
 class ExpireLogins(AccessCommand):
     """Removes the logins that have expired, which closes their streams at masters and agents."""
-
-    SINCE: ClassVar[int] = 2
 
     def find_expired(self, access: AccessState, at_ms: int) -> list[bytes]:
         return [key for key, ends_at_ms in access.login_expiries.items() if ends_at_ms <= at_ms]
@@ -198,8 +182,6 @@ class AgeCredentials(AccessCommand):
 
     Logins need none of this, because their certificates expire.
     """
-
-    SINCE: ClassVar[int] = 3
 
     outage_ms: int
 

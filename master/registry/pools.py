@@ -268,5 +268,5 @@ def _record_failure(state: RegistryState, machine: PoolMachine, error: str, at_m
         error,
         failed_at_ms=at_ms,
         retry_at_ms=at_ms + wait_ms,
-        failed_machine=machine.id if state.has_rules_of_1_2 else None,
+        failed_machine=machine.id,
     )

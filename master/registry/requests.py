@@ -1,7 +1,5 @@
 """The rules for a command that carries a user's request; see `request_outcomes.py`."""
 
-from typing import ClassVar
-
 from trimast.master.registry.command import Command, Commit
 from trimast.master.registry.jobs.records import StopReason
 from trimast.master.registry.jobs.reports import StopInstances
@@ -23,8 +21,6 @@ class RecordOutcome(Command):
 
     Without it, a delayed attempt could take effect after its client was told of a refusal.
     """
-
-    SINCE: ClassVar[int] = 3
 
     outcome: RequestOutcome
 

@@ -67,7 +67,7 @@ def hold_work(kept: RegistrySnapshot, *, backup_at_ms: int, base_index: int) -> 
         backup_at_ms = kept.restore.backup_at_ms
     return dataclasses.replace(
         kept,
-        jobs=[_hold(job, kept.rules_version) for job in kept.jobs],
+        jobs=[_hold(job) for job in kept.jobs],
         restore=replace(
             kept.restore, is_held=True, backup_at_ms=backup_at_ms, base_index=base_index
         ),
@@ -75,11 +75,11 @@ def hold_work(kept: RegistrySnapshot, *, backup_at_ms: int, base_index: int) -> 
     )
 
 
-def _hold(job: JobRecord, rules_version: int) -> JobRecord:
+def _hold(job: JobRecord) -> JobRecord:
     is_active = job.ended_at_ms is None and not (job.held or job.cancelled)
     if not is_active:
         return job
-    return job.with_hold(HoldCause.RESTORE, HELD_BY_RESTORE, has_rules_of_1_2=rules_version >= 3)
+    return job.with_hold(HoldCause.RESTORE, HELD_BY_RESTORE)
 
 
 def _restore_task(task: TaskRecord) -> TaskRecord:

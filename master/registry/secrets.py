@@ -76,7 +76,7 @@ def validate_member(state: RegistryState, user: str, role: str) -> str | None:
 
     A user without `--roles` may run jobs in every role, but is a member of none.
     """
-    grant = state.grant_of(user)
+    grant = state.access.grant_of(user)
     is_member = grant is not None and grant.names_role(role)
     if is_member or _may_use_all_secrets(state, user):
         return None

@@ -106,7 +106,7 @@ def capture(state: RegistryState) -> RegistrySnapshot:
         identity=state.identity,
         removed_agents=list(state.removed_agents.items()),
         restore=state.restore,
-        clock=state.clock if state.has_rules_of_1_2 else None,
+        clock=state.clock,
         slurm_ids=state.slurm_ids,
         attempts=[state.jobs.attempts.of(name) for name in state.jobs.attempts.jobs],
         checkpoints=[list(job.values()) for job in state.jobs.checkpoints.lineages.values()],

@@ -5,7 +5,7 @@ from collections.abc import Iterator, KeysView, Mapping
 from dataclasses import dataclass, field, fields
 from typing import Final
 
-from msgspec.structs import astuple, replace
+from msgspec.structs import replace
 
 from trimast.master.registry.auth_state import AccessState
 from trimast.master.registry.clock import ClockReading, ClusterMs
@@ -51,7 +51,6 @@ from trimast.master.registry.retention import (
     truncate_task,
 )
 from trimast.master.registry.usage import Usage, UsageKey, record_usage
-from trimast.model.access import GlobGrant, Grant
 from trimast.model.agent import VolumeRecord
 from trimast.model.identity import is_master_name
 from trimast.model.ids import AgentId, FrameworkId, JobName, MasterId, OperationId, TaskId, TaskKey
@@ -283,31 +282,14 @@ class RegistryState:
         return held
 
     @property
-    def has_rules_of_1_1(self) -> bool:
-        """Whether the rules of release 1.1 are adopted, so that no master runs release 1.0."""
-        return self.rules_version >= 2
-
-    @property
-    def has_rules_of_1_2(self) -> bool:
-        """Whether the rules of release 1.2 are adopted, so that no master runs an earlier one."""
-        return self.rules_version >= 3
-
-    @property
     def has_rules_of_2_0(self) -> bool:
         """Whether the rules of release 2.0 are adopted, so that no master runs an earlier one."""
         return self.rules_version >= 4
 
     @property
     def clock_ms(self) -> ClusterMs:
-        """The cluster clock at the latest command. With the rules of 1.2, it never decreases."""
+        """The cluster clock at the latest command. It never decreases."""
         return self.clock.clock_ms
-
-    def grant_of(self, user: str) -> Grant | None:
-        """Return the user's permissions, with the meaning that the adopted rules give to roles."""
-        grant = self.access.grant_of(user)
-        if grant is None or self.has_rules_of_1_1:
-            return grant
-        return GlobGrant(*astuple(grant))
 
     def owner_name(self, by: str) -> str:
         """Return the owner for whom a name from the audit log acts. All masters act for one."""
@@ -506,7 +488,6 @@ class RegistryState:
             used.amounts,
             task.launched_clock_ms,
             self.clock_ms,
-            limits_roles=self.has_rules_of_1_2,
         )
 
     def _index_reports(self, task: TaskRecord) -> None:
@@ -557,8 +538,7 @@ class RegistryState:
     def complete_task(self, task: TaskRecord) -> Resources:
         """Replace a finished task with a tombstone and return the resources that it released."""
         freed = self.drop_task(task)
-        if self.has_rules_of_1_2:
-            task = replace(task, completed_ms=self.clock_ms)
+        task = replace(task, completed_ms=self.clock_ms)
         self.completed_tasks[task.key, task.fence] = truncate_task(task)
         keep_newest(self.completed_tasks, COMPLETED_TASKS_MAX)
         return freed
@@ -604,8 +584,7 @@ class RegistryState:
 
     def complete_framework(self, framework: FrameworkRecord) -> None:
         del self.frameworks[framework.framework_id]
-        if self.has_rules_of_1_2:
-            framework = replace(framework, completed_ms=self.clock_ms)
+        framework = replace(framework, completed_ms=self.clock_ms)
         self.completed_frameworks[framework.framework_id] = truncate_framework(framework)
         keep_newest(self.completed_frameworks, COMPLETED_FRAMEWORKS_MAX)
 

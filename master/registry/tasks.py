@@ -183,7 +183,7 @@ def _record_updates(
     newest = updates[-1]
     reports: tuple[StatusUpdate, ...] = ()
     if newest.framework_id in state.frameworks:  # A removed framework receives no updates.
-        reports = _limit_reports(state, [*task.reports, *updates])
+        reports = _limit_reports([*task.reports, *updates])
     task = replace(
         task,
         state=newest.state,
@@ -196,10 +196,10 @@ def _record_updates(
     return Applied(task, _store_task(state, task), tuple(updates))
 
 
-def _limit_reports(state: RegistryState, reports: list[StatusUpdate]) -> tuple[StatusUpdate, ...]:
+def _limit_reports(reports: list[StatusUpdate]) -> tuple[StatusUpdate, ...]:
     """Drop the oldest reports beyond the limit, first those that only repeat a state."""
     position = 1
-    while state.has_rules_of_1_2 and len(reports) > REPORTS_MAX and position < len(reports) - 1:
+    while len(reports) > REPORTS_MAX and position < len(reports) - 1:
         if reports[position].state is reports[position - 1].state:
             del reports[position]
         else:

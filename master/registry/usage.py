@@ -40,14 +40,8 @@ def record_usage(
     amounts: Resources,
     start_ms: int,
     end_ms: int,
-    *,
-    limits_roles: bool = True,
 ) -> None:
-    """Record the resources that a task used between two times on the cluster clock.
-
-    Args:
-        limits_roles: False under the rules of 1.0 and 1.1, which lack `ROLES_PER_USER_MAX`.
-    """
+    """Record the resources that a task used between two times on the cluster clock."""
     for day, ms in _split_by_day(start_ms, end_ms):
         if day not in usage:
             for old in [recorded for recorded in usage if recorded <= day - RETENTION_DAYS]:
@@ -56,7 +50,7 @@ def record_usage(
         key = use
         if use not in uses and len(uses) >= USES_MAX:
             key = use._replace(work="")
-            if limits_roles and key not in uses and _has_too_many_roles(uses, use.user):
+            if key not in uses and _has_too_many_roles(uses, use.user):
                 key = key._replace(role="")
         # Every master runs this for every task, so it builds only one `Resources`.
         totals = dict(uses.get(key, NOTHING).scalars)

@@ -13,8 +13,6 @@ from collections.abc import Mapping
 from typing import Final
 
 from trimast.master.registry.command import Command, Commit
-from trimast.master.registry.jobs.attempt_numbers import record_earlier_attempts
-from trimast.master.registry.jobs.cron import record_earlier_runs
 from trimast.master.registry.jobs.handover import unite_masters_work
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
 from trimast.master.registry.records import ClusterIdentity
@@ -39,17 +37,9 @@ class AdoptRules(Command):
         if self.version <= state.rules_version:
             detail = f"version {state.rules_version} of the rules already applies"
             return refused(RefusalReason.NOTHING_TO_DO, detail)
-        had_rules_of_1_1 = state.has_rules_of_1_1
-        had_rules_of_1_2 = state.has_rules_of_1_2
         had_rules_of_2_0 = state.has_rules_of_2_0
         state.rules_version = self.version
-        if not had_rules_of_1_1:
-            record_earlier_attempts(state)
-            for name in sorted(state.jobs.finished):  # Release 1.0 wrote no manifests.
-                state.jobs.queue_manifest(state.jobs.records[name], commit.at_ms)
-        if state.has_rules_of_1_2 and not had_rules_of_1_2:
-            record_earlier_runs(state.jobs, commit.at_ms)
-        if self.cluster_uuid and state.has_rules_of_1_2 and not state.identity.uuid:
+        if self.cluster_uuid and not state.identity.uuid:
             state.identity = ClusterIdentity(self.cluster_uuid, state.restore.has_happened)
         if state.has_rules_of_2_0 and not had_rules_of_2_0 and state.access.has_authority:
             unite_masters_work(state, commit)

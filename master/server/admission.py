@@ -65,7 +65,7 @@ class Admission:
         self._urgent = _Queue()
         """Agents with a report for the leader, or for which the leader has an order."""
         self._unknown = _Queue()
-        """Agents that have not described themselves, such as those of release 1.0."""
+        """Agents that have not described themselves yet."""
         self._standby = _Queue()
         self._presented = _Queue()
         """Agents in standby that the leader knows of, and invites at its own pace."""

@@ -14,17 +14,8 @@ from msgspec.structs import replace
 from trimast.auth.principal import Principal, current_principal
 from trimast.link.access import access_rules_to_proto, split_access_rules
 from trimast.link.agent_messages import MACHINE_REPORT, NOTICES, SERVICE_TASK, hello_from_proto
-from trimast.link.compat.mesos_messages import FRAMEWORK_CHANGED, RUN_TASK, salvage_status_report
-from trimast.link.compat.option_variables import downgrade_order
 from trimast.link.launches import put_launch
-from trimast.link.orders import (
-    KILL,
-    LINK_VERSION,
-    OWN_MESSAGES_SINCE,
-    PAUSE,
-    SINGLE_ORDERS,
-    held_volume_from_proto,
-)
+from trimast.link.orders import KILL, LINK_VERSION, PAUSE, SINGLE_ORDERS, held_volume_from_proto
 from trimast.link.reports import report_from_proto
 from trimast.master.auth.grpc_users import ip_address_of
 from trimast.master.leader import events as ev
@@ -144,7 +135,7 @@ class AgentService(agent_link_pb2_grpc.AgentLinkServicer):
                 async for batch in batches:
                     if ticket.timer is not None:  # This is the response to the hello.
                         admission.release(ticket)
-                    for message in self._messages(leader, link_id, batch, receiver.version):
+                    for message in self._messages(leader, link_id, batch):
                         yield message
                     batch.clear()  # Suspended generators would keep the orders until the next ones.
         finally:
@@ -203,12 +194,11 @@ class AgentService(agent_link_pb2_grpc.AgentLinkServicer):
         return message
 
     def _messages(
-        self, leader: ActiveLeader, link_id: LinkId, orders: list[Order], link_version: int
+        self, leader: ActiveLeader, link_id: LinkId, orders: list[Order]
     ) -> Iterator[agent_link_pb2.MasterMessage]:
         return messages_from_orders(
             map(self._decrypt, orders),
             epoch=leader.state.epoch,
-            link_version=link_version,
             leader_key=self._key_digest,
             on_unsendable=partial(_on_unsendable, leader, link_id),
         )
@@ -239,14 +229,13 @@ async def _in_parts(
 ) -> AsyncIterator[agent_link_pb2.AgentMessage]:
     """Split messages with many reports, so that other streams are served in between."""
     async for message in messages:
-        field = "reports" if message.HasField("reports") else "updates"
-        reports = getattr(message, field).reports
+        reports = message.updates.reports
         if len(reports) <= REPORTS_PER_BATCH_MAX:
             yield message
             continue
         for begin in range(0, len(reports), REPORTS_PER_BATCH_MAX):
             part = pb.AgentMessage()
-            getattr(part, field).reports.extend(reports[begin : begin + REPORTS_PER_BATCH_MAX])
+            part.updates.reports.extend(reports[begin : begin + REPORTS_PER_BATCH_MAX])
             yield part
 
 
@@ -255,9 +244,6 @@ class _Receiver:
 
     Malformed messages after the hello are skipped. Closing the stream would not help, because the
     agent resends them when it reconnects. The agent may also be newer than its masters.
-
-    Attributes:
-        version: The newest version of the link that the agent understands.
     """
 
     def __init__(
@@ -275,7 +261,6 @@ class _Receiver:
         self._link_id = link_id
         self._has_received_hello = False
         self._inventory: list[HeldTask] = []
-        self.version = 1
 
     async def receive(self, message: agent_link_pb2.AgentMessage) -> None:
         try:
@@ -290,7 +275,6 @@ class _Receiver:
         if isinstance(event, Hello):
             event = _apply_certificate_id(event, current_principal())
             event = self._deduplicate(event)
-            self.version = message.hello.link_version or 1
             self._on_hello()
         is_hello = isinstance(event, Hello)
         if is_hello is self._has_received_hello:
@@ -352,9 +336,6 @@ def event_from_message(
         case "updates":
             updates = message.updates.reports
             return agent_link.StatusReports(link_id, tuple(map(report_from_proto, updates)))
-        case "reports":
-            reports = message.reports.reports
-            return agent_link.StatusReports(link_id, tuple(map(salvage_status_report, reports)))
         case "pong":
             return _pong_from_proto(message.pong, link_id)
         case "hello":
@@ -407,7 +388,6 @@ def messages_from_orders(
     orders: Iterable[Order],
     *,
     epoch: int,
-    link_version: int = LINK_VERSION,
     leader_key: bytes = b"",
     on_unsendable: Callable[[Order, str], None] = _raise_cannot_send,
 ) -> Iterator[pb.MasterMessage]:
@@ -416,7 +396,6 @@ def messages_from_orders(
     Each message is encoded on demand, so that the event loop runs between large ones.
 
     Args:
-        link_version: The newest version of the link that the agent understands.
         leader_key: The digest of the public key of the master that leads this epoch.
         on_unsendable: Called with each order that cannot be sent, and the reason. The other orders
             are still sent. The default raises CannotSend.
@@ -429,7 +408,7 @@ def messages_from_orders(
             continue
         message = pb.MasterMessage(epoch=epoch)
         try:
-            _put(message, order, link_version)
+            _put(message, order)
             data = message.SerializeToString()
         except (ValueError, TypeError, EncodeError) as error:
             on_unsendable(order, str(error))
@@ -481,14 +460,10 @@ def _sample_from_proto(message: pb.TaskSample) -> agent_link.TaskSample:
     return agent_link.TaskSample(TaskId(message.task_id), calls, cpu_milli, message.is_starved)
 
 
-def _put(message: pb.MasterMessage, order: Order, link_version: int) -> None:
+def _put(message: pb.MasterMessage, order: Order) -> None:
     match order:
-        case RunTask() if link_version >= OWN_MESSAGES_SINCE:
-            put_launch(message.launches.tasks.add(), order)
         case RunTask():
-            RUN_TASK.fill(message.run.tasks.add(), downgrade_order(order))
-        case agent_link.FrameworkChanged() if link_version < OWN_MESSAGES_SINCE:
-            FRAMEWORK_CHANGED.fill(message.framework_changed, order)
+            put_launch(message.launches.tasks.add(), order)
         case KillTask():
             KILL.fill(message.kill.tasks.add(), order)
         case PauseTask():

@@ -43,8 +43,6 @@ class ClusterClock:
         self._anchor = self._anchor.follow(reading, self._now_ms())
 
     def read(self) -> ClusterMs:
-        if not self._registry.has_rules_of_1_2:
-            return ClusterMs(wall_ms())
         return self._anchor.extrapolate(self._now_ms())
 
     def on_outage_counted(self, outage_ms: int) -> None:
@@ -64,7 +62,7 @@ class ClusterClock:
         The wall clock may be wrong, so use this only where it is safe to be early.
         """
         before = self._before_reboot
-        if before is None or not self._registry.has_rules_of_1_2:
+        if before is None:
             return 0
         return max(0, wall_ms() - before.to_wall(self.read()))
 

@@ -145,7 +145,7 @@ def validate_links(leader_id: str | None, peers: Sequence[PeerStatus]) -> str | 
 def _is_available(peer: PeerStatus) -> bool:
     if peer.health is None:
         # The connection to a machine that is frozen or has lost power stays open.
-        return peer.connected and not peer.sends_reports
+        return False
     return peer.connected and peer.health.impairment is None
 
 
@@ -195,7 +195,7 @@ def add_health_routes(
                 "last_index": status.last_index,
                 "configuration": membership.configuration.number,
                 "votes": membership.is_voter,
-                "remembers_requests": registry_log.state.has_rules_of_1_2,
+                "remembers_requests": True,  # Clients of release 1.2 ask.
             }
         )
 

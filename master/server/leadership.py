@@ -32,11 +32,11 @@ from trimast.master.leader.state import LeaderState
 from trimast.master.leader.takeover import take_over
 from trimast.master.metrics.counters import MasterMetrics
 from trimast.master.registry.clock import ClusterMs
-from trimast.master.registry.command import Command, Entry
+from trimast.master.registry.command import OLDEST_VERSION, Command, Entry
 from trimast.master.registry.epochs import BeginEpoch, ConfirmQuorum, RecordInternalError
 from trimast.master.registry.logins import AgeCredentials
 from trimast.master.registry.outcome import Applied, Outcome, refused
-from trimast.master.registry.versions import COMMAND_VERSION, validate_supported
+from trimast.master.registry.versions import COMMAND_VERSION, AdoptRules, validate_supported
 from trimast.master.server.election_causes import explain_election
 from trimast.master.server.registry_codec import command_to_bytes
 from trimast.master.server.registry_log import RegistryLog
@@ -176,7 +176,7 @@ CLOCK_CHECK_MS: Final = 1_000
 CLOCK_PUBLISHED_MS: Final = 30_000
 """The longest time without a log entry. A master that leads right after its reboot loses this."""
 CLOCK_CHANGE_MAX_MS: Final = 60_000
-"""A larger step of the wall clock is logged. Before the rules of 1.2, it begins a new epoch."""
+"""A larger step of the wall clock is logged."""
 CLOCK_JITTER_MS: Final = 5
 
 
@@ -298,7 +298,7 @@ class Leadership:
         registry = self.registry_log.state
         while True:
             await asyncio.sleep(CLOCK_CHECK_MS / 1000)
-            if self.leader is None or not registry.has_rules_of_1_2:
+            if self.leader is None:
                 continue
             clock_ms = self.leader.clock_ms()
             has_other_skew = abs(registry.clock.to_wall(clock_ms) - wall_ms()) >= CLOCK_CHECK_MS
@@ -306,7 +306,8 @@ class Leadership:
                 self.submit(ev.CommandRequested(0, ConfirmQuorum()))
 
     def _begin_epoch(self, cause: str) -> None:
-        assert self._log is not None
+        replicated_log = self._log
+        assert replicated_log is not None
         self._attempt += 1
         attempt = self._attempt
         begin = Entry(self.registry_log.state.epoch, wall_ms(), BeginEpoch(self.master_id, cause))
@@ -314,13 +315,18 @@ class Leadership:
         def begun(outcome: ProposalOutcome) -> None:
             if attempt != self._attempt:
                 return  # Leadership has changed in the meantime.
-            if isinstance(outcome, Committed):
-                self._take_over()
-            else:
+            registry = self.registry_log.state
+            if not isinstance(outcome, Committed):
                 self._log_unfinished("epoch_not_committed", outcome=str(outcome))
                 self._begin_epoch_if_leading(cause)
+            elif registry.rules_version < OLDEST_VERSION:
+                # The cluster is new, and no command may be applied by rules that we lack.
+                first = Entry(registry.epoch, wall_ms(), AdoptRules(OLDEST_VERSION, uuid4().hex))
+                replicated_log.propose(command_to_bytes(first), begun)
+            else:
+                self._take_over()
 
-        self._log.propose(command_to_bytes(begin), begun)
+        replicated_log.propose(command_to_bytes(begin), begun)
 
     def _begin_epoch_if_leading(self, cause: str) -> None:
         assert self._log is not None
@@ -356,7 +362,6 @@ class Leadership:
             self._restart_core(ev.DeadlinePassed(), error)
             return
 
-        state.proposed_uuid = uuid4().hex
         uncounted_before_ms = self.uncounted_ms(started_ms)
 
         def now_ms() -> int:
@@ -483,11 +488,6 @@ class Leadership:
         state.wall_offset_ms += step_ms
         if abs(step_ms) > CLOCK_CHANGE_MAX_MS:
             log.warning("clock_stepped", by_s=round(step_ms / 1000))
-        skew_ms = state.wall_offset_ms - state.clock_offset_ms
-        if not state.registry.has_rules_of_1_2 and abs(skew_ms) > CLOCK_CHANGE_MAX_MS:
-            # Earlier rules measure deadlines with the wall clock.
-            cause = "the clock of the leader was stepped"
-            asyncio.get_running_loop().call_soon(self._start_over, state, cause)
 
     def _start_over(self, state: LeaderState, cause: str) -> None:
         """Begin a new epoch, unless the one of this state has already ended."""

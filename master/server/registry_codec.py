@@ -318,7 +318,7 @@ def _sections(snapshot: RegistrySnapshot) -> dict[str, Iterable[object]]:
         "past_jobs": (_StoredJob.from_record(job, first_jobs) for job in snapshot.past_jobs),
         "checkpoints": (lineage for job in snapshot.checkpoints for lineage in job),
         "unused_attempts": snapshot.unused_attempts,
-        # Release 1.0 does not know this section, so an unused counter is left out.
+        # An unused counter is left out.
         "slurm_ids": {snapshot.slurm_ids} - {IdCounter()},
         "survivors": snapshot.survivors,
         "attempts": (replace(attempts, pages={}) for attempts in snapshot.attempts),

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 import structlog
 
 from trimast.master.registry.apply import apply
-from trimast.master.registry.command import Entry
+from trimast.master.registry.command import OLDEST_VERSION, Entry
 from trimast.master.registry.epochs import RecordInternalError
 from trimast.master.registry.logins import AgeCredentials
 from trimast.master.registry.outcome import Outcome, refused
@@ -16,6 +16,7 @@ from trimast.master.registry.snapshot import RegistrySnapshot, capture, replace_
 from trimast.master.registry.state import RegistryState
 from trimast.master.registry.tasks import LaunchGroup, LaunchTask
 from trimast.master.server.cluster_clock import ClusterClock
+from trimast.master.server.old_data import may_begin_log
 from trimast.master.server.registry_codec import (
     SnapshotDecoder,
     command_from_bytes,
@@ -71,6 +72,8 @@ class RegistryLog:
         """Called after a new epoch has begun, or a snapshot has replaced `state`."""
         self.failed: Callable[[str], None] = lambda _where: None
         """Called for each internal error, with the component that failed."""
+        self.met_old_data: Callable[[], None] = lambda: None
+        """Called before a command or a snapshot is used that needs rules from before 1.2."""
 
     def apply(self, index: int, data: bytes) -> Outcome:
         newest, position = self._newest
@@ -84,6 +87,8 @@ class RegistryLog:
             # All masters refuse it, so their states remain identical.
             log.error("command_unreadable", index=index, error=str(error))
             return refused(RefusalReason.UNREADABLE, str(error))
+        if self.state.rules_version < OLDEST_VERSION and not may_begin_log(entry.command):
+            self.met_old_data()
         epoch = self.state.epoch
         try:
             outcome = apply(self.state, index, entry)
@@ -138,6 +143,8 @@ class RegistryLog:
 
     def restore(self, index: int) -> "RestoredRegistry":
         def on_installed() -> None:
+            if self.state.rules_version < OLDEST_VERSION:
+                self.met_old_data()
             self.clock.on_applied()
             self.replaced(index)
             self.history.ring.restart_at(index)

@@ -19,7 +19,7 @@ READ_TIMEOUT_S: Final = 30.0
 
 
 class ReplyStream(Protocol):
-    """The destination of a reply: a gRPC call or an HTTP response."""
+    """The destination of a reply."""
 
     def peer(self) -> str: ...
 

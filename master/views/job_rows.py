@@ -229,7 +229,7 @@ def job_row(registry: RegistryState, job: JobRecord, state: LeaderState | None =
         owner=job.owner,
         submitted_at_ms=job.submitted_at_ms,
         version=job.version,
-        modify_index=job.modify_index if registry.has_rules_of_1_2 else 0,
+        modify_index=job.modify_index,
         results=f"{info.run.store}/{job.store_prefix}" if info.run.store else "",
     )
     has_changed = job.next or job.held or job.cancelled or job.withdrawn

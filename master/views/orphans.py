@@ -49,7 +49,7 @@ def is_forbidden(registry: RegistryState, job: JobRecord) -> bool:
     """Return whether the owner may still run work, but not in this job's role or Unix account."""
     if job.cancelled or not job.is_enrolled or _has_lost_access(registry.access, job.owner):
         return False
-    return validate_start(job.owner, registry.grant_of(job.owner), job) is not None
+    return validate_start(job.owner, registry.access.grant_of(job.owner), job) is not None
 
 
 def _has_lost_access(access: AccessState, user: str) -> bool:

@@ -258,7 +258,6 @@ class Engine:
             replica_id=peer,
             connected=info is not None,
             zone="" if info is None else info.zone,
-            sends_reports=info is not None and info.reads_health_reports,
             is_outdated=self._participation.is_outdated_spare(peer),
             is_stopping=peer in self._stopping_peers,
             health=self._health.report_of(peer),
@@ -456,9 +455,8 @@ class Engine:
 
     def _send_health_report(self) -> None:
         frame = wire.encode_health_report(self._health.report)
-        for peer, info in self._participation.peer_infos.items():
-            if info.reads_health_reports:
-                self._links.send(peer, frame)
+        for peer in self._participation.peer_infos:
+            self._links.send(peer, frame)
 
     def _step(self) -> None:
         self._instance.run_timers()

@@ -55,6 +55,9 @@ class Compactor:
         self._is_writing = False
         self._not_before_s = float("-inf")
         self._unneeded_names: list[str] = []
+        if store.newest is not None:
+            # An earlier release may have written the entries before it, which no peer may replay.
+            self._unneeded_names = wal.compact(store.newest.index)
 
     def applied(self, size_bytes: int) -> None:
         self._entries += 1
@@ -84,8 +87,9 @@ class Compactor:
         self._is_writing = True
         counted = self._entries, self._bytes
         self._entries = self._bytes = 0
-        carried = configuration if self._config.is_upgrade_complete() else None
-        writes = self._store.write(self._state_machine.capture(), applied_index, term, carried)
+        writes = self._store.write(
+            self._state_machine.capture(), applied_index, term, configuration
+        )
         self._jobs.add(self._job(writes, applied_index, counted))
 
     def compact_before(self, info: SnapshotInfo) -> None:

@@ -202,7 +202,7 @@ class HealthMonitor:
         )
 
     def report_of(self, peer: str | None) -> HealthReport | None:
-        """Return the peer's current report, or None. Release 1.0 sends no reports."""
+        """Return the peer's current report, or None."""
         known = self._peers.get(peer or "")
         if known is None or self._listening_s() >= known.expires_s:
             return None

@@ -31,12 +31,7 @@ With equal limits on CPU or I/O, whichever replica leads is slow, and the leader
 
 
 class Resignation:
-    """Decides when the leader gives up its leadership without being asked.
-
-    Args:
-        is_blocking: Returns whether nothing commits because of this leader's disk, while followers
-            that judge only by heartbeats might do better.
-    """
+    """Decides when the leader gives up its leadership without being asked."""
 
     def __init__(
         self,
@@ -45,14 +40,12 @@ class Resignation:
         elections: Elections,
         transfer: LeadershipTransfer,
         health: HealthMonitor,
-        is_blocking: Callable[[], bool],
         now_s: Callable[[], float],
     ) -> None:
         self._core = core
         self._elections = elections
         self._transfer = transfer
         self._health = health
-        self._is_blocking = is_blocking
         self._now_s = now_s
         self._transfers = 0
         self._next_attempt_s = now_s()
@@ -63,9 +56,6 @@ class Resignation:
             self._fast_term = self._core.term
 
     def run(self, *, is_leading: bool) -> None:
-        if self._core.is_leader and self._is_blocking():
-            self._step_down(ElectionCause.DISK_STALLED)
-            return
         cause = self._find_cause() if is_leading else None
         if cause is None:
             self._transfers = 0

@@ -114,11 +114,7 @@ class Handshake:
         }
         note = self._config.notes.get(own_id, "")
         members[own_id] = Member(self._membership.disk_id, self._own_address(), note)
-        # An earlier release would not store the origin, and be locked out after its upgrade.
-        version = self._config.command_version
-        is_mixed = any(self.peer_infos[name].command_version < version for name in peers)
-        origin = "" if is_mixed else self._membership.disk_id
-        return Configuration(1, dict(sorted(members.items())), origin=origin)
+        return Configuration(1, dict(sorted(members.items())), origin=self._membership.disk_id)
 
     def can_adopt(self, configuration: Configuration) -> bool:
         """Return whether a peer's configuration may descend from the one known here.

@@ -416,7 +416,7 @@ class MembershipChanger:
 
     def _report_of(self, peer: str) -> HealthReport | None:
         if self.transfer.is_peer_short_of_space(peer):
-            # Every message says this, also those of release 1.0 and those before the first report.
+            # Every message says this, also those before the first report.
             return HealthReport(impairment=Impairment.DISK_FULL)
         return self.health.report_of(peer)
 

@@ -112,7 +112,6 @@ class Participation:
             address=config.advertised if config.announces else None,
             note=config.notes.get(config.replica_id, "") if config.announces else "",
             zone=config.zone,
-            reads_health_reports=True,
             is_voter=self._membership.is_voter,
         )
 

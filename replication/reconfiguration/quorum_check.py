@@ -98,7 +98,7 @@ class QuorumCheck:
         if one.is_new or other.is_new:
             return False
         if one.report is None or other.report is None:
-            return True  # Release 1.0 reports nothing about its links.
+            return True  # Its first report may be on its way.
         return peer not in one.report.unreachable and name not in other.report.unreachable
 
     def _is_quorum(self, names: Collection[str]) -> bool:

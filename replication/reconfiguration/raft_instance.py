@@ -9,7 +9,6 @@ from dataclasses import dataclass
 from random import Random
 from typing import Final, assert_never
 
-from trimast.model.impairment import Impairment
 from trimast.model.units import MIB
 from trimast.replication.config import ReplicationConfig
 from trimast.replication.observer import LogObserver
@@ -82,7 +81,6 @@ class RaftInstance:
         self._membership = parts.membership
         self._wal = wal
         self._health = parts.health
-        self._peer_infos = peer_infos
         members = parts.membership.configuration.members
         self.voters: Final = tuple(sorted(set(members) - {parts.membership.replica_id}))
         self._outbox = outbox = Outbox(wal, parts.links)
@@ -166,7 +164,6 @@ class RaftInstance:
             elections=self.elections,
             transfer=self.transfer,
             health=parts.health,
-            is_blocking=self._is_blocking_old_followers,
             now_s=now_s,
         )
         self.reads: Final = Reads(config, core=self.core, replicator=self.replicator, now_s=now_s)
@@ -237,12 +234,6 @@ class RaftInstance:
             name for name, found in impairments.items() if found and found.prevents_writes
         ]
         return not self.is_short_of_space and self.replicator.has_quorum(without=unwritable)
-
-    def _is_blocking_old_followers(self) -> bool:
-        """Release 1.0 is loyal to every leader, and does not report whom else it reaches."""
-        if self._health.report.impairment is not Impairment.DISK_STALLED or self.can_commit:
-            return False
-        return any(not info.reads_health_reports for info in self._peer_infos.values())
 
     @property
     def is_idle_leader(self) -> bool:

@@ -1,7 +1,7 @@
 """Reports what a data directory contains and what is corrupt, without changing it."""
 
 import struct
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from typing import Final, TypeVar
 
@@ -132,6 +132,27 @@ def _damage(name: str, data: bytes, offset: int, start: int, *, is_last: bool) -
         reason = "a later file follows"
     what = f"damaged in its middle, at position {start + offset} of the log ({reason})"
     return Damage(name, offset, what)
+
+
+def read_first_commands(directory: Directory) -> Iterator[bytes]:
+    """Yield the commands in the intact part of the oldest log file. Raises one of `READ_ERRORS`."""
+    name = next((name for name in directory.names() if name.endswith(SUFFIX)), None)
+    if name is None:
+        return
+    data = directory.read(name)
+    start = _start_of(name) or 0
+    at = 0
+    while (found := decode(data, at, start + at)) is not None:
+        record, at, _ = found
+        if record.kind == RecordKind.ENTRY:
+            yield from commands_of(record.payload)
+
+
+def read_newest_snapshot(directory: Directory) -> Iterator[bytes]:
+    """Yield the chunks of the newest snapshot, if there is one. Raises one of `READ_ERRORS`."""
+    names = [name for name in directory.names() if name.endswith(SNAPSHOT_SUFFIX)]
+    if names:
+        yield from SnapshotReader(directory, names[-1]).chunks()
 
 
 class FileInMemory:

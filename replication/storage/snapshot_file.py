@@ -6,7 +6,7 @@ checksum continues the previous one. That detects a chunk that is missing, chang
 another file, and the last checksum identifies the whole file.
 
 In format 2, the first chunk is the configuration of the writer, which has followed every seal that
-the snapshot replaces. Releases before 1.2 read only format 1, which lacks that chunk.
+the snapshot replaces. Format 1, which backups have, lacks that chunk.
 """
 
 import struct

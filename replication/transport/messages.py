@@ -22,8 +22,7 @@ class ReplicaInfo:
         last_index: The index of the last entry on its disk.
         command_version: See `ReplicationConfig`.
         address, note: What it announces, or None and ""; see `ReplicationConfig.announces`.
-        reads_health_reports: False for release 1.0, which would close the session on one.
-        is_voter: Whether its configuration names its disk. False for releases before 1.2.
+        is_voter: Whether its configuration names its disk.
     """
 
     configuration: int
@@ -36,7 +35,6 @@ class ReplicaInfo:
     command_version: int = 0
     address: PeerAddress | None = None
     note: str = ""
-    reads_health_reports: bool = False
     is_voter: bool = False
     zone: str = ""
 

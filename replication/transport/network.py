@@ -274,6 +274,9 @@ class Network:
                     # learns the new id only from another hello.
                     session.abort()
                     return
+                if refusal := self._validate_release(frame.welcome.info):
+                    self._refuse(session, refusal, "peer_refused")
+                    return
                 self._opened(session, session.greeted, info_from_proto(frame.welcome.info))
             case "refusal" if session.greeted is not None:
                 cause = pb.RaftRefusal.Cause.Name(frame.refusal.cause)
@@ -423,7 +426,13 @@ class Network:
             # N9: a delayed connection must not replace a newer one.
             detail = f"session {hello.session} after {newest}"
             return refused(cause=refused.OLD_SESSION, detail=detail)
-        return None
+        return self._validate_release(hello.info)
+
+    def _validate_release(self, info: pb.RaftReplicaInfo) -> pb.RaftRefusal | None:
+        if info.command_version >= self._config.oldest_command_version:
+            return None
+        detail = "one of these masters is older than release 1.2; upgrade that one to 1.2 first"
+        return pb.RaftRefusal(cause=pb.RaftRefusal.OTHER_PROTOCOL, detail=detail)
 
     def _opened(self, session: Session, peer: str, info: ReplicaInfo) -> None:
         self._handshakes.pop(session).cancel()

@@ -119,7 +119,7 @@ def info_to_proto(info: msg.ReplicaInfo) -> pb.RaftReplicaInfo:
         command_version=info.command_version,
         address="" if info.address is None else join_host_port(*info.address),
         note=info.note,
-        reads_health_reports=info.reads_health_reports,
+        reads_health_reports=True,
         is_voter=info.is_voter,
         zone=info.zone,
     )
@@ -137,7 +137,6 @@ def info_from_proto(wire: pb.RaftReplicaInfo) -> msg.ReplicaInfo:
         command_version=wire.command_version,
         address=_parse_address(wire.address) if wire.address else None,
         note=wire.note,
-        reads_health_reports=wire.reads_health_reports,
         is_voter=wire.is_voter,
         zone=wire.zone,
     )

@@ -6,11 +6,10 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from tests.harness.agent.fake_master import CLUSTER_UUID, FakeMaster, run_task
+from tests.harness.agent.fake_master import FakeMaster, run_task
 from tests.harness.agent.whole_agent import tell
 from trimast.agent.assembly.agent import RunningAgent
 from trimast.agent.core.events import StopRequested
-from trimast.link.orders import LINK_VERSION
 from trimast.model.agent_link import AgentRejected, Ping
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
@@ -30,44 +29,6 @@ def test_a_task_runs_and_every_step_is_reported_in_order(tmp_path: Path) -> None
         assert {report.fence for report in master.reports} == {1}
 
     tell(tmp_path, story)
-
-
-@pytest.mark.parametrize(
-    ("link_version", "hello_field", "report_field"),
-    [
-        pytest.param(0, "info", "reports", id="1.0"),
-        pytest.param(2, "description", "updates", id="1.1"),
-    ],
-)
-def test_a_master_of_an_earlier_release_runs_and_kills_a_task(
-    tmp_path: Path, link_version: int, hello_field: str, report_field: str
-) -> None:
-    async def story(master: FakeMaster, _agent: RunningAgent) -> None:
-        master.run("t", "exec sleep 60")
-        await master.until_reported("t", TaskState.RUNNING)
-        master.kill("t")
-        await master.until_reported("t", TaskState.KILLED)
-        hello_fields = {field.name for field, _ in master.said[0].hello.ListFields()}
-        assert hello_fields & {"info", "description"} == {hello_field}
-        report_fields = [field for field in ("reports", "updates") if master.of_kind(field)]
-        assert report_fields == [report_field]
-
-    tell(tmp_path, story, FakeMaster(link_version=link_version, cluster_uuid=""))
-
-
-def test_an_agent_follows_the_upgrade_of_its_master_from_release_1_0(tmp_path: Path) -> None:
-    async def story(master: FakeMaster, _agent: RunningAgent) -> None:
-        master.run("t", "exec sleep 60")
-        await master.until_reported("t", TaskState.RUNNING)
-        master.close_link()
-        master.link_version = LINK_VERSION
-        master.cluster_uuid = CLUSTER_UUID
-        await master.until_welcomed(links=2)
-        master.kill("t")
-        await master.until_reported("t", TaskState.KILLED)
-        assert master.of_kind("updates")
-
-    tell(tmp_path, story, FakeMaster(link_version=0, cluster_uuid=""))
 
 
 def test_a_task_that_ignores_term_is_killed_after_its_grace(tmp_path: Path) -> None:
@@ -189,8 +150,8 @@ def test_its_http_pages_are_served(tmp_path: Path) -> None:
         master.run("t", "echo hello; echo trouble >&2")
         await master.until_reported("t", TaskState.FINISHED)
         async with aiohttp.ClientSession(f"http://{agent.http_address}") as session:
-            async with session.get("/sandbox/f/t/stdout") as response:
-                assert await response.read() == b"hello\n"
+            async with session.get("/sandbox/f/t/files?pattern=stdout") as response:
+                assert b"\nhello\n" in await response.read()
             async with session.get("/metrics") as response:
                 text = await response.text()
             async with session.get("/state") as response:

@@ -154,7 +154,6 @@ class Client:
     def _identify(self, request: Request) -> tuple[str, dict[str, str]]:
         """Return the URL and the headers that all attempts of a request share."""
         request_id = uuid.uuid4().hex
-        # Without any header, a follower would take this for a client of 1.0, and redirect it.
         headers = {"Accept": "application/json"}
         if request.method != "GET":
             headers["Trimast-Request-Id"] = request_id

@@ -115,7 +115,6 @@ class ServiceSubject(Subject):
             if self._has_request_ids:
                 self._last_read = Precondition(job["modify_index"], service)
             return service
-        # Release 1.1 responds with the present version, which may be that of a later submission.
         if isinstance(call, Submit) and outcome.status == 200 and self._has_request_ids:
             return Reply(200, outcome.document["version"])
         return Reply(outcome.status)

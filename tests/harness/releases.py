@@ -2,9 +2,8 @@
 
 from typing import Final
 
-RELEASES: Final = {
-    "1.0.0": "7fa43fb6feef33e7680d1c3b7d2406e08ae5faf6",
-    "1.1.0": "ea1901ce5cc14586a7fc46be7bf5a0bb02220649",
-}
+RELEASES: Final = {"1.2.0": "10025cbefe41a05d9d12c5e7c416a3c0132d6d29"}
 """The commit of each release from which a cluster can be upgraded, oldest first."""
 PREVIOUS_RELEASE: Final = list(RELEASES)[-1]
+FIRST_RELEASE_COMMIT: Final = "7fa43fb6feef33e7680d1c3b7d2406e08ae5faf6"
+"""The commit of release 1.0.0, with which a cluster of a later release may have begun."""

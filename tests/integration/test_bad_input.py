@@ -202,13 +202,12 @@ def test_an_invalid_hello_on_the_port_for_agents_is_refused_with_the_reason(
     assert status == grpc.StatusCode.INVALID_ARGUMENT
     assert "an agent sends its hello first" in details
     greedy = agent_link_pb2.AgentMessage()
-    greedy.hello.info.hostname = "x"
-    greedy.hello.info.resources.add(
-        name="cpus", type=mesos_pb2.Value.SCALAR, scalar=mesos_pb2.Value.Scalar(value=1e300)
-    )
+    greedy.hello.keeps_checkpoints = True
+    greedy.hello.description.hostname = "x"
+    greedy.hello.description.resources.scalars.add(name="cpus", milli=2**63)
     status, details = asyncio.run(story(greedy))
     assert status == grpc.StatusCode.INVALID_ARGUMENT
-    assert "resource 'cpus' must be at most" in details
+    assert "an amount must be at most" in details
     assert_serves(shared_cluster)
 
 

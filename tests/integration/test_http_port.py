@@ -66,7 +66,8 @@ def use_the_cluster(cluster: JoinedCluster) -> None:
 
     cluster.log_in("ann", "developer")
     run_with_a_file(cluster, "--master", f"{host}:5050")
-    run_with_a_file(cluster, "--master", f"{host}:5052")  # The login knows the HTTP port.
+    refusal = cluster.run("jobs", "--master", f"{host}:5052", user="ann", code=2)
+    assert f"with {host}:5050" in refusal  # The login knows the HTTP port.
     # The default environment would have all packages of the tests, which take minutes to install.
     program = "import trimast.jobs; print(trimast.jobs.map(abs, [-1, -2], requirements=[]))"
     assert cluster.python(program, user="ann") == "[1, 2]\n"

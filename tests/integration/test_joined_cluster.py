@@ -107,14 +107,11 @@ def test_every_master_answers_with_the_identity_of_the_caller(cluster: JoinedClu
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("port", [5050, 5052])
-def test_a_login_is_used_for_an_address_that_it_does_not_list(
-    cluster: JoinedCluster, port: int
-) -> None:
-    user = f"user{port}"
+def test_a_login_is_used_for_an_address_that_it_does_not_list(cluster: JoinedCluster) -> None:
+    user = "unlisted"
     cluster.log_in(user, "viewer")
     (cluster.directory / "users" / user / "prod" / MASTERS_FILE).unlink()
-    address = f"{cluster.address(cluster.machines[1])}:{port}"
+    address = f"{cluster.address(cluster.machines[1])}:5050"
     assert "leading" in cluster.run("masters", "--master", address, user=user)
 
 
@@ -324,7 +321,7 @@ def test_a_new_master_at_the_address_of_a_lost_one_gets_its_vote(cluster: Joined
 def test_the_owner_of_a_master_can_create_a_new_administrator(cluster: JoinedCluster) -> None:
     """For the time when the last administrator has lost the certificate."""
     identity = cluster.machines[0] / "master" / "identity"
-    at = ("--master", f"{cluster.address(cluster.machines[0])}:5052")
+    at = ("--master", f"{cluster.address(cluster.machines[0])}:5050")
     told = cluster.run(
         "token", "user", "again", "--level", "admin", *at, user="nobody", identity=identity
     )

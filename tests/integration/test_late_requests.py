@@ -81,7 +81,6 @@ def post(master: Master, path: str, body: Any, request_id: str) -> Any:
 def test_a_late_attempt_gets_the_first_outcome_from_any_leader(quorum: ClusterFile) -> None:
     leader, [follower, _] = find_roles(quorum)
     with ApiClient([leader.http], 30) as api:
-        assert eventually(lambda: api.get("/health")["remembers_requests"], 30)
         first = post(leader, "/v1/jobs", release("late", 1), "one")
         post(leader, "/v1/jobs", release("late", 2), "two")
         assert post(follower, "/v1/jobs", release("late", 1), "one")["version"] == 1

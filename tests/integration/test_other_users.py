@@ -41,7 +41,7 @@ with socket.create_connection(("127.0.0.1", int(sys.argv[1]))) as connection:
 
 def test_each_port_serves_its_owner_and_refuses_others(shared_cluster: ClusterFile) -> None:
     [master], [agent] = shared_cluster.masters, shared_cluster.agents
-    run = ("-m", "trimast.cli", "run", "--master", master.grpc, "--", "id", "-u")
+    run = ("-m", "trimast.cli", "run", "--master", master.http, "--", "id", "-u")
 
     own = subprocess.run([sys.executable, *run], capture_output=True, text=True, check=False)
     assert own.returncode == 0, own.stderr
@@ -60,7 +60,7 @@ def test_each_port_serves_its_owner_and_refuses_others(shared_cluster: ClusterFi
 
 def test_an_allowed_user_is_served(small_cluster: ClusterFile) -> None:
     [master] = small_cluster.masters
-    allowed = run_as_nobody("-m", "trimast.cli", "run", "--master", master.grpc, "--", "id", "-u")
+    allowed = run_as_nobody("-m", "trimast.cli", "run", "--master", master.http, "--", "id", "-u")
     assert allowed.returncode == 0, allowed.stderr
     assert run_as_nobody("-c", GET, f"http://{master.http}/state").stdout == "200 \n"
 

@@ -65,16 +65,3 @@ def test_what_a_revoked_user_leaves_is_reported_until_it_is_really_gone(
     assert json.loads(cluster.run("volume", "list", "--json")) == []
     assert not any(agent.rglob("rows"))
     cluster.run("status")
-
-
-def test_work_is_also_removed_through_the_routes_of_release_1_1(
-    cluster: JoinedCluster, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("trimast.cli.auth.inventory.POSSESSIONS_PATH", "/v1/unknown")
-    cluster.log_in("eve", "developer")
-    cluster.run("submit", "--name", "yearly", "--cron", "@yearly", "--", "true", user="eve")
-    cluster.run("submit", "--wait", "--volume", "v:data:1M", "--", "true", user="eve")
-    cluster.run("revoke", "user", "eve", "--cancel", "--destroy-volumes")
-    cluster.run("jobs", user="eve", code=1)
-    assert "yearly" not in cluster.run("jobs")
-    assert json.loads(cluster.run("volume", "list", "--json")) == []

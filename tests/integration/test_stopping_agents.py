@@ -13,7 +13,6 @@ import aiohttp
 import psutil
 import pytest
 
-from tests.harness.cluster.adopted_rules import read_rules_version
 from tests.harness.cluster.interrupted_job import InterruptedJob
 from tests.harness.cluster.local_cluster import StartCluster, trimast
 from tests.harness.cluster.status_recorder import Recorder
@@ -22,7 +21,6 @@ from tests.harness.launcher.cgroup_root import cgroup_root
 from tests.harness.launcher.leftover_cgroups import remove_left_groups
 from trimast.framework import SchedulerDriver, TaskState, command_task
 from trimast.local.cluster_file import ClusterFile
-from trimast.master.registry.versions import COMMAND_VERSION
 from trimast.model.status_update import StatusReason
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(180)]
@@ -81,8 +79,6 @@ class Pods:
 @pytest.fixture
 def pods(start_cluster: StartCluster, tmp_path: Path) -> Iterator[Pods]:
     pods = Pods(start_cluster(masters=1, agents=0), tmp_path)
-    # In its first second, a cluster has the rules of release 1.0, which know no incarnations.
-    assert eventually(lambda: read_rules_version(pods.cluster.directory / "m1") == COMMAND_VERSION)
     yield pods
     for name in list(pods.running):
         pods.stop(name)

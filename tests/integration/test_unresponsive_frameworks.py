@@ -64,7 +64,7 @@ def test_a_job_starts_beside_eight_unresponsive_frameworks(start_cluster: StartC
         ]
         await has_offer.wait()
         for _ in range(2):
-            assert await asyncio.to_thread(run_a_job, grpc) == "hi\n"
+            assert await asyncio.to_thread(run_a_job, master.http) == "hi\n"
         for each in unresponsive:
             assert not each.done(), each
             each.cancel()

@@ -75,7 +75,7 @@ def test_an_agent_with_the_name_of_a_person_is_told_apart_in_the_logs(
         certificate_pem=enrolled.certificate_pem,
         masters=enrolled.masters,
     )
-    at = ("--master", f"{cluster.address(cluster.machines[0])}:5052")
+    at = ("--master", f"{cluster.address(cluster.machines[0])}:5050")
     refused = cluster.run("transfer-leader", *at, identity=identity, code=1)
     assert "agent root may not do this" in refused
     assert "  agent root  from 127." in cluster.run("audit", "--attempts")

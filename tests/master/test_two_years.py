@@ -73,7 +73,6 @@ class MasterDisk:
             cluster_id="c",
             replica_id="m1",
             data_directory=Path("unused"),
-            is_upgrade_complete=lambda: False,
         )
         self._cluster = cluster
         self._files = new_disk()

@@ -1,4 +1,4 @@
-"""This release reads what earlier releases have stored. Never record these files again.
+"""This release reads or refuses what earlier releases have stored. Never record these files again.
 
 Each archive has the directory of a master and the journal of its agent, copied from a running local
 cluster with the service `web`, the cron job `nightly` and one finished job. The snapshot is the one
@@ -8,6 +8,7 @@ the class `Journal` of that release has written.
 
 import shutil
 import subprocess
+import sys
 from pathlib import Path
 from signal import SIGINT
 from typing import Final
@@ -22,7 +23,8 @@ from trimast.agent.core.recovery import recover
 from trimast.agent.launcher.journal import Journal
 from trimast.agent.launcher.messages import LaunchPhase, Totals
 from trimast.agent.server.journal import read_journal
-from trimast.master.recovery.data_directories import inspect_directory, registry_after
+from trimast.master.recovery.data_directories import Failed, inspect_directory, registry_after
+from trimast.master.server.old_data import OLD_DATA, check_data_directory
 from trimast.master.server.registry_codec import SnapshotDecoder
 from trimast.model.ids import JOBS, JobName, TaskId, TaskKey
 from trimast.model.jobs.process_options import DEFAULT_OPTIONS, ProcessOptions
@@ -30,9 +32,9 @@ from trimast.model.task_lifecycle import TaskState
 
 RECORDED: Final = Path(__file__).parent / "recorded"
 WEB_TASK: Final = TaskKey(JOBS, TaskId("web.0.0"))
-LAST_INDEX: Final = {"1.0.0": 12, "1.1.0": 14}
-
-pytestmark = pytest.mark.parametrize("version", RELEASES)
+LAST_INDEX: Final = {"1.2.0": 13}
+TOO_OLD: Final = ("1.0.0", "1.1.0")
+"""The logs of these releases are refused, but a cluster of release 1.2 may hold their records."""
 
 
 @pytest.fixture
@@ -41,7 +43,9 @@ def cluster(tmp_path: Path, version: str) -> Path:
     return tmp_path
 
 
+@pytest.mark.parametrize("version", RELEASES)
 def test_the_jobs_in_a_log_can_be_launched(cluster: Path, version: str) -> None:
+    check_data_directory(cluster / "m1")
     findings = inspect_directory(cluster / "m1").findings
     assert findings.is_sound
     registry = registry_after(findings, LAST_INDEX[version])
@@ -52,11 +56,32 @@ def test_the_jobs_in_a_log_can_be_launched(cluster: Path, version: str) -> None:
     assert web.options == ProcessOptions(
         output="web.log", kill_signal="SIGINT", is_service=True, secret_variables=("PASSWORD",)
     )
-    if version == "1.0.0":  # Later releases refuse this variable.
-        assert ("TRIMAST_OUTPUT", "out") in nightly.task.command.environment
     assert nightly.options == DEFAULT_OPTIONS
 
 
+@pytest.mark.parametrize("version", TOO_OLD)
+def test_a_master_refuses_an_old_log_and_changes_nothing(cluster: Path) -> None:
+    before = read_files(cluster)
+    command = (sys.executable, "-m", "trimast.master", "--id", "m1", "--data-dir", cluster / "m1")
+    master = subprocess.run(command, capture_output=True, text=True, check=False, timeout=60)
+    assert master.returncode == 1
+    assert master.stderr.endswith(f"m1 {OLD_DATA}; nothing was changed\n")
+    assert read_files(cluster) == before
+
+
+def read_files(directory: Path) -> dict[Path, bytes]:
+    return {path: path.read_bytes() for path in directory.rglob("*") if path.is_file()}
+
+
+@pytest.mark.parametrize("version", TOO_OLD)
+def test_an_offline_recovery_refuses_an_old_log(cluster: Path) -> None:
+    findings = inspect_directory(cluster / "m1").findings
+    assert findings.log is not None
+    with pytest.raises(Failed, match=r"run release 1\.2 on all masters"):
+        registry_after(findings, findings.log.last_index)
+
+
+@pytest.mark.parametrize("version", RELEASES)
 def test_a_task_in_a_journal_keeps_its_options(cluster: Path) -> None:
     state, _ = recover(read_journal(cluster / "a1/meta/journal"), RULES, INFO)
     metadata = state.tasks[WEB_TASK].metadata
@@ -67,6 +92,7 @@ def test_a_task_in_a_journal_keeps_its_options(cluster: Path) -> None:
     assert metadata.watch.secret_variables == ("PASSWORD",)
 
 
+@pytest.mark.parametrize("version", TOO_OLD)
 def test_a_launcher_finds_the_tasks_of_its_predecessor(tmp_path: Path, version: str) -> None:
     shutil.copy(RECORDED / f"launcher-journal-{version}", tmp_path / "journal")
     journal = Journal(str(tmp_path))
@@ -83,6 +109,7 @@ def test_a_launcher_finds_the_tasks_of_its_predecessor(tmp_path: Path, version: 
     assert (starting.pid, starting.cgroup, starting.launcher) == (0, "starting.0.0", "99-4000")
 
 
+@pytest.mark.parametrize("version", TOO_OLD)
 def test_every_record_of_a_snapshot_is_read(version: str) -> None:
     decoder = SnapshotDecoder()
     for line in (RECORDED / f"snapshot-{version}").read_text(encoding="ascii").splitlines():

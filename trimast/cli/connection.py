@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from functools import cache, wraps
+from functools import wraps
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
@@ -114,7 +114,7 @@ class Masters:
             yield JobApi(api, is_local=self.is_local)
 
     def agent_at(self, http: str, key: str | None) -> HttpPeer:
-        """Return the agent with this address and key. Masters of release 1.0 name no key."""
+        """Return the agent with this address and key."""
         return self._peer(http, IdentityKind.AGENT, key)
 
     def master_at(self, http: str) -> HttpPeer:
@@ -232,15 +232,13 @@ def resolve_masters(target: Target, *, waits: bool = False) -> Masters:
         directory=found.directory,
         local_http=found.local_http,
         budget=TimeBudget(timeout_s) if limits_command else TimeBudget(),
-        # TRIMAST_MASTERS gets no warning, because agents need gRPC addresses in that variable.
-        # With the cache, a command that opens several clients warns only once.
-        on_grpc_address=cache(_warn_about_grpc_address) if target.master else None,
+        # Agents need gRPC addresses in TRIMAST_MASTERS, so that variable may have them.
+        on_grpc_address=_refuse_grpc_address if target.master else None,
     )
 
 
-def _warn_about_grpc_address(grpc: str, http: str) -> None:
-    message = f"a gRPC address in --master is deprecated; replace {grpc} with {http}"
-    click.echo(f"trimast: warning: {message}", err=True)
+def _refuse_grpc_address(grpc: str, http: str) -> None:
+    raise InvalidUsage(f"--master takes HTTP addresses; replace {grpc} with {http}")
 
 
 @contextmanager

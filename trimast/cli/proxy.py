@@ -27,7 +27,7 @@ from trimast.mesos.proxy.v1_api import V1Api
 from trimast.mesos.zookeeper.server import ZooKeeperServer
 from trimast.model.addresses import address_in, is_loopback, is_wildcard, join_host_port, local_host
 from trimast.model.units import format_duration
-from trimast.net.errors import DO_NOT_FORWARD, REQUEST_ID_HEADER, CannotListen, NoLeader, NotFound
+from trimast.net.errors import DO_NOT_FORWARD, REQUEST_ID_HEADER, CannotListen, NoLeader
 from trimast.net.http_guard import restrict_to_local_users
 from trimast.net.http_peer import HttpPeer
 from trimast.net.http_server import HttpServer, is_client_connected, json_error, new_application
@@ -108,13 +108,7 @@ def open_web(port: int, link: bool, target: Target) -> None:
 
 def _print_link(masters: Masters) -> None:
     with cli_errors(), masters.api() as api:
-        try:
-            link: Link = api.write("POST", "/v1/links")
-        except NotFound:
-            raise Failed(
-                "a master runs a release without links; upgrade all masters, or run `trimast web` "
-                "without --link"
-            ) from None
+        link: Link = api.write("POST", "/v1/links")
     click.echo(link["url"])
     click.echo(
         f"The link works once, within {format_duration(link['valid_ms'])}. Whoever opens it has "

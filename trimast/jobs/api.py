@@ -6,13 +6,9 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from trimast.jobs.description import check_description
-from trimast.jobs.environment import inherits_environment, list_parameters
-from trimast.jobs.environments.attachment import attach_sources, detach_environment
-from trimast.jobs.environments.sources import (
-    adopt_launcher_options,
-    choose_for_command,
-    is_environment_optional,
-)
+from trimast.jobs.environment import inherits_environment
+from trimast.jobs.environments.attachment import attach_sources
+from trimast.jobs.environments.sources import adopt_launcher_options, choose_for_command
 from trimast.jobs.environments.summary import Summary
 from trimast.jobs.environments.summary_text import warn_about_differences
 from trimast.jobs.errors import JobFailed
@@ -20,7 +16,6 @@ from trimast.jobs.provenance import collect_provenance
 from trimast.jobs.recipe import record_recipe
 from trimast.jobs.script_files import find_copied_script, refuse_directives
 from trimast.model.identity import IdentityKind
-from trimast.model.jobs.choices import PROVENANCE_NOT_KEPT, RETRY_NEEDS_UPGRADE
 from trimast.model.jobs.items import JobItems
 from trimast.model.jobs.names import LAST
 from trimast.net.api_client import (
@@ -29,11 +24,9 @@ from trimast.net.api_client import (
     PAGE_ITEMS,
     WAIT_MS,
     ApiClient,
-    Document,
     quote_name,
 )
-from trimast.net.compat import old_messages
-from trimast.net.errors import ErrorReason, InvalidRequest, MasterOutdated, NoLeader, NotFound
+from trimast.net.errors import NoLeader, NotFound
 from trimast.net.http_peer import HttpPeer
 from trimast.net.responses import (
     Address,
@@ -93,16 +86,9 @@ class JobApi:
         """
         body, summary = self.prepare(fields)
         notify(summary)
-        try:
-            return self._submit_once(body, check_index, owner)
-        except MasterOutdated as error:
-            if not body.get("environment") or list_parameters(body):
-                raise
-            if not is_environment_optional(fields):
-                raise InvalidRequest(f"requirements: {error}") from None
-            note = f"its packages are not installed ({error})"
-        submission = self._submit_once(detach_environment(body), check_index, owner)
-        submission["notes"] = [*submission.get("notes", ()), note]
+        submission: Submission = self.api.write(
+            "POST", "/v1/jobs", body, check_index=check_index, owner=owner
+        )
         return submission
 
     def prepare(self, fields: Mapping[str, Any]) -> tuple[dict[str, Any], Summary]:
@@ -121,44 +107,6 @@ class JobApi:
                 recipe = record_recipe(fields, sources, summary, script, is_local=self.is_local)
                 body["provenance"] = {**provenance, "recipe": recipe}
         return body, summary
-
-    def _submit_once(
-        self, body: dict[str, Any], check_index: int | None, owner: str | None
-    ) -> Submission:
-        name = body.get("name", "")
-        request_id = os.urandom(12).hex()
-
-        def find_outcome(api: ApiClient) -> Document:
-            shown = JobApi(api)._find(name)
-            if shown is None or shown["request_id"] != request_id:
-                return False
-            outcome = _as_submission(shown)
-            rollout = shown["rollout"]
-            if rollout is not None and rollout["error"]:  # It was rolled back.
-                outcome["version"] = rollout["newest_version"]
-            return outcome
-
-        try:
-            submission: Submission = self.api.write(
-                "POST",
-                "/v1/jobs",
-                body,
-                find_outcome=find_outcome,
-                request_id=request_id,
-                check_index=check_index,
-                owner=owner,
-            )
-        except InvalidRequest as error:
-            if body.get("environment") and old_messages.is_environment_unknown(str(error)):
-                raise MasterOutdated("environments need release 1.1 on all masters") from None
-            if list_parameters(body) and old_messages.are_parameters_unknown(str(error)):
-                raise InvalidRequest("parameters need release 1.2 on all masters") from None
-            if "provenance" not in body or not old_messages.is_provenance_unknown(str(error)):
-                raise
-            older_body = {field: value for field, value in body.items() if field != "provenance"}
-            submission = self._submit_once(older_body, check_index, owner)
-            submission["notes"] = [*submission.get("notes", ()), PROVENANCE_NOT_KEPT]
-        return submission
 
     def show(self, name: str, number: int | None = None) -> JobDetails:
         """Return the `JobDetails`, with only one instance if its number is given."""
@@ -193,13 +141,8 @@ class JobApi:
         return sorted(rows, key=lambda row: row["ended_at_ms"] or 0)
 
     def items(self, name: str) -> JobItems:
-        """Return the items or parameters of all instances. Masters before release 1.2 give none."""
-        try:
-            found = self.api.get(f"{_path(name)}/items")
-        except NotFound as error:
-            if error.subcode is ErrorReason.JOB_UNKNOWN:
-                raise
-            return JobItems()
+        """Return the items or parameters of all instances."""
+        found = self.api.get(f"{_path(name)}/items")
         return JobItems(found["parameters"], found["items"])
 
     def attempts(self, name: str, number: int | None = None) -> list[AttemptRow]:
@@ -221,12 +164,7 @@ class JobApi:
         """Yield the outcomes of at least these instances, as far as they exist."""
         start: int | None = numbers.start
         while start is not None and start < numbers.stop:
-            try:
-                page: JobOutcomes = self.api.get(f"{_path(name)}/outcomes", start=start)
-            except NotFound as error:
-                if error.subcode is ErrorReason.JOB_UNKNOWN:
-                    raise
-                raise MasterOutdated("the table of results needs masters of release 1.2") from None
+            page: JobOutcomes = self.api.get(f"{_path(name)}/outcomes", start=start)
             yield from page["outcomes"]
             start = page["next"]
 
@@ -237,11 +175,7 @@ class JobApi:
     def list_obstacles(self, name: str) -> list[str]:
         """Return the explanation without its summary, or [] if nothing of the job is waiting."""
         explanation: JobExplanation = self.api.get(f"{_path(name)}/explanation")
-        lines = explanation["lines"]
-        is_waiting = explanation.get("is_waiting")
-        if is_waiting is None:
-            is_waiting = old_messages.infer_is_waiting(lines)
-        return lines[1:] if is_waiting else []
+        return explanation["lines"][1:] if explanation["is_waiting"] else []
 
     def control(
         self, name: str, action: str, reason: str = "", *, number: int | None = None
@@ -249,26 +183,14 @@ class JobApi:
         """Apply an action such as "cancel" to a job or an instance; see `JobActionResult`."""
         name = self.resolve(name)
 
-        def find_outcome(api: ApiClient) -> Document:
-            if number is not None or action not in ("cancel", "forget"):
-                return None
-            shown = JobApi(api)._find(name)
-            is_over = shown is None or (action == "cancel" and has_finished(shown["job"]))
-            return is_over and JobActionResult(name=name, is_changed=True, item="")
-
         body = {"reason": reason} if number is None else None
         path = f"{_path(name, number)}/{action}"
-        result: JobActionResult = self.api.write("POST", path, body, find_outcome=find_outcome)
+        result: JobActionResult = self.api.write("POST", path, body)
         return result
 
     def retry_base(self, name: str, *, update: bool) -> RetryBase:
         """Return the version that a retry would change, or raise why it cannot."""
-        try:
-            base: RetryBase = self.api.get(f"{_path(name)}/retry-base", update=update)
-        except NotFound as error:
-            if error.subcode is ErrorReason.JOB_UNKNOWN:
-                raise
-            raise MasterOutdated(RETRY_NEEDS_UPGRADE) from None
+        base: RetryBase = self.api.get(f"{_path(name)}/retry-base", update=update)
         return base
 
     def retry(self, name: str, body: dict[str, Any], check_index: int | None = None) -> RetryResult:
@@ -281,14 +203,8 @@ class JobApi:
         """Change the count of a service, and return the `Submission`."""
         name = self.resolve(name)
 
-        def find_outcome(api: ApiClient) -> Document:
-            shown = JobApi(api).show(name)
-            return shown["job"]["count"] == count and _as_submission(shown)
-
         path = f"{_path(name)}/scale"
-        submission: Submission = self.api.write(
-            "POST", path, {"count": count}, find_outcome=find_outcome
-        )
+        submission: Submission = self.api.write("POST", path, {"count": count})
         return submission
 
     def versions(self, name: str) -> ServiceVersions:
@@ -433,19 +349,6 @@ class JobApi:
         if name == LAST:
             return self.show(name)["job"]["name"]
         return name
-
-    def _find(self, name: str) -> JobDetails | None:
-        try:
-            return self.show(name)
-        except NotFound:
-            return None
-
-
-def _as_submission(shown: JobDetails) -> Submission:
-    job = shown["job"]
-    return Submission(
-        name=job["name"], index=job["index"], version=job["version"], is_changed=True, warnings=[]
-    )
 
 
 def has_finished(job: JobRow) -> bool:

@@ -30,13 +30,14 @@ from trimast.jobs.selection import Cause, Omission, Selection
 from trimast.model.jobs.sandbox_paths import is_link_inside, is_output_name, is_within
 from trimast.model.units import format_mib
 from trimast.net.api_client import ApiClient
-from trimast.net.errors import InvalidRequest, NotFound
-from trimast.net.uploads import BYTES_MAX_IN_1_0, MISSING_PATH, NEEDS_UPGRADE, ContentChanged
+from trimast.net.errors import InvalidRequest
+from trimast.net.uploads import MISSING_PATH, ContentChanged
 
 ENTRIES_MAX: Final = 100_000
 """The number of files that an agent extracts by default."""
 ATTEMPTS_MAX: Final = 3
 """How often the files are collected, if they change during the upload."""
+_UNCHECKED_BYTES_MAX: Final = 64 * 1024 * 1024
 _EXCLUDE: Final = "leave files out with --exclude PATTERN (`exclude` in Python)"
 
 
@@ -111,14 +112,13 @@ def _describe_uri(value: str, name: str) -> dict[str, Any]:
 def _check_size(api: ApiClient, entries: Sequence[Entry]) -> None:
     """Ask a master about large files, before time is spent on reading them."""
     total_bytes = count_bytes(entries)
-    if total_bytes <= BYTES_MAX_IN_1_0:
+    if total_bytes <= _UNCHECKED_BYTES_MAX:
         return
     try:
         api.query(MISSING_PATH, {"sha256": [], "total_bytes": total_bytes})
-    except (InvalidRequest, NotFound) as error:
-        reason = NEEDS_UPGRADE if isinstance(error, NotFound) else error
+    except InvalidRequest as error:
         raise BadDescription(
-            f"files: the total size is {format_mib(total_bytes)}, and {reason}; the "
+            f"files: the total size is {format_mib(total_bytes)}, and {error}; the "
             f"largest are {format_largest(entries)}; {_EXCLUDE}"
         ) from None
 

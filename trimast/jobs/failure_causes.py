@@ -4,7 +4,6 @@ from enum import Enum, auto
 from typing import Final
 
 from trimast.model.jobs.start_error import StartError
-from trimast.net.compat.old_messages import infer_end_reason, infer_start_error
 from trimast.net.responses import AttemptRow, InstanceRow
 
 _COMMAND_NOT_FOUND: Final = 127
@@ -39,13 +38,13 @@ REMEDIES: Final = {
 
 
 def classify_failure(
-    reason: str | None, exit_code: int | None, message: str, start_error: str | None = None
+    reason: str | None, exit_code: int | None, start_error: str | None = None
 ) -> FailureCause:
     """Return the cause of a failure from the fields of its attempt."""
     if reason == "health_check":
         return FailureCause.HEALTH_CHECK
     if reason == "never_started":
-        return _START_CAUSES.get(start_error or infer_start_error(message), FailureCause.OTHER)
+        return _START_CAUSES.get(start_error or "", FailureCause.OTHER)
     if exit_code == _COMMAND_NOT_FOUND:
         return FailureCause.PROGRAM_MISSING
     return FailureCause.OTHER
@@ -53,13 +52,4 @@ def classify_failure(
 
 def classify_row(row: AttemptRow | InstanceRow) -> FailureCause:
     """Return the cause of the failure of an attempt, or of the attempt that decides an instance."""
-    return classify_failure(
-        end_reason_of(row), row["exit_code"], row["message"], row.get("start_error")
-    )
-
-
-def end_reason_of(row: AttemptRow | InstanceRow) -> str | None:
-    """Return the `reason` of a row, which masters before release 1.2 omit for an instance."""
-    if "reason" in row:
-        return row["reason"]
-    return infer_end_reason(row["message"])
+    return classify_failure(row["reason"], row["exit_code"], row["start_error"])

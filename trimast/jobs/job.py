@@ -34,7 +34,7 @@ from trimast.jobs.table import read_table
 from trimast.model.jobs.items import Parameter, label_instance
 from trimast.model.jobs.spec import ClientJobSpec
 from trimast.model.specs import fields_of
-from trimast.net.errors import ClusterError, MasterOutdated, NotFound
+from trimast.net.errors import ClusterError, NotFound
 from trimast.net.responses import AttemptRow, JobDetails, JobRow
 
 _FAILURES_NAMED: Final = 3
@@ -200,8 +200,6 @@ class Job:
         """A number that rises with each change of the definition, for `submit(check_index=...)`."""
         [row] = self._client.states([self.name])
         self.check_row(row)
-        if not row.get("modify_index"):
-            raise MasterOutdated("conditional updates need release 1.2 on all masters")
         return row["modify_index"]
 
     @property
@@ -538,7 +536,7 @@ def _warn_about_results(found: JobLocations, stacklevel: int) -> None:
 
 def classify_attempt(attempt: Attempt) -> FailureCause:
     """Return the cause of an attempt's failure."""
-    return classify_failure(attempt.reason, attempt.exit_code, attempt.message, attempt.start_error)
+    return classify_failure(attempt.reason, attempt.exit_code, attempt.start_error)
 
 
 def _to_attempts(rows: list[AttemptRow]) -> list[Attempt]:

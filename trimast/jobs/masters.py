@@ -22,7 +22,7 @@ from trimast.local.cluster_file import (
 )
 from trimast.model.addresses import split_host_port
 from trimast.model.identity import IdentityKind
-from trimast.net.compat.grpc_addresses import GRPC_ADDRESS_DEFAULT
+from trimast.net.grpc_addresses import GRPC_ADDRESS_DEFAULT
 from trimast.net.http_peer import HttpPeer
 from trimast.net.leader_search import QUERY_TIMEOUT_S
 

@@ -124,9 +124,7 @@ def describe_failures(name: str, report: JobReport, *, with_retried: bool = True
 
 def validate_all_attempts(rows: Sequence[AttemptRow]) -> str | None:
     """Return a warning if the masters may have dropped some of a job's attempts."""
-    earlier = len(rows) - len({row["number"] for row in rows})
-    is_full = earlier >= EARLIER_MAX  # Masters before release 1.2 give no other sign.
-    if not any(row.get("may_lack_earlier", is_full) for row in rows):
+    if not any(row["may_lack_earlier"] for row in rows):
         return None
     return (
         "earlier attempts may be missing: the masters keep the latest attempt of each instance, "

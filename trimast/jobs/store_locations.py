@@ -188,6 +188,8 @@ def _describe(job_url: str, manifest: JobManifest) -> JobRow:
         name=directory.name,
         state=manifest.job.state,
         count=manifest.job.count,
+        modify_index=0,
+        lost_results=0,
         running=0,
         unreachable=0,
         waiting=0,

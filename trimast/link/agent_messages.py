@@ -7,8 +7,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from trimast.link.compat.mesos_messages import agent_info_of, put_agent_info
-from trimast.link.orders import LINK_VERSION, OWN_MESSAGES_SINCE
+from trimast.link.orders import LINK_VERSION
 from trimast.link.values import REPORTED_RESOURCES
 from trimast.model import agent_link
 from trimast.model.agent import ANCESTORS_MAX, AgentInfo, BrokenGpu, Incarnation, ServiceTask
@@ -133,33 +132,32 @@ _HELLO: Final = MessageMap(
     pb.Hello,
     _CHECKED,
     exclude=(
-        *("link_id", "ip_address", "link_version"),
+        *("link_id", "ip_address", "link_version", "keeps_job_volumes", "keeps_checkpoints"),
         *("digest", "inventory_digest"),
-        *("info", "description", "boot_id", "version"),
+        *("info", "description"),
     ),
 )
 
 
-def hello_to_proto(hello: Hello, link_version: int) -> pb.Hello:
-    """Convert a hello for a master that understands this version of the link."""
+def hello_to_proto(hello: Hello) -> pb.Hello:
     message = _HELLO.write(hello)
     message.inventory_digest = hello.digest
     message.link_version = LINK_VERSION
-    if link_version < OWN_MESSAGES_SINCE:
-        put_agent_info(message, hello.info)
-    else:
-        _DESCRIPTION.fill(message.description, hello.info)
+    message.keeps_job_volumes = True
+    message.keeps_checkpoints = True
+    _DESCRIPTION.fill(message.description, hello.info)
     return message
 
 
 def hello_from_proto(message: pb.Hello, link_id: LinkId, ip_address: str) -> Hello:
-    """Convert a hello of any version of the link, or raise BadMessage."""
+    """Convert a hello, or raise BadMessage."""
     check_text(message)
-    if message.HasField("description"):
-        check_resource_count(message.description.attributes)
-        info = _DESCRIPTION.read(message.description)
-    else:
-        info = agent_info_of(message)
+    if not message.keeps_checkpoints:
+        raise BadMessage(
+            "this agent is older than release 1.2, and too old here; upgrade it to 1.2"
+        )
+    check_resource_count(message.description.attributes)
+    info = _DESCRIPTION.read(message.description)
     hello = _HELLO.read(message, link_id=link_id, info=info, digest=message.inventory_digest)
     if not info.hostname:
         raise BadMessage("an agent's hostname must not be empty")

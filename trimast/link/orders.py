@@ -14,8 +14,6 @@ from trimast.protos.trimast.v1 import agent_link_pb2 as pb
 
 LINK_VERSION: Final = 2
 """The version of the link that this release announces; see `Hello.link_version`."""
-OWN_MESSAGES_SINCE: Final = 2
-"""The first version of the link without messages of Mesos."""
 
 
 def held_volume_to_proto(volume: HeldVolume) -> pb.HeldVolume:

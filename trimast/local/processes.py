@@ -212,8 +212,7 @@ def _running(module: str, directory: Path) -> Iterator[ProcessIdentity]:
 
 
 def _runs_module(arguments: list[bytes], module: str) -> bool:
-    old_name = module.removeprefix("trimast.")  # A checkout of 1.0.0 omits the prefix.
-    return any(name in {module, old_name} for name in find_modules(arguments))
+    return module in find_modules(arguments)
 
 
 def _is_inside(text: bytes, directory: Path) -> bool:

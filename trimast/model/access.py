@@ -2,7 +2,6 @@
 
 from collections.abc import Iterable, Mapping, Sequence
 from enum import IntEnum, StrEnum
-from fnmatch import fnmatchcase
 from ipaddress import ip_address, ip_network
 from typing import Final
 
@@ -162,13 +161,6 @@ class Grant(Value):
             if not _WILDCARDS & set(role):
                 return role
         return DEFAULT_ROLE
-
-
-class GlobGrant(Grant):
-    """A grant under version 1 of the registry's rules, in which roles were shell patterns."""
-
-    def names_role(self, role: str) -> bool:
-        return any(fnmatchcase(role, pattern) for pattern in self.roles)
 
 
 def validate_granted_roles(roles: Sequence[str]) -> str | None:

@@ -3,7 +3,6 @@
 import hashlib
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
-from enum import IntEnum
 from typing import Final
 
 from msgspec.structs import replace
@@ -226,13 +225,3 @@ class Incarnation(Value):
 
 
 NO_INCARNATION: Final = Incarnation()
-
-
-class AgentRelease(IntEnum):
-    """The releases that differ in which jobs their agents can run."""
-
-    V1_0 = 0
-    V1_1 = 1
-    """It downloads input from other agents."""
-    V1_2 = 2
-    """It keeps checkpoints."""

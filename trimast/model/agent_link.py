@@ -304,11 +304,9 @@ class Hello(Value):
         volume_roots: The directories that images may mount.
         stall: See `Stall`.
         is_stopping: See `StopAnnounced`.
-        keeps_job_volumes: Whether it can give jobs named volumes.
-        job_volumes: The persistence ids of those that it has, which a restored registry may lack.
+        job_volumes: The persistence ids of its named volumes, which a restored registry may lack.
         moved_from: The incarnation whose disk this is according to an operator, or "".
         cluster_uuid: The id of the cluster that has registered it, or "" if it knows none.
-        keeps_checkpoints: Whether it can take, serve and fetch checkpoints.
     """
 
     link_id: LinkId
@@ -324,11 +322,9 @@ class Hello(Value):
     stall: str = ""
     incarnation: Incarnation = NO_INCARNATION
     is_stopping: bool = False
-    keeps_job_volumes: bool = False
     job_volumes: tuple[str, ...] = ()
     moved_from: str = ""
     cluster_uuid: str = ""
-    keeps_checkpoints: bool = False
 
 
 class StopAnnounced(Value):

@@ -20,10 +20,7 @@ IMAGE_DIGEST_LABEL: Final = "trimast.image_digest"
 For an image that comes from no registry, the value is the id of the image.
 """
 EXITED_LABEL: Final = "trimast.exited"
-"""The label of an instance that is still RUNNING after its exit. Its value is an `ExitStage`.
-
-Unlike a new field, a label survives masters of release 1.0.
-"""
+"""The label of an instance that is still RUNNING after its exit. Its value is an `ExitStage`."""
 WAITING_TO_START: Final = "waiting to start"
 """The prefix of the message of an instance that a transient error keeps from starting."""
 WAITING_TO_UPLOAD: Final = "waiting to upload its results"

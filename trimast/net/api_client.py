@@ -29,6 +29,7 @@ from trimast.net.errors import (
     UNKNOWN_EFFECT,
     ClusterError,
     ErrorCode,
+    MasterOutdated,
     NoLeader,
     OutcomeUnknown,
     error_from_response,
@@ -37,7 +38,7 @@ from trimast.net.http_peer import HttpPeer
 from trimast.net.master_locator import MasterConnection, MasterLocator
 from trimast.net.responses import MasterStatus, Membership
 from trimast.net.short_http import HttpResponse
-from trimast.net.time_budget import TimeBudget, time_left_s
+from trimast.net.time_budget import TimeBudget
 from trimast.net.uploads import Destination, Upload, store_on_majority
 
 RETRY_S: Final = 0.02
@@ -71,14 +72,12 @@ class _Write:
 
     Attributes:
         failed: The masters that have received an attempt, and whose response was lost.
-        is_remembered: The masters recognize a repeated attempt, as they do since release 1.2.
         is_withdrawn: The next attempt only asks for the outcome, and rules out a later effect.
         refusal: The temporary error because of which the request is withdrawn, if any.
     """
 
     def __init__(self) -> None:
         self.failed: list[str] = []
-        self.is_remembered = False
         self.is_withdrawn = False
         self.refusal: ClusterError | None = None
         self._id = os.urandom(12).hex()
@@ -88,7 +87,6 @@ class _Write:
         """Return the headers for an attempt on this connection."""
         if not self.failed:  # No earlier attempt can take effect, so the request begins now.
             self._since_index = link.applied_index
-            self.is_remembered = link.health.get("remembers_requests", False)
         headers = {REQUEST_ID_HEADER: self._id, REQUEST_SINCE_HEADER: str(self._since_index)}
         if self.is_withdrawn:
             headers[REQUEST_WITHDRAW_HEADER] = "true"
@@ -100,7 +98,7 @@ class _Write:
         A temporary refusal says nothing about a lost attempt, which may even be on its way still.
         """
         is_temporary = error.code in (ErrorCode.OVERLOADED, ErrorCode.UNAVAILABLE)
-        if not (is_temporary and self.failed and self.is_remembered):
+        if not (is_temporary and self.failed):
             raise error
         if self.is_withdrawn:
             problem = f"a response was lost, and its retry was refused ({error})"
@@ -168,10 +166,6 @@ class ApiClient:
         limited._timeout_s = timeout_s
         return limited
 
-    def _until(self, deadline_s: float) -> Self:
-        """Return a client that gives up at this monotonic time."""
-        return self.limited_to(time_left_s(deadline_s))
-
     def peer(self, address: str, kind: IdentityKind, key: str | None = None) -> HttpPeer:
         """Return the means to connect to the HTTP port of a master or an agent."""
         return self._locator.peer(address, kind, key)
@@ -215,26 +209,12 @@ class ApiClient:
             blocking = {"index": response.headers[INDEX_HEADER.lower()], "wait_ms": wait_ms}
             yield json.loads(response.body)
 
-    def write(
-        self,
-        method: str,
-        path: str,
-        body: Document = None,
-        /,
-        *,
-        find_outcome: Callable[["ApiClient"], Document] | None = None,
-        **query: Any,
-    ) -> Document:
+    def write(self, method: str, path: str, body: Document = None, /, **query: Any) -> Document:
         """Send a request that changes the cluster at most once, and return the response.
 
         If the leader fails before it responds, the request is repeated once. A third attempt could
         cost the cluster its quorum, if the request is what crashes leaders, so the next leader is
         only asked for the outcome.
-
-        Args:
-            find_outcome: Asks the next leader, through the given client, whether the request was
-                applied. It returns the response if so, False if not, and None if that is unknown.
-                It is needed only while a master runs release 1.0 or 1.1.
 
         Raises:
             NoLeader: The request had no effect.
@@ -243,7 +223,6 @@ class ApiClient:
         with self._budget.spend(self._timeout_s) as timeout_s:
             deadline_s = time.monotonic() + timeout_s
             write = _Write()
-            outcome = None
             try:
                 while True:
                     try:
@@ -256,13 +235,8 @@ class ApiClient:
                     except ClusterError as error:
                         write.withdraw_after(error)
                         continue
-                    if find_outcome is not None and not write.is_remembered:
-                        outcome = find_outcome(self._until(deadline_s))
-                    if outcome is not None and outcome is not False:
-                        return outcome
                     write.is_withdrawn = len(write.failed) >= LEADERS_MAX
-                    attempts_max = LEADERS_MAX + 1 if write.is_remembered else LEADERS_MAX
-                    if len(write.failed) == attempts_max or time.monotonic() >= deadline_s:
+                    if len(write.failed) > LEADERS_MAX or time.monotonic() >= deadline_s:
                         break
             except NoLeader as error:
                 if not write.failed:
@@ -272,7 +246,7 @@ class ApiClient:
                 if error.code is ErrorCode.REQUEST_WITHDRAWN:
                     raise write.refusal or _leaders_failed(write.failed, is_known=True) from None
                 raise
-            raise _leaders_failed(write.failed, is_known=outcome is False)
+            raise _leaders_failed(write.failed, is_known=False)
 
     def upload(self, data: bytes) -> str:
         """Store a file on the masters, and return its URI; see `upload_all`."""
@@ -302,7 +276,7 @@ class ApiClient:
             membership: Membership = self.get("/v1/masters")
         except NoLeader as error:
             raise NoLeader(f"{error}; {NO_EFFECT}") from None
-        masters = [Destination(member["http"], member["grpc"]) for member in membership["members"]]
+        masters = [Destination(member["http"]) for member in membership["members"]]
         if balancer := self._find_balancer([master.http for master in masters]):
             return [Destination(balancer, replicates=True)]
         return masters
@@ -412,6 +386,7 @@ class ApiClient:
             if link is None:
                 link = self._locator.search(deadline_s, accepts_follower=True)
                 has_searched = True
+            _check_release(link)
             target = f"{path}?{urlencode(given, doseq=True)}".removesuffix("?")
             headers = {} if write is None else write.begin_attempt(link)
             response = self._send(
@@ -472,7 +447,7 @@ class ApiClient:
     ) -> None:
         """Handle a leader that only the masters can reach.
 
-        The follower is asked to forward. If it still redirects, as in 1.0.0, it serves only reads.
+        The follower is asked to forward. If it still redirects, it serves only reads.
         """
         if not follower.forwards:
             follower.forwards = True
@@ -564,6 +539,16 @@ class ApiClient:
                     return link
                 link.connection.close()
         return None
+
+
+def _check_release(link: MasterConnection) -> None:
+    """Raise MasterOutdated for a master that would carry out a repeated request twice."""
+    if "remembers_requests" not in link.health:
+        link.connection.close()
+        raise MasterOutdated(
+            f"the master {link.health['id']} is older than release 1.2; upgrade the cluster, or"
+            " use a client of release 1.2"
+        )
 
 
 def _decode_page(body: bytes, keys: Sequence[str]) -> Document:

@@ -253,7 +253,7 @@ async def renew(
 
     Args:
         addresses: HTTPS addresses of masters.
-        next_authority: During a rotation, let the new authority sign. Release 1.0 refuses this.
+        next_authority: During a rotation, let the new authority sign.
 
     Raises:
         CannotEnroll
@@ -439,8 +439,6 @@ async def _post_to_leader(
     address: str, path: str, body: Mapping[str, Any], context: ssl.SSLContext
 ) -> tuple[int, str]:
     """Return the leader's status and body. Enrollments are idempotent, so one may be sent twice."""
-    # The direct way comes first: a leader of 1.0.0 counts the failed attempts of all clients of a
-    # follower together, so one of them could lock out the others.
     status, text, leader = await _post(address, path, body, context)
     if status != 307:
         return status, text
@@ -448,7 +446,7 @@ async def _post_to_leader(
         status, text, _ = await _post(leader, path, body, context, connect_s=LEADER_CONNECT_S)
     except aiohttp.ClientConnectionError as error:
         status, text, _ = await _post(address, path, body, context, may_forward=True)
-        if status == 307:  # A follower of 1.0.0 cannot forward.
+        if status == 307:  # The follower cannot forward it.
             raise LeaderUnknown(
                 f"the leader at {leader} cannot be reached: {_describe(error)}"
             ) from None

@@ -9,7 +9,6 @@ from enum import StrEnum
 from typing import Final
 
 from trimast.model.addresses import join_host_port
-from trimast.net.compat import old_messages
 
 _REMEDIES: Final = {
     errno.EADDRINUSE: "address already in use; stop the process that uses it (see `ss -ltnp`)",
@@ -50,7 +49,7 @@ REQUEST_ID_HEADER: Final = "Trimast-Request-Id"
 REQUEST_SINCE_HEADER: Final = "Trimast-Request-Since"
 REQUEST_WITHDRAW_HEADER: Final = "Trimast-Request-Withdraw"
 REQUEST_HEADERS: Final = (REQUEST_ID_HEADER, REQUEST_SINCE_HEADER, REQUEST_WITHDRAW_HEADER)
-"""The options of a change. Masters before release 1.2 would refuse them as query parameters."""
+"""The options of a change."""
 FORWARD_HEADER: Final = "Trimast-Forward"
 DO_NOT_FORWARD: Final = {FORWARD_HEADER: "no"}
 """The request header with which a follower redirects to the leader, instead of forwarding."""
@@ -101,10 +100,7 @@ class ErrorCode(StrEnum):
 
 
 class ErrorReason(StrEnum):
-    """The optional `reason` of an error response, which refines its `code`.
-
-    These are not codes, because clients of release 1.0 print raw JSON for an unknown code.
-    """
+    """The optional `reason` of an error response, which refines its `code`."""
 
     JOB_UNKNOWN = "job_unknown"
     MASTER_OUTDATED = "master_outdated"
@@ -182,8 +178,6 @@ def error_from_response(status: int, body: bytes) -> ClusterError:
         reason = None
     if reason == ErrorReason.MASTER_OUTDATED:
         return MasterOutdated(message)
-    if reason is None and code is ErrorCode.NOT_FOUND and old_messages.is_unknown_job(message):
-        reason = ErrorReason.JOB_UNKNOWN
     classes = (InvalidRequest, NotFound, Denied, Conflict, NoLeader, OutcomeUnknown)
     kinds = {kind.code: kind for kind in classes}
     kinds[ErrorCode.UNAUTHENTICATED] = Denied

@@ -12,7 +12,6 @@ import grpc
 import grpc.aio
 
 from trimast.model.backoff import retry_delay_ms
-from trimast.net.compat import old_messages
 from trimast.net.errors import ANSWERED_TRAILER, UNKNOWN_EFFECT
 from trimast.net.leader_finder import LeaderAddress, LeaderFinder, NoLeader
 from trimast.protos.trimast.v1 import cluster_pb2
@@ -54,9 +53,7 @@ def failure_of(error: grpc.aio.AioRpcError) -> Failure:
 
 def _is_from_master(error: grpc.aio.AioRpcError) -> bool:
     trailers = error.trailing_metadata() or ()
-    if any(key == ANSWERED_TRAILER for key, _ in trailers):
-        return True
-    return old_messages.is_internal_error(error.details() or "")
+    return any(key == ANSWERED_TRAILER for key, _ in trailers)
 
 
 class NoResponse(Exception):
@@ -192,8 +189,7 @@ The delay leaves the first moments to the links to the new leader.
 async def wait_for_later_epoch(finder: LeaderFinder, leader: LeaderAddress) -> None:
     """Return when a master reports an epoch after that of `leader`.
 
-    One call is open at a time, to any master except the leader. Masters of older releases do not
-    support the call: if there are only such, this waits until it is cancelled.
+    One call is open at a time, to any master except the leader.
     """
     random = Random()
     for attempt in itertools.count():

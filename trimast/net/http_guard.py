@@ -269,7 +269,7 @@ def identity_headers(request: web.Request) -> dict[str, str]:
     if certificate is not None:
         headers[CLIENT_CERTIFICATE] = certificate.hex()
         if principal.kind is IdentityKind.MASTER:
-            del headers[ON_BEHALF_OF]  # A leader of 1.0.0 would look for a user.
+            del headers[ON_BEHALF_OF]  # It acts for no user.
     else:
         for name in _CREDENTIAL_HEADERS:
             if name in request.headers:

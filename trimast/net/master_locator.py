@@ -29,9 +29,9 @@ from trimast.auth.identity_directory import (
 )
 from trimast.auth.known_clusters import list_master_addresses, load_identity, save_masters
 from trimast.model.identity import IdentityKind
-from trimast.net.compat.grpc_addresses import fetch_http_addresses, translate_stored
 from trimast.net.coroutine_thread import run_in_thread
 from trimast.net.errors import NoLeader, error_from_response
+from trimast.net.grpc_addresses import fetch_http_addresses, translate_stored
 from trimast.net.http_peer import HttpPeer
 from trimast.net.leader_search import (
     QUERY_TIMEOUT_S,

@@ -10,8 +10,8 @@ class Access(TypedDict):
     grants: dict[str, Permissions]
     authorities: list[str]
     has_retired_authority: bool
-    accounts: NotRequired[dict[str, str]]
-    now_ms: NotRequired[int]
+    accounts: dict[str, str]
+    now_ms: int
     removed_masters: NotRequired[list[str]]
 
 # trimast.master.api.discovery_routes.Address
@@ -32,7 +32,7 @@ class Addresses(TypedDict):
 class AgentCount(TypedDict):
     agent_id: str
     hostname: str
-    agent_name: NotRequired[str]
+    agent_name: str
     count: int
 
 # trimast.master.api.agent_routes.AgentDetails
@@ -41,13 +41,13 @@ class AgentDetails(TypedDict):
     reservations: list[ReservationRow]
     volumes: list[VolumeRow]
     results: dict[str, int]
-    checkpoints: NotRequired[dict[str, int]]
+    checkpoints: dict[str, int]
 
 # trimast.master.views.rows.AgentRow
 class AgentRow(TypedDict):
     id: str
     state: str
-    name: NotRequired[str]
+    name: str
     hostname: str
     http: str
     resources: str
@@ -59,13 +59,13 @@ class AgentRow(TypedDict):
     distrusted: str
     gpus: str
     broken_gpus: str
-    stall: NotRequired[str]
-    problem: NotRequired[str]
-    remedy: NotRequired[str]
-    key: NotRequired[str | None]
-    usage: NotRequired[MachineUsage | None]
-    no_limits_reason: NotRequired[str]
-    disk_users: NotRequired[list[UserDiskUse] | None]
+    stall: str
+    problem: str
+    remedy: str
+    key: str | None
+    usage: MachineUsage | None
+    no_limits_reason: str
+    disk_users: list[UserDiskUse] | None
 
 # trimast.model.status.AgentSummary
 class AgentSummary(TypedDict):
@@ -76,14 +76,14 @@ class AgentSummary(TypedDict):
     unresponsive: int
     is_brake_engaged: bool
     distrusted: dict[str, str]
-    copies: NotRequired[list[CopiedAgent]]
-    successors: NotRequired[dict[str, str]]
-    without_limits: NotRequired[int]
-    foreign: NotRequired[list[str]]
-    over_disk_share: NotRequired[dict[str, list[UserDiskUse]]]
-    without_disk_quotas: NotRequired[int]
-    without_burst_detection: NotRequired[int]
-    omitted: NotRequired[dict[str, int]]
+    copies: list[CopiedAgent]
+    successors: dict[str, str]
+    without_limits: int
+    foreign: list[str]
+    over_disk_share: dict[str, list[UserDiskUse]]
+    without_disk_quotas: int
+    without_burst_detection: int
+    omitted: dict[str, int]
 
 # trimast.master.api.sandbox_routes.AttemptFilePart
 class AttemptFilePart(TypedDict):
@@ -114,16 +114,16 @@ class AttemptRow(TypedDict):
     last_error_line: str
     is_stored: bool
     hostname: str
-    agent_name: NotRequired[str]
+    agent_name: str
     is_failure: bool
-    start_error: NotRequired[str | None]
-    is_rejected_for_disk: NotRequired[bool]
-    version: NotRequired[int | None]
-    resumed_from: NotRequired[int | None]
-    resume_note: NotRequired[str]
-    item: NotRequired[str]
-    parameters: NotRequired[dict[str, str | int | float | bool]]
-    may_lack_earlier: NotRequired[bool]
+    start_error: str | None
+    is_rejected_for_disk: bool
+    version: int | None
+    resumed_from: int | None
+    resume_note: str
+    item: str
+    parameters: dict[str, str | int | float | bool]
+    may_lack_earlier: bool
 
 # trimast.master.api.audit_routes.AuditCheck
 class AuditCheck(TypedDict):
@@ -193,15 +193,15 @@ class ClusterSummary(TypedDict):
     jobs: JobSummary
     backup: BackupSummary
     paused_pools: dict[str, str]
-    master_tokens: NotRequired[list[MasterToken]]
-    master_identities: NotRequired[list[str]]
-    lost_results: NotRequired[dict[str, int]]
-    underreplicated_jobs: NotRequired[dict[str, int]]
-    orphans: NotRequired[dict[str, int]]
+    master_tokens: list[MasterToken]
+    master_identities: list[str]
+    lost_results: dict[str, int]
+    underreplicated_jobs: dict[str, int]
+    orphans: dict[str, int]
     is_locking_out: bool
-    roster: NotRequired[list[str]]
-    autopilot: NotRequired[AutopilotStatus | None]
-    autopilot_decision: NotRequired[AutopilotDecision | None]
+    roster: list[str]
+    autopilot: AutopilotStatus | None
+    autopilot_decision: AutopilotDecision | None
     spares_max: NotRequired[int | None]
     unstarted_masters: NotRequired[list[str]]
     policy_conflicts: NotRequired[dict[str, str]]
@@ -245,7 +245,7 @@ class Durations(TypedDict):
     bounds_ms: list[int]
     bins: list[int]
     stragglers: list[Straggler]
-    has_more_stragglers: NotRequired[bool]
+    has_more_stragglers: bool
 
 # trimast.master.api.login_routes.EndedLogin
 class EndedLogin(TypedDict):
@@ -259,8 +259,8 @@ class Enrollment(TypedDict):
     masters: dict[str, dict[str, str]]
     registry_key: str
     authority: str
-    replaced_login: NotRequired[str]
-    names: NotRequired[list[str]]
+    replaced_login: str
+    names: list[str]
 
 # trimast.master.views.event_rows.EventRow
 class EventRow(TypedDict):
@@ -371,13 +371,13 @@ class InstanceOutput(TypedDict):
     attempt: int
     state: str
     hostname: str
-    agent_name: NotRequired[str]
+    agent_name: str
     stream: str
     lines: list[LogLine]
     omitted_lines: int
     unread_bytes: int
     error: str
-    item: NotRequired[str]
+    item: str
 
 # trimast.master.views.job_rows.InstanceRow
 class InstanceRow(TypedDict):
@@ -393,7 +393,7 @@ class InstanceRow(TypedDict):
     restart_reason: str
     last_error_line: str
     hostname: str
-    agent_name: NotRequired[str]
+    agent_name: str
     item: str
     started_at_ms: int | None
     ended_at_ms: int | None
@@ -402,10 +402,10 @@ class InstanceRow(TypedDict):
     address: str
     version: int | None
     failures: int
-    agent_key: NotRequired[str | None]
-    reason: NotRequired[str | None]
-    start_error: NotRequired[str | None]
-    parameters: NotRequired[dict[str, str | int | float | bool]]
+    agent_key: str | None
+    reason: str | None
+    start_error: str | None
+    parameters: dict[str, str | int | float | bool]
 
 # trimast.master.api.sandbox_routes.Isolation
 class Isolation(TypedDict):
@@ -436,13 +436,13 @@ class JobDetails(TypedDict):
     request_id: str
     schedule: Schedule | None
     rollout: Rollout | None
-    omitted: NotRequired[dict[str, int]]
+    omitted: dict[str, int]
 
 # trimast.master.views.job_explanations.JobExplanation
 class JobExplanation(TypedDict):
     lines: list[str]
-    is_waiting: NotRequired[bool]
-    needs: NotRequired[str | None]
+    is_waiting: bool
+    needs: str | None
 
 # trimast.model.jobs.items.JobItems
 class JobItems(TypedDict):
@@ -471,7 +471,7 @@ class JobReport(TypedDict):
     timing: Timing
     sizing: Sizing
     grid: Grid
-    failure_group_count: NotRequired[int]
+    failure_group_count: int
 
 # trimast.master.api.jobs.result_routes.JobResults
 class JobResults(TypedDict):
@@ -500,16 +500,16 @@ class JobRow(TypedDict):
     ended_at_ms: int | None
     is_service: bool
     version: int
-    modify_index: NotRequired[int]
+    modify_index: int
     outdated: int
     is_held: bool
     results: str
     is_cron: bool
     healthy: int | None
     calls: Calls | None
-    lost_results: NotRequired[int]
-    mixed_inputs: NotRequired[list[str]]
-    done_on_full_disk: NotRequired[int]
+    lost_results: int
+    mixed_inputs: list[str]
+    done_on_full_disk: int
 
 # trimast.master.api.jobs.routes.JobStates
 class JobStates(TypedDict):
@@ -525,9 +525,9 @@ class JobSummary(TypedDict):
     longest_waiting: WaitingJob | None
     failing_counts: dict[str, int]
     failing: list[FailingJob]
-    set_aside: NotRequired[list[str]]
-    forbidden: NotRequired[list[str]]
-    omitted: NotRequired[dict[str, int]]
+    set_aside: list[str]
+    forbidden: list[str]
+    omitted: dict[str, int]
 
 # trimast.master.views.volumes.JobVolumeRow
 class JobVolumeRow(TypedDict):
@@ -538,8 +538,8 @@ class JobVolumeRow(TypedDict):
     is_reachable: bool
     role: str
     size_mib: int
-    used_bytes: NotRequired[int | None]
-    used_inodes: NotRequired[int | None]
+    used_bytes: int | None
+    used_inodes: int | None
     job: str
     task_id: str
     fence: int
@@ -550,19 +550,19 @@ class KnownName(TypedDict):
     name: str
     keys: int
     addresses: str
-    expires_at_ms: NotRequired[int | None]
+    expires_at_ms: int | None
     template: NotRequired[str]
 
 # trimast.master.api.access_routes.KnownToken
 class KnownToken(TypedDict):
-    digest: NotRequired[str]
-    author: NotRequired[str]
+    digest: str
+    author: str
     kind: str
     name: str
     uses: int
     expires_at_ms: int
-    login_ms: NotRequired[int]
-    is_template: NotRequired[bool]
+    login_ms: int
+    is_template: bool
     resources: str
     attributes: str
     is_same_person: bool
@@ -571,7 +571,7 @@ class KnownToken(TypedDict):
 class Lane(TypedDict):
     agent_id: str
     hostname: str
-    agent_name: NotRequired[str]
+    agent_name: str
     slots: int
     bars: list[Bar]
     load: list[float]
@@ -676,11 +676,11 @@ class MasterStatus(TypedDict):
     clock_ms: int
     certificates: dict[str, int]
     members: list[MemberHealth]
-    impairment: NotRequired[str | None]
-    can_commit: NotRequired[bool]
-    files_error: NotRequired[str]
-    own_error: NotRequired[str | None]
-    spares: NotRequired[list[MemberHealth]]
+    impairment: str | None
+    can_commit: bool
+    files_error: str
+    own_error: str | None
+    spares: list[MemberHealth]
     ignored_settings: NotRequired[dict[str, str]]
 
 # trimast.model.status.MasterToken
@@ -703,24 +703,24 @@ class MemberHealth(TypedDict):
     http: str
     grpc: str
     error: str | None
-    impairment: NotRequired[str | None]
+    impairment: str | None
 
 # trimast.master.api.master_routes.Membership
 class Membership(TypedDict):
     configuration: int
     members: list[Member]
     learners: dict[str, int | None]
-    spares: NotRequired[list[Spare]]
+    spares: list[Spare]
 
 # trimast.model.status.MissingAgent
 class MissingAgent(TypedDict):
     id: str
     hostname: str
     state: str
-    stall: NotRequired[str]
-    name: NotRequired[str]
-    problem: NotRequired[str]
-    remedy: NotRequired[str]
+    stall: str
+    name: str
+    problem: str
+    remedy: str
 
 # trimast.master.api.file_routes.MissingFiles
 class MissingFiles(TypedDict):
@@ -744,8 +744,8 @@ class OutputLocation(TypedDict):
     is_stored: bool
     has_output: bool
     numbers: list[int]
-    agent_key: NotRequired[str | None]
-    is_interrupted: NotRequired[bool]
+    agent_key: str | None
+    is_interrupted: bool
 
 # trimast.master.api.jobs.routes.OutputLocations
 class OutputLocations(TypedDict):
@@ -837,8 +837,8 @@ class RetryBase(TypedDict):
 class RetryResult(TypedDict):
     name: str
     is_changed: bool
-    version: NotRequired[int]
-    warnings: NotRequired[list[str]]
+    version: int
+    warnings: list[str]
     item: str
 
 # trimast.master.api.role_routes.Role
@@ -910,20 +910,20 @@ class Straggler(TypedDict):
     attempt: int
     agent_id: str
     hostname: str
-    agent_name: NotRequired[str]
+    agent_name: str
     run_ms: int
     is_running: bool
-    item: NotRequired[str]
+    item: str
 
 # trimast.master.api.jobs.responses.Submission
 class Submission(TypedDict):
     name: str
     index: int
     version: int
-    modify_index: NotRequired[int]
+    modify_index: int
     is_changed: bool
     warnings: list[str]
-    notes: NotRequired[list[str]]
+    notes: list[str]
 
 # trimast.master.views.suspect_work.SuspectWork
 class SuspectWork(TypedDict):
@@ -940,13 +940,13 @@ class TargetGroup(TypedDict):
 class TaskDetails(TypedDict):
     task: TaskRow | None
     hostname: str
-    agent_name: NotRequired[str]
+    agent_name: str
     command: str
     events: list[TaskEvent]
     attempt: AttemptRow | None
     may_read_output: bool
     may_control: bool
-    omitted_events: NotRequired[int]
+    omitted_events: int
 
 # trimast.master.api.task_routes.TaskEvent
 class TaskEvent(TypedDict):
@@ -970,7 +970,7 @@ class TaskRow(TypedDict):
     unacknowledged: int
     paused: bool
     gpus: str
-    item: NotRequired[str]
+    item: str
 
 # trimast.master.api.sandbox_routes.TaskUsage
 class TaskUsage(TypedDict):
@@ -1041,7 +1041,7 @@ class VolumeRow(TypedDict):
     role: str
     disk_milli: int
     state: str
-    used_bytes: NotRequired[int | None]
+    used_bytes: int | None
 
 # trimast.model.status.WaitingJob
 class WaitingJob(TypedDict):

@@ -7,7 +7,6 @@ from contextlib import suppress
 from threading import Event, Thread
 from typing import Final, NamedTuple
 
-from trimast.net.coroutine_thread import run_in_thread
 from trimast.net.errors import NO_EFFECT, ClusterError, Denied, InvalidRequest, error_from_response
 from trimast.net.master_locator import MasterLocator
 from trimast.net.responses import MissingFiles, UploadedFile
@@ -16,8 +15,6 @@ from trimast.net.short_http import HttpResponse, ShortConnection
 FILES_PATH: Final = "/v1/files"
 MISSING_PATH: Final = "/v1/files/missing"
 CHUNK_BYTES: Final = 256 * 1024
-BYTES_MAX_IN_1_0: Final = 64 * 1024 * 1024
-NEEDS_UPGRADE: Final = "more than 64 MiB of files need release 1.1 on all masters; upgrade them"
 OTHERS_S: Final = 0.2
 OTHERS_SHARE: Final = 0.1
 """Once a majority has the files, the other masters get `OTHERS_S` and this share of the time so
@@ -62,14 +59,13 @@ class Upload(NamedTuple):
 
 
 class Destination(NamedTuple):
-    """The addresses of a master.
+    """The HTTP address of a master.
 
     Attributes:
         replicates: It stands for a majority, to which it passes files on, as behind a balancer.
     """
 
     http: str
-    grpc: str = ""
     replicates: bool = False
 
 
@@ -153,20 +149,17 @@ class _Transfer:
         missing = [upload.sha256 for upload in self._uploads]
         query = json.dumps({"sha256": missing}).encode()
         response = self._post(MISSING_PATH, [query], len(query))
-        is_old = response.status == 404
-        if not is_old:
-            report: MissingFiles = json.loads(_body_of(response))
-            missing = report["missing"]
+        report: MissingFiles = json.loads(_body_of(response))
+        missing = report["missing"]
         for upload in self._uploads:
             if upload.sha256 not in missing:
                 self.stored.add(upload.sha256)
                 self.done_bytes += upload.size
-        send = self._send_over_grpc if is_old else self._send
         for upload in self._uploads:
             if upload.sha256 not in self.stored:
-                if send(upload) != upload.sha256:
+                if self._send(upload) != upload.sha256:
                     raise ContentChanged
-                self.has_added = not is_old
+                self.has_added = True
                 self.stored.add(upload.sha256)
 
     def _send(self, upload: Upload) -> str:
@@ -174,17 +167,6 @@ class _Transfer:
         response = self._post(FILES_PATH, self._read(upload), upload.size)
         uploaded: UploadedFile = json.loads(_body_of(response))
         return uploaded["sha256"]
-
-    def _send_over_grpc(self, upload: Upload) -> str:
-        from trimast.net.compat.grpc_transfers import put_file
-
-        if self._master.replicates:
-            raise ClusterError("uploads through a load balancer need release 1.1 on all masters")
-        if upload.size > BYTES_MAX_IN_1_0:
-            raise InvalidRequest(NEEDS_UPGRADE)
-        data = b"".join(self._read(upload))
-        work = put_file(self._master.grpc, self._locator.identity, data, self._stall_s)
-        return run_in_thread(work, self._stall_s)
 
     def _read(self, upload: Upload) -> Iterator[bytes]:
         left = upload.size

@@ -10,9 +10,6 @@ the response has an `Entry` as a line of JSON, followed by the contents:
 An entry without a path ends a sandbox. A sandbox without this end mark was not delivered.
 
 `stdout` and `stderr` are streams, which include their rotated files. `./stdout` is the file itself.
-
-Clients of release 1.0 reject unknown fields in an entry. So an agent may send a new field only in
-response to a parameter that those clients do not send.
 """
 
 from collections.abc import Iterator, Sequence
@@ -122,7 +119,7 @@ class Entry(NamedTuple):
         error: At the end of an attempt's files, why they are incomplete; or "".
         is_stored: Whether the file comes from a result store. Agents do not send this field.
         is_written: In response to `is_result`, whether a result.json is known not to be a copy of
-            input. Agents before release 1.2 cannot tell.
+            input. That is unknown in a sandbox from before release 1.2.
     """
 
     number: int

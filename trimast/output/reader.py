@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 from trimast.model.jobs.patterns import escape_pattern
 from trimast.output.agent_client import AgentClient
-from trimast.output.compat.launch_files import read_launch
 from trimast.output.errors import AgentUnreachable, HiddenByCache, NoSandbox, ReadError
 from trimast.output.protocol import (
     OMITTED_HEADER,
@@ -250,7 +249,7 @@ class Reader:
         if self.launch is None:
             files = agent.read_files(self.attempts, query, on_deleted=causes.append)
         else:
-            files = read_launch(agent, self.launch, query)
+            files = agent.read_files(self.launch, query)
         pending = set(self.attempts.numbers)
         has_received = False
         with closing(files):

@@ -224,8 +224,8 @@ def _read_path(reader: Reader, numbers: list[int], path: str) -> dict[int, Resul
         else:
             files[entry.number] = ReadError(
                 f"{RESULT_FILE} may be an unchanged input, since agent {reader.agent_id} ran a "
-                "release before 1.2; upgrade it, and if this error remains, submit the job again, "
-                "or check the file with `trimast job fetch`"
+                "release before 1.2; submit the job again, or check the file with "
+                "`trimast job fetch`"
             )
 
     query = FileQuery(escape_pattern(path), FileRange(0, FILE_BYTES_MAX), is_result=True)

@@ -211,14 +211,8 @@ class _PeerClient(AgentClient):
 
     @contextmanager
     def open(self, path: str, /, **query: object) -> Iterator[StreamedResponse]:
-        try:
-            with super().open(PEER_PREFIX + path, **query) as response:
-                yield response
-        except ReadError as error:
-            if error.status != 404:
-                raise
-            message = f"the agent at {self.peer} runs release 1.0; upgrade it"
-            raise ReadError(message, 503, is_transient=True) from None
+        with super().open(PEER_PREFIX + path, **query) as response:
+            yield response
 
 
 def find_listed(url: str, stores: Sequence[str]) -> str | None:

@@ -22,13 +22,12 @@ from trimast.master.views.job_definition import define_job
 from trimast.master.views.job_explanations import warnings_about
 from trimast.model.access import Verb
 from trimast.model.jobs import changes
-from trimast.model.jobs.choices import LOST_MAX, RETRY_NEEDS_UPGRADE
+from trimast.model.jobs.choices import LOST_MAX
 from trimast.model.jobs.image_reference import is_tag
 from trimast.model.jobs.info import JobInfo
 from trimast.model.jobs.validation import check_job
 from trimast.model.refusal import Refused
 from trimast.model.task import image_name_of
-from trimast.net.errors import ErrorReason
 
 log = structlog.get_logger()
 
@@ -197,8 +196,6 @@ def _find_listed(call: Call, name: str) -> JobRecord:
 
 
 def _check_changeable(call: Call, job: JobRecord, *, has_new_code: bool) -> None:
-    if not call.registry.has_rules_of_1_2:
-        raise ApiError(409, RETRY_NEEDS_UPGRADE, reason=ErrorReason.MASTER_OUTDATED)
     if error := validate_new_version(job, call.user, has_new_code=has_new_code):
         raise ApiError(409, error)
 

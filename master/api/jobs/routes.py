@@ -7,7 +7,6 @@ from typing import Annotated, Final, Literal
 
 import msgspec
 import structlog
-from msgspec.structs import replace
 
 from trimast.auth.principal import current_principal
 from trimast.master.api.errors import ApiError
@@ -30,7 +29,6 @@ from trimast.master.leader.jobs.replacements import can_move
 from trimast.master.registry.jobs.dependencies import MissingDependency
 from trimast.master.registry.jobs.records import JobRecord, JobState, StopReason
 from trimast.master.registry.jobs.reports import StopInstances
-from trimast.master.registry.jobs.stored_sentences import escape_hold_reason
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, ScaleJob, SubmitJob
 from trimast.master.registry.ownership import bind_stored_files
 from trimast.master.registry.request_outcomes import JobRevision
@@ -60,7 +58,6 @@ from trimast.master.views.restore_hold import validate_job_release
 from trimast.model.access import Verb
 from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.ids import JobName
-from trimast.model.jobs.choices import PROVENANCE_NOT_KEPT
 from trimast.model.jobs.names import LAST, NAME_CHARS_MAX, TIME_CHARS
 from trimast.model.jobs.notes import list_notes
 from trimast.model.jobs.patterns import validate_pattern
@@ -472,9 +469,6 @@ async def commit_job(call: Call, command: SubmitJob, hold_files: HoldFiles) -> S
     job = command.info
     request_id = command.request_id
     before = call.registry.jobs.records.get(job.name)
-    if not call.registry.has_rules_of_1_2:
-        _check_owner(call, command)
-        command = replace(command, info=replace(job, provenance=b""), owner="")
     try:
         async with require_files(hold_files, call, command):
             response = await call.commit(command)
@@ -486,8 +480,6 @@ async def commit_job(call: Call, command: SubmitJob, hold_files: HoldFiles) -> S
         raise
     stored = call.registry.jobs.find(job.name)
     notes = list(list_notes(job))
-    if job.provenance and not command.info.provenance:
-        notes.append(PROVENANCE_NOT_KEPT)
     if before is not None and stored is not None:
         is_repeated = bool(request_id) and before.request_id == request_id
         if before.info.runs_like(job) and not (command.pulls or is_repeated):
@@ -496,16 +488,6 @@ async def commit_job(call: Call, command: SubmitJob, hold_files: HoldFiles) -> S
     revision = find_revision(call, job.name)
     is_changed = not isinstance(response.outcome, Refused)
     return describe_submission(call, revision, is_changed=is_changed, notes=tuple(notes))
-
-
-def _check_owner(call: Call, command: SubmitJob) -> None:
-    """Check the owner in place of the registry, whose earlier rules do not. Raises ApiError."""
-    principal = current_principal()
-    known = call.registry.jobs.records.get(command.info.name)
-    if known is not None and principal.validate_permission(Verb.CONTROL, known.owner):
-        return  # The commit denies the request, and records that.
-    if error := command.validate_owner(call.registry, principal.by):
-        raise ApiError(409, error)
 
 
 def find_revision(call: Call, name: JobName) -> JobRevision:
@@ -529,10 +511,7 @@ async def _control(
         return JobActionResult(name, is_changed=False)
     if action is JobAction.RELEASE and (error := validate_job_release(call.leader.state, job)):
         raise ApiError(409, f"{name} was not released: {error}")
-    reason = body.reason
-    if action is JobAction.HOLD and not call.registry.has_rules_of_1_2:
-        reason = escape_hold_reason(reason)
-    response = await call.commit(ControlJob(name, action, reason))
+    response = await call.commit(ControlJob(name, action, body.reason))
     log.info("job_action_requested", job=name, action=action, reason=body.reason)
     return JobActionResult(name, not isinstance(response.outcome, Refused))
 

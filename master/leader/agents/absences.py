@@ -40,10 +40,8 @@ def record_all_outages(state: LeaderState, now_ms: int) -> None:
 def record_absences(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     """Propose a batch of the absences that differ from those in the registry."""
     unrecorded = state.outage_backlog.unrecorded
-    due: list[AgentId] = []
-    if state.registry.has_rules_of_1_1:
-        oldest = islice(unrecorded.items(), RECORDED_MAX)
-        due = [agent_id for agent_id, due_ms in oldest if due_ms <= state.listening_ms(now_ms)]
+    oldest = islice(unrecorded.items(), RECORDED_MAX)
+    due = [agent_id for agent_id, due_ms in oldest if due_ms <= state.listening_ms(now_ms)]
     for agent_id in due:
         del unrecorded[agent_id]
     if unrecorded:
@@ -86,7 +84,7 @@ def _describe_absence(state: LeaderState, agent_id: AgentId) -> Absence | None:
     offset_ms = state.clock_offset_ms + state.uncounted_ms
     is_confirmed = state.brake.is_confirmed(agent_id)
     held_until_ms: int | None = 0
-    if state.registry.has_rules_of_1_2 and not is_confirmed:
+    if not is_confirmed:
         if state.brake.is_holding:
             held_until_ms = None
         elif state.brake.recovered_by_ms is not None:

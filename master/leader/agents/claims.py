@@ -111,12 +111,10 @@ def refuse_challenger(state: LeaderState, pong: Pong, now_ms: int) -> list[Leade
     if link is None or link.agent_id not in state.traffic.challenges:
         return []
     hello = state.traffic.challenges[link.agent_id].hello
-    is_proof = pong.probe == hello.link_id
-    # An agent of release 1.0 repeats no probe. Its pong may be old, so the other may try again.
-    if link.incarnation.id and not is_proof:
+    if pong.probe != hello.link_id:  # It may have been sent before the challenge.
         return []
     del state.traffic.challenges[link.agent_id]
-    return _refuse_copy(state, link.agent_id, link.info, hello, now_ms, is_final=is_proof)
+    return _refuse_copy(state, link.agent_id, link.info, hello, now_ms)
 
 
 def amend_challenge(
@@ -190,7 +188,7 @@ def _decide(state: LeaderState, agent_id: AgentId, hello: Hello, now_ms: int) ->
         case Claim.GRANTED:
             return on_agent_connected(state, hello, now_ms)
         case Claim.COPY:
-            return _refuse_copy(state, agent_id, record.info, hello, now_ms, is_final=True)
+            return _refuse_copy(state, agent_id, record.info, hello, now_ms)
         case Claim.UNCONFIRMED:
             move = MoveDetected(Move(hello.info.http_address, needs_confirmation=True))
             effects = apply_agent_event(state, agent_id, move, now_ms)
@@ -224,8 +222,6 @@ def _refuse_copy(
     original: AgentInfo,
     hello: Hello,
     now_ms: int,
-    *,
-    is_final: bool,
 ) -> list[LeaderEffect]:
     address = hello.info.http_address
     if address == original.http_address and hello.ip_address:  # It has copied the settings too.
@@ -234,11 +230,9 @@ def _refuse_copy(
         f"this machine ({address}) is a copy of agent {agent_id} at {original.http_address}. To"
         " give it an id of its own, run trimast join here, or use an empty work directory"
     )
-    effects: list[LeaderEffect] = [
-        SendOrder(hello.link_id, AgentRejected(reason, is_copy=is_final))
-    ]
+    effects: list[LeaderEffect] = [SendOrder(hello.link_id, AgentRejected(reason, is_copy=True))]
     record = state.registry.agents.get(agent_id)
-    if record is None or not state.registry.has_rules_of_1_1:
+    if record is None:
         return effects
     if record.copy is None or state.clock_ms(now_ms) - record.copy.seen_at_ms >= COPY_RECORDED_MS:
         effects.append(propose(state, RecordAgentCopy(agent_id, address), now_ms))

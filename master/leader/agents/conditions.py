@@ -93,7 +93,7 @@ def on_stop_announced(state: LeaderState, event: StopAnnounced, now_ms: int) -> 
 def record_link(state: LeaderState, link: AgentLink, now_ms: int) -> list[LeaderEffect]:
     """Propose the agent's incarnation and stop if the registry differs. Each pong retries this."""
     record = state.registry.agents.get(link.agent_id)
-    if record is None or not state.registry.has_rules_of_1_1:
+    if record is None:
         return []
     is_stopping = Condition.STOPPING in state.agents.status(link.agent_id).conditions
     if record.incarnation == link.incarnation and record.has_announced_stop == is_stopping:

@@ -71,11 +71,10 @@ def _propose_change(state: LeaderState, change: Command | TaskRecord, now_ms: in
 
 def _plan_round(state: LeaderState, at_ms: ClusterMs) -> Iterator[AgentStep]:
     registry = state.registry
-    if registry.has_rules_of_1_2:
-        for agent_id in list(registry.agents):
-            yield from _forget_if_dead(state, agent_id, at_ms)
-        yield from plan_replacements(state, at_ms)
-        yield from _expire_keys(registry, at_ms)
+    for agent_id in list(registry.agents):
+        yield from _forget_if_dead(state, agent_id, at_ms)
+    yield from plan_replacements(state, at_ms)
+    yield from _expire_keys(registry, at_ms)
     state.jobs.agents.prune_cursors(len(registry.jobs.records) - len(registry.jobs.finished))
     yield from state.jobs.failing.prune(registry.agents)
     yield from state.jobs.ports.prune(agent.info for agent in list(registry.agents.values()))

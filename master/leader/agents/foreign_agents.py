@@ -38,7 +38,7 @@ def is_foreign(registry: RegistryState, hello: Hello) -> bool:
     if hello.cluster_uuid:
         # Only the hold protects the tasks of an agent that has joined after the backup.
         return not (_may_have_lost_uuid(registry) and (is_known or registry.restore.is_held))
-    # The agent runs an earlier release, or has not been told the id yet.
+    # The agent has not been told the id yet.
     return not (is_known or (record is None and _may_have_forgotten(registry, agent_id)))
 
 
@@ -92,9 +92,7 @@ def _are_related(recorded: Incarnation, claimed: Incarnation) -> bool:
 def _may_describe(record: AgentRecord, hello: Hello) -> bool:
     """Return whether a record may be the sender's. Clusters of one name give out the same ids."""
     if not record.incarnation.id:
-        return True  # Release 1.0 records nothing that an agent must keep.
-    if not hello.incarnation.id:
-        return record.info.http_address == hello.info.http_address
+        return True  # The agent has been absent since release 1.0.
     is_same_host = record.info.hostname == hello.info.hostname
     return is_same_host and record.incarnation.machine == hello.incarnation.machine
 

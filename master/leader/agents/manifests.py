@@ -84,9 +84,6 @@ def _try(state: LeaderState, write: ManifestWrite, now_ms: int) -> list[LeaderEf
     link = _choose_writer(state, write)
     if link is None:
         write.encoder = None
-        # Agents of release 1.0 finish jobs, but write no manifests. That must not fill the queue.
-        if _is_overflowing(state, write) and _ran_on_old_agents(state, write):
-            _finish(state, write, now_ms)
         return []
     encoder = write.encoder or ManifestEncoder(manifest.job)
     end = min(encoder.count + COST_MAX, manifest.job.count)
@@ -139,16 +136,7 @@ def _choose_writer(state: LeaderState, write: ManifestWrite) -> AgentLink | None
 
 def _select_writers(state: LeaderState, agent_ids: Iterable[AgentId]) -> list[AgentLink]:
     links = filter(None, map(state.agents.active_link, agent_ids))
-    return list(islice(filter(_can_write, links), CANDIDATES_MAX))
-
-
-def _can_write(link: AgentLink) -> bool:
-    return bool(link.incarnation.id)  # Agents of release 1.0 have none, and would skip the order.
-
-
-def _ran_on_old_agents(state: LeaderState, write: ManifestWrite) -> bool:
-    agents = filter(None, map(state.registry.agents.get, write.manifest.attempts.agents))
-    return not any(agent.incarnation.id for agent in agents)
+    return list(islice(links, CANDIDATES_MAX))
 
 
 def _is_overflowing(state: LeaderState, write: ManifestWrite) -> bool:

@@ -11,7 +11,7 @@ begins a new incarnation, which gets no earlier launch.
 from msgspec.structs import replace
 
 from trimast.master.leader.access_rules import send_access_rules
-from trimast.master.leader.agent_changes import apply_agent_event, record_outage_soon
+from trimast.master.leader.agent_changes import apply_agent_event
 from trimast.master.leader.agents.drain import resend_kills
 from trimast.master.leader.agents.missing_tasks import report_task_gone
 from trimast.master.leader.effects import CloseAgentLink, LeaderEffect, SendOrder, propose
@@ -115,7 +115,7 @@ def _admit(
 def _has_moved(state: LeaderState, link: AgentLink) -> bool:
     """Return whether an agent claims a new address, and its connection proves that it is there."""
     identity = state.registry.access.identities.get((IdentityKind.AGENT, link.agent_id))
-    if identity is None or identity.trusted is None or not state.registry.has_rules_of_1_2:
+    if identity is None or identity.trusted is None:
         return False
     claimed = link.info.hostname
     return claimed != identity.trusted.hostname and address_in(claimed) == link.ip_address
@@ -130,10 +130,6 @@ def on_agent_admitted(
             return []
         return _reject(state, link, event.outcome, now_ms)
     agent_id = command.agent_id
-    was_registered = agent_id in state.ledger.accounts
-    if was_registered:
-        # Under the rules of release 1.1, the admission has erased the stored outage.
-        record_outage_soon(state, agent_id, now_ms)
     effects = _fit_account(state, agent_id)
     effects += apply_agent_event(state, agent_id, AdmissionCommitted(), now_ms)
     if link is not None:

@@ -135,7 +135,7 @@ def _find_target(
 def _may_hold(state: LeaderState, link: AgentLink, name: JobName) -> bool:
     job = state.registry.jobs.records.get(name)
     agent = state.registry.agents.get(link.agent_id)
-    if job is None or agent is None or not link.keeps_checkpoints:
+    if job is None or agent is None:
         return False
     # The constraints may exclude an agent out of distrust.
     return agent.rules.accepts_tasks and agent.satisfies(job.info)

@@ -76,13 +76,11 @@ def schedule_eviction(state: LeaderState, now_ms: int) -> None:
 def _plan_round(
     registry: RegistryState, retention_ms: int, at_ms: ClusterMs
 ) -> Iterator[Command | None]:
-    if not registry.has_rules_of_1_1:
-        return
     if len(registry.jobs.finished) > FINISHED_JOBS_MAX:
         yield from _trim_list(registry, at_ms)
     yield from _trim_past(registry, at_ms)
     # After a restore, an operator may want to look at what an old backup contains.
-    if registry.has_rules_of_1_2 and not registry.restore.is_held:
+    if not registry.restore.is_held:
         before_ms = at_ms - retention_ms
         yield from _expire_jobs(registry, before_ms, at_ms)
         yield from _expire_tombstones(registry, before_ms)

@@ -286,7 +286,6 @@ _ORDER = (
     UnschedulableReason.FAILING,
     UnschedulableReason.NO_DATA,
     *UNAVAILABILITY_NAMES,
-    UnschedulableReason.TOO_OLD,
     UnschedulableReason.NO_BRIDGE,
     UnschedulableReason.NO_VOLUME,
     UnschedulableReason.TOO_SMALL,
@@ -308,10 +307,6 @@ _TEXTS = {
     UnschedulableReason.NO_DATA: (
         ("lacks", "lack"),
         "its volumes, or the disk or the release to create them",
-    ),
-    UnschedulableReason.TOO_OLD: (
-        ("needs", "need"),
-        "an upgrade to take input from a job without a result store, or to keep checkpoints",
     ),
     UnschedulableReason.TOO_SMALL: (_ARE, "too small"),
     UnschedulableReason.MAX_PER_AGENT: (_HAVE, "reached `max_per_agent`"),

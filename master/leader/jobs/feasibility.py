@@ -21,7 +21,6 @@ from trimast.master.leader.jobs.volume_pins import Pins, keep_room_on, list_next
 from trimast.master.leader.liveness.availability import Unavailability, find_unavailability
 from trimast.master.leader.liveness.states import AgentStatus, Connection
 from trimast.master.leader.usable_resources import usable_free, usable_total
-from trimast.master.registry.jobs.dependencies import find_required_release
 from trimast.master.registry.jobs.starts import number_active
 from trimast.master.registry.records import AgentRecord, Participant, TaskRecord
 from trimast.model.attributes import Attribute
@@ -63,8 +62,6 @@ class UnschedulableReason(StrEnum):
     """The agent does not allow a volume of the job."""
     NO_DATA = "no_data"
     """The agent neither has nor can create free volumes for a waiting instance."""
-    TOO_OLD = "too_old"
-    """The release of the agent cannot download the job's input or checkpoints."""
     TOO_SMALL = "too_small"
     """The agent could not run the instance even if it were idle."""
     MAX_PER_AGENT = "max_per_agent"
@@ -82,7 +79,6 @@ class UnschedulableReason(StrEnum):
             UnschedulableReason.CONSTRAINT,
             UnschedulableReason.NO_BRIDGE,
             UnschedulableReason.NO_VOLUME,
-            UnschedulableReason.TOO_OLD,
             UnschedulableReason.TOO_SMALL,
         }
 
@@ -102,7 +98,6 @@ class Room:
         free: The resources that the job may take.
         running: The number of instances of the job that run or are starting there.
         is_failing: Whether every instance of the job fails there.
-        is_too_old: Whether the job needs a later release of the agent. False if unknown.
         can_bridge: Whether tasks without an image can have their own address. True if unknown.
         volume_roots: The directories that images may mount. All of them, if unknown.
         withheld: The free resources that are reserved for other jobs.
@@ -119,7 +114,6 @@ class Room:
     running: int = 0
     is_failing: bool = False
     status: AgentStatus = _READY
-    is_too_old: bool = False
     can_bridge: bool = True
     volume_roots: tuple[str, ...] = ("/",)
     withheld: Resources = NOTHING
@@ -183,7 +177,6 @@ class Snapshot:
         self._is_barred = is_barred
         self._running = cluster.registry.jobs.running_on(job.name)
         self._starting = cluster.jobs.starts.on_agents.get(job.name) or Counter()
-        self._required_release = find_required_release(cluster.registry.jobs, job)
         self._failing = cluster.jobs.failing.of(job.name)
         self._warm: Container[AgentId] = ()
         environment = job.run.options.environment
@@ -210,7 +203,6 @@ class Snapshot:
             is_releasable=agent_id in cluster.registry.pool_machines
             and _is_idle(cluster, agent_id),
             status=cluster.agents.status(agent_id),
-            is_too_old=link is not None and link.release < self._required_release,
             can_bridge=link is None or link.can_bridge,
             volume_roots=("/",) if link is None else link.volume_roots,
         )
@@ -433,12 +425,6 @@ def candidate_agents(
 
 def _eligible_agents(cluster: Cluster, job: JobInfo) -> list[tuple[int, list[AgentId]]]:
     """Return groups of agents, each with the number of instances that one of them could run."""
-    required_release = find_required_release(cluster.registry.jobs, job)
-
-    def suits(capacity: Capacity) -> bool:
-        is_too_old = capacity.release < required_release
-        return not is_too_old and _validate_capacity(job, capacity) is None
-
     update_agent_index(cluster)
     index = cluster.jobs.agents
     selected = index.select(job.policy.constraints)
@@ -447,7 +433,8 @@ def _eligible_agents(cluster: Cluster, job: JobInfo) -> list[tuple[int, list[Age
         return [
             (count_fitting(job, capacity.total, _UNLIMITED), [agent_id])
             for agent_id, capacity in selected.items()
-            if suits(capacity) and job.accepts(index.groups[capacity][agent_id])
+            if _validate_capacity(job, capacity) is None
+            and job.accepts(index.groups[capacity][agent_id])
         ]
     volumes = tuple(host_volumes_of(job.run.template))
     # The key must have everything that the loop below reads from the job.
@@ -456,7 +443,6 @@ def _eligible_agents(cluster: Cluster, job: JobInfo) -> list[tuple[int, list[Age
         job.run.ports,
         job.policy.constraints,
         needs_bridge(job),
-        required_release,
         volumes,
     )
     found = index.eligible.get(key)
@@ -472,7 +458,7 @@ def _eligible_agents(cluster: Cluster, job: JobInfo) -> list[tuple[int, list[Age
     found.seen = len(index.added)
     index.scanned += len(unseen)
     for capacity, agents in unseen.items():
-        if suits(capacity):
+        if _validate_capacity(job, capacity) is None:
             per_agent = count_fitting(job, capacity.total, _UNLIMITED)
             index.scanned += len(agents)
             _, agent_ids = found.groups.setdefault(capacity, (per_agent, []))
@@ -488,8 +474,6 @@ def unschedulable_reason(job: JobInfo, room: Room) -> UnschedulableReason | Unav
         return UnschedulableReason.CONSTRAINT
     if reason := _validate_capacity(job, Capacity(room.total, room.can_bridge, room.volume_roots)):
         return reason
-    if room.is_too_old:
-        return UnschedulableReason.TOO_OLD
     if unavailability := find_unavailability(agent, room.status):
         return unavailability
     if room.volume_slots <= 0:

@@ -77,7 +77,7 @@ def choose_probe(registry: RegistryState, job: JobRecord, first: int, earlier_pr
     Source: Knuth, "The Art of Computer Programming", volume 3, section 6.4, theorem S.
     """
     is_sequential = job.info.policy.max_parallel == 1
-    if is_sequential or not can_skip_ahead(registry, job):
+    if is_sequential or not can_skip_ahead(job):
         return first
     count = job.info.count
     from_end = earlier_probes * _GOLDEN_FRACTION % 1

@@ -52,7 +52,6 @@ def _index_agent(cluster: Cluster, agent_id: AgentId) -> None:
         total=usable_total(cluster, agent_id),
         can_bridge=link.can_bridge,
         volume_roots=link.volume_roots,
-        release=link.release,
     )
     cluster.jobs.agents.add(agent_id, capacity, agent.attributes)
     cluster.jobs.backlog.reexamine([agent_id])

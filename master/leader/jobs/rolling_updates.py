@@ -114,7 +114,7 @@ def advance_rolling_updates(state: LeaderState, now_ms: int) -> list[LeaderEffec
     if job is None or job.held or job.cancelled or not state.settings.place_jobs:
         return []
     keep_room_for_replacements(state, job.info.name, now_ms)
-    if job.is_updating and job.progress is None and state.registry.has_rules_of_1_1:
+    if job.is_updating and job.progress is None:
         return [propose(state, RecordProgress(name, job.version, ()), now_ms)]
     # After a failover or a partition, agents may report that their instances have become healthy.
     is_settling = state.listening_ms(now_ms) < state.brake.grace_until_ms
@@ -144,7 +144,7 @@ def _next_step(
         rollouts.end(name)
         return []
     is_restarting = job.restart_before > 0 and bool(survey.old or survey.leaving)
-    if is_restarting and job.progress is None and state.registry.has_rules_of_1_1:
+    if is_restarting and job.progress is None:
         # The restart began under the rules of release 1.0, and has no deadline yet.
         return [propose(state, RecordProgress(name, job.version, ()), now_ms)]
     effects: list[LeaderEffect] = []

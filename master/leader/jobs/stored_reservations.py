@@ -37,6 +37,6 @@ def list_changed_records(
         else:
             del reservations.stored[name]  # The decision on a command adds it again.
         job = registry.jobs.records.get(name)
-        if job is not None and job.reserved != rooms and registry.has_rules_of_1_1:
+        if job is not None and job.reserved != rooms:
             commands.append(RecordReservation(name, rooms))
     return commands

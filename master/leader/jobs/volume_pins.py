@@ -75,7 +75,7 @@ class Pins:
 
     def count_new_on(self, agent_id: AgentId) -> int:
         """Return for how many of the new instances an agent can create volumes."""
-        if not self.new or not self._can_mount(agent_id):
+        if not self.new:
             return 0
         needs = next(iter(self.new.values()))
         storable = count_storable(self._cluster.registry, self._job, needs, agent_id)
@@ -90,12 +90,6 @@ class Pins:
     @cached_property
     def _may_lack_volumes(self) -> bool:
         return any(find_agents_with_unknown_volumes(self._cluster))
-
-    def _can_mount(self, agent_id: AgentId) -> bool:
-        link = self._cluster.agents.link_of.get(agent_id)
-        if link is None or link.keeps_job_volumes:
-            return True
-        return not any(claim.path for claim in self._job.run.claims)
 
     def _validate(self, number: int, needs: VolumeNeeds, quota_mib: int) -> str | None:
         registry = self._cluster.registry
@@ -114,8 +108,6 @@ class Pins:
                 f"the disk quota of role {job.policy.role} lacks {needs.quota_mib - quota_mib} MiB"
             )
         for home in needs.homes:
-            if not self._can_mount(home):
-                return "that agent must be upgraded"
             # The volumes of the earlier instances grow on the same disk.
             together = needs._replace(
                 disk_mib=needs.disk_mib + self._grown_mib[home],

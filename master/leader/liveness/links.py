@@ -6,14 +6,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from trimast.master.registry.records import TaskRecord
-from trimast.model.agent import (
-    NO_INCARNATION,
-    AgentInfo,
-    AgentRelease,
-    BrokenGpu,
-    Incarnation,
-    ServiceTask,
-)
+from trimast.model.agent import NO_INCARNATION, AgentInfo, BrokenGpu, Incarnation, ServiceTask
 from trimast.model.agent_link import (
     DEFAULT_GRACE_MS,
     NO_MACHINE_REPORT,
@@ -39,7 +32,7 @@ class AgentLink(Struct):
         is_new: Whether it has just been assigned its id.
         can_bridge: Whether tasks without an image can have their own IP address there.
         volume_roots: The directories that images may mount there.
-        keeps_job_volumes, job_volumes, keeps_checkpoints: See `Hello`.
+        job_volumes: See `Hello`.
         broken_gpus: The broken GPUs that it last reported.
         samples: The figures of its tasks from its last pong.
         unknown_services: The tasks of services among `unknown_tasks`.
@@ -61,9 +54,7 @@ class AgentLink(Struct):
     is_new: bool = False
     can_bridge: bool = False
     volume_roots: tuple[str, ...] = ()
-    keeps_job_volumes: bool = False
     job_volumes: tuple[str, ...] = ()
-    keeps_checkpoints: bool = False
     broken_gpus: tuple[BrokenGpu, ...] = ()
     samples: dict[TaskId, TaskSample] = field(default_factory=dict)
     unknown_tasks: dict[TaskKey, int] = field(default_factory=dict)
@@ -90,27 +81,10 @@ class AgentLink(Struct):
             is_new=not hello.agent_id,
             can_bridge=hello.can_bridge,
             volume_roots=hello.volume_roots,
-            keeps_job_volumes=hello.keeps_job_volumes,
             job_volumes=hello.job_volumes,
-            keeps_checkpoints=hello.keeps_checkpoints,
             broken_gpus=hello.broken_gpus,
             incarnation=incarnation,
         )
-
-    @property
-    def release(self) -> AgentRelease:
-        """Its release, as far as the features in its hello show that."""
-        if self.keeps_checkpoints:
-            return AgentRelease.V1_2
-        if self.incarnation.id or self.keeps_job_volumes:
-            return AgentRelease.V1_1
-        return AgentRelease.V1_0
-
-    @property
-    def predates_release_1_2(self) -> bool:
-        """Whether it is known to be older. For release 1.1, that takes its first machine report."""
-        has_reported = self.machine != NO_MACHINE_REPORT
-        return self.release is AgentRelease.V1_0 or (has_reported and self.machine.disk is None)
 
     def order_kill(self, task: TaskRecord) -> KillTask:
         """Return the order to kill a task of this agent."""

@@ -23,7 +23,6 @@ from trimast.master.leader.jobs.ready_agents import update_agent_index
 from trimast.master.leader.liveness.states import Condition
 from trimast.master.leader.pools.memory import Demand
 from trimast.master.leader.state import LeaderState
-from trimast.master.registry.jobs.dependencies import find_required_release
 from trimast.master.registry.jobs.images import awaits_digest
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.targets import split_by_version
@@ -73,9 +72,6 @@ def find_pools(state: LeaderState, job: JobInfo) -> list[PoolFit]:
     found = []
     for pool in state.registry.pools.values():
         room = _imagine(state, _NEW, pool.info.name, pool.info.shape_of(_NEW))
-        abilities = state.pools.abilities.get(pool.info.name)
-        if abilities is not None:
-            room.is_too_old = abilities.release < find_required_release(state.registry.jobs, job)
         volume_milli = 1000 * sum(claim.size_mib for claim in job.run.claims)
         if volume_milli and (disk_milli := room.total.scalar_milli("disk")):
             room.volume_slots = disk_milli // volume_milli

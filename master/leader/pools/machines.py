@@ -232,7 +232,6 @@ def _examine_agent(
         total=link.info.resources,
         can_bridge=link.can_bridge,
         volume_roots=link.volume_roots,
-        release=link.release,
     )
     serving = memory.serving[info.name]
     idle_ms = _measure_idle_ms(state, machine, now_ms)

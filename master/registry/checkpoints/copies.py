@@ -1,7 +1,7 @@
 """Tracks where the copies of a checkpoint are, and whether an agent may leave without it."""
 
 from collections import Counter
-from typing import ClassVar, Final
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -25,8 +25,6 @@ class UpdateCheckpointHolders(Command):
         added: The agents that now have a durable copy.
         removed: The agents whose copy is damaged or missing.
     """
-
-    SINCE: ClassVar[int] = 3
 
     id: CheckpointId
     added: Holders = ()

@@ -17,7 +17,7 @@ _EVICTED: Final = JobName("")
 
 def record_attempt(state: RegistryState, job: JobRecord, attempt: int) -> None:
     """Remember that a job has used an attempt number."""
-    if not state.has_rules_of_1_1 or job.is_run:  # The name of a run contains its time.
+    if job.is_run:  # The name of a run contains its time.
         return
     unused = state.jobs.unused_attempts
     name = job.info.name
@@ -28,13 +28,6 @@ def record_attempt(state: RegistryState, job: JobRecord, attempt: int) -> None:
     while len(unused) > NAMES_MAX:
         oldest = next(known for known in unused if known != _EVICTED)
         unused[_EVICTED] = max(unused.get(_EVICTED, 0), unused.pop(oldest))
-
-
-def record_earlier_attempts(state: RegistryState) -> None:
-    """Remember the numbers that were used under the rules of release 1.0."""
-    for job in (*state.jobs.past.values(), *state.jobs.records.values()):
-        if job.next:
-            record_attempt(state, job, job.highest_attempt)
 
 
 def choose_first_attempt(state: RegistryState, info: JobInfo) -> int:

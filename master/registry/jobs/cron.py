@@ -27,7 +27,6 @@ from trimast.master.registry.state import RegistryState
 from trimast.model.ids import JobName
 from trimast.model.jobs.choices import Overlap
 from trimast.model.refusal import RefusalReason
-from trimast.model.units import DAY_MS
 
 RUNS_MAX: Final = 10
 """How many runs of each cron job are kept, so that a job that runs every minute does not evict
@@ -63,16 +62,13 @@ class RunCronJob(JobCommand):
                 RefusalReason.NOTHING_TO_DO, f"this run of {self.job} has already been handled"
             )
         if job.is_enrolled:
-            error = validate_start(job.owner, state.grant_of(job.owner), job)
+            error = validate_start(job.owner, state.access.grant_of(job.owner), job)
             if error is not None:
-                held = job.with_hold(
-                    HoldCause.PERMISSIONS, error, has_rules_of_1_2=state.has_rules_of_1_2
-                )
+                held = job.with_hold(HoldCause.PERMISSIONS, error)
                 state.jobs.put(held, commit.at_ms)
                 return APPLIED
-        if state.has_rules_of_1_2:
-            latest = DueSpan(self.due_ms, self.due_ms, commit.skew_ms)
-            schedule = replace(schedule, handled=_add_span(schedule.handled, latest))
+        latest = DueSpan(self.due_ms, self.due_ms, commit.skew_ms)
+        schedule = replace(schedule, handled=_add_span(schedule.handled, latest))
         runs = [name for name in schedule.runs if name in state.jobs.records]
         active = [name for name in runs if state.jobs.records[name].ended_at_ms is None]
         name = run_name(self.job, self.due_ms)
@@ -98,7 +94,7 @@ class RunCronJob(JobCommand):
             info = replace(job.info, name=name).with_policy(cron=None)
             run = JobRecord(info, commit.index, commit.at_ms, owner=job.owner, met=job.met)
             run = run.starting_at(state.restore.first_attempt)
-            run = with_open_pin(state, run)
+            run = with_open_pin(run)
             state.jobs.put(replace(run, is_run=True, submit_skew_ms=commit.skew_ms), commit.at_ms)
             runs.append(name)
         runs_kept = _prune_runs(state, runs)
@@ -137,19 +133,6 @@ def _add_span(handled: tuple[DueSpan, ...], latest: DueSpan) -> tuple[DueSpan, .
         lower = spans[index - 1]
         spans[index - 1] = replace(lower, last_ms=max(lower.last_ms, upper.last_ms))
     return (*spans, latest)
-
-
-def record_earlier_runs(jobs: JobsState, at_ms: int) -> None:
-    """Remember the due times that were handled before the rules of release 1.2."""
-    for job in list(jobs.records.values()):
-        schedule = job.schedule
-        if schedule is None or not schedule.runs:
-            continue
-        last_ms = schedule.last_due_ms
-        handled = [DueSpan(min(job.submitted_at_ms, last_ms), last_ms)]
-        if last_ms > at_ms + DAY_MS:  # A wrong clock has jumped there.
-            handled = [DueSpan(last_ms, last_ms), DueSpan(min(job.submitted_at_ms, at_ms), at_ms)]
-        _put(jobs, job, replace(schedule, handled=tuple(handled)), at_ms)
 
 
 def is_pruned(jobs: JobsState, job: JobRecord) -> bool:

@@ -5,7 +5,6 @@ from typing import Final
 
 from trimast.master.registry.jobs.records import JobRecord, JobState
 from trimast.master.registry.jobs.state import JobsState
-from trimast.model.agent import AgentRelease
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import JobInfo
 from trimast.model.jobs.results import INPUT_INSTANCES_MAX, InputSource, JobInput
@@ -49,9 +48,7 @@ def find_missing_dependency(jobs: JobsState, info: JobInfo) -> MissingDependency
     return None
 
 
-def validate_inputs(
-    jobs: JobsState, info: JobInfo, owner: str, *, needs_store: bool = False
-) -> str | None:
+def validate_inputs(jobs: JobsState, info: JobInfo, owner: str) -> str | None:
     """Return why a new job cannot get the results of the jobs in its `input_from`, or None."""
     instances = 0
     for name in info.policy.input_from:
@@ -61,8 +58,6 @@ def validate_inputs(
             return f"{name} belongs to another user"
         if other.info.policy.is_service or other.schedule is not None:
             return f"{name} is a service or cron job, which never finishes"
-        if needs_store and not other.info.run.store:
-            return f"{name} has no result store; submit it with --results URL"
         if name not in jobs.records and name not in jobs.attempts.pages:
             return f"{name} was evicted from the list of jobs; submit it again"
         instances += other.info.count
@@ -85,16 +80,6 @@ def pending_inputs(jobs: JobsState, job: JobRecord) -> list[JobName]:
     """Return the unfinished jobs in `input_from`. Even a job that has started waits for them."""
     found = (find_input(jobs, job, dependency.job) for dependency in job.info.policy.after)
     return [other.info.name for other in found if other and other.ended_at_ms is None]
-
-
-def find_required_release(jobs: JobsState, info: JobInfo) -> AgentRelease:
-    """Return the oldest release whose agents can get the input and the checkpoints of a job."""
-    if info.run.checkpoint:
-        return AgentRelease.V1_2
-    sources = filter(None, map(jobs.find, info.policy.input_from))
-    if any(not source.info.run.store for source in sources):
-        return AgentRelease.V1_1
-    return AgentRelease.V1_0
 
 
 def locate_input(jobs: JobsState, job: JobRecord, name: JobName) -> JobInput:

@@ -6,7 +6,6 @@ from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.jobs.attempts import BLAME, Attempt, Blame, EndReason
 from trimast.master.registry.jobs.lifecycle import NEVER_STARTED, AttemptOutcome
 from trimast.master.registry.jobs.records import StopReason
-from trimast.master.registry.jobs.stored_sentences import TAG_MOVED
 from trimast.master.registry.records import TaskRecord
 from trimast.model.status_update import RunSummary, StatusReason, StatusUpdate, Upload
 from trimast.model.task_lifecycle import TaskState
@@ -14,6 +13,7 @@ from trimast.model.task_lifecycle import TaskState
 MESSAGE_CHARS_MAX: Final = 500
 """Jobs keep many messages, and a message may contain a command or a URI."""
 LINE_CHARS_MAX: Final = 200
+TAG_MOVED: Final = "it ran another image than the rest of its job, because the tag was moved"
 _STOPS: Final = {
     StopReason.LOST: (EndReason.LOST, "its agent was lost"),
     StopReason.DRAINED: (EndReason.DRAINED, "its agent was drained"),
@@ -46,8 +46,7 @@ def describe_attempt(
     stopping: StopReason | None,
     at_ms: int,
     *,
-    has_rules_of_1_1: bool,
-    clock_ms: ClusterMs | None = None,
+    clock_ms: ClusterMs,
     is_image_rejected: bool = False,
 ) -> Attempt:
     """Return the record of an attempt.
@@ -55,7 +54,7 @@ def describe_attempt(
     Args:
         stopping: Why the masters were stopping it. The agent does not know who ordered a kill.
         at_ms: The time of the commit. It bounds the end time, which is by the agent's clock.
-        clock_ms: The same time on the cluster clock, or None before the rules of release 1.2.
+        clock_ms: The same time on the cluster clock.
         is_image_rejected: Whether it has failed only because its job is pinned to another image.
     """
     summary = update.summary or _NOTHING_MEASURED
@@ -65,25 +64,20 @@ def describe_attempt(
     is_stopped_before_start = False
     if stopping is not None and not is_success:
         stop_reason, message = _STOPS[stopping]
-        if clock_ms is not None and summary.upload is Upload.FAILED:
+        if summary.upload is Upload.FAILED:
             message += "; its results could not be uploaded"
         if outcome not in NEVER_STARTED:
             reason = stop_reason
-        elif has_rules_of_1_1:
+        else:
             is_stopped_before_start = BLAME[stop_reason] is Blame.REQUEST
     elif update.state is TaskState.KILLED:
         message = f"a user killed it: {message}"
     ended_at_ms = min(at_ms, max(task.launched_at_ms, update.timestamp_ms))
     run_ms = summary.run_ms
     if update.summary is None and reason is not EndReason.NEVER_STARTED:
-        run_ms = max(0, ended_at_ms - task.launched_at_ms)
-        if clock_ms is not None:
-            ended_at_ms = at_ms
-            run_ms = clock_ms - task.launched_clock_ms
-    start_error = None
-    # Masters of earlier releases drop the code, and all masters must store the same record.
-    if clock_ms is not None and reason is EndReason.NEVER_STARTED:
-        start_error = update.start_error
+        ended_at_ms = at_ms
+        run_ms = clock_ms - task.launched_clock_ms
+    start_error = update.start_error if reason is EndReason.NEVER_STARTED else None
     return Attempt(
         number=task.instance_id.number,
         attempt=task.instance_id.attempt,
@@ -104,7 +98,7 @@ def describe_attempt(
 
 
 def explain_loss(update: StatusUpdate, *, is_inherited: bool) -> EndReason:
-    """Return the exact reason for an attempt that the rules of release 1.0 record as lost.
+    """Return the exact reason why an attempt was lost.
 
     Args:
         is_inherited: Whether it was launched for an earlier incarnation of its agent.

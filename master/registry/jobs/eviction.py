@@ -1,7 +1,5 @@
 """Commands with which the leader removes finished jobs, tombstones and written manifests."""
 
-from typing import ClassVar
-
 from trimast.master.registry.command import Command, Commit
 from trimast.master.registry.jobs.command import weight_of
 from trimast.master.registry.jobs.needs import is_needed
@@ -17,8 +15,6 @@ class EvictJobs(Command):
         jobs: The name and the log index of each job.
         from_past: Whether to remove them from `past`, instead of moving them there.
     """
-
-    SINCE: ClassVar[int] = 2
 
     jobs: tuple[tuple[JobName, int], ...]
     from_past: bool
@@ -48,8 +44,6 @@ class EvictJobs(Command):
 class EvictTombstones(Command):
     """Forgets finished tasks, each named by its key and its fence, and removed frameworks."""
 
-    SINCE: ClassVar[int] = 3
-
     tasks: tuple[tuple[TaskKey, int], ...] = ()
     frameworks: tuple[FrameworkId, ...] = ()
 
@@ -70,8 +64,6 @@ class FinishManifests(Command):
     Attributes:
         manifests: The directory of each job, and the revision. A newer revision stays queued.
     """
-
-    SINCE: ClassVar[int] = 2
 
     manifests: tuple[tuple[str, int], ...]
 

@@ -3,7 +3,7 @@
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
-from typing import ClassVar, Final
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -22,7 +22,7 @@ from trimast.master.registry.secrets import SECRETS_MAX, find_secret, validate_m
 from trimast.master.registry.state import RegistryState
 from trimast.model.access import Handover
 from trimast.model.identity import is_master_name
-from trimast.model.ids import AgentId, JobName
+from trimast.model.ids import JobName
 from trimast.model.jobs.info import JobInfo, host_volumes_of
 from trimast.model.jobs.results import owner_directory, owners_in
 from trimast.model.refusal import RefusalReason
@@ -57,8 +57,6 @@ class HandOverJobs(JobCommand):
     Attributes:
         uses_existing_secrets: A secret of the recipient may replace one of the same name.
     """
-
-    SINCE: ClassVar[int] = 3
 
     user: str
     recipient: str
@@ -121,7 +119,7 @@ class HandOverJobs(JobCommand):
             return "a handover needs a cluster with users, as `trimast init` creates it"
         if self.user == self.recipient:
             return f"{self.user} is the owner already; name another user with --to"
-        if state.grant_of(self.recipient) is None:
+        if state.access.grant_of(self.recipient) is None:
             return f"{self.recipient} is not a user with permissions; see: trimast access"
         for name in self.jobs:
             job = state.jobs.records.get(name)
@@ -160,7 +158,7 @@ class HandOverJobs(JobCommand):
         yield from self._find_secret_conflicts(state, plan)
 
     def _validate_permissions(self, state: RegistryState, job: JobRecord) -> str | None:
-        grant = state.grant_of(self.recipient)
+        grant = state.access.grant_of(self.recipient)
         assert grant is not None
         role = job.info.policy.role
         for use in job.info.run.secrets:
@@ -322,19 +320,6 @@ def list_handed_over(state: RegistryState, index: int) -> list[JobRecord]:
     handovers = state.access.handovers.values()
     found = (state.jobs.find(handover.job) for handover in handovers if handover.index == index)
     return [job for job in found if job is not None]
-
-
-def list_affected_agents(
-    state: RegistryState, user: str, names: Iterable[JobName]
-) -> list[AgentId]:
-    """Return the agents with a task or a volume of these jobs, their runs or their inputs."""
-    records = state.jobs.records
-    owned = [name for name in names if name in records and records[name].owner == user]
-    jobs = _collect_jobs(state.jobs, owned)
-    agents = {volume.agent_id for volume in _list_volumes(state, user, jobs.values())}
-    for name in jobs:
-        agents.update(state.jobs.running_on(name))
-    return sorted(agents)
 
 
 def list_outside_paths(job: JobRecord) -> list[str]:

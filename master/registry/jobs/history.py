@@ -119,8 +119,6 @@ def _is_first_version_running(state: RegistryState, job: JobRecord) -> bool:
 
 def note_submission(state: RegistryState, job: JobRecord, info: JobInfo) -> JobRecord:
     """Return the job with an entry for its next version. Call this before the version changes."""
-    if not state.has_rules_of_1_1:
-        return job
     # A task without a health check sends no update for as long as it works.
     if job.is_first_version_unproven and _is_first_version_running(state, job):
         job = replace(job, is_first_version_unproven=False)
@@ -152,17 +150,13 @@ def note_retry(state: RegistryState, job: JobRecord, info: JobInfo) -> JobRecord
 
 def note_verdict(state: RegistryState, job: JobRecord, error: str) -> JobRecord:
     """Return the job with the outcome of its rollout. Call this before it rolls back."""
-    if not state.has_rules_of_1_1:
-        return job
     version = find_version(job, job.version)
     if version is not None and version.is_proven:
         return job  # The job has rolled back to this version, which stays good even if that fails.
     return _change(job, job.version, is_proven=not error, decided_at_ms=state.at_ms, error=error)
 
 
-def with_update_error(
-    state: RegistryState, job: JobRecord, error: str, *, is_stopped: bool
-) -> JobRecord:
+def with_update_error(job: JobRecord, error: str, *, is_stopped: bool) -> JobRecord:
     """Return the job with the error of its rollout.
 
     Args:
@@ -170,8 +164,7 @@ def with_update_error(
     """
     if is_stopped:
         error = f"{error}: {UPDATE_STOPPED}"
-    is_final = is_stopped if state.has_rules_of_1_2 else None
-    return replace(job, update_error=error, is_update_error_final=is_final)
+    return replace(job, update_error=error, is_update_error_final=is_stopped)
 
 
 def without_stopped_rollout(state: RegistryState, job: JobRecord) -> JobRecord:
@@ -184,12 +177,12 @@ def without_stopped_rollout(state: RegistryState, job: JobRecord) -> JobRecord:
         return job
     # The rest of the error explains why the rejected specification is refused.
     error = without_update_stopped(job.update_error)
-    return with_update_error(state, job, error, is_stopped=False)
+    return with_update_error(job, error, is_stopped=False)
 
 
-def note_attempt(state: RegistryState, job: JobRecord, number: int, attempt: Attempt) -> JobRecord:
+def note_attempt(job: JobRecord, number: int, attempt: Attempt) -> JobRecord:
     """Return the job with a finished attempt of version `number`, if the task itself has failed."""
-    if not (job.info.policy.is_service and state.has_rules_of_1_1):
+    if not job.info.policy.is_service:
         return job
     version = find_version(job, number)
     if version is None or attempt.is_success or BLAME[attempt.reason] is not Blame.TASK:

@@ -31,9 +31,9 @@ def pinned_image_of(job: JobRecord, version: int) -> str:
     return pin.digest or pin.local_id
 
 
-def with_open_pin(state: RegistryState, job: JobRecord, image: str = "") -> JobRecord:
+def with_open_pin(job: JobRecord, image: str = "") -> JobRecord:
     """Return a job whose version is new, prepared to record the digest of that version."""
-    if not state.has_rules_of_1_1 or job.schedule is not None:
+    if job.schedule is not None:
         return job
     if not is_tag(image_name_of(job.info.run.template)):
         return job
@@ -42,15 +42,13 @@ def with_open_pin(state: RegistryState, job: JobRecord, image: str = "") -> JobR
     return _with_pin(job, ImagePin(job.version, local_id=image, is_from_rollback=bool(image)))
 
 
-def pin_update(
-    state: RegistryState, before: JobRecord, job: JobRecord, *, has_new_tasks: bool, image: str
-) -> JobRecord:
+def pin_update(before: JobRecord, job: JobRecord, *, has_new_tasks: bool, image: str) -> JobRecord:
     """Return an updated job with its pins. A version that only moves instances keeps the image."""
     needed = {version.number for version in job.earlier_versions}
     needed.update(version.number for version in job.history)
     job = replace(job, image_pins=tuple(pin for pin in job.image_pins if pin.version in needed))
     if has_new_tasks:
-        return with_open_pin(state, job, image)
+        return with_open_pin(job, image)
     pin = find_pin(before, before.version)
     if pin is None:
         return job
@@ -106,7 +104,7 @@ def _adopt_image(
         reported: `ID NAME`. The name has a digest if a registry has the image.
     """
     name = image_name_of(task.info)
-    if not state.has_rules_of_1_1 or not is_tag(name):
+    if not is_tag(name):
         return
     version = _version_of_task(state, job, task)
     if version is None or pinned_image_of(job, version):

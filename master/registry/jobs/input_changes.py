@@ -25,7 +25,7 @@ def note_if_reopened(state: RegistryState, before: JobRecord, at_ms: int) -> Non
     jobs = state.jobs
     name = before.info.name
     is_reopened = jobs.state_of(before) is JobState.DONE and name not in jobs.finished
-    if not (is_reopened and state.has_rules_of_1_2):
+    if not is_reopened:
         return
     # This includes finished readers, since some of their instances may be retried later.
     for dependent in jobs.dependents.get(name, ()):

@@ -60,7 +60,7 @@ class FinishedAttempt(Value):
 
     Attributes:
         at_ms: The time at which its termination was committed, on the cluster clock.
-        reason: Why it has ended, or None under the rules of release 1.0.
+        reason: Why it was lost, or None if it was not.
     """
 
     outcome: AttemptOutcome
@@ -124,7 +124,7 @@ def next_step(
 
     if finished.reason is not None and BLAME[finished.reason] is Blame.PLATFORM:
         return _after_loss(f"{job.name}.{number}", waiting, instance.losses, finished)
-    # The rules of release 1.0 count frequent losses as failures.
+    # Frequent losses for which the platform is not to blame count as failures.
     if finished.outcome is AttemptOutcome.LOST:
         waiting = _avoid(replace(waiting, losses=instance.losses + 1), finished.agent_id)
         if waiting.losses < LOSSES_MAX:

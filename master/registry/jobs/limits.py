@@ -77,8 +77,6 @@ def validate_budget(
 
 def _describe_limit(state: RegistryState, subject: str, limit: int, setting: str) -> str:
     problem = f"{subject} has reached the limit of open jobs ({limit})"
-    if not state.has_rules_of_1_2:
-        return problem  # Masters of earlier releases must store the same message.
     if state.policy is not None:
         name = setting.removeprefix("--").replace("-", "_")
         return f"{problem}; wait, use job arrays, or have {name} raised with trimast config"
@@ -91,8 +89,6 @@ def validate_retention(state: RegistryState, user: str, info: JobInfo) -> str | 
     As in `FairSlots`, a user must hold less than is free, and so cannot block the other users.
     """
     jobs = state.jobs
-    if not state.has_rules_of_1_1:
-        return None
     pending = jobs.manifests.weight_of
     if info.run.store and pending[user] >= PENDING_MANIFESTS_MAX - sum(pending.values()):
         return (
@@ -138,7 +134,7 @@ def _select_evictable(state: RegistryState, names: Iterable[JobName]) -> Iterabl
         job = state.jobs.records[name]
         if is_needed(state, job, state.clock_ms):
             continue
-        if state.has_rules_of_1_2 and awaits_retry(job, state.clock_ms):
+        if awaits_retry(job, state.clock_ms):
             retryable.append(name)
         else:
             yield name

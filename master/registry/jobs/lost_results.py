@@ -1,7 +1,5 @@
 """Commands that record the outcome of an audit of an agent's results."""
 
-from typing import ClassVar
-
 from msgspec.structs import replace
 
 from trimast.master.registry.command import Command, Commit
@@ -21,8 +19,6 @@ class MarkResultsLost(Command):
         job_index: The log index of the job, since a later job may have its name.
         lost: The number and the successful attempt of each instance.
     """
-
-    SINCE: ClassVar[int] = 2
 
     agent_id: AgentId
     job: JobName
@@ -66,8 +62,6 @@ def _recomputes(job: JobRecord) -> bool:
 
 class FinishResultAudit(Command):
     """Records that an incarnation of an agent has verified all results that it has inherited."""
-
-    SINCE: ClassVar[int] = 2
 
     agent_id: AgentId
     incarnation_index: int

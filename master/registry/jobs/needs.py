@@ -36,7 +36,7 @@ def keeps_machine(
 def is_needed(state: RegistryState, job: JobRecord, at_ms: ClusterMs) -> bool:
     """Return whether an unfinished job reads this one, or a pool keeps a machine for it."""
     name = job.info.name
-    if not state.has_rules_of_1_1 or job.info.policy.is_service:
+    if job.info.policy.is_service:
         return False
     if name in state.jobs.readers:
         return True
@@ -53,8 +53,6 @@ def find_reader(state: RegistryState, job: JobRecord) -> JobName | None:
 
     A cron job does not count, because each run reads the job that has the name at that time.
     """
-    if not state.has_rules_of_1_1:
-        return None
     readers = (state.jobs.records[name] for name in state.jobs.readers.get(job.info.name, ()))
     dependents = (reader for reader in readers if reader.index >= job.index)
     # A snapshot does not keep the order of the readers.

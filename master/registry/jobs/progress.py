@@ -1,7 +1,5 @@
 """Commands that store the progress of a rollout, so that its deadline survives failovers."""
 
-from typing import ClassVar
-
 from msgspec.structs import replace
 
 from trimast.master.registry.command import Commit
@@ -23,8 +21,6 @@ class RecordProgress(JobCommand):
     Attributes:
         numbers: Empty to adopt a rollout that began under the rules of release 1.0.
     """
-
-    SINCE: ClassVar[int] = 2
 
     job: JobName
     version: int
@@ -63,8 +59,6 @@ class FinishRestart(JobCommand):
         error: Why it has failed, or "". After a failure, the remaining instances are left alone.
     """
 
-    SINCE: ClassVar[int] = 2
-
     job: JobName
     restart_before: int
     error: str = ""
@@ -76,7 +70,7 @@ class FinishRestart(JobCommand):
         stopped: list[TaskRecord] = []
         if self.error:
             error = f"the restart has failed: {self.error}"
-            job = with_update_error(state, job, error, is_stopped=True)
+            job = with_update_error(job, error, is_stopped=True)
             job = replace(job, restart_before=0)
             job, stopped = revert_surges(state, job, commit.at_ms)
         state.jobs.put(replace(job, progress=None), commit.at_ms)

@@ -517,9 +517,8 @@ class JobRecord(Value):
             return HoldCause.RESTORE
         return HoldCause.USER  # Earlier releases treat all other holds alike.
 
-    def with_hold(self, cause: HoldCause, reason: str, *, has_rules_of_1_2: bool) -> "JobRecord":
-        stored_cause = cause if has_rules_of_1_2 else None
-        return replace(self, held=reason, stored_hold_cause=stored_cause)
+    def with_hold(self, cause: HoldCause, reason: str) -> "JobRecord":
+        return replace(self, held=reason, stored_hold_cause=cause)
 
     @property
     def is_update_stopped(self) -> bool:
@@ -631,7 +630,7 @@ _VERSION_BYTES: Final = 4_096
 _STRING_BYTES: Final = 56
 """Python's overhead for a string, in addition to its characters."""
 _UNCOUNTED: Final = (str, Resources, Routes)
-"""Enum members need no extra memory. For the others, release 1.0 must arrive at the same size."""
+"""Enum members need no extra memory. For the others, release 1.2 must arrive at the same size."""
 
 
 def size_of(record: JobRecord) -> int:

@@ -9,7 +9,7 @@ from trimast.master.registry.checkpoints.resumption import record_end
 from trimast.master.registry.command import Commit
 from trimast.master.registry.jobs.attempts import Attempt, EndReason
 from trimast.master.registry.jobs.command import JobCommand, format_numbers, weight_of
-from trimast.master.registry.jobs.end_reasons import describe_attempt, explain_loss
+from trimast.master.registry.jobs.end_reasons import TAG_MOVED, describe_attempt, explain_loss
 from trimast.master.registry.jobs.history import note_attempt, record_health
 from trimast.master.registry.jobs.images import record_digest
 from trimast.master.registry.jobs.lifecycle import (
@@ -25,7 +25,6 @@ from trimast.master.registry.jobs.lifecycle import (
     stop_task,
 )
 from trimast.master.registry.jobs.records import HoldCause, Instance, JobRecord, StopReason
-from trimast.master.registry.jobs.stored_sentences import TAG_MOVED, is_tag_moved
 from trimast.master.registry.jobs.surges import abandon_outgoing
 from trimast.master.registry.jobs.targets import move_to_version
 from trimast.master.registry.jobs.volumes import note_written
@@ -92,7 +91,7 @@ class UpdateInstanceStatuses(JobCommand):
                 sequence=max(task.sequence, update.sequence),
                 may_lack_reports=False,
             )
-            if _starts_clock(state, task, update) and state.has_rules_of_1_1:
+            if _starts_clock(state, task, update):
                 running = replace(running, running_since_ms=commit.clock_ms)
             state.replace_task(running)
             if not has_right_image:
@@ -173,16 +172,8 @@ def _finish_attempt(
     instance = state.jobs.instance(name, number)
     if job is None or task.fence < job.index:
         return []  # It belongs to an earlier job with the same name.
-    clock_ms = state.clock_ms if state.has_rules_of_1_2 else None
-    if not state.has_rules_of_1_2:
-        is_image_rejected = is_tag_moved(update.message)
     describe = partial(
-        describe_attempt,
-        task,
-        update,
-        has_rules_of_1_1=state.has_rules_of_1_1,
-        clock_ms=clock_ms,
-        is_image_rejected=is_image_rejected,
+        describe_attempt, task, update, clock_ms=state.clock_ms, is_image_rejected=is_image_rejected
     )
     if instance is None:  # Another attempt has produced the result.
         latest = state.jobs.attempts.latest(name, number)
@@ -200,18 +191,18 @@ def _finish_attempt(
         reason = None if task.kill is None else instance.outgoing.reason
         record = describe(outcome, reason, at_ms)
         state.jobs.attempts.add_earlier(name, record)
-        state.jobs.put(note_attempt(state, job, instance.outgoing.version, record), at_ms)
+        state.jobs.put(note_attempt(job, instance.outgoing.version, record), at_ms)
         state.jobs.set_instance(name, number, instance.without_outgoing())
         return []
     record = describe(outcome, instance.stopping, at_ms)
     # A failure without a known cause uses up a retry, since it might otherwise repeat forever.
     is_loss = outcome is AttemptOutcome.LOST or update.reason is StatusReason.EXECUTOR_TERMINATED
-    if is_loss and state.has_rules_of_1_1:
+    if is_loss:
         if record.reason is EndReason.LOST:
             reason_of_loss = explain_loss(update, is_inherited=state.is_inherited(task))
             record = replace(record, reason=reason_of_loss)
         finished = replace(finished, reason=record.reason)
-    if record.last_error_line and record.is_success and state.has_rules_of_1_2:
+    if record.last_error_line and record.is_success:
         state.jobs.attempts.keep_warning(name, record.last_error_line)
     summary = update.summary or NO_SUMMARY
     calls = summary.calls
@@ -230,7 +221,7 @@ def _finish_attempt(
         and not job.is_updating
     ):
         error = update.message or "its task is invalid"
-        job = job.with_hold(HoldCause.INVALID_TASK, error, has_rules_of_1_2=state.has_rules_of_1_2)
+        job = job.with_hold(HoldCause.INVALID_TASK, error)
     step = next_step(job.info, number, instance, finished)
     # A rolling update rolls back instead, and a surge keeps the attempt that still serves.
     is_final = (
@@ -239,13 +230,13 @@ def _finish_attempt(
     if is_final and not job.is_updating and instance.outgoing is None:
         step = Result.FAILED
     if outcome not in NEVER_STARTED:
-        job = note_attempt(state, job, instance.version, record)
+        job = note_attempt(job, instance.version, record)
         state.jobs.attempts.add(name, record)
     elif not instance.is_prefetched:
         state.jobs.attempts.add_earlier(name, record)
     if isinstance(step, Instance) and not instance.is_prefetched:
         was_declined = outcome is AttemptOutcome.DECLINED and instance.stopping is None
-        step = _with_restart_reason(state, step, record.message, was_declined=was_declined)
+        step = _with_restart_reason(step, record.message, was_declined=was_declined)
     if step is Result.DONE:
         job = job.counting_calls(number, calls).with_success(number, task.fence)
     elif step is Result.FAILED and _keeps_failure(job, number, instance):
@@ -335,12 +326,6 @@ class StopInstances(JobCommand):
     reason: StopReason
     version: int = 0
 
-    @property
-    def since(self) -> int:
-        if self.version:
-            return 2
-        return self.SINCE
-
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
         job = state.jobs.records.get(self.job)
         if job is None:
@@ -429,7 +414,7 @@ def _replace_lost(
     lost = FinishedAttempt(
         outcome, task.agent_id, state.clock_ms - task.launched_clock_ms, state.clock_ms
     )
-    if state.has_rules_of_1_1 and outcome is AttemptOutcome.LOST:
+    if outcome is AttemptOutcome.LOST:
         lost = replace(lost, reason=EndReason.LOST)
     step = next_step(job.info, number, instance, lost)
     state.jobs.set_instance(job.info.name, number, None)
@@ -451,14 +436,10 @@ def _replace_lost(
     if number >= job.info.count or job.cancelled:
         return job.without_result(number)
     assert isinstance(step, Instance)
-    step = _with_restart_reason(state, step, "its agent was lost", was_declined=False)
+    step = _with_restart_reason(step, "its agent was lost", was_declined=False)
     state.jobs.set_instance(job.info.name, number, step)
     return job
 
 
-def _with_restart_reason(
-    state: RegistryState, instance: Instance, reason: str, *, was_declined: bool
-) -> Instance:
-    if not state.has_rules_of_1_2:
-        return replace(instance, restart_reason=reason)
+def _with_restart_reason(instance: Instance, reason: str, *, was_declined: bool) -> Instance:
     return replace(instance, restart_reason=reason, was_declined=was_declined)

@@ -4,7 +4,7 @@ Each version begins at an attempt number that no instance has had, so the number
 tells its version. See docs/decisions/0154-retries-with-a-new-version.md.
 """
 
-from typing import ClassVar, Final
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -31,8 +31,6 @@ class RetryWithVersion(ControlJob, kw_only=True):
         check_index: The `modify_index` of the job from which `info` was derived.
         has_new_code: False if only limits change, so that the job keeps its image.
     """
-
-    SINCE: ClassVar[int] = 3
 
     info: JobInfo
     check_index: int
@@ -75,7 +73,7 @@ class RetryWithVersion(ControlJob, kw_only=True):
             # A running attempt may yet need its order repeated, and its files.
             superseded=tuple(version for version in earlier if version.number in running),
         )
-        return pin_update(state, before, job, has_new_tasks=self.has_new_code, image="")
+        return pin_update(before, job, has_new_tasks=self.has_new_code, image="")
 
     def __str__(self) -> str:
         return f"retry job {self.job} with a new version"

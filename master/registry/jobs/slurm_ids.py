@@ -32,7 +32,7 @@ def skip_unknown_ids(counter: IdCounter, now_ms: int) -> IdCounter:
 def assign_slurm_ids(state: RegistryState, job: JobRecord) -> JobRecord:
     """Return a job with an id for each of its instances, if it asks for ids."""
     assigned = sum(block.size for block in job.slurm_ids)
-    if assigned >= job.info.count or not state.has_rules_of_1_1:
+    if assigned >= job.info.count:
         return job
     if job.next and not assigned and not job.info.policy.is_service:
         return job  # It needs no ids, or has begun with hashes, which must not change.

@@ -2,7 +2,6 @@
 
 from collections.abc import Iterable, Iterator
 from itertools import repeat
-from typing import ClassVar
 
 from msgspec.structs import replace
 
@@ -215,9 +214,9 @@ def with_attempt(job: JobRecord, task: TaskRecord) -> JobRecord:
     return replace(job, highest_attempt=attempt)
 
 
-def can_skip_ahead(state: RegistryState, job: JobRecord) -> bool:
+def can_skip_ahead(job: JobRecord) -> bool:
     """Return whether a new instance may start before those with lower numbers, as a probe does."""
-    return state.has_rules_of_1_2 and not job.info.policy.is_service and not job.has_mixed_versions
+    return not job.info.policy.is_service and not job.has_mixed_versions
 
 
 def open_instances(
@@ -236,12 +235,12 @@ def open_instances(
         if instance is None:
             if job.again >> number & 1 and number < job.info.count:
                 job = replace(job, again=job.again & ~(1 << number))
-                if job.info.policy.is_service and state.has_rules_of_1_1:
+                if job.info.policy.is_service:
                     # The instance's own counter was dropped when it closed.
                     job = job.starting_at(job.highest_attempt + 1)
             elif number == job.first_new < job.info.count:
                 job = replace(job, next=number + 1)
-            elif job.is_unstarted(number) and can_skip_ahead(state, job):
+            elif job.is_unstarted(number) and can_skip_ahead(job):
                 job = replace(job, next=number + 1, again=job.unstarted_below(number))
             else:
                 continue  # It has a result.
@@ -388,8 +387,6 @@ class RecordReservation(Command):
     Attributes:
         rooms: The room on each agent; none once it is used or given up.
     """
-
-    SINCE: ClassVar[int] = 2
 
     job: JobName
     rooms: tuple[ReservedRoom, ...]

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from trimast.master.registry.checkpoints.table import CheckpointTable
 from trimast.master.registry.collections import add, add_key, add_to, drop_key
-from trimast.master.registry.jobs.attempts import ROWS_PER_PAGE, Attempt, AttemptTable
+from trimast.master.registry.jobs.attempts import AttemptTable
 from trimast.master.registry.jobs.census import JobCensus
 from trimast.master.registry.jobs.manifests import ManifestQueue, describe_job
 from trimast.master.registry.jobs.records import (
@@ -63,8 +63,7 @@ class JobsState:
         attempts: The finished attempts of the jobs in `records`, and the latest ones in `past`.
         unused_attempts: The next attempt number of recent job names; see `attempt_numbers.py`.
         survivors_on, survivors_of: The survivors of a restore, by agent and by instance.
-        commit_index, has_rules_of_1_1, has_rules_of_1_2: The log index and the rules of the current
-            command.
+        commit_index: The log index of the current command.
         skew_ms: The skew of the current command; see `registry/clock.py`.
     """
 
@@ -96,8 +95,6 @@ class JobsState:
     census: JobCensus = field(default_factory=JobCensus)
     skew_ms: int = field(default=0, repr=False, compare=False)
     commit_index: int = field(default=0, repr=False, compare=False)
-    has_rules_of_1_1: bool = field(default=False, repr=False, compare=False)
-    has_rules_of_1_2: bool = field(default=False, repr=False, compare=False)
 
     def is_producing(self, name: JobName, fence: int) -> bool:
         """Return whether a launch belongs to a batch job that is unfinished, or is being read."""
@@ -212,24 +209,21 @@ class JobsState:
             # The time of a pause does not count toward the deadline.
             progress = replace(record.progress, at_ms=at_ms - self.skew_ms)
             record = replace(record, progress=progress)
-        if self.has_rules_of_1_2 and record.info.policy.is_service:
+        if record.info.policy.is_service:
             self.attempts.compact(name)  # A service outlives any number of agents.
         record = self._with_modify_index(record)
         self._account(name, record)
         self.records[name] = record
-        if self.has_rules_of_1_1 and has_finished != (name in self.finished):
+        if has_finished != (name in self.finished):
             self.queue_manifest(record, at_ms)
         if has_finished:
             self.finished.setdefault(name)
-            # Since release 1.1, the leader chooses the jobs to evict.
-            if not self.has_rules_of_1_1 and len(self.finished) > FINISHED_JOBS_MAX:
-                self.retire(self._first_to_retire())
         else:
             self.finished.pop(name, None)
 
     def _with_modify_index(self, record: JobRecord) -> JobRecord:
         known = self.records.get(record.info.name)
-        if known is None or not self.has_rules_of_1_2:
+        if known is None:
             return record
         if known.info is record.info or known.info == record.info:
             return record
@@ -245,10 +239,9 @@ class JobsState:
         if attempts.has_stored:
             state = self.state_of(record)
             manifest = describe_job(record, state, attempts, self.commit_index, at_ms)
-            if self.has_rules_of_1_2:
-                manifest = manifest.with_definition(record)
-                count = self.count_done_on_full_disk(record)
-                manifest = replace(manifest, job=replace(manifest.job, done_on_full_disk=count))
+            manifest = manifest.with_definition(record)
+            count = self.count_done_on_full_disk(record)
+            manifest = replace(manifest, job=replace(manifest.job, done_on_full_disk=count))
             skew_ms = record.end_skew_ms if record.ended_at_ms else self.skew_ms
             self.manifests.put(replace(manifest, skew_ms=skew_ms))
 
@@ -284,36 +277,18 @@ class JobsState:
 
     def retire(self, job: JobName) -> None:
         """Keep only the result of a job and its latest attempts."""
-        if not self.has_rules_of_1_1:
-            self._retire_as_in_1_0(job)
-            return
         record = self.records[job]
         result = record.result
-        if self.has_rules_of_1_2:  # Earlier rules keep the program, but no arguments or items.
-            command = CommandInfo(summarize_command(record.info.run.template.command))
-            template = replace(result.info.run.template, command=command)
-            info = result.info.with_run(template=template, items=record.info.run.items)
-            result = replace(result, info=info, item_bytes=size_of_strings(info.run.items))
+        command = CommandInfo(summarize_command(record.info.run.template.command))
+        template = replace(result.info.run.template, command=command)
+        info = result.info.with_run(template=template, items=record.info.run.items)
+        result = replace(result, info=info, item_bytes=size_of_strings(info.run.items))
         if not record.info.policy.is_service:  # Its results still name their versions.
             history = tuple(_reduce_version(version, result.info) for version in record.history)
             result = replace(result, history=history)
         self.put_past(result)
         self._unlist(job)
         self.attempts.earlier.pop(job, None)
-
-    def _retire_as_in_1_0(self, job: JobName) -> None:
-        """Keep only the result of a job and, if it is small, its latest attempts."""
-        record = self.records[job]
-        latest: list[Attempt | None] = []
-        if record.next <= ROWS_PER_PAGE:
-            latest = [self.attempts.latest(job, number) for number in range(record.next)]
-        self.forget(job)
-        if not record.is_run:
-            for attempt in filter(None, latest):
-                self.attempts.add(job, attempt)
-            self.put_past(record.result)
-            if len(self.past) > PAST_JOBS_MAX:
-                self.forget_past(self._first_past_to_forget())
 
     def put_past(self, record: JobRecord) -> None:
         """Keep the result of a job that is not in `records`."""
@@ -329,21 +304,6 @@ class JobsState:
         if record is not None:
             drop_key(self.past_of, record.owner, job)
             self.attempts.forget(job)
-
-    def _first_past_to_forget(self) -> JobName:
-        # Ties are broken by name, because a snapshot does not keep the order of `past_of`.
-        owner = max(self.past_of, key=lambda owner: (len(self.past_of[owner]), owner))
-        return next(iter(self.past_of[owner]))
-
-    def _first_to_retire(self) -> JobName:
-        """Return the oldest finished job of the user who has the most.
-
-        This prevents a user from evicting other users' jobs in order to take their names.
-        """
-        owners = {name: self.records[name].owner for name in self.finished}
-        numbers = Counter(owners.values())
-        most = max(numbers.values())
-        return min((name for name in self.finished if numbers[owners[name]] == most), key=self._age)
 
     def _index_new(self, record: JobRecord) -> None:
         add_key(self.blocks, record.index // INDEXES_PER_BLOCK, record.info.name)

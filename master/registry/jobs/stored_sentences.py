@@ -1,7 +1,6 @@
-"""The sentences that releases 1.0 and 1.1 store instead of codes, and what they mean.
+"""The sentences that records from before release 1.2 have instead of codes, and what they mean.
 
-They are stored formats, so never reword them: `apply` recognizes them in old logs and snapshots,
-and until all masters run release 1.2. Masters that disagreed about one would diverge.
+They are stored formats, so never reword them: such records stay in the registry for any time.
 See docs/decisions/0132-codes-instead-of-sentences.md.
 """
 
@@ -15,8 +14,6 @@ HELD_BY_RESTORE: Final = (
     "the cluster was restored from a backup, and this job may have run since (trimast hold list)"
 )
 """The value of `JobRecord.held` for the jobs that a restore has held."""
-TAG_MOVED: Final = "it ran another image than the rest of its job, because the tag was moved"
-"""The message of an attempt that does not count because of its image."""
 UPDATE_STOPPED: Final = "the update has stopped"
 """How `JobRecord.update_error` ends if no rollback has followed the failure."""
 
@@ -27,17 +24,6 @@ def is_set_aside(hold_reason: str) -> bool:
 
 def is_held_by_restore(hold_reason: str) -> bool:
     return hold_reason == HELD_BY_RESTORE
-
-
-def escape_hold_reason(reason: str) -> str:
-    """Return a user's reason, in quotes if the old rules would take it for one of ours."""
-    if is_set_aside(reason) or is_held_by_restore(reason):
-        return f'"{reason}"'
-    return reason
-
-
-def is_tag_moved(message: str) -> bool:
-    return message == TAG_MOVED
 
 
 def is_update_stopped(update_error: str) -> bool:

@@ -38,7 +38,6 @@ from trimast.master.registry.jobs.records import (
     JobRecord,
     JobState,
     RolloutProgress,
-    StableVersion,
     numbers_in,
     size_of_info,
 )
@@ -99,7 +98,7 @@ class SubmitJob(JobCommand):
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
         """Submit idempotently, so that a client can retry if the response was lost."""
         name = self.info.name
-        if state.has_rules_of_1_2 and (error := self.validate_owner(state, commit.by)):
+        if error := self._validate_owner(state, commit.by):
             return refused(RefusalReason.JOB_EXISTS, error)
         if self._is_repeated(state):
             return APPLIED
@@ -141,8 +140,7 @@ class SubmitJob(JobCommand):
             return refused(RefusalReason.JOB_EXISTS, detail)
         if missing := find_missing_dependency(state.jobs, self.info):
             return missing
-        needs_store = not state.has_rules_of_1_1
-        if error := validate_inputs(state.jobs, self.info, commit.by, needs_store=needs_store):
+        if error := validate_inputs(state.jobs, self.info, commit.by):
             return refused(RefusalReason.INVALID, f"input_from: {error}")
         met: list[JobName] = []
         for dependency in self.info.policy.after:
@@ -171,7 +169,7 @@ class SubmitJob(JobCommand):
             met=tuple(met),
             is_enrolled=commit.is_enrolled,
             request_id=self.request_id,
-            is_first_version_unproven=state.has_rules_of_1_2 and self.info.policy.is_service,
+            is_first_version_unproven=self.info.policy.is_service,
         )
         job = job.starting_at(choose_first_attempt(state, self.info))
         if name in state.jobs.running:
@@ -181,7 +179,7 @@ class SubmitJob(JobCommand):
         if commit.budget is not None:
             needed = {dependency.job for dependency in self.info.policy.after}
             make_room(state, job.owner, commit.budget, size, needed)
-        state.jobs.put(with_open_pin(state, job), commit.at_ms)
+        state.jobs.put(with_open_pin(job), commit.at_ms)
         return APPLIED
 
     def _is_repeated(self, state: RegistryState) -> bool:
@@ -190,7 +188,7 @@ class SubmitJob(JobCommand):
         known = state.jobs.find(self.info.name)
         return known is not None and known.request_id == self.request_id
 
-    def validate_owner(self, state: RegistryState, user: str) -> str | None:
+    def _validate_owner(self, state: RegistryState, user: str) -> str | None:
         """Return an error unless the job belongs to the user whom the submitter has in mind."""
         name = self.info.name
         known = state.jobs.records.get(name)
@@ -227,11 +225,7 @@ class SubmitJob(JobCommand):
 
     @property
     def since(self) -> int:
-        if self.check_index is not None or self.owner:
-            return 3
-        if self.pulls or self.keeps_count or self.pinned_image:
-            return max(2, find_required_version(self.info))
-        return find_required_version(self.info)
+        return max(self.SINCE, find_required_version(self.info))
 
 
 def validate_index(name: JobName, job: JobRecord | None, expected: int | None) -> Refused | None:
@@ -309,7 +303,7 @@ class ControlJob(JobCommand):
         is_repetition = self.action is JobAction.RESTART or is_futile_retry or self.lost
         if job.info.policy.is_at_most_once and is_repetition:
             return refused(RefusalReason.INVALID, f"{self.job} {NEVER_AGAIN}")
-        if _is_skipping_runs(state, job) and not _is_skipping_runs(state, changed):
+        if _is_skipping_runs(job) and not _is_skipping_runs(changed):
             changed = _without_missed_runs(changed, commit.at_ms)
         if self.action is JobAction.FORGET:
             if job.ended_at_ms is None:
@@ -323,7 +317,7 @@ class ControlJob(JobCommand):
         if changed == job:
             return refused(RefusalReason.NOTHING_TO_DO, f"nothing to {self.action}")
         is_rollout = self.action is JobAction.RESTART and uses_rolling_restart(job)
-        if is_rollout and state.has_rules_of_1_1 and not job.is_updating:
+        if is_rollout and not job.is_updating:
             changed = replace(changed, progress=RolloutProgress(commit.clock_ms))
         state.jobs.put(changed, commit.at_ms)
         if self.action is JobAction.RETRY:
@@ -338,7 +332,6 @@ class ControlJob(JobCommand):
 class SetJobAside(ControlJob):
     """The hold of a job about which a command of the leader has raised."""
 
-    SINCE: ClassVar[int] = 3
     HOLD_CAUSE: ClassVar[HoldCause] = HoldCause.INTERNAL_ERROR
 
 
@@ -356,22 +349,22 @@ def _revive_dependents(state: RegistryState, name: JobName, at_ms: int) -> tuple
     for job in sorted(found, key=lambda job: job.index):
         if not job.is_cancelled_by_dependency or validate_dependencies(jobs, job) is not None:
             continue
-        grant = state.grant_of(job.owner)
+        grant = state.access.grant_of(job.owner)
         if not (job.is_enrolled and validate_start(job.owner, grant, job)):
             revived = replace(job, cancelled="", is_cancelled_by_dependency=False)
-            if job.next and state.has_rules_of_1_1:
+            if job.next:
                 revived = revived.starting_at(job.highest_attempt + 1)
             jobs.put(revived, at_ms)
             revived_names.append(job.info.name)
     return tuple(revived_names)
 
 
-def _is_skipping_runs(state: RegistryState, job: JobRecord) -> bool:
+def _is_skipping_runs(job: JobRecord) -> bool:
     """Return whether the runs of a cron job that are due now must not start later, either."""
     if job.cancelled:
         return True
     # The user still wants the runs of a job that a bug has stopped, as after an outage.
-    if job.is_set_aside and state.has_rules_of_1_1:
+    if job.is_set_aside:
         return False
     return bool(job.held)
 
@@ -416,7 +409,7 @@ def _apply_action(jobs: JobsState, job: JobRecord, command: ControlJob, index: i
     match command.action:
         case JobAction.HOLD:
             reason = command.reason or "by an operator"
-            return job.with_hold(command.HOLD_CAUSE, reason, has_rules_of_1_2=jobs.has_rules_of_1_2)
+            return job.with_hold(command.HOLD_CAUSE, reason)
         case JobAction.RELEASE:
             return replace(job, held="", stored_hold_cause=None)
         case JobAction.CANCEL:
@@ -490,26 +483,20 @@ def change_job(
             schedule = replace(schedule, last_due_ms=max(schedule.last_due_ms, at_ms))
         state.jobs.put(replace(job, info=info, schedule=schedule), at_ms)
         return APPLIED
-    is_rejected = job.rejected is not None and _repeats(state, info, job.rejected)
-    if is_rejected and not _has_failed_pull(state, job):
+    is_rejected = job.rejected is not None and _repeats(info, job.rejected)
+    if is_rejected and not _has_failed_pull(job):
         detail = f"{job.update_error}. Change it, or try it again: trimast job retry {info.name}"
         return refused(RefusalReason.JOB_EXISTS, detail)
-    must_move = state.has_rules_of_1_1 and must_move_instances(state, job, info)
+    must_move = must_move_instances(state, job, info)
     has_new_tasks = pulls or not info.runs_like(job.info)
     if must_move or has_new_tasks:
         before = job
         job = note_submission(state, job, info)
         version = job.newest_version + 1
-        if state.has_rules_of_1_1:
-            job = keep_versions_in_use(state.jobs, job, state.clock_ms)
-        else:
-            _reset_backoff(state.jobs, job)
-            if not job.is_updating:
-                job = replace(job, good=StableVersion(job.version, job.info))
+        job = keep_versions_in_use(state.jobs, job, state.clock_ms)
         job = replace(job, version=version, newest_version=version, is_updating=True)
         job = replace(job, again=job.again | job.failed, failed=0, failures=())
         job = pin_update(
-            state,
             before,
             replace(job, info=info),
             has_new_tasks=has_new_tasks,
@@ -520,21 +507,17 @@ def change_job(
     return APPLIED
 
 
-def _with_version(state: RegistryState, info: JobInfo, version: JobInfo) -> JobInfo:
-    """Return a specification with another version. In release 1.0, that is only its tasks."""
-    if not state.has_rules_of_1_1:
-        return replace(info, run=version.run)
+def _with_version(info: JobInfo, version: JobInfo) -> JobInfo:
+    """Return a specification with another version."""
     if version.run.items:
         info = replace(info, count=version.count)
     return info.with_version_of(version)
 
 
-def _repeats(state: RegistryState, info: JobInfo, rejected: JobInfo) -> bool:
+def _repeats(info: JobInfo, rejected: JobInfo) -> bool:
     """Return whether a submission changes nothing that may have made an update fail."""
-    if _with_version(state, info, rejected) != info.inherit_provenance(rejected):
+    if _with_version(info, rejected) != info.inherit_provenance(rejected):
         return False
-    if not state.has_rules_of_1_1:
-        return True
     return (
         info.policy.update.surges == rejected.policy.update.surges
         and info.policy.max_unavailable == rejected.policy.max_unavailable
@@ -542,9 +525,9 @@ def _repeats(state: RegistryState, info: JobInfo, rejected: JobInfo) -> bool:
     )
 
 
-def _has_failed_pull(state: RegistryState, job: JobRecord) -> bool:
+def _has_failed_pull(job: JobRecord) -> bool:
     """Return whether the rejected version differs from the current one only in its image."""
-    if job.rejected is None or not state.has_rules_of_1_1:
+    if job.rejected is None:
         return False
     return job.info.with_version_of(job.rejected) == job.info.inherit_provenance(job.rejected)
 
@@ -552,8 +535,8 @@ def _has_failed_pull(state: RegistryState, job: JobRecord) -> bool:
 def retry_update(state: RegistryState, job: JobRecord, at_ms: int) -> Outcome:
     """Retry the specification whose rolling update failed."""
     assert job.rejected is not None
-    info = _with_version(state, job.info, job.rejected)
-    pulls = _has_failed_pull(state, job)
+    info = _with_version(job.info, job.rejected)
+    pulls = _has_failed_pull(job)
     pin = find_pin(job, job.newest_version)
     image = ""
     if pin is not None and pin.is_from_rollback:
@@ -585,7 +568,7 @@ class ScaleJob(JobCommand):
             return refused(RefusalReason.JOB_EXISTS, f"{self.job} cannot be scaled: {error}")
         if job.info.count == self.count:
             return refused(RefusalReason.NOTHING_TO_DO, f"{self.job} already has this count")
-        if state.has_rules_of_1_1 and not self.reason:
+        if not self.reason:
             job = without_stopped_rollout(state, job)
         state.jobs.put(replace(job, info=replace(job.info, count=self.count)), commit.at_ms)
         return APPLIED
@@ -607,10 +590,6 @@ class ScaleJob(JobCommand):
 
     def __str__(self) -> str:
         return f"scale job {self.job} to {self.count}"
-
-    @property
-    def since(self) -> int:
-        return self.SINCE if self.check_index is None else 3
 
 
 class FinishUpdate(JobCommand):
@@ -642,14 +621,14 @@ class FinishUpdate(JobCommand):
             job = replace(job, is_updating=False, good=None)
         elif job.good is None:
             error = f"{job.update_error or f'version {job.version}'}; {self.error}, too"
-            job = with_update_error(state, job, error, is_stopped=True)
+            job = with_update_error(job, error, is_stopped=True)
             job = replace(job, is_updating=False)
         else:
             error = f"version {job.version} has failed: {self.error}"
             good = job.good
-            info = _with_version(state, job.info, good.info)
+            info = _with_version(job.info, good.info)
             job = replace(job, info=info, version=good.number, good=None, rejected=job.info)
-            job = with_update_error(state, job, error, is_stopped=False)
+            job = with_update_error(job, error, is_stopped=False)
             job, stopped = revert_surges(state, job, commit.at_ms)
             _reset_backoff(state.jobs, job)
         if not job.is_updating:

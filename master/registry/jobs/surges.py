@@ -45,12 +45,6 @@ class SurgeInstances(JobCommand):
     reason: StopReason = StopReason.UPDATED
     version: int = 0
 
-    @property
-    def since(self) -> int:
-        if self.version:
-            return 2
-        return self.SINCE
-
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
         job = state.jobs.records.get(self.job)
         if job is None:
@@ -121,7 +115,7 @@ def revert_surges(
     for number in list(state.jobs.surging.get(name, ())):
         instance = state.jobs.instances[name][number]
         # The surge of a drain may have started a good attempt, whose address clients already use.
-        if state.has_rules_of_1_2 and instance.is_running and instance.version == job.version:
+        if instance.is_running and instance.version == job.version:
             continue
         outgoing = instance.outgoing
         if outgoing is not None and outgoing.version == job.version:

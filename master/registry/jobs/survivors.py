@@ -4,8 +4,6 @@ The registry lacks their tasks, which run until the hold is released. Their addr
 replicated, because every master serves discovery from its own registry.
 """
 
-from typing import ClassVar
-
 from trimast.master.registry.command import Command, Commit
 from trimast.master.registry.jobs.command import weight_of
 from trimast.master.registry.jobs.records import Survivor
@@ -17,8 +15,6 @@ from trimast.model.refusal import RefusalReason
 
 class RecordSurvivors(Command):
     """Replaces the survivors on one agent."""
-
-    SINCE: ClassVar[int] = 2
 
     agent_id: AgentId
     survivors: tuple[Survivor, ...]

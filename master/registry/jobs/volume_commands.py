@@ -1,6 +1,6 @@
 """Commands that delete the volumes of jobs, and adopt those that a restored registry lacks."""
 
-from typing import ClassVar, Final
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -28,8 +28,6 @@ class DeleteVolume(Command):
     Attributes:
         fence: That of its creation, so that a repeated request spares a successor.
     """
-
-    SINCE: ClassVar[int] = 2
 
     key: VolumeKey
     agent_id: AgentId
@@ -67,8 +65,6 @@ class DeleteVolume(Command):
 
 class AdoptVolumes(Command):
     """Adds the volumes that an agent has created after the state that the cluster has resumed."""
-
-    SINCE: ClassVar[int] = 2
 
     agent_id: AgentId
     volume_ids: tuple[str, ...]

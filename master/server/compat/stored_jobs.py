@@ -1,8 +1,7 @@
 """Translates a `JobInfo` to the flat array in which release 1.0 stores a job, and back.
 
-Masters of both releases share a log during an upgrade, so all of them write that array. Release 1.0
-ignores the elements at its end, which hold the fields that were added later. Those are stored by
-name, so a new field needs no change here.
+Release 1.2 still writes and reads that array. The elements at its end hold the fields that were
+added later. Those are stored by name, so a new field needs no change here.
 """
 
 from functools import lru_cache

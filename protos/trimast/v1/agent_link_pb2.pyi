@@ -13,8 +13,6 @@ from collections import abc as _abc
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from google.protobuf.internal import containers as _containers
-from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
-from trimast.protos.mesos.v1 import mesos_pb2 as _mesos_pb2
 from trimast.protos.trimast.v1 import access_pb2 as _access_pb2
 from trimast.protos.trimast.v1 import cluster_pb2 as _cluster_pb2
 from trimast.protos.trimast.v1 import status_pb2 as _status_pb2
@@ -223,7 +221,6 @@ class AgentMessage(_message.Message):
     STANDBY_FIELD_NUMBER: _builtins.int
     MANIFEST_WRITTEN_FIELD_NUMBER: _builtins.int
     CHECKPOINT_COPIED_FIELD_NUMBER: _builtins.int
-    REPORTS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def hello(self) -> Global___Hello: ...
     @_builtins.property
@@ -256,10 +253,6 @@ class AgentMessage(_message.Message):
     def manifest_written(self) -> Global___ManifestWritten: ...
     @_builtins.property
     def checkpoint_copied(self) -> Global___CheckpointCopied: ...
-    @_builtins.property
-    def reports(self) -> Global___StatusReports:
-        """Only in version 1."""
-
     def __init__(
         self,
         *,
@@ -279,13 +272,12 @@ class AgentMessage(_message.Message):
         standby: Global___Standby | None = ...,
         manifest_written: Global___ManifestWritten | None = ...,
         checkpoint_copied: Global___CheckpointCopied | None = ...,
-        reports: Global___StatusReports | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["broken_gpus", b"broken_gpus", "checkpoint_copied", b"checkpoint_copied", "disk_space", b"disk_space", "executor_ended", b"executor_ended", "from_executor", b"from_executor", "goodbye", b"goodbye", "hello", b"hello", "inventory", b"inventory", "manifest_written", b"manifest_written", "pong", b"pong", "reports", b"reports", "results_verified", b"results_verified", "stall", b"stall", "standby", b"standby", "stop_announced", b"stop_announced", "updates", b"updates", "volumes_destroyed", b"volumes_destroyed", "what", b"what"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["broken_gpus", b"broken_gpus", "checkpoint_copied", b"checkpoint_copied", "disk_space", b"disk_space", "executor_ended", b"executor_ended", "from_executor", b"from_executor", "goodbye", b"goodbye", "hello", b"hello", "inventory", b"inventory", "manifest_written", b"manifest_written", "pong", b"pong", "results_verified", b"results_verified", "stall", b"stall", "standby", b"standby", "stop_announced", b"stop_announced", "updates", b"updates", "volumes_destroyed", b"volumes_destroyed", "what", b"what"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["broken_gpus", b"broken_gpus", "checkpoint_copied", b"checkpoint_copied", "disk_space", b"disk_space", "executor_ended", b"executor_ended", "from_executor", b"from_executor", "goodbye", b"goodbye", "hello", b"hello", "inventory", b"inventory", "manifest_written", b"manifest_written", "pong", b"pong", "reports", b"reports", "results_verified", b"results_verified", "stall", b"stall", "standby", b"standby", "stop_announced", b"stop_announced", "updates", b"updates", "volumes_destroyed", b"volumes_destroyed", "what", b"what"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["broken_gpus", b"broken_gpus", "checkpoint_copied", b"checkpoint_copied", "disk_space", b"disk_space", "executor_ended", b"executor_ended", "from_executor", b"from_executor", "goodbye", b"goodbye", "hello", b"hello", "inventory", b"inventory", "manifest_written", b"manifest_written", "pong", b"pong", "results_verified", b"results_verified", "stall", b"stall", "standby", b"standby", "stop_announced", b"stop_announced", "updates", b"updates", "volumes_destroyed", b"volumes_destroyed", "what", b"what"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["hello", "inventory", "updates", "pong", "from_executor", "executor_ended", "volumes_destroyed", "disk_space", "broken_gpus", "goodbye", "stall", "stop_announced", "results_verified", "standby", "manifest_written", "checkpoint_copied", "reports"]  # noqa: Y015
+    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["hello", "inventory", "updates", "pong", "from_executor", "executor_ended", "volumes_destroyed", "disk_space", "broken_gpus", "goodbye", "stall", "stop_announced", "results_verified", "standby", "manifest_written", "checkpoint_copied"]  # noqa: Y015
     _WhichOneofArgType_what: _TypeAlias = _typing.Literal["what", b"what"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_what) -> _WhichOneofReturnType_what | None: ...
 
@@ -312,8 +304,6 @@ class MasterMessage(_message.Message):
     WRITE_MANIFEST_FIELD_NUMBER: _builtins.int
     COPY_CHECKPOINT_FIELD_NUMBER: _builtins.int
     GREETING_FIELD_NUMBER: _builtins.int
-    RUN_FIELD_NUMBER: _builtins.int
-    FRAMEWORK_CHANGED_FIELD_NUMBER: _builtins.int
     epoch: _builtins.int
     """The epoch of the leader. Agents reject lower epochs than they have seen."""
     @_builtins.property
@@ -348,12 +338,6 @@ class MasterMessage(_message.Message):
     def copy_checkpoint(self) -> Global___CopyCheckpoint: ...
     @_builtins.property
     def greeting(self) -> Global___Greeting: ...
-    @_builtins.property
-    def run(self) -> Global___RunTasks:
-        """Only in version 1."""
-
-    @_builtins.property
-    def framework_changed(self) -> Global___FrameworkChanged: ...
     def __init__(
         self,
         *,
@@ -374,14 +358,12 @@ class MasterMessage(_message.Message):
         write_manifest: Global___WriteManifest | None = ...,
         copy_checkpoint: Global___CopyCheckpoint | None = ...,
         greeting: Global___Greeting | None = ...,
-        run: Global___RunTasks | None = ...,
-        framework_changed: Global___FrameworkChanged | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "copy_checkpoint", b"copy_checkpoint", "framework_changed", b"framework_changed", "framework_updated", b"framework_updated", "greeting", b"greeting", "keep_volumes", b"keep_volumes", "kill", b"kill", "launches", b"launches", "pause", b"pause", "ping", b"ping", "rejected", b"rejected", "run", b"run", "shutdown", b"shutdown", "taken", b"taken", "to_executor", b"to_executor", "verify_results", b"verify_results", "welcome", b"welcome", "what", b"what", "write_manifest", b"write_manifest"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "copy_checkpoint", b"copy_checkpoint", "framework_updated", b"framework_updated", "greeting", b"greeting", "keep_volumes", b"keep_volumes", "kill", b"kill", "launches", b"launches", "pause", b"pause", "ping", b"ping", "rejected", b"rejected", "shutdown", b"shutdown", "taken", b"taken", "to_executor", b"to_executor", "verify_results", b"verify_results", "welcome", b"welcome", "what", b"what", "write_manifest", b"write_manifest"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "copy_checkpoint", b"copy_checkpoint", "epoch", b"epoch", "framework_changed", b"framework_changed", "framework_updated", b"framework_updated", "greeting", b"greeting", "keep_volumes", b"keep_volumes", "kill", b"kill", "launches", b"launches", "pause", b"pause", "ping", b"ping", "rejected", b"rejected", "run", b"run", "shutdown", b"shutdown", "taken", b"taken", "to_executor", b"to_executor", "verify_results", b"verify_results", "welcome", b"welcome", "what", b"what", "write_manifest", b"write_manifest"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "copy_checkpoint", b"copy_checkpoint", "epoch", b"epoch", "framework_updated", b"framework_updated", "greeting", b"greeting", "keep_volumes", b"keep_volumes", "kill", b"kill", "launches", b"launches", "pause", b"pause", "ping", b"ping", "rejected", b"rejected", "shutdown", b"shutdown", "taken", b"taken", "to_executor", b"to_executor", "verify_results", b"verify_results", "welcome", b"welcome", "what", b"what", "write_manifest", b"write_manifest"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["welcome", "launches", "kill", "taken", "ping", "rejected", "pause", "to_executor", "shutdown", "keep_volumes", "access", "framework_updated", "verify_results", "write_manifest", "copy_checkpoint", "greeting", "run", "framework_changed"]  # noqa: Y015
+    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["welcome", "launches", "kill", "taken", "ping", "rejected", "pause", "to_executor", "shutdown", "keep_volumes", "access", "framework_updated", "verify_results", "write_manifest", "copy_checkpoint", "greeting"]  # noqa: Y015
     _WhichOneofArgType_what: _TypeAlias = _typing.Literal["what", b"what"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_what) -> _WhichOneofReturnType_what | None: ...
 
@@ -428,7 +410,7 @@ Global___Greeting: _TypeAlias = Greeting  # noqa: Y015
 
 @_typing.final
 class Standby(_message.Message):
-    """Since version 2, a waiting agent describes itself, and again after each change. So a new leader
+    """A waiting agent describes itself, and again after each change. So a new leader
     can place work on it before inviting it.
     """
 
@@ -479,9 +461,6 @@ class Hello(_message.Message):
     IS_STOPPING_FIELD_NUMBER: _builtins.int
     CLUSTER_UUID_FIELD_NUMBER: _builtins.int
     KEEPS_CHECKPOINTS_FIELD_NUMBER: _builtins.int
-    INFO_FIELD_NUMBER: _builtins.int
-    BOOT_ID_FIELD_NUMBER: _builtins.int
-    VERSION_FIELD_NUMBER: _builtins.int
     agent_id: _builtins.str
     """Empty if the agent was never registered."""
     epoch_seen: _builtins.int
@@ -493,23 +472,21 @@ class Hello(_message.Message):
     can_bridge: _builtins.bool
     """Whether the agent supports bridge networking for tasks without an image."""
     keeps_job_volumes: _builtins.bool
-    """Whether the agent can give jobs named volumes, and the persistence ids of those that it has."""
+    """Always true. Masters of release 1.2 read it."""
     moved_from: _builtins.str
     """The incarnation whose disk this is according to an operator."""
     stall: _builtins.str
     """As in Stall."""
     link_version: _builtins.int
     """The newest version of the link that the agent understands. It also understands all earlier
-    ones, so the master chooses. Release 1.0 has version 1, and omits this field.
+    ones, so the master chooses.
     """
     is_stopping: _builtins.bool
     """See StopAnnounced."""
     cluster_uuid: _builtins.str
     """The id of the cluster that has registered the agent; empty if the agent knows none."""
     keeps_checkpoints: _builtins.bool
-    """Whether the agent can take, serve and fetch checkpoints."""
-    boot_id: _builtins.str
-    version: _builtins.str
+    """True since release 1.2. Masters refuse older agents."""
     @_builtins.property
     def description(self) -> Global___AgentDescription: ...
     @_builtins.property
@@ -521,13 +498,11 @@ class Hello(_message.Message):
         """The directories that images may mount."""
 
     @_builtins.property
-    def job_volumes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    def job_volumes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The persistence ids of the named volumes that it has."""
+
     @_builtins.property
     def incarnation(self) -> Global___Incarnation: ...
-    @_builtins.property
-    def info(self) -> _mesos_pb2.AgentInfo:
-        """Only in version 1, instead of the description."""
-
     def __init__(
         self,
         *,
@@ -548,13 +523,10 @@ class Hello(_message.Message):
         is_stopping: _builtins.bool = ...,
         cluster_uuid: _builtins.str = ...,
         keeps_checkpoints: _builtins.bool = ...,
-        info: _mesos_pb2.AgentInfo | None = ...,
-        boot_id: _builtins.str = ...,
-        version: _builtins.str = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["description", b"description", "incarnation", b"incarnation", "info", b"info"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["description", b"description", "incarnation", b"incarnation"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "boot_id", b"boot_id", "broken_gpus", b"broken_gpus", "can_bridge", b"can_bridge", "cluster_uuid", b"cluster_uuid", "description", b"description", "epoch_seen", b"epoch_seen", "incarnation", b"incarnation", "info", b"info", "inventory_digest", b"inventory_digest", "is_short_of_space", b"is_short_of_space", "is_stopping", b"is_stopping", "job_volumes", b"job_volumes", "keeps_checkpoints", b"keeps_checkpoints", "keeps_job_volumes", b"keeps_job_volumes", "link_version", b"link_version", "moved_from", b"moved_from", "stall", b"stall", "version", b"version", "volume_roots", b"volume_roots"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "broken_gpus", b"broken_gpus", "can_bridge", b"can_bridge", "cluster_uuid", b"cluster_uuid", "description", b"description", "epoch_seen", b"epoch_seen", "incarnation", b"incarnation", "inventory_digest", b"inventory_digest", "is_short_of_space", b"is_short_of_space", "is_stopping", b"is_stopping", "job_volumes", b"job_volumes", "keeps_checkpoints", b"keeps_checkpoints", "keeps_job_volumes", b"keeps_job_volumes", "link_version", b"link_version", "moved_from", b"moved_from", "stall", b"stall", "volume_roots", b"volume_roots"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -621,7 +593,7 @@ Global___AgentDescription: _TypeAlias = AgentDescription  # noqa: Y015
 @_typing.final
 class Stall(_message.Message):
     """Sent after each change. A stalled agent answers pings, but cannot start tasks. It also claims to
-    be short of space, so that masters of release 1.0, which skip this message, send it no tasks.
+    be short of space.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -737,7 +709,7 @@ class Welcome(_message.Message):
     distrusted: _builtins.str
     """A description of the agent's claims that exceed its trusted traits; see TrustAgent."""
     cluster_uuid: _builtins.str
-    """The random id of the cluster; empty until all masters run release 1.2."""
+    """The random id of the cluster."""
     def __init__(
         self,
         *,
@@ -1898,9 +1870,7 @@ class MachineReport(_message.Message):
     @_builtins.property
     def starved_jobs(self) -> _containers.RepeatedCompositeFieldContainer[Global___MachineReport.StarvedJob]: ...
     @_builtins.property
-    def disk(self) -> Global___DiskUse:
-        """Agents before release 1.2 leave it unset."""
-
+    def disk(self) -> Global___DiskUse: ...
     def __init__(
         self,
         *,
@@ -2258,223 +2228,3 @@ class AgentRejected(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___AgentRejected: _TypeAlias = AgentRejected  # noqa: Y015
-
-@_typing.final
-class RunTasks(_message.Message):
-    """The remaining messages belong to version 1 of the link; see trimast/link/compat."""
-
-    DESCRIPTOR: _descriptor.Descriptor
-
-    TASKS_FIELD_NUMBER: _builtins.int
-    @_builtins.property
-    def tasks(self) -> _containers.RepeatedCompositeFieldContainer[Global___RunTask]: ...
-    def __init__(
-        self,
-        *,
-        tasks: _abc.Iterable[Global___RunTask] | None = ...,
-    ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["tasks", b"tasks"]  # noqa: Y015
-    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
-
-Global___RunTasks: _TypeAlias = RunTasks  # noqa: Y015
-
-@_typing.final
-class RunTask(_message.Message):
-    """See Launch. The options of a job are among the variables of its command."""
-
-    DESCRIPTOR: _descriptor.Descriptor
-
-    FRAMEWORK_ID_FIELD_NUMBER: _builtins.int
-    TASK_FIELD_NUMBER: _builtins.int
-    FENCE_FIELD_NUMBER: _builtins.int
-    USER_FIELD_NUMBER: _builtins.int
-    ENDS_WITH_AGENT_FIELD_NUMBER: _builtins.int
-    FRAMEWORK_FIELD_NUMBER: _builtins.int
-    ROLE_FIELD_NUMBER: _builtins.int
-    OWNER_FIELD_NUMBER: _builtins.int
-    GROUP_SIZE_FIELD_NUMBER: _builtins.int
-    PREDECESSOR_FIELD_NUMBER: _builtins.int
-    RESULTS_FIELD_NUMBER: _builtins.int
-    INPUTS_FIELD_NUMBER: _builtins.int
-    SECRETS_FIELD_NUMBER: _builtins.int
-    framework_id: _builtins.str
-    fence: _builtins.int
-    user: _builtins.str
-    ends_with_agent: _builtins.bool
-    role: _builtins.str
-    owner: _builtins.str
-    group_size: _builtins.int
-    predecessor: _builtins.str
-    @_builtins.property
-    def task(self) -> _mesos_pb2.TaskInfo: ...
-    @_builtins.property
-    def framework(self) -> _mesos_pb2.FrameworkInfo: ...
-    @_builtins.property
-    def results(self) -> Global___ResultPlan: ...
-    @_builtins.property
-    def inputs(self) -> _containers.RepeatedCompositeFieldContainer[Global___JobInput]: ...
-    @_builtins.property
-    def secrets(self) -> _containers.RepeatedCompositeFieldContainer[Global___TaskSecret]: ...
-    def __init__(
-        self,
-        *,
-        framework_id: _builtins.str = ...,
-        task: _mesos_pb2.TaskInfo | None = ...,
-        fence: _builtins.int = ...,
-        user: _builtins.str = ...,
-        ends_with_agent: _builtins.bool = ...,
-        framework: _mesos_pb2.FrameworkInfo | None = ...,
-        role: _builtins.str = ...,
-        owner: _builtins.str = ...,
-        group_size: _builtins.int = ...,
-        predecessor: _builtins.str | None = ...,
-        results: Global___ResultPlan | None = ...,
-        inputs: _abc.Iterable[Global___JobInput] | None = ...,
-        secrets: _abc.Iterable[Global___TaskSecret] | None = ...,
-    ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_predecessor", b"_predecessor", "framework", b"framework", "predecessor", b"predecessor", "results", b"results", "task", b"task"]  # noqa: Y015
-    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_predecessor", b"_predecessor", "ends_with_agent", b"ends_with_agent", "fence", b"fence", "framework", b"framework", "framework_id", b"framework_id", "group_size", b"group_size", "inputs", b"inputs", "owner", b"owner", "predecessor", b"predecessor", "results", b"results", "role", b"role", "secrets", b"secrets", "task", b"task", "user", b"user"]  # noqa: Y015
-    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType__predecessor: _TypeAlias = _typing.Literal["predecessor"]  # noqa: Y015
-    _WhichOneofArgType__predecessor: _TypeAlias = _typing.Literal["_predecessor", b"_predecessor"]  # noqa: Y015
-    def WhichOneof(self, oneof_group: _WhichOneofArgType__predecessor) -> _WhichOneofReturnType__predecessor | None: ...
-
-Global___RunTask: _TypeAlias = RunTask  # noqa: Y015
-
-@_typing.final
-class StatusReports(_message.Message):
-    DESCRIPTOR: _descriptor.Descriptor
-
-    REPORTS_FIELD_NUMBER: _builtins.int
-    @_builtins.property
-    def reports(self) -> _containers.RepeatedCompositeFieldContainer[Global___StatusReport]: ...
-    def __init__(
-        self,
-        *,
-        reports: _abc.Iterable[Global___StatusReport] | None = ...,
-    ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["reports", b"reports"]  # noqa: Y015
-    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
-
-Global___StatusReports: _TypeAlias = StatusReports  # noqa: Y015
-
-@_typing.final
-class StatusReport(_message.Message):
-    DESCRIPTOR: _descriptor.Descriptor
-
-    FRAMEWORK_ID_FIELD_NUMBER: _builtins.int
-    STATUS_FIELD_NUMBER: _builtins.int
-    SEQUENCE_FIELD_NUMBER: _builtins.int
-    FENCE_FIELD_NUMBER: _builtins.int
-    SUMMARY_FIELD_NUMBER: _builtins.int
-    framework_id: _builtins.str
-    sequence: _builtins.int
-    """The sequence number among the reports of this task, starting at 1."""
-    fence: _builtins.int
-    """The fence of the task's launch, since a task id can be reused after the task terminates."""
-    @_builtins.property
-    def status(self) -> _mesos_pb2.TaskStatus: ...
-    @_builtins.property
-    def summary(self) -> Global___RunSummary:
-        """Only in the terminal report of a job's task whose process has started."""
-
-    def __init__(
-        self,
-        *,
-        framework_id: _builtins.str = ...,
-        status: _mesos_pb2.TaskStatus | None = ...,
-        sequence: _builtins.int = ...,
-        fence: _builtins.int = ...,
-        summary: Global___RunSummary | None = ...,
-    ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["status", b"status", "summary", b"summary"]  # noqa: Y015
-    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["fence", b"fence", "framework_id", b"framework_id", "sequence", b"sequence", "status", b"status", "summary", b"summary"]  # noqa: Y015
-    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
-
-Global___StatusReport: _TypeAlias = StatusReport  # noqa: Y015
-
-@_typing.final
-class RunSummary(_message.Message):
-    """What the agent has measured about a task. A value that is not known is 0 or empty."""
-
-    DESCRIPTOR: _descriptor.Descriptor
-
-    class _Upload:
-        ValueType = _typing.NewType("ValueType", _builtins.int)
-        V: _TypeAlias = ValueType  # noqa: Y015
-
-    class _UploadEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[RunSummary._Upload.ValueType], _builtins.type):
-        DESCRIPTOR: _descriptor.EnumDescriptor
-        UPLOAD_NONE: RunSummary._Upload.ValueType  # 0
-        UPLOAD_STORED: RunSummary._Upload.ValueType  # 1
-        UPLOAD_FAILED: RunSummary._Upload.ValueType  # 2
-
-    class Upload(_Upload, metaclass=_UploadEnumTypeWrapper): ...
-    UPLOAD_NONE: RunSummary.Upload.ValueType  # 0
-    UPLOAD_STORED: RunSummary.Upload.ValueType  # 1
-    UPLOAD_FAILED: RunSummary.Upload.ValueType  # 2
-
-    RUN_MS_FIELD_NUMBER: _builtins.int
-    PEAK_MEMORY_BYTES_FIELD_NUMBER: _builtins.int
-    CPU_MS_FIELD_NUMBER: _builtins.int
-    LAST_ERROR_LINE_FIELD_NUMBER: _builtins.int
-    UPLOAD_FIELD_NUMBER: _builtins.int
-    CALLS_DONE_FIELD_NUMBER: _builtins.int
-    CALLS_FAILED_FIELD_NUMBER: _builtins.int
-    run_ms: _builtins.int
-    peak_memory_bytes: _builtins.int
-    cpu_ms: _builtins.int
-    last_error_line: _builtins.str
-    upload: Global___RunSummary.Upload.ValueType
-    calls_done: _builtins.int
-    calls_failed: _builtins.int
-    def __init__(
-        self,
-        *,
-        run_ms: _builtins.int = ...,
-        peak_memory_bytes: _builtins.int = ...,
-        cpu_ms: _builtins.int = ...,
-        last_error_line: _builtins.str = ...,
-        upload: Global___RunSummary.Upload.ValueType = ...,
-        calls_done: _builtins.int = ...,
-        calls_failed: _builtins.int = ...,
-    ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["calls_done", b"calls_done", "calls_failed", b"calls_failed", "cpu_ms", b"cpu_ms", "last_error_line", b"last_error_line", "peak_memory_bytes", b"peak_memory_bytes", "run_ms", b"run_ms", "upload", b"upload"]  # noqa: Y015
-    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
-
-Global___RunSummary: _TypeAlias = RunSummary  # noqa: Y015
-
-@_typing.final
-class FrameworkChanged(_message.Message):
-    DESCRIPTOR: _descriptor.Descriptor
-
-    FRAMEWORK_ID_FIELD_NUMBER: _builtins.int
-    FRAMEWORK_FIELD_NUMBER: _builtins.int
-    framework_id: _builtins.str
-    @_builtins.property
-    def framework(self) -> _mesos_pb2.FrameworkInfo: ...
-    def __init__(
-        self,
-        *,
-        framework_id: _builtins.str = ...,
-        framework: _mesos_pb2.FrameworkInfo | None = ...,
-    ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["framework", b"framework"]  # noqa: Y015
-    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["framework", b"framework", "framework_id", b"framework_id"]  # noqa: Y015
-    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
-
-Global___FrameworkChanged: _TypeAlias = FrameworkChanged  # noqa: Y015

@@ -263,28 +263,10 @@ class TeardownReply(_message.Message):
 Global___TeardownReply: _TypeAlias = TeardownReply  # noqa: Y015
 
 @_typing.final
-class BackupRequest(_message.Message):
-    DESCRIPTOR: _descriptor.Descriptor
-
-    ANY_MASTER_FIELD_NUMBER: _builtins.int
-    any_master: _builtins.bool
-    """Allow a follower to respond with its possibly stale data."""
-    def __init__(
-        self,
-        *,
-        any_master: _builtins.bool = ...,
-    ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["any_master", b"any_master"]  # noqa: Y015
-    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
-
-Global___BackupRequest: _TypeAlias = BackupRequest  # noqa: Y015
-
-@_typing.final
 class BackupReply(_message.Message):
-    """The head, then the chunks of the file, then the end. A backup without an end is incomplete."""
+    """A line of the response to `POST /v1/backups`, in JSON: the head, then the chunks of the file, then
+    the end. A backup without an end is incomplete.
+    """
 
     DESCRIPTOR: _descriptor.Descriptor
 

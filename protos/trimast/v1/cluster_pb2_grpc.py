@@ -49,11 +49,6 @@ class ClusterStub(object):
                 request_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_cluster__pb2.TeardownRequest.SerializeToString,
                 response_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_cluster__pb2.TeardownReply.FromString,
                 _registered_method=True)
-        self.Backup = channel.unary_stream(
-                '/trimast.v1.Cluster/Backup',
-                request_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_cluster__pb2.BackupRequest.SerializeToString,
-                response_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_cluster__pb2.BackupReply.FromString,
-                _registered_method=True)
         self.GetOwnPolicy = channel.unary_unary(
                 '/trimast.v1.Cluster/GetOwnPolicy',
                 request_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_cluster__pb2.GetOwnPolicyRequest.SerializeToString,
@@ -87,15 +82,6 @@ class ClusterServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
-    def Backup(self, request, context):
-        """Returns the whole registry as a file. The leader's backup includes every write that was
-        acknowledged before the call. Other masters respond only with `any_master`. RESOURCE_EXHAUSTED
-        means too many concurrent backups.
-        """
-        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
-        context.set_details('Method not implemented!')
-        raise NotImplementedError('Method not implemented!')
-
     def GetOwnPolicy(self, request, context):
         """Returns the values that the settings of this master give for the policy of the cluster. A leader
         asks all masters once, before it stores the first policy.
@@ -121,11 +107,6 @@ def add_ClusterServicer_to_server(servicer, server):
                     servicer.Teardown,
                     request_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_cluster__pb2.TeardownRequest.FromString,
                     response_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_cluster__pb2.TeardownReply.SerializeToString,
-            ),
-            'Backup': grpc.unary_stream_rpc_method_handler(
-                    servicer.Backup,
-                    request_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_cluster__pb2.BackupRequest.FromString,
-                    response_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_cluster__pb2.BackupReply.SerializeToString,
             ),
             'GetOwnPolicy': grpc.unary_unary_rpc_method_handler(
                     servicer.GetOwnPolicy,
@@ -214,33 +195,6 @@ class Cluster(object):
             '/trimast.v1.Cluster/Teardown',
             trimast_dot_protos_dot_trimast_dot_v1_dot_cluster__pb2.TeardownRequest.SerializeToString,
             trimast_dot_protos_dot_trimast_dot_v1_dot_cluster__pb2.TeardownReply.FromString,
-            options,
-            channel_credentials,
-            insecure,
-            call_credentials,
-            compression,
-            wait_for_ready,
-            timeout,
-            metadata,
-            _registered_method=True)
-
-    @staticmethod
-    def Backup(request,
-            target,
-            options=(),
-            channel_credentials=None,
-            call_credentials=None,
-            insecure=False,
-            compression=None,
-            wait_for_ready=None,
-            timeout=None,
-            metadata=None):
-        return grpc.experimental.unary_stream(
-            request,
-            target,
-            '/trimast.v1.Cluster/Backup',
-            trimast_dot_protos_dot_trimast_dot_v1_dot_cluster__pb2.BackupRequest.SerializeToString,
-            trimast_dot_protos_dot_trimast_dot_v1_dot_cluster__pb2.BackupReply.FromString,
             options,
             channel_credentials,
             insecure,

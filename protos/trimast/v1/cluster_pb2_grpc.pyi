@@ -23,11 +23,6 @@ class ClusterStub:
     """
     Teardown: _aio.UnaryUnaryMultiCallable[_cluster_pb2.TeardownRequest, _cluster_pb2.TeardownReply]
     """Removes a framework and kills its tasks. Leader only."""
-    Backup: _aio.UnaryStreamMultiCallable[_cluster_pb2.BackupRequest, _cluster_pb2.BackupReply]
-    """Returns the whole registry as a file. The leader's backup includes every write that was
-    acknowledged before the call. Other masters respond only with `any_master`. RESOURCE_EXHAUSTED
-    means too many concurrent backups.
-    """
     GetOwnPolicy: _aio.UnaryUnaryMultiCallable[_cluster_pb2.GetOwnPolicyRequest, _cluster_pb2.GetOwnPolicyReply]
     """Returns the values that the settings of this master give for the policy of the cluster. A leader
     asks all masters once, before it stores the first policy.
@@ -60,17 +55,6 @@ class ClusterServicer(metaclass=_abc_1.ABCMeta):
         context: _aio.ServicerContext[_cluster_pb2.TeardownRequest, _abc.Awaitable[_cluster_pb2.TeardownReply]],
     ) -> _abc.Awaitable[_cluster_pb2.TeardownReply]:
         """Removes a framework and kills its tasks. Leader only."""
-
-    @_abc_1.abstractmethod
-    def Backup(
-        self,
-        request: _cluster_pb2.BackupRequest,
-        context: _aio.ServicerContext[_cluster_pb2.BackupRequest, _abc.AsyncIterator[_cluster_pb2.BackupReply]],
-    ) -> _abc.AsyncIterator[_cluster_pb2.BackupReply]:
-        """Returns the whole registry as a file. The leader's backup includes every write that was
-        acknowledged before the call. Other masters respond only with `any_master`. RESOURCE_EXHAUSTED
-        means too many concurrent backups.
-        """
 
     @_abc_1.abstractmethod
     def GetOwnPolicy(

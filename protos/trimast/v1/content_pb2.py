@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\'trimast/protos/trimast/v1/content.proto\x12\ntrimast.v1\"\x1c\n\x0c\x43ontentChunk\x12\x0c\n\x04\x64\x61ta\x18\x01 \x01(\x0c\"!\n\x0fPutContentReply\x12\x0e\n\x06sha256\x18\x01 \x01(\t\"1\n\x11GetContentRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0e\n\x06offset\x18\x02 \x01(\x04\":\n\rSurveyRequest\x12\r\n\x05names\x18\x01 \x03(\t\x12\x0c\n\x04keep\x18\x02 \x01(\x08\x12\x0c\n\x04\x63opy\x18\x03 \x01(\x08\"A\n\x0bSurveyReply\x12\x0c\n\x04held\x18\x01 \x03(\t\x12\x15\n\rpartial_bytes\x18\x02 \x01(\x04\x12\r\n\x05\x65rror\x18\x03 \x01(\t2\xc9\x01\n\x07\x43ontent\x12>\n\x03Put\x12\x18.trimast.v1.ContentChunk\x1a\x1b.trimast.v1.PutContentReply(\x01\x12@\n\x03Get\x12\x1d.trimast.v1.GetContentRequest\x1a\x18.trimast.v1.ContentChunk0\x01\x12<\n\x06Survey\x12\x19.trimast.v1.SurveyRequest\x1a\x17.trimast.v1.SurveyReplyb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\'trimast/protos/trimast/v1/content.proto\x12\ntrimast.v1\"\x1c\n\x0c\x43ontentChunk\x12\x0c\n\x04\x64\x61ta\x18\x01 \x01(\x0c\"1\n\x11GetContentRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0e\n\x06offset\x18\x02 \x01(\x04\":\n\rSurveyRequest\x12\r\n\x05names\x18\x01 \x03(\t\x12\x0c\n\x04keep\x18\x02 \x01(\x08\x12\x0c\n\x04\x63opy\x18\x03 \x01(\x08\"A\n\x0bSurveyReply\x12\x0c\n\x04held\x18\x01 \x03(\t\x12\x15\n\rpartial_bytes\x18\x02 \x01(\x04\x12\r\n\x05\x65rror\x18\x03 \x01(\t2\x89\x01\n\x07\x43ontent\x12@\n\x03Get\x12\x1d.trimast.v1.GetContentRequest\x1a\x18.trimast.v1.ContentChunk0\x01\x12<\n\x06Survey\x12\x19.trimast.v1.SurveyRequest\x1a\x17.trimast.v1.SurveyReplyb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -33,14 +33,12 @@ if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_CONTENTCHUNK']._serialized_start=55
   _globals['_CONTENTCHUNK']._serialized_end=83
-  _globals['_PUTCONTENTREPLY']._serialized_start=85
-  _globals['_PUTCONTENTREPLY']._serialized_end=118
-  _globals['_GETCONTENTREQUEST']._serialized_start=120
-  _globals['_GETCONTENTREQUEST']._serialized_end=169
-  _globals['_SURVEYREQUEST']._serialized_start=171
-  _globals['_SURVEYREQUEST']._serialized_end=229
-  _globals['_SURVEYREPLY']._serialized_start=231
-  _globals['_SURVEYREPLY']._serialized_end=296
-  _globals['_CONTENT']._serialized_start=299
-  _globals['_CONTENT']._serialized_end=500
+  _globals['_GETCONTENTREQUEST']._serialized_start=85
+  _globals['_GETCONTENTREQUEST']._serialized_end=134
+  _globals['_SURVEYREQUEST']._serialized_start=136
+  _globals['_SURVEYREQUEST']._serialized_end=194
+  _globals['_SURVEYREPLY']._serialized_start=196
+  _globals['_SURVEYREPLY']._serialized_end=261
+  _globals['_CONTENT']._serialized_start=264
+  _globals['_CONTENT']._serialized_end=401
 # @@protoc_insertion_point(module_scope)

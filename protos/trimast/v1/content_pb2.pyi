@@ -38,26 +38,6 @@ class ContentChunk(_message.Message):
 Global___ContentChunk: _TypeAlias = ContentChunk  # noqa: Y015
 
 @_typing.final
-class PutContentReply(_message.Message):
-    DESCRIPTOR: _descriptor.Descriptor
-
-    SHA256_FIELD_NUMBER: _builtins.int
-    sha256: _builtins.str
-    """The hexadecimal digest of the file."""
-    def __init__(
-        self,
-        *,
-        sha256: _builtins.str = ...,
-    ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["sha256", b"sha256"]  # noqa: Y015
-    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
-
-Global___PutContentReply: _TypeAlias = PutContentReply  # noqa: Y015
-
-@_typing.final
 class GetContentRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 

@@ -34,11 +34,6 @@ class ContentStub(object):
         Args:
             channel: A grpc.Channel.
         """
-        self.Put = channel.stream_unary(
-                '/trimast.v1.Content/Put',
-                request_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_content__pb2.ContentChunk.SerializeToString,
-                response_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_content__pb2.PutContentReply.FromString,
-                _registered_method=True)
         self.Get = channel.unary_stream(
                 '/trimast.v1.Content/Get',
                 request_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_content__pb2.GetContentRequest.SerializeToString,
@@ -54,14 +49,6 @@ class ContentStub(object):
 class ContentServicer(object):
     """Missing associated documentation comment in .proto file."""
 
-    def Put(self, request_iterator, context):
-        """Stores a file of the caller on this master only: clients send it to all, and need a majority.
-        RESOURCE_EXHAUSTED means that the file is too large, or that there is no space.
-        """
-        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
-        context.set_details('Method not implemented!')
-        raise NotImplementedError('Method not implemented!')
-
     def Get(self, request, context):
         """NOT_FOUND if this master does not have it, or FAILED_PRECONDITION if it may still get it.
         """
@@ -70,7 +57,7 @@ class ContentServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def Survey(self, request, context):
-        """Tells another master which of some files this one has on its disk. Since release 1.2.
+        """Tells another master which of some files this one has on its disk.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -79,11 +66,6 @@ class ContentServicer(object):
 
 def add_ContentServicer_to_server(servicer, server):
     rpc_method_handlers = {
-            'Put': grpc.stream_unary_rpc_method_handler(
-                    servicer.Put,
-                    request_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_content__pb2.ContentChunk.FromString,
-                    response_serializer=trimast_dot_protos_dot_trimast_dot_v1_dot_content__pb2.PutContentReply.SerializeToString,
-            ),
             'Get': grpc.unary_stream_rpc_method_handler(
                     servicer.Get,
                     request_deserializer=trimast_dot_protos_dot_trimast_dot_v1_dot_content__pb2.GetContentRequest.FromString,
@@ -104,33 +86,6 @@ def add_ContentServicer_to_server(servicer, server):
  # This class is part of an EXPERIMENTAL API.
 class Content(object):
     """Missing associated documentation comment in .proto file."""
-
-    @staticmethod
-    def Put(request_iterator,
-            target,
-            options=(),
-            channel_credentials=None,
-            call_credentials=None,
-            insecure=False,
-            compression=None,
-            wait_for_ready=None,
-            timeout=None,
-            metadata=None):
-        return grpc.experimental.stream_unary(
-            request_iterator,
-            target,
-            '/trimast.v1.Content/Put',
-            trimast_dot_protos_dot_trimast_dot_v1_dot_content__pb2.ContentChunk.SerializeToString,
-            trimast_dot_protos_dot_trimast_dot_v1_dot_content__pb2.PutContentReply.FromString,
-            options,
-            channel_credentials,
-            insecure,
-            call_credentials,
-            compression,
-            wait_for_ready,
-            timeout,
-            metadata,
-            _registered_method=True)
 
     @staticmethod
     def Get(request,

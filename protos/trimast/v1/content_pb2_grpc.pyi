@@ -14,26 +14,12 @@ GRPC_VERSION: str
 
 class ContentStub:
     def __init__(self, channel: _aio.Channel) -> None: ...
-    Put: _aio.StreamUnaryMultiCallable[_content_pb2.ContentChunk, _content_pb2.PutContentReply]
-    """Stores a file of the caller on this master only: clients send it to all, and need a majority.
-    RESOURCE_EXHAUSTED means that the file is too large, or that there is no space.
-    """
     Get: _aio.UnaryStreamMultiCallable[_content_pb2.GetContentRequest, _content_pb2.ContentChunk]
     """NOT_FOUND if this master does not have it, or FAILED_PRECONDITION if it may still get it."""
     Survey: _aio.UnaryUnaryMultiCallable[_content_pb2.SurveyRequest, _content_pb2.SurveyReply]
-    """Tells another master which of some files this one has on its disk. Since release 1.2."""
+    """Tells another master which of some files this one has on its disk."""
 
 class ContentServicer(metaclass=_abc_1.ABCMeta):
-    @_abc_1.abstractmethod
-    def Put(
-        self,
-        request_iterator: _abc.AsyncIterator[_content_pb2.ContentChunk],
-        context: _aio.ServicerContext[_abc.AsyncIterator[_content_pb2.ContentChunk], _abc.Awaitable[_content_pb2.PutContentReply]],
-    ) -> _abc.Awaitable[_content_pb2.PutContentReply]:
-        """Stores a file of the caller on this master only: clients send it to all, and need a majority.
-        RESOURCE_EXHAUSTED means that the file is too large, or that there is no space.
-        """
-
     @_abc_1.abstractmethod
     def Get(
         self,
@@ -48,6 +34,6 @@ class ContentServicer(metaclass=_abc_1.ABCMeta):
         request: _content_pb2.SurveyRequest,
         context: _aio.ServicerContext[_content_pb2.SurveyRequest, _abc.Awaitable[_content_pb2.SurveyReply]],
     ) -> _abc.Awaitable[_content_pb2.SurveyReply]:
-        """Tells another master which of some files this one has on its disk. Since release 1.2."""
+        """Tells another master which of some files this one has on its disk."""
 
 def add_ContentServicer_to_server(servicer: ContentServicer, server: _aio.Server) -> None: ...

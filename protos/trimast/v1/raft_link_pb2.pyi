@@ -35,9 +35,7 @@ class RaftFrame(_message.Message):
     HEALTH_REPORT_FIELD_NUMBER: _builtins.int
     AWAITS_HELLO_FIELD_NUMBER: _builtins.int
     awaits_hello: _builtins.bool
-    """With an announcement: the sender keeps the connection open, so a hello may follow on it.
-    Release 1.0 neither sets nor reads it.
-    """
+    """With an announcement: the sender keeps the connection open, so a hello may follow on it."""
     @_builtins.property
     def hello(self) -> Global___RaftHello: ...
     @_builtins.property
@@ -118,9 +116,9 @@ class RaftReplicaInfo(_message.Message):
     """The address (host:port) and the note that the configuration should have for it, or empty."""
     note: _builtins.str
     reads_health_reports: _builtins.bool
-    """It understands RaftHealthReport. Release 1.0 closes the session on such a frame."""
+    """Always true. Release 1.2 sends no RaftHealthReport otherwise."""
     is_voter: _builtins.bool
-    """Its configuration names its disk. Releases before 1.2 omit this field."""
+    """Its configuration names its disk."""
     zone: _builtins.str
     """Its failure domain, or empty."""
     def __init__(
@@ -776,7 +774,7 @@ class RaftTimeoutNow(_message.Message):
 
     CAUSE_FIELD_NUMBER: _builtins.int
     cause: _builtins.str
-    """The reason for the transfer, such as "shutdown". Empty from release 1.0."""
+    """The reason for the transfer, such as "shutdown"."""
     def __init__(
         self,
         *,

@@ -21,7 +21,7 @@ from trimast.model.identity import IdentityKind
     ("method", "path", "verb"),
     [
         ("GET", "/health", None),
-        ("GET", "/sandbox/f/t/stdout", Verb.LOGS),
+        ("GET", "/sandbox/f/t/files", Verb.LOGS),
         ("GET", "/slave(1)/files/read.json", Verb.LOGS),
         ("POST", "/exec/f/t", Verb.EXEC),
         ("GET", "/forward/f/t", Verb.EXEC),

@@ -16,7 +16,7 @@ from trimast.model.ids import FrameworkId, TaskId, TaskKey
 
 DECOY = "/frameworks/jobs/executors/web.0.1/runs/3"
 WEB = {"framework_id": "jobs", "task_id": "web.0.1"}
-OUTPUT = {**WEB, "file": "stdout"}
+OUTPUT = {**WEB, "file": "files"}
 
 
 def run(key: TaskKey, fence: int, owner: str) -> RunTask:
@@ -39,10 +39,10 @@ def launched(directory: Path) -> Sandboxes:
 @pytest.mark.parametrize(
     ("path", "names", "owner"),
     [
-        ("/sandbox/jobs/web.0.1/stdout", OUTPUT, "alice"),
-        ("/sandbox/jobs/web.0.1/stdout?fence=3", OUTPUT, "bob"),
-        ("/sandbox/jobs/web.0.1/stdout?fence=0", OUTPUT, "alice"),
-        ("/sandbox/jobs/web.0.1/stdout?fence=9", OUTPUT, ""),
+        ("/sandbox/jobs/web.0.1/files", OUTPUT, "alice"),
+        ("/sandbox/jobs/web.0.1/files?fence=3", OUTPUT, "bob"),
+        ("/sandbox/jobs/web.0.1/files?fence=0", OUTPUT, "alice"),
+        ("/sandbox/jobs/web.0.1/files?fence=9", OUTPUT, ""),
         ("/sandbox/jobs/web.0.1", WEB, None),
         ("/exec/jobs/web.0.1?fence=3", WEB, "alice"),
         ("/attach/jobs/web.0.1?fence=3", WEB, "alice"),
@@ -70,8 +70,8 @@ def test_the_owner_is_that_of_the_launch(
 @pytest.mark.parametrize(
     ("path", "names", "is_missing"),
     [
-        ("/sandbox/jobs/web.0.1/stdout", OUTPUT, False),
-        ("/sandbox/jobs/web.0.1/stdout?fence=9", OUTPUT, True),
+        ("/sandbox/jobs/web.0.1/files", OUTPUT, False),
+        ("/sandbox/jobs/web.0.1/files?fence=9", OUTPUT, True),
         ("/exec/jobs/x", {"framework_id": "jobs", "task_id": "x"}, True),
         ("/files/read?path=/frameworks/jobs/executors/web.0.1/latest/x", {}, False),
         ("/files/read?path=/frameworks/jobs/executors/new.0.0/latest/x", {}, True),

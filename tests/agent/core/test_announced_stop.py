@@ -16,7 +16,7 @@ from tests.harness.agent.one_agent import (
     welcomed_agent,
 )
 from trimast.agent.core import events as ev
-from trimast.model.agent_link import DiskSpace, Hello, LinkId, StopAnnounced
+from trimast.model.agent_link import Hello, LinkId, StopAnnounced
 from trimast.model.task_lifecycle import TaskState
 
 STOP = ev.StopRequested(end_tasks=True)
@@ -24,7 +24,7 @@ STOP = ev.StopRequested(end_tasks=True)
 
 def test_the_stop_is_announced_first_and_once() -> None:
     agent = agent_with_running_task()
-    assert feed(agent, STOP)[:2] == [StopAnnounced(LINK), DiskSpace(LINK, is_short=True)]
+    assert feed(agent, STOP)[0] == StopAnnounced(LINK)
     assert feed(agent, STOP) == []
 
 

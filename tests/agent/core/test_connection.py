@@ -32,14 +32,12 @@ from trimast.agent.core import events as ev
 from trimast.agent.core.effects import ExitAgent, KillProcess, TerminateProcess
 from trimast.agent.core.events import DeadlinePassed
 from trimast.agent.core.log_effects import LogRegistered
-from trimast.agent.core.records import AgentRegistered, EpochSeen, records_to_bytes
+from trimast.agent.core.records import AgentRegistered, EpochSeen
 from trimast.agent.core.timers import Timer, TimerKind
-from trimast.agent.launcher.json_codec import Decoder
 from trimast.model import agent_link
 from trimast.model.agent import HeldTask, inventory_digest
 from trimast.model.agent_link import (
     AgentRejected,
-    DiskSpace,
     LinkId,
     MessageFromExecutor,
     Ping,
@@ -49,7 +47,6 @@ from trimast.model.agent_link import (
     VolumesDestroyed,
 )
 from trimast.model.ids import AgentId
-from trimast.model.value import Value
 
 HELD = (HeldTask(KEY.framework_id, KEY.task_id, 7),)
 
@@ -57,7 +54,7 @@ HELD = (HeldTask(KEY.framework_id, KEY.task_id, 7),)
 def test_a_new_agent_sends_a_hello_without_an_id() -> None:
     agent = new_agent()
     assert agent.handle(ev.LinkOpened(LINK), 0) == [
-        agent_link.Hello(LINK, None, INFO, inventory_digest(()), 0, keeps_checkpoints=True)
+        agent_link.Hello(LINK, None, INFO, inventory_digest(()), 0)
     ]
 
 
@@ -84,9 +81,7 @@ def test_a_known_agent_sends_its_id_epoch_and_task_digest() -> None:
     agent = agent_with_running_task()
     assert agent.handle(ev.LinkClosed(LINK, "gone"), 0) == [fx.OpenLink(EPOCH)]
     assert agent.handle(ev.LinkOpened(LinkId(2)), 1) == [
-        agent_link.Hello(
-            LinkId(2), AGENT, INFO, inventory_digest(HELD), EPOCH, keeps_checkpoints=True
-        )
+        agent_link.Hello(LinkId(2), AGENT, INFO, inventory_digest(HELD), EPOCH)
     ]
 
 
@@ -172,7 +167,6 @@ def test_tasks_get_sigterm_then_sigkill() -> None:
     agent = agent_with_running_task()
     assert agent.handle(ev.StopRequested(end_tasks=True), 0) == [
         StopAnnounced(LINK),
-        DiskSpace(LINK, is_short=True),
         TerminateProcess(KEY, 7, reports_killed=False),
     ]
     assert agent.handle(ev.DeadlinePassed(), 3_000) == [KillProcess(KEY, 7)]
@@ -362,14 +356,5 @@ def test_the_id_of_the_cluster_is_stored_once_and_survives_a_restart(order: ev.O
             inventory_digest(()),
             EPOCH,
             cluster_uuid="blue",
-            keeps_checkpoints=True,
         )
     ]
-
-
-def test_an_earlier_release_reads_a_record_with_the_id_of_the_cluster() -> None:
-    class EarlierRecord(Value, tag="AgentRegistered"):
-        agent_id: str
-
-    data = records_to_bytes([AgentRegistered(AGENT, "blue")])
-    assert Decoder[list[EarlierRecord]](list[EarlierRecord]).decode(data) == [EarlierRecord(AGENT)]

@@ -253,7 +253,7 @@ def test_too_many_waiting_orders_close_the_link() -> None:
     assert said(agent, KILL, epoch=4) == [fx.CloseLink(LINK, why), fx.OpenLink(4)]
 
 
-def test_a_stall_is_also_reported_in_the_terms_of_older_masters() -> None:
+def test_a_stall_is_also_reported_as_a_launch_obstacle() -> None:
     agent = welcomed_agent()
     closed = DiskSpace(LINK, is_short=True)
     assert agent.handle(StallChanged("it hangs"), 0) == [agent_link.Stall(LINK, "it hangs"), closed]

@@ -6,10 +6,10 @@ from msgspec.structs import replace
 
 from tests.harness.agent.one_agent import AGENT, FINISHED, INFO, KEY, LINK, MASTER, RUNNING
 from tests.harness.recorded_bytes import assert_as_recorded
-from trimast.agent.core.events import KillTasks, RunTasks, UnreadableOrder
-from trimast.agent.server.link_codec import message_to_protos, order_from_proto, run_task_from_proto
-from trimast.link.compat.mesos_messages import status_report_from_proto
-from trimast.mesos.codecs.resources import resources_to_proto
+from trimast.agent.core.events import KillTasks, Order, RunTasks, UnreadableOrder
+from trimast.agent.server.link_codec import message_to_protos, order_from_proto
+from trimast.link.launches import put_launch
+from trimast.link.reports import report_from_proto
 from trimast.model.access import AccessRules, Grant, KnownIdentity, Level
 from trimast.model.agent import HeldTask, HeldVolume, VolumeRecord
 from trimast.model.agent_link import (
@@ -25,17 +25,18 @@ from trimast.model.agent_link import (
     Ping,
     Pong,
     ReportsTaken,
+    RunTask,
     StatusReports,
     VolumesDestroyed,
     Welcome,
 )
+from trimast.model.command import CommandInfo
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import ExecutorId, ExecutorKey, FrameworkId, TaskId, TaskKey
 from trimast.model.resources import Resources
-from trimast.model.task import ExecutorKind
+from trimast.model.task import ExecutorInfo, ExecutorKind, TaskInfo
 from trimast.net.grpc_server import MESSAGE_BYTES_MAX
 from trimast.net.messages import BadMessage
-from trimast.protos.mesos.v1 import mesos_pb2
 from trimast.protos.trimast.v1 import access_pb2, agent_link_pb2
 
 
@@ -43,21 +44,23 @@ def message(epoch: int = 3, **what: Any) -> agent_link_pb2.MasterMessage:
     return agent_link_pb2.MasterMessage(epoch=epoch, **what)
 
 
-def run_task(
-    task_id: str, command: str, fence: int, *, framework_id: str = "f", **more: Any
-) -> agent_link_pb2.RunTask:
-    """Return an order as a master of release 1.0 sends it."""
-    return agent_link_pb2.RunTask(
-        framework_id=framework_id,
-        fence=fence,
-        task=mesos_pb2.TaskInfo(
-            name=task_id,
-            task_id=mesos_pb2.TaskID(value=task_id),
-            agent_id=mesos_pb2.AgentID(value=AGENT),
-            resources=resources_to_proto(Resources.of({"cpus": 100})),
-            command=mesos_pb2.CommandInfo(value=command, **more),
-        ),
-    )
+def run_task(task_id: str, command: str, fence: int, framework_id: str = "f") -> RunTask:
+    resources = Resources.of({"cpus": 100})
+    task = TaskInfo(TaskId(task_id), task_id, AGENT, resources, CommandInfo(command))
+    return RunTask(FrameworkId(framework_id), task, fence, "ann")
+
+
+def decode(*orders: RunTask) -> Order:
+    launches = agent_link_pb2.Launches()
+    for order in orders:
+        put_launch(launches.tasks.add(), order)
+    return order_from_proto(message(launches=launches))
+
+
+def decode_task(order: RunTask) -> RunTask:
+    decoded = decode(order)
+    assert isinstance(decoded, RunTasks)
+    return decoded.tasks[0]
 
 
 def kill(framework_id: str = "f", task_id: str = "t", **more: Any) -> agent_link_pb2.KillTasks:
@@ -80,20 +83,6 @@ def test_every_order_is_converted() -> None:
     assert order_from_proto(message(ping=agent_link_pb2.Ping())) == Ping()
     away = agent_link_pb2.AgentRejected(reason="r", is_permanent=True)
     assert order_from_proto(message(rejected=away)) == AgentRejected("r", True)
-
-
-def test_an_order_to_run_a_task_is_converted_completely() -> None:
-    run = run_task("t", "echo", 7, arguments=["a"], shell=False)
-    run.group_size = 3
-    run.user = "daemon"
-    run.role = "web"
-    run.ends_with_agent = True
-    order = order_from_proto(message(run=agent_link_pb2.RunTasks(tasks=[run])))
-    assert isinstance(order, RunTasks)
-    [task] = order.tasks
-    assert (task.key, task.fence, task.user, task.group_size) == (KEY, 7, "daemon", 3)
-    assert (task.ends_with_agent, task.role) == (True, "web")
-    assert (task.task.command.value, task.task.command.arguments) == ("echo", ("a",))
 
 
 def test_a_message_without_an_epoch_is_of_no_master() -> None:
@@ -131,10 +120,7 @@ def test_an_invalid_id_is_that_of_an_unknown_task() -> None:
 
 
 def test_readable_parts_of_an_order_are_kept() -> None:
-    nameless = agent_link_pb2.RunTask(fence=7)
-    order = order_from_proto(
-        message(run=agent_link_pb2.RunTasks(tasks=[nameless, run_task("t", "true", 7)]))
-    )
+    order = decode(run_task("t", "true", 7, framework_id=""), run_task("t", "true", 7))
     assert isinstance(order, UnreadableOrder)
     assert order.errors == ("framework id: an id must not be empty",)
     assert isinstance(order.rest, RunTasks)
@@ -167,16 +153,15 @@ def test_a_client_with_an_unknown_level_gets_no_access() -> None:
 
 
 def sole_message(said: AgentMessage) -> agent_link_pb2.AgentMessage:
-    """Return the message for a master of release 1.0."""
-    [message] = message_to_protos(said, link_version=1)
+    [message] = message_to_protos(said)
     return message
 
 
 def test_a_hello_has_the_id_and_the_machine() -> None:
     hello = sole_message(Hello(LINK, AGENT, INFO, b"digest", 3)).hello
     assert (hello.agent_id, hello.epoch_seen, hello.inventory_digest) == (AGENT, 3, b"digest")
-    assert (hello.boot_id, hello.version) == ("boot-1", "1")
-    assert (hello.info.hostname, hello.info.port) == ("host", 5051)
+    assert (hello.description.boot_id, hello.description.version) == ("boot-1", "1")
+    assert (hello.description.hostname, hello.description.http_port) == ("host", 5051)
     assert sole_message(Hello(LINK, None, INFO, b"", 0)).hello.agent_id == ""
 
 
@@ -187,8 +172,8 @@ def test_a_shortage_of_disk_space_is_sent_in_the_hello_and_on_change() -> None:
 
 
 def test_reports_are_converted_completely_and_in_order() -> None:
-    sent = sole_message(StatusReports(LINK, (RUNNING, FINISHED))).reports.reports
-    assert [status_report_from_proto(report) for report in sent] == [RUNNING, FINISHED]
+    sent = sole_message(StatusReports(LINK, (RUNNING, FINISHED))).updates.reports
+    assert [report_from_proto(report) for report in sent] == [RUNNING, FINISHED]
 
 
 def test_reports_with_much_data_are_split_into_messages_that_grpc_accepts() -> None:
@@ -204,7 +189,7 @@ def test_an_inventory_and_a_pong_are_converted() -> None:
     assert sole_message(Pong(LINK)).WhichOneof("what") == "pong"
 
 
-def test_messages_have_the_bytes_that_version_0_1_has_sent() -> None:
+def test_messages_have_the_bytes_that_release_1_2_has_sent() -> None:
     executor = ExecutorKey(FrameworkId("f"), ExecutorId("x"))
     messages: list[AgentMessage] = [
         Hello(LINK, AGENT, INFO, b"digest", 3, is_short_of_space=True),
@@ -221,76 +206,48 @@ def test_messages_have_the_bytes_that_version_0_1_has_sent() -> None:
     assert_as_recorded(Path(__file__).parent / "recorded" / "agent_messages", sent)
 
 
-def with_field_of_later_version(run: agent_link_pb2.RunTask) -> agent_link_pb2.RunTask:
-    run.task.MergeFromString(bytes([0xFA, 0x7D, 1, 65]))  # Field 2015: "A".
-    return run
-
-
-def with_value_of_later_version(run: agent_link_pb2.RunTask) -> agent_link_pb2.RunTask:
-    run.task.check.MergeFromString(bytes([8, 99]))  # CheckInfo.type
-    return run
-
-
-def with_invalid_text(run: agent_link_pb2.RunTask) -> agent_link_pb2.RunTask:
-    run.task.MergeFromString(b"\x0a\x01\xe9")  # TaskInfo.name in Latin-1.
-    return run
-
-
-def with_invalid_resource(run: agent_link_pb2.RunTask) -> agent_link_pb2.RunTask:
-    run.task.resources.extend(resources_to_proto(Resources.of({}, {}, {"zone": ["a;b"]})))
-    return run
-
-
 def test_a_readable_task_has_no_decode_error() -> None:
-    run = run_task_from_proto(run_task("t", "true", 7))
-    assert (run.key, run.fence, run.decode_error, run.task.command.value) == (KEY, 7, "", "true")
+    order = run_task("t", "true", 7)
+    assert decode_task(order) == order
+
+
+def with_invalid_resource(order: RunTask) -> RunTask:
+    resources = Resources.of({}, {}, {"zone": ["a;b"]})
+    return replace(order, task=replace(order.task, resources=resources))
 
 
 @pytest.mark.parametrize(
-    ("message", "fault"),
+    ("order", "fault"),
     [
-        (with_field_of_later_version(run_task("t", "true", 7)), "only later versions know"),
-        (with_value_of_later_version(run_task("t", "true", 7)), "only later versions know"),
-        (with_invalid_text(run_task("t", "true", 7)), "'name' is not valid UTF-8"),
         (with_invalid_resource(run_task("t", "true", 7)), "Task's resources cannot be recorded: "),
-        (run_task("t", "", 7), "Task's command has no value"),
+        (run_task("t", "", 7), "command: has no value"),
         (run_task("t", "x" * 131_072, 7), "131072"),
     ],
 )
-def test_an_unreadable_task_has_its_key_and_a_decode_error(
-    message: agent_link_pb2.RunTask, fault: str
-) -> None:
-    run = run_task_from_proto(message)
+def test_an_unreadable_task_has_its_key_and_a_decode_error(order: RunTask, fault: str) -> None:
+    run = decode_task(order)
     assert (run.key, run.fence) == (KEY, 7)
     assert fault in run.decode_error
 
 
-def test_an_unreadable_task_still_belongs_to_its_group() -> None:
-    message = with_invalid_text(run_task("t", "true", 7))
-    message.task.executor.executor_id.value = "group"
-    message.task.executor.type = mesos_pb2.ExecutorInfo.DEFAULT
-    executor = run_task_from_proto(message).task.executor
-    assert executor is not None
-    assert (executor.executor_id, executor.kind) == ("group", ExecutorKind.DEFAULT)
-
-
-def test_a_path_is_no_group() -> None:
+@pytest.mark.parametrize(("name", "is_kept"), [("group", True), ("../..", False)])
+def test_an_unreadable_task_keeps_a_group_whose_name_is_no_path(name: str, is_kept: bool) -> None:
     """The name of a group becomes that of a directory, which is removed later."""
-    message = with_invalid_text(run_task("t", "true", 7))
-    message.task.executor.executor_id.value = "../.."
-    assert run_task_from_proto(message).task.executor is None
+    group = ExecutorInfo(ExecutorId(name), ExecutorKind.DEFAULT)
+    order = run_task("t", "", 7)
+    run = decode_task(replace(order, task=replace(order.task, executor=group)))
+    assert run.task.executor == (group if is_kept else None)
 
 
 @pytest.mark.parametrize(
-    ("message", "fault"),
+    ("order", "fault"),
     [
         (run_task("t", "true", 0), "must contain its fence"),
         (run_task("a/b", "true", 7), "task id: "),
         (run_task("t", "true", 7, framework_id=".."), "framework id: '..' cannot be an id"),
     ],
 )
-def test_without_a_key_and_a_fence_nothing_can_be_reported(
-    message: agent_link_pb2.RunTask, fault: str
-) -> None:
-    with pytest.raises(BadMessage, match=fault):
-        run_task_from_proto(message)
+def test_without_a_key_and_a_fence_nothing_can_be_reported(order: RunTask, fault: str) -> None:
+    decoded = decode(order)
+    assert isinstance(decoded, UnreadableOrder)
+    assert fault in decoded.errors[0]

@@ -3,13 +3,12 @@
 import asyncio
 
 from trimast.agent.server.master_link import OUTBOX_MESSAGES_MAX, _Outbox
-from trimast.link.orders import LINK_VERSION
 from trimast.model.agent_link import LinkId, MessageFromExecutor
 from trimast.model.ids import ExecutorId, FrameworkId
 
 
 def test_a_flood_of_one_framework_leaves_room_for_another() -> None:
-    outbox = _Outbox(LINK_VERSION)
+    outbox = _Outbox()
     for framework in ["noisy"] * OUTBOX_MESSAGES_MAX + ["quiet"]:
         outbox.put(MessageFromExecutor(LinkId(1), FrameworkId(framework), ExecutorId("e"), b""))
 

@@ -32,7 +32,6 @@ async def download(
     *,
     owner: str | None = "ann",
     has_leader: bool = True,
-    has_route: bool = True,
     kind: IdentityKind = IdentityKind.AGENT,
     expected_source: str = "source",
 ) -> None:
@@ -51,9 +50,8 @@ async def download(
     app = new_application()
     app.on_startup.append(AGENT_ROUTES.check)
     app.middlewares.append(HttpAccess(identifier, AGENT_ROUTES).middleware)
-    if has_route:
-        outputs = OutputRoutes(sandboxes, threading.Lock())
-        PeerRoute(identifier, authorize, outputs, CheckpointStorage(directory)).mount(app)
+    outputs = OutputRoutes(sandboxes, threading.Lock())
+    PeerRoute(identifier, authorize, outputs, CheckpointStorage(directory)).mount(app)
     tls = identity_of(directory, known, IdentityKind.AGENT, "source", None).server_context()
     reader = identity_of(directory, known, kind, "reader", None)
     key = digest_of(issued(IdentityKind.AGENT, expected_source)).hex()
@@ -81,7 +79,6 @@ def test_an_allowed_agent_gets_the_results(tmp_path: Path) -> None:
         ({"kind": IdentityKind.USER}, FetchFailed, "has no task"),
         ({"owner": "bob"}, FetchFailed, "another user"),
         ({"has_leader": False}, Unavailable, "no leader"),
-        ({"has_route": False}, Unavailable, "upgrade it"),
         ({"expected_source": "other"}, Unavailable, "another machine"),
     ],
 )

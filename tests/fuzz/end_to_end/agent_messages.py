@@ -1,7 +1,6 @@
 """Messages of an agent that the fuzzer simulates."""
 
 from collections.abc import Callable
-from functools import partial
 from random import Random
 from typing import Final
 
@@ -10,7 +9,6 @@ from msgspec.structs import replace
 from tests.fuzz.end_to_end.requests import KnownIds
 from tests.harness.agent.full_messages import FULL_HELLO, FULL_REPORT
 from trimast.agent.server.link_codec import message_to_protos
-from trimast.link.orders import LINK_VERSION
 from trimast.model.agent_link import StatusReports
 from trimast.model.task_lifecycle import TaskState
 from trimast.protos.trimast.v1 import agent_link_pb2 as pb
@@ -22,7 +20,7 @@ def hello(random: Random) -> pb.AgentMessage:
     new_agent = replace(
         FULL_HELLO, agent_id=None, info=info, epoch_seen=0, stall="", broken_gpus=()
     )
-    [message] = message_to_protos(new_agent, random.randint(1, LINK_VERSION))
+    [message] = message_to_protos(new_agent)
     return message
 
 
@@ -30,7 +28,7 @@ def message_after_hello(random: Random, known: KnownIds) -> pb.AgentMessage:
     return random.choice(_MESSAGES)(known)
 
 
-def _reports(known: KnownIds, link_version: int = LINK_VERSION) -> pb.AgentMessage:
+def _reports(known: KnownIds) -> pb.AgentMessage:
     report = replace(
         FULL_REPORT,
         framework_id=known.framework_id,
@@ -38,7 +36,7 @@ def _reports(known: KnownIds, link_version: int = LINK_VERSION) -> pb.AgentMessa
         agent_id=known.agent_id,
         state=TaskState.RUNNING,
     )
-    [message] = message_to_protos(StatusReports(FULL_HELLO.link_id, (report,)), link_version)
+    [message] = message_to_protos(StatusReports(FULL_HELLO.link_id, (report,)))
     return message
 
 
@@ -71,7 +69,6 @@ def _pong(_known: KnownIds) -> pb.AgentMessage:
 
 
 _MESSAGES: Final[tuple[Callable[[KnownIds], pb.AgentMessage], ...]] = (
-    partial(_reports, link_version=1),
     _reports,
     _inventory,
     _from_executor,

@@ -107,7 +107,7 @@ def _is_explained(job: Any) -> bool:
 async def validate_command(cluster: FuzzedCluster) -> str | None:
     """None if `trimast run` works."""
     await cluster.framework.pause()
-    masters = ",".join(cluster.master_addresses)
+    masters = ",".join(cluster.http_addresses)
     command = ("-m", "trimast.cli", "run", "--master", masters, "--", "true")
     process = await asyncio.create_subprocess_exec(
         sys.executable, *command, stderr=asyncio.subprocess.PIPE

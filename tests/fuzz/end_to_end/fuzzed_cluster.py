@@ -90,8 +90,8 @@ class FuzzedCluster:
         shutil.rmtree(self._directory)
 
     @property
-    def master_addresses(self) -> list[str]:
-        return self._members.master_addresses
+    def http_addresses(self) -> list[str]:
+        return list(self._members.http_addresses.values())
 
     async def send(self, request: Request) -> Response:
         return await self._sender.send(request)

@@ -88,7 +88,6 @@ _MESSAGES: Final[Mapping[str, Callable[[KnownIds], Any]]] = {
     "Cluster/GetLeader": lambda _: cluster_pb2.GetLeaderRequest(),
     "Cluster/WatchLeader": lambda _: cluster_pb2.WatchLeaderRequest(),
     "Cluster/Teardown": lambda _: cluster_pb2.TeardownRequest(framework_id="none"),
-    "Cluster/Backup": lambda _: cluster_pb2.BackupRequest(any_master=True),
     "RunningJobs/AuthorizeInput": lambda _: agent_link_pb2.AuthorizeInputRequest(
         agent_id="a1", key=bytes(32), job="lasting", index=1
     ),
@@ -98,7 +97,6 @@ _MESSAGES: Final[Mapping[str, Callable[[KnownIds], Any]]] = {
     "RunningJobs/FindCheckpoints": lambda _: agent_link_pb2.FindCheckpointsRequest(
         agent_id="a1", ids=[agent_link_pb2.CheckpointId(job="job", job_index=1, fence=2)]
     ),
-    "Content/Put": lambda _: content_pb2.ContentChunk(data=b"x"),
     "Content/Get": lambda _: content_pb2.GetContentRequest(name="0" * 64),
     "Content/Survey": lambda _: content_pb2.SurveyRequest(names=["0" * 64]),
 }

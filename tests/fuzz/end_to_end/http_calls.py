@@ -117,7 +117,6 @@ CALLS: Final = (
     _Call("GET", f"/files/browse?limit=5&fence=9&{_FILE}", Port.AGENT),
     _Call("GET", f"/files/read?offset=0&length=9&{_FILE}/stdout", Port.AGENT),
     _Call("GET", f"/files/download?{_FILE}/stdout", Port.AGENT),
-    _Call("GET", f"/sandbox/{_TASK}/stdout?offset=0&fence=9", Port.AGENT),
     _Call("GET", f"/sandbox/{_TASK}/files?pattern=stdout&offset=0&length=9&fence=0", Port.AGENT),
     _Call("GET", f"/sandbox/{_TASK}", Port.AGENT),
     _Call("GET", "/jobs/{job}/files?numbers=0&attempt=0&since=1", Port.AGENT),

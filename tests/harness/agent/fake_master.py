@@ -49,7 +49,6 @@ class FakeMaster(agent_link_pb2_grpc.AgentLinkServicer):
     It encodes and decodes with the functions of the real master.
 
     Args:
-        link_version: The version of the link that it announces. Release 1.0 announces none, or 0.
         cluster_uuid: The id of its cluster, which is "" before release 1.2.
 
     Attributes:
@@ -64,12 +63,10 @@ class FakeMaster(agent_link_pb2_grpc.AgentLinkServicer):
         epoch: int = 1,
         takes_reports: bool = True,
         name: str = "m-1",
-        link_version: int = LINK_VERSION,
         cluster_uuid: str = CLUSTER_UUID,
     ) -> None:
         self.epoch = epoch
         self.name = name
-        self.link_version = link_version
         self.cluster_uuid = cluster_uuid
         self.is_leading = bool(epoch)
         self.takes_reports = takes_reports
@@ -112,7 +109,7 @@ class FakeMaster(agent_link_pb2_grpc.AgentLinkServicer):
         greeting = agent_link_pb2.Greeting(
             master=master,
             is_invitation=self.is_leading,
-            link_version=self.link_version,
+            link_version=LINK_VERSION,
             cluster_uuid=self.cluster_uuid,
         )
         yield agent_link_pb2.MasterMessage(epoch=self.epoch, greeting=greeting)
@@ -137,8 +134,7 @@ class FakeMaster(agent_link_pb2_grpc.AgentLinkServicer):
 
     def order(self, *orders: Order) -> None:
         """Send orders over the present link, in as few messages as a real master does."""
-        link_version = self.link_version or 1
-        for message in messages_from_orders(orders, epoch=self.epoch, link_version=link_version):
+        for message in messages_from_orders(orders, epoch=self.epoch):
             self.send(message)
 
     def send(self, message: agent_link_pb2.MasterMessage) -> None:

@@ -28,9 +28,7 @@ FULL_HELLO: Final = Hello(
     volume_roots=("/srv",),
     moved_from="first",
     cluster_uuid="blue",
-    keeps_job_volumes=True,
     job_volumes=("data+0+7+ann",),
-    keeps_checkpoints=True,
     stall="its disk hangs",
 )
 FULL_REPORT: Final = replace(

@@ -6,7 +6,6 @@ from tests.harness.agent.one_agent import AGENT, on_disk, said, started, welcome
 from trimast.agent.core.dispatch import Agent
 from trimast.agent.core.events import RunTasks
 from trimast.agent.server.link_codec import order_from_proto
-from trimast.link.orders import LINK_VERSION
 from trimast.master.server.agent_service import messages_from_orders
 from trimast.model.agent_link import RunTask
 from trimast.model.ids import JOBS, TaskId, TaskKey
@@ -33,9 +32,9 @@ def order_for(job: JobInfo, number: int = 0) -> RunTask:
     return RunTask(JOBS, task, 7, "user", options=options_of(job, number, task, peers))
 
 
-def over_the_link(orders: list[RunTask], link_version: int = LINK_VERSION) -> list[RunTask]:
+def over_the_link(orders: list[RunTask]) -> list[RunTask]:
     """Encode orders as a master does, and return what an agent decodes."""
-    messages = messages_from_orders(orders, epoch=1, link_version=link_version)
+    messages = messages_from_orders(orders, epoch=1)
     return [order for message in messages for order in orders_in(message.SerializeToString())]
 
 

@@ -16,7 +16,6 @@ from trimast.agent.sandbox.files import PathLookup
 from trimast.agent.sandbox.log_rotation import _record_dropped
 from trimast.agent.sandbox.output_routes import OutputRoutes
 from trimast.agent.sandbox.sandboxes import Sandboxes
-from trimast.agent.server.compat.output_route import add_legacy_output_route
 from trimast.auth.principal import ANYBODY
 from trimast.net.http_peer import HttpPeer
 from trimast.output.agent_client import AgentClient, ConnectionPool
@@ -25,13 +24,9 @@ from trimast.output.reader import Reader
 
 
 class ServedSandbox:
-    """A sandbox, and the routes that serve it.
+    """A sandbox, and the routes that serve it."""
 
-    Args:
-        is_legacy: Serve only the routes that release 1.0 has for a single task.
-    """
-
-    def __init__(self, directory: Path, *, is_legacy: bool = False) -> None:
+    def __init__(self, directory: Path) -> None:
         self._sandboxes = Sandboxes(directory / "slaves")
         self.path = self._sandboxes.create(AGENT, KEY, 7)
         self.held = list[Path]()
@@ -39,10 +34,7 @@ class ServedSandbox:
         authenticate_as(self.app, ANYBODY)
         rotation = threading.Lock()
         FilesApi(PathLookup(self._sandboxes, directory), rotation).mount(self.app)
-        if is_legacy:
-            add_legacy_output_route(self.app, self._sandboxes, rotation)
-        else:
-            OutputRoutes(self._sandboxes, rotation, hold=self.held.append).mount(self.app)
+        OutputRoutes(self._sandboxes, rotation, hold=self.held.append).mount(self.app)
 
     def launch_again(self) -> None:
         self.path = self._sandboxes.create(AGENT, KEY, 9)

@@ -28,8 +28,6 @@ class FakeClusterService(cluster_pb2_grpc.ClusterServicer):
         next_epoch: Waits for the response to `WatchLeader`; None if that call is not implemented.
         watched_epochs: The epochs in the `WatchLeader` requests.
         torn_down: Frameworks for which `Teardown` was called.
-        backup: The responses to `Backup`.
-        is_backup_hung: Do not respond to `Backup`.
     """
 
     def __init__(self, get_reply: Callable[[], cluster_pb2.GetLeaderReply]) -> None:
@@ -43,8 +41,6 @@ class FakeClusterService(cluster_pb2_grpc.ClusterServicer):
         self.next_epoch: EpochWaiter | None = None
         self.watched_epochs: list[int] = []
         self.torn_down: list[str] = []
-        self.backup: list[cluster_pb2.BackupReply] = []
-        self.is_backup_hung = False
         self.address = ""
 
     @property
@@ -88,14 +84,6 @@ class FakeClusterService(cluster_pb2_grpc.ClusterServicer):
             await context.abort(grpc.StatusCode.NOT_FOUND, "framework 'unknown' is not known")
         self.torn_down.append(request.framework_id)
         return cluster_pb2.TeardownReply()
-
-    async def Backup(  # noqa: N802
-        self, _request: cluster_pb2.BackupRequest, _context: Any
-    ) -> AsyncIterator[cluster_pb2.BackupReply]:
-        if self.is_backup_hung:
-            await asyncio.Event().wait()
-        for part in self.backup:
-            yield part
 
 
 @asynccontextmanager

@@ -34,8 +34,7 @@ class FakeApi:
             either. A list is served as a listing, with one item on each page.
         received: The requests that were not redirected.
         responses_to_lose: How many writes are handled without a response, as in a crash.
-        remembers_requests: It reports that all masters run release 1.2 or later. The test
-            prepares the response to a repeated request, like any other.
+        is_outdated: Its health is that of a master from before release 1.2.
         is_frozen: Requests get no response until their client disconnects.
         hung_methods: The same for requests with these methods, except for the master's own status.
     """
@@ -45,7 +44,7 @@ class FakeApi:
         self.received: list[Received] = []
         self.responses_to_lose = 0
         self.is_frozen = False
-        self.remembers_requests = True
+        self.is_outdated = False
         self.hung_methods: set[str] = set()
         self._name = name
         self._find_leader = find_leader
@@ -58,12 +57,9 @@ class FakeApi:
             await asyncio.sleep(0.01)
         leader, address = self._find_leader() or (None, "")
         if request.path == "/health":
-            health = {
-                "id": self._name,
-                "leader": leader,
-                "term": 3,
-                "remembers_requests": self.remembers_requests,
-            }
+            health = {"id": self._name, "leader": leader, "term": 3}
+            if not self.is_outdated:
+                health["remembers_requests"] = True
             return web.json_response({**health, "leading": leader == self._name})
         is_local = "stale" in request.query or request.path.startswith(LOCAL_PATHS)
         if leader != self._name and not is_local:

@@ -8,6 +8,7 @@ import grpc.aio
 
 from tests.harness.clients.cluster_of_fakes import FakeClusterService
 from tests.harness.clients.fake_api import FakeApi
+from trimast.master.server.grpc_status import abort
 from trimast.mesos.codecs.offers import offer_to_proto
 from trimast.mesos.codecs.statuses import status_to_proto
 from trimast.model.framework import Offer
@@ -222,7 +223,7 @@ class FakeMaster(scheduler_link_pb2_grpc.SchedulerLinkServicer):
         if self.ends_with is not None:
             await anext(request_iterator)
             self.epoch += 1
-            await context.abort(*self.ends_with)
+            await abort(context, *self.ends_with)
         stream = FakeStream()
         self._streams.put_nowait(stream)
         async for events in stream.serve(request_iterator):

@@ -151,7 +151,8 @@ class ServedCluster:
             return response
 
     async def _health(self, _request: web.Request) -> web.Response:
-        return web.json_response({"id": "m1", "leader": "m1", "term": 1})
+        health = {"id": "m1", "leader": "m1", "term": 1, "remembers_requests": True}
+        return web.json_response(health)
 
     def _add_agent(self, agent_id: AgentId, directory: Path) -> Any:
         @web.middleware

@@ -8,12 +8,12 @@ from typing import Any
 
 from trimast.jobs.bundle import upload_files
 from trimast.net.api_client import ApiClient, Document
-from trimast.net.errors import NotFound
+from trimast.net.errors import InvalidRequest
 from trimast.net.uploads import ContentChanged, Upload
 
 
 class UploadSink(ApiClient):
-    """Like a master of release 1.0, it responds to no query about the size of files.
+    """It refuses every query about the size of files.
 
     Attributes:
         stored: The content of each URI.
@@ -25,8 +25,8 @@ class UploadSink(ApiClient):
         self.stored: dict[str, bytes] = {}
         self.before_upload: Callable[[], object] = lambda: None
 
-    def query(self, path: str, _body: Document, /, **_query: Any) -> Document:
-        raise NotFound(path)
+    def query(self, _path: str, _body: Document, /, **_query: Any) -> Document:
+        raise InvalidRequest("the files are too large")
 
     def upload_all(
         self, uploads: Sequence[Upload], on_progress: Callable[[int], None] = lambda _bytes: None

@@ -10,7 +10,6 @@ from tests.harness.leader.led_cluster import AGENT, AGENT_INFO
 from trimast.master.api.pool_routes import PoolSettings, change_pool
 from trimast.master.leader.effects import LeaderEffect, RunHook
 from trimast.master.leader.events import HookFinished
-from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.registry.jobs.attempts import Attempt
 from trimast.master.registry.pool_records import PoolMachine, Stage
 from trimast.master.registry.pools import SetPool
@@ -116,11 +115,6 @@ class FleetCluster(JobCluster):
         update = self.ended(TaskId(task_id), TaskState.LOST, AGENT)
         update = replace(update, reason=StatusReason.AGENT_RESTARTED)
         self.report_from(AGENT, replace(update, **fields))
-
-    def keep_old_rules(self) -> None:
-        """Behave as if one master still ran release 1.0."""
-        self.registry.rules_version = 1
-        del self.leader.state.due_ms[PeriodicTask.ADOPT_RULES]
 
     def committed(self, kind: type[CommandT]) -> list[CommandT]:
         return [entry.command for entry in self.log if isinstance(entry.command, kind)]

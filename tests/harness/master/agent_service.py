@@ -6,8 +6,9 @@ from typing import Any
 
 from prometheus_client import CollectorRegistry
 
-from tests.harness.leader.led_cluster import AGENT, AGENT_INFO, SETTINGS
+from tests.harness.leader.led_cluster import AGENT, AGENT_INFO, LINK, SETTINGS
 from tests.harness.master.fake_context import FakeContext
+from trimast.link.agent_messages import hello_to_proto
 from trimast.link.orders import LINK_VERSION
 from trimast.master.leader.events import LeaderEvent
 from trimast.master.registry.state import RegistryState
@@ -15,14 +16,11 @@ from trimast.master.server.admission import Admission
 from trimast.master.server.agent_service import AgentService
 from trimast.master.server.leader_check import LeaderCheck
 from trimast.master.server.streams import IdleStreams, Streams
-from trimast.mesos.codecs.agents import agent_info_to_proto
-from trimast.model.agent_link import Order
+from trimast.model.agent_link import Hello, Order
 from trimast.protos.trimast.v1 import agent_link_pb2
 from trimast.protos.trimast.v1.cluster_pb2 import GetLeaderReply
 
-HELLO = agent_link_pb2.AgentMessage(
-    hello=agent_link_pb2.Hello(agent_id=AGENT, info=agent_info_to_proto(AGENT_INFO))
-)
+HELLO = agent_link_pb2.AgentMessage(hello=hello_to_proto(Hello(LINK, AGENT, AGENT_INFO, b"", 0)))
 
 
 class Master:

@@ -8,10 +8,11 @@ from tests.harness.clients.command import CommandResult
 from tests.harness.leader.led_cluster import AGENT, AGENT_INFO, FRAMEWORK, FRAMEWORK_INFO, a_task
 from trimast.master.recovery.__main__ import cli
 from trimast.master.registry.agents import AdmitAgent
-from trimast.master.registry.command import Command, Entry
+from trimast.master.registry.command import OLDEST_VERSION, Command, Entry
 from trimast.master.registry.epochs import BeginEpoch
 from trimast.master.registry.frameworks import AdmitFramework
 from trimast.master.registry.tasks import LaunchTask
+from trimast.master.registry.versions import AdoptRules
 from trimast.master.server.registry_codec import command_to_bytes
 from trimast.model.ids import MasterId, TaskId
 from trimast.replication.config import PeerAddress
@@ -67,8 +68,8 @@ def make_data_directory(
 ) -> Path:
     """Create the data directory of a master.
 
-    Entry 1 is the leader's empty entry. Entries 2 to 4 hold the epoch, the agent and the framework.
-    The launches follow.
+    Entry 1 is the leader's empty entry. Entries 2 to 4 hold the epoch with its rules, the agent
+    and the framework. The launches follow.
 
     Args:
         committed: The last index that is known to be committed, or None for the last but one.
@@ -82,7 +83,10 @@ def make_data_directory(
     wal.add(b"\x01", 1, 0)
     for command in commands(tasks):
         data = command_to_bytes(Entry(min(1, wal.last_index - 1), 7, command))
-        wal.add(b"\x01" + entry.pack([data]), wal.last_index + 1, term)
+        batch = [data]
+        if isinstance(command, BeginEpoch):
+            batch.append(command_to_bytes(Entry(1, 7, AdoptRules(OLDEST_VERSION, "blue"))))
+        wal.add(b"\x01" + entry.pack(batch), wal.last_index + 1, term)
     wal.setRaftCommitIndex(wal.last_index - 1 if committed is None else committed)
     flush_now(wal)
     wal.close()

@@ -6,6 +6,7 @@ from typing import Any
 
 from tests.simulation.raft.replica import Replica
 from tests.simulation.raft.world import World, simulated
+from trimast.replication.health import HealthReport
 from trimast.replication.transport import wire
 from trimast.replication.transport.messages import Append, Body, Envelope, ReplicaInfo
 
@@ -38,7 +39,7 @@ class LoneReplica:
     """A replica whose messages are recorded instead of delivered.
 
     Attributes:
-        sent: All messages of the replica, with its receiver.
+        sent: All messages of the replica except health reports, with their receivers.
     """
 
     def __init__(self, world: World, replica: Replica) -> None:
@@ -98,7 +99,8 @@ def lone_replica(name: str = "b", names: str = "abc", **settings: Any) -> Iterat
         lone = LoneReplica(world, replica)
 
         def note(_: str, receiver: str, frame: bytes) -> None:
-            lone.sent.append((receiver, envelope_of(frame)))
+            if not isinstance(wire.decode(frame), HealthReport):
+                lone.sent.append((receiver, envelope_of(frame)))
 
         for other in names:
             if other != name:

@@ -1,53 +1,11 @@
-"""Backups of followers, and watching for a new leader."""
+"""Clients watch for a new leader."""
 
 import asyncio
-import json
-from pathlib import Path
-from types import SimpleNamespace
-from typing import Any, cast
 
 import pytest
 
-from tests.harness.leader.led_cluster import LedCluster, a_cluster_with_agent_and_framework
-from tests.harness.master.fake_context import FakeContext
-from trimast.auth.access_log import AccessLog
 from trimast.master.api import cluster_service
-from trimast.master.api.cluster_service import BATCH, ClusterService, LeaderWatch, TooManyWatchers
-from trimast.protos.trimast.v1 import cluster_pb2
-
-
-def follower(cluster: LedCluster, backup_sender: object = None) -> ClusterService:
-    leader_check = SimpleNamespace(
-        leadership=SimpleNamespace(leader=None),
-        replicated_log=SimpleNamespace(status=lambda: SimpleNamespace(applied_index=9)),
-    )
-    registry_log = SimpleNamespace(state=cluster.registry)
-    return ClusterService(
-        cast(Any, leader_check),
-        cast(Any, registry_log),
-        cast(Any, backup_sender),
-        cast(Any, None),
-        cast(Any, None),
-        key_digest=b"",
-        adoption=cast(Any, None),
-    )
-
-
-def test_a_backup_of_any_master_is_in_its_access_log(tmp_path: Path) -> None:
-    """The registry has the environments of all tasks, and this master may know no leader."""
-
-    class Sender:
-        async def send(self, _context: object, *, leading: bool) -> None:
-            assert not leading
-
-    cluster = a_cluster_with_agent_and_framework()
-    log = AccessLog(tmp_path)
-    log.begin_call("10.0.0.7")
-    asked: Any = FakeContext()
-    request = cluster_pb2.BackupRequest(any_master=True)
-    asyncio.run(follower(cluster, Sender()).Backup(request, asked))
-    [line] = log.file.lines()
-    assert json.loads(line)["action"].startswith("read the whole registry")
+from trimast.master.api.cluster_service import BATCH, LeaderWatch, TooManyWatchers
 
 
 class Registry:

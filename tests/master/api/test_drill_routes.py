@@ -20,7 +20,6 @@ from trimast.master.registry.failovers import (
     Reconnections,
     RecordFailover,
 )
-from trimast.master.registry.versions import validate_supported
 from trimast.master.server.health import validate_follower
 from trimast.master.server.leader_changes import LeaderChanges
 from trimast.master.server.supervision import Supervision, is_restarted_by
@@ -132,12 +131,6 @@ def test_a_master_beyond_loopback_is_not_local(tmp_path: Path) -> None:
 def test_a_drill_has_one_bounded_fault(durations_s: dict[TimedFault, int], error: str) -> None:
     with pytest.raises(ApiError, match=error):
         parse_drill(M1, durations_s, "")
-
-
-@pytest.mark.parametrize("fault", TimedFault)
-def test_only_the_new_drills_need_upgraded_masters(fault: TimedFault) -> None:
-    error = validate_supported(parse_drill(M1, {fault: 10}, ""), {"m1": 2, "m2": 1})
-    assert (error is None) == (fault is TimedFault.FREEZE)
 
 
 def test_a_drill_is_active_until_its_fault_ends() -> None:

@@ -11,11 +11,8 @@ from tests.harness.registry.access_commands import FOUND
 from trimast.master.leader.events import CommandRequested
 from trimast.master.registry.auth import GrantAccess
 from trimast.master.registry.jobs.submission import SubmitJob
-from trimast.master.server.agent_service import event_from_message
 from trimast.model.access import Grant, Level
 from trimast.model.jobs.parser import job_from_fields
-from trimast.net.errors import Conflict
-from trimast.protos.trimast.v1 import agent_link_pb2 as pb
 
 REQUEST = {"user": "dev", "to": "bob"}
 
@@ -32,25 +29,10 @@ def served(tmp_path: Path) -> Iterator[ServedCluster]:
         yield served
 
 
-def test_an_older_agent_must_be_upgraded_first(served: ServedCluster) -> None:
-    [volume] = served.core.registry.job_volumes.values()
-    link = served.core.leader.state.agents.link_of[volume.agent_id]
-    message = pb.AgentMessage()
-    message.pong.machine.no_limits_reason = "no cgroups"
-    served.core.feed(event_from_message(link.link_id, message))
-    with pytest.raises(Conflict, match=f"{volume.agent_id} .* upgrade it"):
-        served.client.api.write("POST", "/v1/handovers", REQUEST)
-
-    message.pong.machine.disk.SetInParent()
-    served.core.feed(event_from_message(link.link_id, message))
-    result = served.client.api.write("POST", "/v1/handovers", REQUEST)
-    assert "release 1.2" not in str(result["warnings"])
-
-
 def test_a_repeated_request_gets_the_first_response(served: ServedCluster) -> None:
     first = served.client.api.write("POST", "/v1/handovers", REQUEST, request_id="same")
     assert first["jobs"] == ["db"]
-    assert "is not known now" in first["warnings"][-1]
+    assert "was not interrupted" in first["warnings"][-1]
     assert served.client.api.write("POST", "/v1/handovers", REQUEST, request_id="same") == first
 
 

@@ -2,27 +2,22 @@
 
 import asyncio
 import json
-from contextlib import closing
-from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
 import pytest
 from msgspec.structs import replace
 
-from tests.harness.clients.served_cluster import ServedCluster
 from tests.harness.master.job_api import JobEdge
 from tests.harness.master.job_requests import Send, served
-from trimast.auth.principal import unrestricted
 from trimast.master.api.jobs.waiters import wait_for_jobs
 from trimast.master.leader.effects import RespondToOperator
 from trimast.master.registry.jobs.records import HoldCause, StopReason
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.stored_sentences import HELD_BY_RESTORE, SET_ASIDE
-from trimast.model.ids import JobName
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.task_lifecycle import TaskState
-from trimast.net.errors import Conflict, MasterOutdated, error_from_response
+from trimast.net.errors import MasterOutdated, error_from_response
 
 JOB = {"name": "job", "command": ["true"], "count": 3}
 
@@ -290,25 +285,10 @@ async def test_a_client_recognizes_an_outdated_master(edge: JobEdge, send: Send)
     assert isinstance(error_from_response(503, json.dumps(document).encode()), MasterOutdated)
 
 
-def test_an_update_names_the_owner_also_during_an_upgrade(tmp_path: Path) -> None:
-    service = {"name": "web", "service": True, "count": 0, "command": "v1"}
-    update = {**service, "command": "v2"}
-    with closing(ServedCluster(tmp_path)) as cluster:
-        registry = cluster.core.registry
-        registry.rules_version = 2
-        cluster.client.submit(service)
-        registry.jobs.records[JobName("web")] = replace(cluster.core.job("web"), owner="mal")
-        cluster.caller = unrestricted("ada")
-        with pytest.raises(Conflict, match="belongs to mal"):
-            cluster.client.submit(update)
-
-
 @served
 async def test_the_reason_of_a_hold_is_only_a_text(edge: JobEdge, send: Send) -> None:
     await send("POST /v1/jobs", JOB)
-    for rules_version in (2, 3):
-        edge.cluster.registry.rules_version = rules_version
-        for reason in (SET_ASIDE, HELD_BY_RESTORE):
-            await send("POST /v1/jobs/job/hold", {"reason": reason})
-            assert edge.cluster.job().hold_cause is HoldCause.USER
-            assert reason in (await send("GET /v1/jobs/job"))["job"]["reason"]
+    for reason in (SET_ASIDE, HELD_BY_RESTORE):
+        await send("POST /v1/jobs/job/hold", {"reason": reason})
+        assert edge.cluster.job().hold_cause is HoldCause.USER
+        assert reason in (await send("GET /v1/jobs/job"))["job"]["reason"]

@@ -1,9 +1,11 @@
 """Files and figures of tasks, read from their agents, and passed on to browsers."""
 
 import asyncio
+import json
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
@@ -11,6 +13,7 @@ import pytest
 from aiohttp import ClientPayloadError, web
 from aiohttp.test_utils import TestClient, TestServer
 
+from tests.harness.agent.served_sandbox import ServedSandbox
 from tests.harness.callers import authenticate_as
 from tests.harness.master.mounted_routes import application
 from trimast.auth.principal import ANYBODY, Principal
@@ -46,13 +49,12 @@ def owned_by(client: str) -> FrameworkRecord:
     return FrameworkRecord(FRAMEWORK, info, FrameworkState.ACTIVE, 1, 0, 0)
 
 
-async def read(request: web.Request) -> web.Response:
-    """Respond like an agent of release 1.0, which serves a task's files only in the Mesos API."""
-    assert request.query["path"] == f"{BOX}/logs/a b.txt"
-    offset, length = int(request.query.get("offset", -1)), int(request.query.get("length", -1))
-    if offset == -1:
-        return web.json_response({"offset": len(DATA), "data": ""})
-    return web.json_response({"offset": offset, "data": DATA[offset : offset + length].decode()})
+def agent_with_data(directory: Path) -> web.Application:
+    """Return the routes of a real agent, whose task has `DATA` in `FILE`."""
+    sandbox = ServedSandbox(directory)
+    (sandbox.path / "logs").mkdir()
+    sandbox.write(FILE["path"], DATA)
+    return sandbox.app
 
 
 async def browse(request: web.Request) -> web.Response:
@@ -61,13 +63,11 @@ async def browse(request: web.Request) -> web.Response:
     return web.json_response([entry], headers={"Trimast-Entries-Left-Off": "7"})
 
 
-async def download(_request: web.Request) -> web.Response:
-    return web.Response(body=DATA)
-
-
 async def truncated_download(request: web.Request) -> web.StreamResponse:
-    response = web.StreamResponse(headers={"Content-Length": str(3 * CHUNK_BYTES_MAX)})
+    entry = {"number": 0, "attempt": 0, "fence": 7, "size": 3 * CHUNK_BYTES_MAX, **FILE}
+    response = web.StreamResponse()
     await response.prepare(request)
+    await response.write(f"{json.dumps(entry)}\n".encode())
     await response.write(bytes(2 * CHUNK_BYTES_MAX))
     response.force_close()
     return response
@@ -78,16 +78,19 @@ async def refuse(_request: web.Request) -> web.Response:
 
 
 def with_agent(
-    pages: Mapping[str, Page],
+    pages: Mapping[str, Page] | web.Application,
     test: Callable[[Client], Awaitable[None]],
     principal: Principal = ANYBODY,
 ) -> None:
     """Run `test` with a client of a master, whose agent has these pages. Ann owns the task."""
 
     async def run() -> None:
-        agent = web.Application()
-        for path, page in pages.items():
-            agent.router.add_get(path, page)
+        if isinstance(pages, web.Application):
+            agent = pages
+        else:
+            agent = web.Application()
+            for path, page in pages.items():
+                agent.router.add_get(path, page)
         async with asyncio.timeout(20), TestServer(agent) as server:
             info = AgentInfo("127.0.0.1", server.port or 0, NOTHING)
             record = AgentRecord(AgentId("a1"), info, AgentState.ACTIVE, 0, 0)
@@ -108,7 +111,9 @@ async def get(client: Client, path: str, /, **query: Any) -> Any:
         return await response.json()
 
 
-def test_a_file_is_read_in_parts_from_its_end(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_file_is_read_in_parts_from_its_end(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(sandbox_routes, "PART_BYTES", 4)
 
     async def test(client: Client) -> None:
@@ -117,7 +122,7 @@ def test_a_file_is_read_in_parts_from_its_end(monkeypatch: pytest.MonkeyPatch) -
         assert await part(offset=1) == {"text": "BCDE", "begin": 1, "bytes": 30}
         assert await part(offset=99) == {"text": "", "begin": 30, "bytes": 30}
 
-    with_agent({"/files/read": read}, test)
+    with_agent(agent_with_data(tmp_path), test)
 
 
 def test_a_launch_is_chosen_by_its_fence() -> None:
@@ -151,7 +156,7 @@ def test_errors_of_the_agent_are_passed_on() -> None:
     with_agent({"/files/browse": refuse, "/usage/f/t": refuse}, test)
 
 
-def test_a_download_is_never_rendered() -> None:
+def test_a_download_is_never_rendered(tmp_path: Path) -> None:
     async def test(client: Client) -> None:
         for _ in range(DOWNLOADS_MAX + 1):
             async with client.get(f"{TASK}/download", params=FILE) as response:
@@ -161,7 +166,7 @@ def test_a_download_is_never_rendered() -> None:
                 name = response.headers["Content-Disposition"]
                 assert name == "attachment; filename*=UTF-8''a%20b.txt"
 
-    with_agent({"/files/download": download}, test)
+    with_agent(agent_with_data(tmp_path), test)
 
 
 def test_a_download_that_breaks_off_does_not_look_complete() -> None:
@@ -170,7 +175,7 @@ def test_a_download_that_breaks_off_does_not_look_complete() -> None:
             with pytest.raises(ClientPayloadError):
                 await response.read()
 
-    with_agent({"/files/download": truncated_download}, test)
+    with_agent({"/sandbox/f/t/files": truncated_download}, test)
 
 
 @pytest.mark.parametrize(("user", "status"), [("ann", 200), ("bob", 403)])

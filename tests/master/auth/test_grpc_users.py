@@ -61,7 +61,7 @@ async def stream() -> AsyncIterator[Any]:
     [
         ("Cluster/Teardown", cluster_pb2.TeardownRequest(framework_id="f"),
          'Cluster/Teardown framework_id: "f"'),
-        ("Cluster/Backup", cluster_pb2.BackupRequest(), "Cluster/Backup"),
+        ("Cluster/GetLeader", cluster_pb2.GetLeaderRequest(), "Cluster/GetLeader"),
         ("SchedulerLink/SubscribeBatched", stream(), "run a framework"),
     ],
 )  # fmt: skip

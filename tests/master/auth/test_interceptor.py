@@ -29,6 +29,8 @@ from trimast.protos.trimast.v1 import (
     agent_link_pb2_grpc,
     cluster_pb2,
     cluster_pb2_grpc,
+    content_pb2,
+    content_pb2_grpc,
     scheduler_link_pb2,
     scheduler_link_pb2_grpc,
 )
@@ -91,10 +93,17 @@ class _Operators(cluster_pb2_grpc.ClusterServicer):
         await asyncio.Event().wait()
         raise AssertionError("nothing ends this")
 
-    async def Backup(  # type: ignore[override] # noqa: N802 - gRPC's name
-        self, request: cluster_pb2.BackupRequest, context: _Context
-    ) -> None:
-        await context.write(cluster_pb2.BackupReply(data=b"x"))
+    async def Teardown(  # noqa: N802 - gRPC's name
+        self, request: cluster_pb2.TeardownRequest, context: _Context
+    ) -> cluster_pb2.TeardownReply:
+        return cluster_pb2.TeardownReply()
+
+
+class _Files(content_pb2_grpc.ContentServicer):
+    async def Get(  # noqa: N802 - gRPC's name
+        self, request: content_pb2.GetContentRequest, context: _Context
+    ) -> AsyncIterator[content_pb2.ContentChunk]:
+        yield content_pb2.ContentChunk(data=b"x")
 
 
 class _Client:
@@ -120,6 +129,7 @@ async def _limited(
     agent_link_pb2_grpc.add_AgentLinkServicer_to_server(agents or _Agents(), server)
     scheduler_link_pb2_grpc.add_SchedulerLinkServicer_to_server(_Frameworks(), server)
     cluster_pb2_grpc.add_ClusterServicer_to_server(_Operators(), server)  # type: ignore[abstract]
+    content_pb2_grpc.add_ContentServicer_to_server(_Files(), server)  # type: ignore[abstract]
     port = await start_grpc_server(server, host="127.0.0.1", port=0)
     channel = open_channel(f"127.0.0.1:{port}", None)
     try:
@@ -146,8 +156,7 @@ def test_many_agents_do_not_lock_out_frameworks_or_operators() -> None:
                 "raise agents_max with trimast config, or try again later"
             )
             assert (await _first(client.frameworks.SubscribeBatched())).events
-            listed = [r async for r in client.operators.Backup(cluster_pb2.BackupRequest())]
-            assert listed == [cluster_pb2.BackupReply(data=b"x")]
+            await client.operators.Teardown(cluster_pb2.TeardownRequest())
             who = await client.operators.GetLeader(cluster_pb2.GetLeaderRequest())
             assert who.master_id == "m1"
 
@@ -174,7 +183,7 @@ def test_finished_calls_are_counted_by_method_and_status() -> None:
     ("method", "agents_max", "code"),
     [
         ("Cluster/GetLeader", 1, "INVALID_ARGUMENT"),
-        ("Cluster/Backup", 1, "INVALID_ARGUMENT"),
+        ("Content/Get", 1, "INVALID_ARGUMENT"),
         ("AgentLink/Connect", 1, "INVALID_ARGUMENT"),
         ("AgentLink/Connect", 0, "RESOURCE_EXHAUSTED"),
     ],
@@ -287,8 +296,9 @@ def test_refused_users_receive_the_reason_from_every_kind_of_call(
                 await _greet(client)
             with pytest.raises(grpc.aio.AioRpcError) as from_call:
                 await client.operators.GetLeader(cluster_pb2.GetLeaderRequest())
+            files = content_pb2_grpc.ContentStub(client.channel)
             with pytest.raises(grpc.aio.AioRpcError) as from_listing:
-                await _first(client.operators.Backup(cluster_pb2.BackupRequest()))
+                await _first(files.Get(content_pb2.GetContentRequest()))
             for refused in (from_stream, from_call, from_listing):
                 assert refused.value.code() is code
                 assert refused.value.details() == "not you"
@@ -347,7 +357,7 @@ def test_one_client_cannot_use_up_the_calls_of_all() -> None:
         ("/trimast.v1.SchedulerLink/Subscribe", Caller.FRAMEWORK),
         ("/trimast.v1.Cluster/GetLeader", Caller.LOOKUP),
         ("/trimast.v1.Cluster/WatchLeader", Caller.WATCHER),
-        ("/trimast.v1.Cluster/Backup", Caller.OPERATOR),
+        ("/trimast.v1.Cluster/Teardown", Caller.OPERATOR),
     ],
 )
 def test_the_kind_of_caller_follows_from_the_method(method: str, caller: Caller) -> None:
@@ -486,18 +496,15 @@ def test_a_client_learns_that_its_stream_was_closed_for_its_credentials(
     [
         ("Cluster/WatchLeader", 1, "it has expired"),
         ("AgentLink/Connect", 0, "it has expired"),
-        ("Cluster/Backup", 1, "it has expired"),
         ("Cluster/Teardown", 1, "does not allow|may not"),
     ],
-    ids=["without a stream", "before a refusal", "in a handler that writes", "during a refusal"],
+    ids=["without a stream", "before a refusal", "during a refusal"],
 )
 def test_other_calls_with_outdated_credentials_get_one_status(
     caplog: pytest.LogCaptureFixture, method: str, agents_max: int, details: str
 ) -> None:
     def identify(_context: _Context) -> Principal:
         _expire_soon()
-        if method == "Cluster/Backup":
-            return Principal(IdentityKind.USER, "ann", Grant(Level.ADMIN))
         return Principal(IdentityKind.AGENT, "a1", None)
 
     async def main() -> None:

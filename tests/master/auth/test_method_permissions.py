@@ -11,7 +11,7 @@ from trimast.master.auth.permissions import (
     VERBS,
     validate_method_access,
 )
-from trimast.model.access import Grant, Level, Verb
+from trimast.model.access import Grant, Level
 from trimast.model.identity import IdentityKind
 from trimast.protos.trimast.v1 import (
     access_pb2,
@@ -63,4 +63,3 @@ def test_users_of_this_machine_may_call_all_but_unknown_methods() -> None:
         validate_method_access("/trimast.v1.Cluster/New", root)
         == "no permission allows this method"
     )
-    assert Verb.ADMIN in VERBS.values()

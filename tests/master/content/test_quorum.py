@@ -6,16 +6,13 @@ from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack, suppress
 from pathlib import Path
 from random import Random
-from typing import Any
 
-import grpc
 import pytest
 
 from tests.harness.agent.fetcher_rig import Rig, fetching
 from tests.harness.conditions import until
 from tests.harness.master.content_masters import ContentMasters, content_masters, uris_of
 from trimast.master.content.quorum import FileLost, TooFewCopies
-from trimast.master.content.service import ContentService
 from trimast.master.registry.jobs.submission import JobAction
 from trimast.model.command import Uri
 from trimast.net.content import ContentReader
@@ -61,21 +58,6 @@ def test_a_job_waits_until_a_majority_has_copied_its_file(tmp_path: Path) -> Non
         masters.start("m1")
         await submit(masters, name)
         assert (tmp_path / "m1" / name).read_bytes() == b"data"
-
-    tell(tmp_path, story)
-
-
-def test_the_copies_of_older_masters_count(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def refuse(_self: object, _request: object, context: Any) -> None:
-        await context.abort(grpc.StatusCode.UNIMPLEMENTED, "Method not found!")
-
-    monkeypatch.setattr(ContentService, "Survey", refuse)
-    monkeypatch.setattr("trimast.master.content.quorum.SUBMISSION_WAIT_S", 0)
-
-    async def story(masters: ContentMasters) -> None:
-        with pytest.raises(TooFewCopies, match="m3 lacks 1 file"):
-            await submit(masters, await masters.upload(b"data", "m2"))
-        await submit(masters, await masters.upload(b"data", "m3"))
 
     tell(tmp_path, story)
 

@@ -18,6 +18,7 @@ from tests.harness.conditions import until
 from tests.harness.leader.job_cluster import JobCluster
 from tests.harness.master.content_masters import lone_service
 from tests.harness.master.http_port import http_port
+from trimast.auth.principal import Principal, unrestricted
 from trimast.master.api.file_routes import FileRoutes
 from trimast.master.auth.interceptor import Caller, CallLimits
 from trimast.master.content.replicator import ContentReplicator
@@ -25,9 +26,11 @@ from trimast.master.content.store import ContentStore
 from trimast.master.registry.command import Entry
 from trimast.master.registry.jobs.submission import JobAction, SubmitJob
 from trimast.master.server.peers import MasterAddress, PeerDirectory
+from trimast.model.access import Grant, Level
 from trimast.model.addresses import split_host_port
+from trimast.model.command import content_name
+from trimast.model.identity import IdentityKind
 from trimast.model.ids import MasterId
-from trimast.net.compat.grpc_transfers import put_file
 from trimast.net.content import ContentMissing, ContentReader
 from trimast.net.errors import ClusterError
 from trimast.net.leader_finder import LeaderFinder
@@ -38,6 +41,7 @@ from trimast.replication.membership import BLANK
 from trimast.replication.replicated_log import LogStatus
 
 M2 = MasterId("m2")
+DEVELOPER = Principal(IdentityKind.USER, "alice", Grant(Level.DEVELOPER))
 STATUS = LogStatus("m2", "m1", False, 1, 1, 1, 1, 0, 0, 1)
 DATA = b"x" * 3_000_000
 HALF_AN_UPLOAD = b"POST /v1/files HTTP/1.1\r\nHost: m1\r\nContent-Length: 8\r\n\r\nhalf"
@@ -90,26 +94,28 @@ async def upload_all(members: Sequence[Destination], *files: Upload) -> None:
     )
 
 
-async def put_over_grpc(address: str) -> str:
-    return f"trimast:#sha256={await put_file(address, None, DATA, 10)}"
+def put_file(directory: Path) -> str:
+    """Store `DATA` in the directory of a master, and return its URI."""
+    upload = Upload.from_bytes(DATA)
+    (directory / upload.sha256).write_bytes(DATA)
+    return upload.uri
 
 
-def test_an_upload_needs_a_majority_of_old_or_new_masters(tmp_path: Path) -> None:
+def test_an_upload_needs_a_majority(tmp_path: Path) -> None:
     data = 2 * DATA  # This is more than the limit of other bodies.
     sha256 = hashlib.sha256(data).hexdigest()
 
     async def story() -> None:
         async with (
-            masters(tmp_path, 1) as (addresses, _),
-            http_port() as old_http,
-            http_port(file_routes(ContentStore(tmp_path / "m2", 0))) as new_http,
+            http_port(file_routes(ContentStore(tmp_path / "m1", 0))) as first_http,
+            http_port(file_routes(ContentStore(tmp_path / "m2", 0))) as second_http,
         ):
-            old = Destination(old_http, addresses["m1"])
-            new = Destination(new_http)
+            first = Destination(first_http)
+            second = Destination(second_http)
             down = Destination("127.0.0.1:1")
-            assert await upload(old, new, down, data=data) == f"trimast:#sha256={sha256}"
+            assert await upload(first, second, down, data=data) == f"trimast:#sha256={sha256}"
             with pytest.raises(ClusterError, match=r"too few masters .* cannot be reached"):
-                await upload(new, down, down)
+                await upload(second, down, down)
 
     asyncio.run(story())
     for master in ("m1", "m2"):
@@ -123,6 +129,30 @@ def test_a_refused_upload_names_the_limit(tmp_path: Path) -> None:
             with pytest.raises(ClusterError, match="may have 1 MiB in all"):
                 await upload(Destination(address))
         assert store.held_bytes == 0
+
+    asyncio.run(story())
+
+
+def test_an_upload_is_limited_by_the_share_of_its_caller(tmp_path: Path) -> None:
+    async def story(caller: Principal) -> None:
+        store = ContentStore(tmp_path / caller.name, 0, bytes_max=4 * len(DATA))
+        async with http_port(file_routes(store), caller=caller) as address:
+            for data in (DATA, DATA.upper()):
+                await upload(Destination(address), data=data)
+
+    asyncio.run(story(unrestricted("")))
+    with pytest.raises(ClusterError, match="the files for open jobs of alice take"):
+        asyncio.run(story(DEVELOPER))
+
+
+def test_each_user_has_separate_files(tmp_path: Path) -> None:
+    async def story() -> None:
+        store = ContentStore(tmp_path, 0)
+        async with http_port(file_routes(store), caller=DEVELOPER) as address:
+            uri = await upload(Destination(address))
+        names = [content_name(uri[-64:], user) for user in ("alice", "bob", "")]
+        assert await store.missing(names) == names[1:]
+        assert (tmp_path / names[0]).read_bytes() == DATA
 
     asyncio.run(story())
 
@@ -269,22 +299,6 @@ def test_behind_a_balancer_one_copy_is_not_enough(tmp_path: Path) -> None:
     asyncio.run(story())
 
 
-def test_a_large_file_needs_all_masters_upgraded(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("trimast.net.uploads.BYTES_MAX_IN_1_0", 1)
-    monkeypatch.setattr("trimast.master.api.file_routes.BYTES_MAX_IN_1_0", 1)
-    large = Upload.from_bytes(b"large")
-
-    async def story() -> None:
-        async with http_port() as old, http_port(file_routes(ContentStore(tmp_path, 0))) as new:
-            for address in (old, new):
-                with pytest.raises(ClusterError, match="on all masters; upgrade them"):
-                    await upload_all([Destination(address)], large)
-
-    asyncio.run(story())
-
-
 def test_uploads_count_as_operator_calls(tmp_path: Path) -> None:
     async def story() -> None:
         routes = file_routes(ContentStore(tmp_path, 0))
@@ -306,7 +320,7 @@ def test_a_file_is_read_from_any_master(tmp_path: Path) -> None:
         async with masters(tmp_path, 2) as (addresses, _):
             finder = LeaderFinder([addresses["m1"]], random=Random(0))
             addresses["m3"] = "127.0.0.1:1"  # Is down.
-            sha256 = await put_file(addresses["m2"], None, DATA, 10)
+            sha256 = put_file(tmp_path / "m2")[-64:]
             channels = {name: finder.channel(addresses[name]) for name in ("m3", "m2")}
             assert (
                 b"".join(
@@ -324,7 +338,7 @@ def test_a_file_is_read_from_any_master(tmp_path: Path) -> None:
 def test_a_new_master_copies_what_open_jobs_need(tmp_path: Path) -> None:
     async def story() -> None:
         async with masters(tmp_path, 1) as (addresses, _):
-            uri = await put_over_grpc(addresses["m1"])
+            uri = put_file(tmp_path / "m1")
             stored = tmp_path / "m1" / uri[-64:]
             stored.rename(f"{stored}.ann")
             jobs = JobCluster()
@@ -377,7 +391,7 @@ def test_a_reader_waits_while_the_masters_are_away(
     async def story() -> None:
         async with masters(tmp_path, 1) as (addresses, _):
             finder = LeaderFinder([addresses["m1"]], random=Random(0))
-            uri = await put_over_grpc(addresses["m1"])
+            uri = put_file(tmp_path / "m1")
             rounds = iter(["127.0.0.1:1"] * 3 + [addresses["m1"]])
             reader = ContentReader(lambda: {"m1": finder.channel(next(rounds))})
             chunks = reader.read(uri[-64:], set())

@@ -6,21 +6,18 @@ import os
 from collections.abc import AsyncIterator
 from pathlib import Path
 
-import grpc
 import pytest
 from prometheus_client import CollectorRegistry
 
 from tests.harness.leader.job_cluster import JobCluster
 from tests.harness.master.content_masters import lone_service, uris_of
-from trimast.auth.principal import Principal, acting_for, unrestricted
+from trimast.auth.principal import Principal, unrestricted
 from trimast.master.content import store as content_store
 from trimast.master.content.store import ContentBudget, ContentStore, NoSpace
 from trimast.master.registry.jobs.submission import JobAction
 from trimast.model.access import Grant, Level
-from trimast.model.command import content_name
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import JobName
-from trimast.protos.trimast.v1 import content_pb2
 
 DATA = b"some data"
 SHA256 = hashlib.sha256(DATA).hexdigest()
@@ -157,27 +154,6 @@ def test_a_new_file_waits_for_its_job(tmp_path: Path) -> None:
     asyncio.run(story())
 
 
-class Context:
-    async def abort(self, code: grpc.StatusCode, text: str) -> None:
-        raise NoSpace(f"{code.name}: {text}")
-
-
-def test_the_service_limits_the_client_that_calls(tmp_path: Path) -> None:
-    async def story(principal: Principal) -> None:
-        async def messages(data: bytes) -> AsyncIterator[content_pb2.ContentChunk]:
-            yield content_pb2.ContentChunk(data=data)
-
-        store = ContentStore(tmp_path, 0, bytes_max=4 * len(DATA))
-        service = await lone_service(store, CollectorRegistry())
-        with acting_for(principal):
-            for data in (DATA, DATA.upper()):
-                await service.Put(messages(data), Context())  # type: ignore[arg-type]
-
-    asyncio.run(story(unrestricted("")))
-    with pytest.raises(NoSpace, match="RESOURCE_EXHAUSTED: the files for open jobs of alice take"):
-        asyncio.run(story(DEVELOPER))
-
-
 def test_a_part_is_left_to_operators(tmp_path: Path) -> None:
     store = ContentStore(tmp_path, 0)
     limited = store.budget_for(DEVELOPER)
@@ -221,21 +197,5 @@ def test_many_small_files_use_up_the_limit(tmp_path: Path, monkeypatch: pytest.M
         with pytest.raises(NoSpace, match="a file counts as at least"):
             await store.put(pieces(b"c"), budget)
         assert ContentStore(tmp_path, 0).held_bytes == store.held_bytes == 200
-
-    asyncio.run(story())
-
-
-def test_each_user_has_separate_files(tmp_path: Path) -> None:
-    async def story() -> None:
-        async def messages() -> AsyncIterator[content_pb2.ContentChunk]:
-            yield content_pb2.ContentChunk(data=DATA)
-
-        store = ContentStore(tmp_path, 0)
-        with acting_for(DEVELOPER):
-            service = await lone_service(store, CollectorRegistry())
-            await service.Put(messages(), Context())  # type: ignore[arg-type]
-        names = [content_name(SHA256, user) for user in ("alice", "bob", "")]
-        assert await store.missing(names) == names[1:]
-        assert await contents(store, names[0]) == DATA
 
     asyncio.run(story())

@@ -15,7 +15,7 @@ from trimast.master.registry.versions import COMMAND_VERSION, AdoptRules
 
 def test_the_newest_rules_are_adopted_once_every_master_knows_them() -> None:
     cluster = LedCluster(holds_log=True)
-    cluster.registry.rules_version = 1
+    cluster.registry.rules_version = 3
     cluster.wait(2_500)
     adoption = AdoptRules(COMMAND_VERSION)
     adoptions = [held for held in cluster.held_back if held.entry.command == adoption]

@@ -8,6 +8,7 @@ import pytest
 from google.protobuf.message import DecodeError
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from tests.harness.leader.led_cluster import (
     AGENT,
@@ -246,7 +247,7 @@ def test_effects_become_scheduler_events() -> None:
     offers = event(fx.SendOffers(STREAM, (offer,)))
     assert [offer_from_proto(o) for o in offers.offers.offers] == [offer]
     update = event(fx.SendUpdate(STREAM, report)).update.status
-    assert status_from_proto(update, FRAMEWORK, sequence=1, fence=4) == report
+    assert status_from_proto(update, FRAMEWORK) == replace(report, sequence=0, fence=0)
     assert update.executor_id.value == TASK
     confirmed = event(fx.ConfirmSubscription(STREAM, FRAMEWORK)).subscribed
     assert (confirmed.framework_id.value, confirmed.heartbeat_interval_seconds) == (FRAMEWORK, 5.0)

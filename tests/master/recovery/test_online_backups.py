@@ -21,6 +21,7 @@ from tests.harness.leader.led_cluster import AGENT, AGENT_INFO
 from tests.harness.master.fake_context import FakeContext
 from tests.harness.master.http_port import http_port
 from tests.harness.master.stored_cluster import THREE
+from trimast.auth.access_log import AccessLog
 from trimast.auth.recovery_key import new_recovery_key
 from trimast.master.api.backup_routes import BackupRoutes
 from trimast.master.config import MasterConfig
@@ -185,6 +186,20 @@ async def backup_over_http(parts: Iterator[bytes]) -> AsyncIterator[aiohttp.Clie
         ):
             assert response.status == 200
             yield response
+
+
+def test_a_backup_of_any_master_is_in_its_access_log(tmp_path: Path) -> None:
+    """The registry has the environments of all tasks, and this master may know no leader."""
+
+    async def story() -> None:
+        async with backup_over_http(iter([b"some"])) as response:
+            await response.read()
+
+    log = AccessLog(tmp_path)
+    log.begin_call("10.0.0.7")
+    asyncio.run(story())
+    [line] = log.file.lines()
+    assert json.loads(line)["action"].startswith("read the whole registry")
 
 
 def failing_parts(error: Exception) -> Iterator[bytes]:

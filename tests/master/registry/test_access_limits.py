@@ -20,7 +20,6 @@ from trimast.master.registry.outcome import Applied
 from trimast.master.registry.records import SecretKey
 from trimast.master.registry.secrets import SetSecret
 from trimast.master.registry.state import RegistryState
-from trimast.master.registry.versions import AdoptRules
 from trimast.model.access import Grant, Level, validate_granted_roles
 from trimast.model.identity import IdentityKind
 
@@ -38,7 +37,7 @@ def is_applied(state: RegistryState, command: Command, *, by: str = "", at_ms: i
     return isinstance(apply(state, 1, Entry(0, at_ms, command, by, bool(by))), Applied)
 
 
-def test_a_star_names_every_role_only_under_the_rules_of_release_1_0(state: RegistryState) -> None:
+def test_a_star_does_not_name_every_role(state: RegistryState) -> None:
     def find_roles_with_access() -> list[str]:
         return [
             role
@@ -47,8 +46,6 @@ def test_a_star_names_every_role_only_under_the_rules_of_release_1_0(state: Regi
         ]
 
     assert is_applied(state, GrantAccess("bob", Grant(Level.DEVELOPER, ("*", "sales", "eng/*"))))
-    assert find_roles_with_access() == ["sales", "eng", "eng/ml/a", "engine"]
-    assert is_applied(state, AdoptRules(2))
     assert find_roles_with_access() == ["sales", "eng/ml/a"]
 
 
@@ -75,7 +72,6 @@ def test_tokens_end_with_the_rights_of_their_author(
     state: RegistryState, author: str, removal: Command
 ) -> None:
     create = CreateToken(replace(FOR_AGENTS, author=author))
-    assert create.since == 2
     for command in (GrantAccess("bob", Grant(Level.ADMIN)), create, removal):
         assert is_applied(state, command)
     assert list(state.access.tokens) == [FOR_ALICE.digest]
@@ -96,10 +92,11 @@ def test_a_login_expires_with_its_sessions_and_leaves_other_logins(state: Regist
 
 def test_a_link_opens_one_session_for_a_limited_time(state: RegistryState) -> None:
     assert is_applied(state, CreateLink(b"link", KEY))
-    assert not is_applied(state, OpenSession(b"link", b"late"), at_ms=LINK_MS)
+    assert is_applied(state, CreateLink(b"unused", KEY))
     assert is_applied(state, OpenSession(b"link", b"first"))
     assert not is_applied(state, OpenSession(b"link", b"second"))
     assert not is_applied(state, OpenSession(b"first", b"prolonged"))
+    assert not is_applied(state, OpenSession(b"unused", b"late"), at_ms=LINK_MS)
     assert is_applied(state, ExpireSessions(), at_ms=SESSION_MS)
     assert not state.access.sessions
 

@@ -17,11 +17,9 @@ def add_user(state: RegistryState, user: str) -> None:
     GrantAccess(user, Grant(Level.DEVELOPER)).apply(state, COMMIT)
 
 
-def test_uids_are_stored_only_under_the_new_rules_and_outlast_a_revocation() -> None:
+def test_uids_outlast_a_revocation() -> None:
     state = RegistryState()
     add_user(state, "ann")
-    assert state.access.accounts == {}
-    state.rules_version = 2
     add_user(state, "bob")
     RevokeIdentity(IdentityKind.USER, "ann").apply(state, COMMIT)
     sent = access_rules_from_proto(access_rules_to_proto(state.access.rules))
@@ -29,7 +27,7 @@ def test_uids_are_stored_only_under_the_new_rules_and_outlast_a_revocation() -> 
 
 
 def test_two_users_share_neither_a_uid_nor_an_account() -> None:
-    state = RegistryState(rules_version=2)
+    state = RegistryState()
     state.access.accounts["ann"] = UnixAccount("ann", choose_uid("bob"), "smith")
     add_user(state, "bob")
     assert isinstance(MapAccount("bob", "smith").apply(state, COMMIT), Refused)
@@ -37,7 +35,7 @@ def test_two_users_share_neither_a_uid_nor_an_account() -> None:
 
 
 def test_a_user_can_be_mapped_to_a_free_account_repeatedly() -> None:
-    state = RegistryState(rules_version=2)
+    state = RegistryState()
     add_user(state, "ann")
     add_user(state, "bob")
     for _ in range(2):

@@ -8,7 +8,13 @@ from tests.harness.registry.access_commands import AGENT as S7
 from tests.harness.registry.access_commands import FOR_AGENTS, SMALL
 from tests.harness.registry.story import Story, a_story_with_a_task
 from tests.harness.registry.users import a_story_with_users
-from trimast.master.registry.agents import AdmitAgent, MarkAgentUnreachable, RemoveAgent, TrustAgent
+from trimast.master.registry.agents import (
+    AdmitAgent,
+    MarkAgentUnreachable,
+    RemoveAgent,
+    TrustAgent,
+    delete_agent,
+)
 from trimast.master.registry.auth import CreateToken, EnrollIdentity, RevokeIdentity
 from trimast.master.registry.outcome import Applied
 from trimast.master.registry.pool_records import PoolMachine
@@ -70,7 +76,7 @@ def test_what_is_trusted_outlives_the_record_of_the_agent() -> None:
     story = a_cluster()
     admitted(story, HONEST)
     story.decide(MarkAgentUnreachable(ID))
-    story.decide(RemoveAgent(ID))
+    delete_agent(story.state, ID)
     assert ID not in story.state.agents
     assert admitted(story, GREEDY) == HONEST
 
@@ -172,20 +178,18 @@ def test_only_the_oldest_unreachable_agents_without_work_or_data_are_forgotten(
     assert "old" not in state.used
 
 
-@pytest.mark.parametrize(("rules_version", "is_kept"), [(2, False), (3, True)])
-def test_the_bound_on_unreachable_agents_spares_needed_ones_under_the_rules_of_1_2(
-    monkeypatch: pytest.MonkeyPatch, rules_version: int, is_kept: bool
+def test_the_bound_on_unreachable_agents_spares_needed_ones(
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr("trimast.master.registry.agents.UNREACHABLE_MAX", 0)
     story = Story()
-    story.decide(AdoptRules(rules_version))
     for agent_id in (AGENT, ID):
         story.decide(AdmitAgent(agent_id, AGENT_INFO))
     story.state.pool_machines[AGENT] = PoolMachine(AGENT, "spot", SMALL, 0, 0)
     for agent_id in (AGENT, ID):
         story.decide(MarkAgentUnreachable(agent_id))
     assert ID not in story.state.agents
-    assert (AGENT in story.state.agents) is is_kept
+    assert AGENT in story.state.agents
 
 
 def register_as(story: Story, machine_name: str, info: AgentInfo = HONEST) -> AgentRecord:
@@ -195,7 +199,6 @@ def register_as(story: Story, machine_name: str, info: AgentInfo = HONEST) -> Ag
 
 def test_only_an_operator_changes_the_name_of_an_agent() -> None:
     story = a_cluster()
-    story.state.rules_version = 2
     assert register_as(story, "node1").name == "node1"
     assert register_as(story, "node2").name == "node1"
     story.decide(TrustAgent(ID, HONEST.traits))
@@ -203,20 +206,16 @@ def test_only_an_operator_changes_the_name_of_an_agent() -> None:
 
 
 @pytest.mark.parametrize(
-    ("rules_version", "attributes", "constraint", "is_met"),
+    ("attributes", "constraint", "is_met"),
     [
-        (2, "", "hostname=node1", True),
-        (2, "", f"hostname={HONEST.hostname}", True),
-        (2, "", "hostname!=node1", False),
-        (2, "hostname:other", "hostname=node1", False),
-        (1, "", "hostname=node1", False),
+        ("", "hostname=node1", True),
+        ("", f"hostname={HONEST.hostname}", True),
+        ("", "hostname!=node1", False),
+        ("hostname:other", "hostname=node1", False),
     ],
 )
-def test_the_host_name_is_a_constraint(
-    rules_version: int, attributes: str, constraint: str, is_met: bool
-) -> None:
+def test_the_host_name_is_a_constraint(attributes: str, constraint: str, is_met: bool) -> None:
     story = a_cluster()
-    story.state.rules_version = rules_version
     info = replace(HONEST, attributes=attributes_from_text(attributes))
     job = job_from_fields({"name": "job", "command": ["true"], "constraints": [constraint]})
     assert register_as(story, "node1", info).satisfies(job) is is_met

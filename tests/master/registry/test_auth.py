@@ -16,9 +16,8 @@ from trimast.model.refusal import Refused
 def test_the_number_of_tokens_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     story = a_story_with_users()
     monkeypatch.setattr("trimast.master.registry.auth.TOKENS_MAX", len(story.state.access.tokens))
-    assert isinstance(story.decide(CreateToken(FOR_AGENTS)), Refused)
+    assert isinstance(CreateToken(FOR_AGENTS).apply(story.state, Commit(98, 0, "")), Refused)
 
-    story.state.rules_version = 3
     expired_ms = max(token.ends_at_ms for token in story.state.access.tokens.values())
     assert CreateToken(FOR_AGENTS).apply(story.state, Commit(99, expired_ms, "")) is APPLIED
 
@@ -63,7 +62,3 @@ def test_the_last_administrator_may_get_another_grant_of_that_level() -> None:
         a_story_with_users().decide(GrantAccess("alice", Grant(Level.ADMIN, priority_max=5)))
         == APPLIED
     )
-
-
-def test_a_token_for_an_expiring_login_needs_version_2() -> None:
-    assert CreateToken(replace(FOR_ALICE, login_ms=1)).since == 2

@@ -23,9 +23,9 @@ def are_applied(state: RegistryState, *commands: Command) -> bool:
     return all(isinstance(apply(state, 1, Entry(0, 0, command)), Applied) for command in commands)
 
 
-def found(rules: int = 3) -> RegistryState:
+def found() -> RegistryState:
     state = RegistryState()
-    assert are_applied(state, FOUND, AdoptRules(rules), CreateToken(replace(FOR_ALICE, uses=999)))
+    assert are_applied(state, FOUND, AdoptRules(3), CreateToken(replace(FOR_ALICE, uses=999)))
     return state
 
 
@@ -67,13 +67,12 @@ def test_a_login_that_expires_does_not_stand_in_for_the_last_administrator() -> 
     assert are_applied(state, EndLogin("alice", FIRST, is_forced=True))
 
 
-@pytest.mark.parametrize(("rules", "can_return"), [(2, True), (3, False)])
-def test_a_removed_agent_cannot_return(rules: int, can_return: bool) -> None:
-    state = found(rules)
+def test_a_removed_agent_cannot_return() -> None:
+    state = found()
     agent_id = AgentId(AGENT.name)
     example = next(command for command in EVERY_COMMAND if isinstance(command, AdmitAgent))
     admit = AdmitAgent(agent_id, example.info)
     assert are_applied(state, CreateToken(FOR_AGENTS), EnrollIdentity(FOR_AGENTS.digest, AGENT))
     assert are_applied(state, admit, MarkAgentUnreachable(agent_id), RemoveAgent(agent_id))
-    assert state.access.knows(AGENT.kind, AGENT.name, AGENT.keys[0]) is can_return
-    assert are_applied(state, admit) is can_return
+    assert not state.access.knows(AGENT.kind, AGENT.name, AGENT.keys[0])
+    assert not are_applied(state, admit)

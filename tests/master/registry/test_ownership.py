@@ -155,9 +155,3 @@ def test_a_submission_changes_only_a_job_of_the_intended_owner(
     outcome = story.decide(SubmitJob(info, owner=owner), user)
     assert isinstance(outcome, Applied) is is_applied
     assert (story.state.jobs.records != before) is is_applied
-
-
-def test_an_update_in_the_log_of_release_1_1_needs_no_owner() -> None:
-    story = a_story_with_users()
-    story.decide(AdoptRules(2))
-    assert isinstance(story.decide(SubmitJob(replace(SERVICE, count=2)), "olga"), Applied)

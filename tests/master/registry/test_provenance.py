@@ -17,7 +17,6 @@ from trimast.master.server.registry_codec import snapshot_chunks
 from trimast.master.views.job_definition import define_job
 from trimast.model.attributes import attributes_from_text
 from trimast.model.ids import JobName
-from trimast.model.jobs.choices import PROVENANCE_NOT_KEPT
 from trimast.model.jobs.manifest import decode_manifest
 from trimast.model.jobs.provenance import STORED_BYTES_MAX, decode_provenance
 
@@ -52,13 +51,6 @@ async def test_a_new_commit_does_not_repeat_a_failed_update(edge: JobEdge, send:
     assert (await deploy(send, "v2", "c"))["status"] == 409
     await send("POST /v1/jobs/web/retry", {})
     assert await list_commits(send) == ["a", "b", "b"]
-
-
-@served
-async def test_a_job_is_accepted_during_an_upgrade(edge: JobEdge, send: Send) -> None:
-    edge.cluster.registry.rules_version = 2
-    assert PROVENANCE_NOT_KEPT in (await deploy(send, "v1", "a"))["notes"]
-    assert not edge.cluster.job("web").info.provenance
 
 
 def test_it_outlives_an_eviction_and_a_failover(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -13,7 +13,6 @@ from tests.harness.registry.access_commands import (
     NEXT_AUTHORITY,
 )
 from trimast.master.registry.auth import (
-    KEYS_MAX,
     AccessCommand,
     CreateToken,
     DeleteToken,
@@ -136,17 +135,12 @@ def test_a_master_that_joins_again_changes_its_addresses_without_a_token() -> No
 
 
 def test_a_client_may_have_several_machines() -> None:
-    many = replace(FOR_ALICE, uses=KEYS_MAX)
+    many = replace(FOR_ALICE, uses=2)
     state = founded(
         CreateToken(many), EnrollIdentity(many.digest, replace(ALICE, keys=(b"laptop",)))
     )
     assert state.knows(IdentityKind.USER, "alice", b"laptop")
     assert state.knows(IdentityKind.USER, "alice", ALICE.keys[0])
-    for number in range(KEYS_MAX - 2):
-        key = str(number).encode()
-        EnrollIdentity(many.digest, replace(ALICE, keys=(key,))).change(state, 1_000)
-    too_many = refusal_of(state, EnrollIdentity(many.digest, replace(ALICE, keys=(b"x",))))
-    assert "has 16 machines already" in too_many
 
 
 def test_a_revoked_identity_is_refused_at_once() -> None:

@@ -1,7 +1,5 @@
 """The end of a framework's task."""
 
-import pytest
-
 from tests.harness.leader.led_cluster import AGENT, AGENT_INFO, FRAMEWORK, TASK, a_report, a_task
 from tests.harness.registry.story import a_story_with_a_task
 from tests.harness.registry.users import a_story_with_users
@@ -41,13 +39,11 @@ def test_a_task_of_a_removed_framework_keeps_its_owner_and_grace_period() -> Non
         assert task.kill == KillRequest(50)
 
 
-@pytest.mark.parametrize(("rules_version", "oldest"), [(2, [11, 12, 13]), (3, [1, 2, 13])])
-def test_a_flapping_task_keeps_its_changes_of_state(rules_version: int, oldest: list[int]) -> None:
+def test_a_flapping_task_keeps_its_changes_of_state() -> None:
     told = a_story_with_a_task()
-    told.state.rules_version = rules_version
     fence = told.index
     states = [TaskState.STARTING, *[TaskState.RUNNING] * (REPORTS_MAX + 8), TaskState.FAILED]
     for sequence, state in enumerate(states, 1):
         told.decide(UpdateTaskStatus(a_report(state, sequence, fence=fence)))
     [task] = told.state.tasks.values()
-    assert [report.sequence for report in task.reports] == [*oldest, *range(14, len(states) + 1)]
+    assert [report.sequence for report in task.reports] == [1, 2, *range(13, len(states) + 1)]

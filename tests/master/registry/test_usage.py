@@ -64,13 +64,12 @@ def test_usage_is_counted_when_a_task_finishes() -> None:
     }
 
 
-def test_invented_roles_add_a_limited_number_of_keys_under_the_new_rules() -> None:
+def test_invented_roles_add_a_limited_number_of_keys() -> None:
     roles = USES_MAX + 2 * ROLES_PER_USER_MAX
-    for limits_roles, keys in ((False, roles), (True, USES_MAX + ROLES_PER_USER_MAX + 1)):
-        usage: Usage = {}
-        for number in range(roles):
-            use = UsageKey(str(number), "mal", "job")
-            record_usage(usage, use, CORE, 0, 1_000, limits_roles=limits_roles)
-        assert len(usage[0]) == keys
-        record_usage(usage, ANN, CORE, 0, 1_000, limits_roles=limits_roles)
-        assert ANN._replace(work="") in usage[0]
+    usage: Usage = {}
+    for number in range(roles):
+        use = UsageKey(str(number), "mal", "job")
+        record_usage(usage, use, CORE, 0, 1_000)
+    assert len(usage[0]) == USES_MAX + ROLES_PER_USER_MAX + 1
+    record_usage(usage, ANN, CORE, 0, 1_000)
+    assert ANN._replace(work="") in usage[0]

@@ -1,6 +1,7 @@
 """Streams of agents survive messages that one side cannot send or the other cannot read."""
 
 import asyncio
+from copy import deepcopy
 
 import pytest
 from msgspec.structs import replace
@@ -17,10 +18,10 @@ from tests.harness.leader.led_cluster import (
 )
 from tests.harness.master.agent_service import HELLO, Master
 from tests.harness.master.fake_context import Aborted
-from trimast.link.compat.mesos_messages import status_report_to_proto
+from trimast.link.agent_messages import hello_to_proto
 from trimast.link.launches import launch_from_proto
+from trimast.link.reports import report_to_proto
 from trimast.master.server.agent_service import event_from_message, messages_from_orders
-from trimast.mesos.codecs.agents import agent_info_to_proto
 from trimast.model import agent_link
 from trimast.model.agent import HeldTask, HeldVolume, VolumeRecord
 from trimast.model.agent_link import (
@@ -36,7 +37,8 @@ from trimast.model.agent_link import (
     RunTask,
     StatusReports,
 )
-from trimast.model.status_update import EXIT_CODE_LABEL, StatusReason
+from trimast.model.ids import AgentId
+from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
 from trimast.net.grpc_server import MESSAGE_BYTES_MAX
 from trimast.net.messages import BadMessage
@@ -80,27 +82,26 @@ def messages(*orders: Order) -> list[agent_link_pb2.MasterMessage]:
     return list(messages_from_orders(orders, epoch=7))
 
 
-def test_a_hello_describes_the_agent() -> None:
-    message = agent_link_pb2.AgentMessage()
-    message.hello.agent_id = AGENT
-    message.hello.info.CopyFrom(agent_info_to_proto(AGENT_INFO))
-    message.hello.boot_id, message.hello.epoch_seen = "boot-1", 4
-    message.hello.inventory_digest = b"d"
-    assert event_from_message(LINK, message) == agent_link.Hello(LINK, AGENT, AGENT_INFO, b"d", 4)
+@pytest.mark.parametrize("agent_id", [AGENT, None])
+def test_a_hello_describes_the_agent(agent_id: AgentId | None) -> None:
+    hello = agent_link.Hello(LINK, agent_id, AGENT_INFO, b"d", 4, is_short_of_space=True)
+    message = agent_link_pb2.AgentMessage(hello=hello_to_proto(hello))
+    assert event_from_message(LINK, message) == hello
 
 
-def test_a_hello_without_an_id_is_of_a_new_agent() -> None:
-    message = agent_link_pb2.AgentMessage()
-    message.hello.info.CopyFrom(agent_info_to_proto(AGENT_INFO))
-    event = event_from_message(LINK, message)
-    assert isinstance(event, agent_link.Hello)
-    assert event.agent_id is None
+def test_an_agent_from_before_release_1_2_is_refused_with_the_remedy() -> None:
+    message = deepcopy(HELLO)
+    message.hello.keeps_checkpoints = False
+    master = Master()
+    with pytest.raises(Aborted, match=r"upgrade it to 1\.2"):
+        asyncio.run(master.talk(message))
+    assert not any(isinstance(event, agent_link.Hello) for event in master.events)
 
 
 def test_reports_inventories_and_pongs_are_decoded() -> None:
     report = a_report(TaskState.FAILED, 2, fence=9)
     message = agent_link_pb2.AgentMessage()
-    message.reports.reports.append(status_report_to_proto(report))
+    message.updates.reports.append(report_to_proto(report))
     assert event_from_message(LINK, message) == agent_link.StatusReports(LINK, (report,))
     message = agent_link_pb2.AgentMessage()
     message.inventory.tasks.add(framework_id=FRAMEWORK, task_id=TASK, fence=9)
@@ -114,11 +115,6 @@ def test_disk_pressure_is_decoded() -> None:
     message = agent_link_pb2.AgentMessage()
     message.disk_space.is_short = True
     assert event_from_message(LINK, message) == agent_link.DiskSpace(LINK, is_short=True)
-    message.hello.info.CopyFrom(agent_info_to_proto(AGENT_INFO))
-    message.hello.is_short_of_space = True
-    event = event_from_message(LINK, message)
-    assert isinstance(event, agent_link.Hello)
-    assert event.is_short_of_space
 
 
 def test_broken_gpus_are_bounded_and_printable() -> None:
@@ -130,12 +126,12 @@ def test_broken_gpus_are_bounded_and_printable() -> None:
 
 
 def test_a_report_needs_a_uuid_and_a_sequence_number() -> None:
-    uncounted = status_report_to_proto(a_report(TaskState.FAILED, 0, fence=9))
-    unnamed = status_report_to_proto(a_report(TaskState.FAILED, 2, fence=9))
-    unnamed.status.uuid = b"short"
+    uncounted = report_to_proto(a_report(TaskState.FAILED, 0, fence=9))
+    unnamed = report_to_proto(a_report(TaskState.FAILED, 2, fence=9))
+    unnamed.uuid = b"short"
     for report in (uncounted, unnamed):
         message = agent_link_pb2.AgentMessage()
-        message.reports.reports.append(report)
+        message.updates.reports.append(report)
         with pytest.raises(BadMessage, match="uuid of 16 bytes and a positive sequence number"):
             event_from_message(LINK, message)
 
@@ -146,7 +142,7 @@ def test_an_empty_message_is_refused() -> None:
 
 
 def test_an_agent_id_that_is_a_path_is_refused() -> None:
-    message = agent_link_pb2.AgentMessage()
+    message = deepcopy(HELLO)
     message.hello.agent_id = "../x"
     with pytest.raises(BadMessage, match="slash"):
         event_from_message(LINK, message)
@@ -218,27 +214,6 @@ def test_very_many_volumes_are_split_into_messages() -> None:
     assert [len(message.keep_volumes.volumes) for message in sent] == [1_000, 1_000, 500]
     [none] = messages(KeepVolumes(()))
     assert none.HasField("keep_volumes")
-
-
-def test_a_report_with_an_unreadable_detail_still_has_its_state() -> None:
-    report = status_report_to_proto(a_report(TaskState.FAILED, 2, fence=9))
-    report.status.labels.labels.add(key=EXIT_CODE_LABEL, value="many")
-    message = agent_link_pb2.AgentMessage(reports=agent_link_pb2.StatusReports(reports=[report]))
-    event = event_from_message(LINK, message)
-    assert isinstance(event, agent_link.StatusReports)
-    [update] = event.reports
-    assert (update.state, update.fence, update.sequence) == (TaskState.FAILED, 9, 2)
-    assert "an exit code or signal must be a number, not 'many'" in update.message
-
-
-def test_a_report_with_an_infinite_time_still_has_its_state() -> None:
-    """A connection that was closed for it would be closed again each time it is repeated."""
-    report = status_report_to_proto(a_report(TaskState.FAILED, 2, fence=9))
-    report.status.timestamp = float("inf")
-    message = agent_link_pb2.AgentMessage(reports=agent_link_pb2.StatusReports(reports=[report]))
-    event = event_from_message(LINK, message)
-    assert isinstance(event, agent_link.StatusReports)
-    assert [(update.state, update.fence) for update in event.reports] == [(TaskState.FAILED, 9)]
 
 
 def test_a_goodbye_needs_no_hello() -> None:

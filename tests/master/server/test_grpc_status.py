@@ -1,6 +1,7 @@
 """Status codes of refusals."""
 
 import asyncio
+from typing import Any, cast
 
 import grpc
 import grpc.aio
@@ -19,11 +20,22 @@ from trimast.model.refusal import RefusalReason
 from trimast.net.failover import Failure, failure_of
 
 
+class AbortedCall:
+    """The context of a call, whose `abort` raises the error that its client would get."""
+
+    async def abort(
+        self, code: grpc.StatusCode, text: str, trailing_metadata: tuple[tuple[str, str], ...] = ()
+    ) -> None:
+        trailers = grpc.aio.Metadata(*trailing_metadata)
+        raise grpc.aio.AioRpcError(code, grpc.aio.Metadata(), trailers, text)
+
+
 @pytest.mark.parametrize("reason", RefusalReason)
 def test_clients_do_not_repeat_what_a_leader_has_refused(reason: RefusalReason) -> None:
-    nothing = grpc.aio.Metadata()
-    text = "this request caused an internal error"
-    error = grpc.aio.AioRpcError(status_of(reason), nothing, nothing, text)
+    context = AbortedCall()
+    with pytest.raises(grpc.aio.AioRpcError) as raised:
+        asyncio.run(abort(cast(Any, context), status_of(reason), "no"))
+    error = raised.value
     assert failure_of(error) is Failure.ANSWERED
 
 

@@ -86,11 +86,10 @@ def test_orders_are_encoded_only_when_their_message_is_due() -> None:
     assert len(list(orders)) == 8
 
 
-@pytest.mark.parametrize("link_version", [1, 2])
-def test_many_reports_reach_the_leader_in_batches(link_version: int) -> None:
+def test_many_reports_reach_the_leader_in_batches() -> None:
     reports = StatusReports(LinkId(1), (RUNNING,) * (REPORTS_PER_BATCH_MAX + 1))
     master = Master()
-    asyncio.run(master.talk(HELLO, *message_to_protos(reports, link_version)))
+    asyncio.run(master.talk(HELLO, *message_to_protos(reports)))
     sizes = [len(event.reports) for event in master.events if isinstance(event, StatusReports)]
     assert sizes == [REPORTS_PER_BATCH_MAX, 1]
 
@@ -126,6 +125,6 @@ def test_a_large_hello_in_standby_is_decoded_in_a_thread(monkeypatch: pytest.Mon
     was_in_loop = record_threads(monkeypatch, "hello_from_proto")
     large = AgentMessage()
     large.standby.hello.CopyFrom(HELLO.hello)
-    large.standby.hello.boot_id = "x" * LARGE_BYTES
+    large.standby.hello.description.boot_id = "x" * LARGE_BYTES
     asyncio.run(Master().talk(large, HELLO))
     assert was_in_loop == [False, True]

@@ -27,7 +27,7 @@ from trimast.master.leader.settings import LeaderSettings
 from trimast.master.leader.timers import RULES_AGAIN_MS
 from trimast.master.metrics.counters import MasterMetrics
 from trimast.master.registry.agents import DrainAgent
-from trimast.master.registry.command import Command
+from trimast.master.registry.command import OLDEST_VERSION, Command
 from trimast.master.registry.epochs import ConfirmQuorum, RecordInternalError
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
 from trimast.master.registry.versions import COMMAND_VERSION
@@ -126,7 +126,7 @@ def test_the_leader_receives_the_outcome_of_its_commands() -> None:
         master.ask(7)
         assert master.handler.performed == []
         master.run_pending()
-        assert master.handler.performed == [RespondToOperator(7, APPLIED, index=4)]
+        assert master.handler.performed == [RespondToOperator(7, APPLIED, index=5)]
 
     story(tell)
 
@@ -219,11 +219,11 @@ def test_leadership_lost_before_the_epoch_is_committed_has_no_effect() -> None:
 
 
 def test_a_command_that_a_master_does_not_know_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(DrainAgent, "SINCE", 2)
+    monkeypatch.setattr(DrainAgent, "SINCE", 5)
 
     def tell(master: OneMaster) -> None:
-        master.log.command_versions["m2"] = 1
-        master.log.command_versions["m1"] = 2
+        master.log.command_versions["m2"] = 4
+        master.log.command_versions["m1"] = 5
         master.lead()
         index = master.log.status().last_index
         leader = master.leadership.leader
@@ -241,10 +241,20 @@ def test_a_command_that_a_master_does_not_know_is_refused(monkeypatch: pytest.Mo
     story(tell)
 
 
+def test_a_new_cluster_has_the_oldest_rules_and_an_id_before_its_leader_takes_over() -> None:
+    def tell(master: OneMaster) -> None:
+        master.log.command_versions["m2"] = None
+        master.lead()
+        registry = master.registry_log.state
+        assert registry.rules_version == OLDEST_VERSION
+        assert registry.identity.uuid
+
+    story(tell)
+
+
 def test_a_rolling_upgrade_adopts_new_rules_after_the_last_master(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("trimast.master.leader.timers.COMMAND_VERSION", 2)
 
     async def upgrade() -> None:
         now_s = asyncio.get_running_loop().time
@@ -261,11 +271,11 @@ def test_a_rolling_upgrade_adopts_new_rules_after_the_last_master(
                 master.run_pending()
 
         master.lead()
-        for version_of_m3 in (1, None):
-            await run_with(m1=2, m2=2, m3=version_of_m3)
-            assert (state.rules_version, state.command_version) == (1, 1)
-        await run_with(m3=2)
-        assert (state.rules_version, state.command_version) == (2, 2)
+        for version_of_m3 in (3, None):
+            await run_with(m1=4, m2=4, m3=version_of_m3)
+            assert (state.rules_version, state.command_version) == (3, 3)
+        await run_with(m3=4)
+        assert (state.rules_version, state.command_version) == (4, 4)
 
     run_in_virtual_time(upgrade())
 
@@ -273,16 +283,16 @@ def test_a_rolling_upgrade_adopts_new_rules_after_the_last_master(
 def test_a_command_is_proposed_without_asking_once_its_version_is_in_the_log(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(DrainAgent, "SINCE", 2)
+    monkeypatch.setattr(DrainAgent, "SINCE", 5)
 
     def tell(master: OneMaster) -> None:
-        master.log.command_versions.update(m1=2, m2=2)
+        master.log.command_versions.update(m1=5, m2=5)
         master.lead()
         leader = master.leadership.leader
         assert leader is not None
         leader.submit(CommandRequested(1, DrainAgent(AgentId("a"), None)))
         master.run_pending()
-        assert master.registry_log.state.command_version == 2
+        assert master.registry_log.state.command_version == 5
         master.log.command_versions["m2"] = None
         leader.submit(CommandRequested(2, DrainAgent(AgentId("a"), None)))
         master.run_pending()
@@ -372,7 +382,7 @@ def test_the_client_of_a_committed_command_gets_its_outcome_even_if_the_core_rai
         fail_once(monkeypatch, CommandDecided)
         master.ask(1)
         master.run_pending()
-        assert master.handler.performed[0] == RespondToOperator(1, APPLIED, index=4)
+        assert master.handler.performed[0] == RespondToOperator(1, APPLIED, index=5)
         assert master.epoch_led() == 2
 
     story(tell)
@@ -429,22 +439,18 @@ def test_the_leader_obeys_a_changed_policy_and_begins_an_epoch_only_if_it_must()
     asyncio.run(tell(OneMaster()))
 
 
-@pytest.mark.parametrize(("rules_version", "epochs"), [(2, (1, 2, 3)), (3, (1, 1, 1))])
-def test_only_earlier_rules_need_a_new_epoch_when_the_clock_is_set(
-    monkeypatch: pytest.MonkeyPatch, rules_version: int, epochs: tuple[int, ...]
-) -> None:
+def test_the_epoch_continues_when_the_clock_is_set(monkeypatch: pytest.MonkeyPatch) -> None:
     true_ns = time.time_ns
 
     async def story() -> None:
         master = OneMaster()
-        master.registry_log.state.rules_version = rules_version
         master.lead()
-        for ahead_s, epoch in zip((30, 86_400, 0), epochs, strict=True):
+        for ahead_s in (30, 86_400, 0):
             monkeypatch.setattr(time, "time_ns", lambda by_s=ahead_s: true_ns() + by_s * 10**9)
             master.ask(1)
             await asyncio.sleep(0)
             master.run_pending()
-            assert master.epoch_led() == epoch
+            assert master.epoch_led() == 1
 
     run_in_virtual_time(story())
 

@@ -32,7 +32,7 @@ from trimast.master.registry.commands import COMMANDS
 from trimast.master.registry.epochs import BeginEpoch
 from trimast.master.registry.frameworks import AdmitFramework, RemoveFramework
 from trimast.master.registry.jobs.attempts import Attempt, EndReason
-from trimast.master.registry.jobs.cron import RunCronJob, record_earlier_runs
+from trimast.master.registry.jobs.cron import RunCronJob
 from trimast.master.registry.jobs.limits import JobBudget
 from trimast.master.registry.jobs.manifests import describe_job
 from trimast.master.registry.jobs.records import (
@@ -232,7 +232,7 @@ def test_commands() -> None:
 
 
 def test_the_commands_of_release_1_0_have_only_gained_trailing_fields() -> None:
-    """Each release can then read what the other one writes."""
+    """The records in them are also in the snapshots of a cluster that began with that release."""
     for line in (RECORDED / "commands-1.0.0").read_text(encoding="ascii").splitlines():
         name, digits = line.split()
         released = bytes.fromhex(digits)
@@ -249,7 +249,7 @@ def extends(current: object, released: object) -> bool:
 def test_orders_to_agents() -> None:
     sent: list[tuple[str, bytes]] = []
     for order in ORDERS:
-        [message] = messages_from_orders([order], epoch=7, link_version=1)
+        [message] = messages_from_orders([order], epoch=7)
         sent.append((type(order).__name__, message.SerializeToString()))
     assert_as_recorded(RECORDED / "orders", sent)
 
@@ -361,7 +361,6 @@ def a_full_registry() -> RegistryState:
     state.roles["eng"] = RoleRecord("eng", 2_000, cpus, cpus, "ann")
     machine_id = MachineId("host", "10.0.0.1")
     state.machines[machine_id] = MachineRecord(machine_id, 1, 5, 6, is_down=True)
-    record_earlier_runs(state.jobs, 60_000)
     state.rules_version = COMMAND_VERSION
     request = ClientRequest("ada", b"key", b"content", 7)
     state.requests.add(RequestRecord(request, RequestOutcome(), 9, ClusterMs(5)))
@@ -390,6 +389,17 @@ def test_snapshots() -> None:
     for chunk in chunks:
         decoder.take(chunk)
     assert decoder.state == state
+
+
+def test_records_from_before_the_rules_of_release_1_2_are_written_as_they_were_read() -> None:
+    """They lack later fields, and stay in the registry for any time. Never record them again."""
+    lines = (RECORDED / "snapshot-of-old-rules").read_text(encoding="ascii").splitlines()
+    records = [(section, bytes.fromhex(digits)) for section, digits in map(str.split, lines)]
+    decoder = SnapshotDecoder()
+    for section, record in records:
+        decoder.take(msgpack.encode((section, [Raw(record)])))
+    decoder.take(msgpack.encode(("end", [])))
+    assert list(records_in(list(snapshot_chunks(capture(decoder.state))))) == records
 
 
 def records_in(chunks: list[bytes]) -> Iterator[tuple[str, bytes]]:

@@ -14,7 +14,7 @@ from tests.harness.leader.led_cluster import ONE_CORE, TASK, a_report, a_task
 from tests.harness.mesos.full_task import DISCOVERY
 from tests.harness.random_strings import strings
 from tests.harness.registry.every_command import EVERY_COMMAND
-from trimast.link.compat.mesos_messages import status_report_from_proto, status_report_to_proto
+from trimast.link.reports import report_from_proto, report_to_proto
 from trimast.master.registry.command import Command, Entry
 from trimast.master.registry.epochs import BeginEpoch
 from trimast.master.registry.frameworks import AdmitFramework
@@ -32,7 +32,6 @@ from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
 from trimast.net.messages import BadMessage, check_text
 from trimast.protos.mesos.v1 import mesos_pb2
-from trimast.protos.trimast.v1 import agent_link_pb2
 
 _LABEL = strings(max_size=5)
 _REPORT_FIELDS: dict[str, st.SearchStrategy[object]] = {
@@ -57,11 +56,12 @@ def test_logged_reports_equal_those_of_the_agent(
         reason=StatusReason.COMMAND_EXECUTOR_FAILED,
         **fields,
     )
-    said = bytearray(status_report_to_proto(report).SerializeToString())
+    message = report_to_proto(report)
+    said = bytearray(message.SerializeToString())
     for _ in range(data.draw(st.integers(0, 2))):
         said[data.draw(st.integers(0, len(said) - 1))] ^= data.draw(st.integers(1, 255))
     try:
-        at_the_door = status_report_from_proto(agent_link_pb2.StatusReport.FromString(bytes(said)))
+        at_the_door = report_from_proto(message.FromString(bytes(said)))
         entry = Entry(3, 1, UpdateTaskStatus(at_the_door))
         in_the_log = command_to_bytes(entry)
     except (DecodeError, ValueError, KeyError, OverflowError, TypeError):

@@ -10,10 +10,9 @@ from tests.fuzz.end_to_end.message_mutations import change_message, message_to_b
 from tests.fuzz.end_to_end.requests import Change
 from tests.harness.agent.full_messages import FULL_HELLO, FULL_REPORT
 from tests.harness.agent.job_tasks import over_the_link
-from tests.harness.leader.led_cluster import AGENT, AGENT_INFO, FRAMEWORK, FRAMEWORK_INFO, a_report
+from tests.harness.leader.led_cluster import AGENT, FRAMEWORK, FRAMEWORK_INFO
 from tests.harness.mesos.full_task import FULL
 from trimast.agent.server.link_codec import message_to_protos
-from trimast.link.compat.mesos_messages import status_report_to_proto
 from trimast.master.leader.events import FrameworkSubscribed, OffersAccepted
 from trimast.master.leader.presence import StreamId
 from trimast.master.mesos.scheduler_codec import event_from_call
@@ -23,12 +22,10 @@ from trimast.master.registry.frameworks import AdmitFramework
 from trimast.master.registry.tasks import LaunchTask, UpdateTaskStatus
 from trimast.master.server.agent_service import event_from_message
 from trimast.master.server.registry_codec import command_from_bytes, command_to_bytes
-from trimast.mesos.codecs.agents import agent_info_to_proto
 from trimast.mesos.codecs.frameworks import framework_info_to_proto
 from trimast.mesos.codecs.tasks import task_info_to_proto
 from trimast.model.agent_link import Hello, LinkId, RunTask, StatusReports
 from trimast.model.task import TaskInfo
-from trimast.model.task_lifecycle import TaskState
 from trimast.net.messages import BadMessage, check_text
 from trimast.protos.mesos.v1 import mesos_pb2
 from trimast.protos.mesos.v1.scheduler import scheduler_pb2
@@ -49,19 +46,6 @@ def a_subscription(random: Random) -> tuple[scheduler_pb2.Call, Change]:
     call = scheduler_pb2.Call(type=scheduler_pb2.Call.SUBSCRIBE)
     call.subscribe.framework_info.CopyFrom(framework_info_to_proto(FRAMEWORK_INFO))
     return call, change_message(random, call.subscribe.framework_info)
-
-
-def an_old_hello(random: Random) -> tuple[agent_link_pb2.AgentMessage, Change]:
-    message = agent_link_pb2.AgentMessage()
-    message.hello.info.CopyFrom(agent_info_to_proto(AGENT_INFO))
-    return message, change_message(random, message.hello)
-
-
-def an_old_status(random: Random) -> tuple[agent_link_pb2.AgentMessage, Change]:
-    message = agent_link_pb2.AgentMessage()
-    report = status_report_to_proto(a_report(TaskState.RUNNING, 1, fence=3))
-    message.reports.reports.append(report)
-    return message, change_message(random, message.reports.reports[0])
 
 
 def a_hello(random: Random) -> tuple[agent_link_pb2.AgentMessage, Change]:
@@ -100,9 +84,7 @@ def accepted(message: Message) -> Iterator[Command]:
             pass
 
 
-@pytest.mark.parametrize(
-    "sent", [a_launch, a_subscription, a_hello, a_status, an_old_hello, an_old_status]
-)
+@pytest.mark.parametrize("sent", [a_launch, a_subscription, a_hello, a_status])
 def test_what_is_accepted_is_the_same_in_the_log(
     sent: Callable[[Random], tuple[Message, Change]],
 ) -> None:
@@ -116,11 +98,12 @@ def test_what_is_accepted_is_the_same_in_the_log(
     assert CHANGES > sum(map(bool, found)) > CHANGES // 10, "some are accepted, and some refused"
 
 
-def test_an_accepted_task_reaches_new_agents_as_it_reaches_old_ones() -> None:
+def test_an_accepted_task_reaches_its_agent_or_is_refused_there() -> None:
     random = Random(1)
     for _ in range(CHANGES):
         message, change = a_launch(random)
         for command in accepted(message):
             assert isinstance(command, LaunchTask)
             orders = [RunTask(FRAMEWORK, command.task, 7, "ann")]
-            assert over_the_link(orders) == over_the_link(orders, link_version=1), str(change)
+            [received] = over_the_link(orders)
+            assert received.decode_error or [received] == orders, str(change)

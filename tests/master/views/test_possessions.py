@@ -45,7 +45,7 @@ HISTORY = """
 OF_THE_CLUSTER = """
     epoch leader_id agents roles machines pools pool_machines at_ms clock backups identity
     removed_agents restore slurm_ids command_version rules_version changes skew_ms commit_index
-    has_rules_of_1_1 has_rules_of_1_2 authorities version revoked_masters retired_masters lockout
+    authorities version revoked_masters retired_masters lockout
     retired_hosts autopilot origins shut_out unstarted_masters policy
 """
 

@@ -55,6 +55,23 @@ def test_a_start_begins_with_the_snapshot() -> None:
         write(world, a, 3)
 
 
+def test_after_a_start_a_replica_gets_the_snapshot_instead_of_earlier_entries() -> None:
+    """An earlier release may have written them, under rules that this one lacks."""
+    with simulated(1, "abc", snapshot_after_entries=30, trailing_entries=1_000) as world:
+        a = world.elect("a")
+        b, c = world.replicas["b"], world.replicas["c"]
+        c.crash(power=False)
+        write(world, a, 40, size_bytes=10)
+        world.run(1.0)
+        for replica in (a, b):
+            replica.crash(power=False)
+            replica.start()
+        c.start()
+        assert world.run(10.0, until=lambda: len(a.state) >= 40 and c.state == a.state)
+        assert c.store.newest == a.store.newest
+        assert world.ledger.captures == 2, "c has taken no snapshot itself"
+
+
 def test_a_snapshot_is_retried_after_a_full_disk_and_the_log_goes_on() -> None:
     """N23: neither the old snapshot nor the log is lost."""
     with simulated(1, "a", **SETTINGS) as world:

@@ -7,6 +7,7 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
+from structlog.testing import capture_logs
 
 from tests.harness.conditions import until
 from tests.harness.replication.network import GOOD, Client, Dial, User, config, run, running
@@ -73,6 +74,23 @@ def test_a_hello_of_an_unknown_replica_is_refused_with_the_reason(
         assert user.rejected == ["not_a_member" if is_ours else "peer_refused"]
 
     run(story)
+
+
+@pytest.mark.parametrize("strict", ["a", "b"], ids=["dialer", "listener"])
+def test_a_replica_with_too_old_commands_is_refused_with_the_remedy(strict: str) -> None:
+    async def story() -> None:
+        ports = dict(zip("ab", free_ports(2), strict=True))
+        [old] = ports.keys() - {strict}
+        async with (
+            running(config(strict, ports, oldest_command_version=3)) as (_, user),
+            running(config(old, ports)),
+        ):
+            await until(lambda: "peer_refused" in user.rejected)
+            assert user.events == []
+
+    with capture_logs() as logs:
+        asyncio.run(story())
+    assert "upgrade that one to 1.2 first" in str(logs)
 
 
 @pytest.mark.parametrize(

@@ -23,7 +23,9 @@ from trimast.model.resources import Resources
 from trimast.protos.trimast.v1 import agent_link_pb2
 
 RULES = AgentRules(
-    resend_first_ms=1_000, resend_max_ms=4_000, link_timeout_ms=1_000, keeps_job_volumes=True
+    resend_first_ms=1_000,
+    resend_max_ms=4_000,
+    link_timeout_ms=1_000,
 )
 DISK_MS = (30, 30, 30, 600)
 """At most for a write: now and then a disk has something else to do."""

@@ -45,7 +45,7 @@ class SimulatedMachines(StandbyStory):
         self.begin()
         self.framework.wanted = 0
         self.framework.refuse_s = 5.0
-        self.until(lambda: self.registry.has_rules_of_1_1)
+        self.until(lambda: self.registry.has_rules_of_2_0)
         for _ in range(count):
             self.add_machine(DiskImage())
         self.until(lambda: all(machine.is_registered for machine in self.machines))

@@ -7,7 +7,6 @@ from tests.simulation.cluster.agent_actor import AgentActor
 from tests.simulation.cluster.masters import ActiveLeader
 from tests.simulation.cluster.story import Connection, Story
 from trimast.link.agent_messages import hello_from_proto, hello_to_proto
-from trimast.link.orders import LINK_VERSION
 from trimast.master.leader import effects as fx
 from trimast.master.leader.events import AgentDisconnected, AgentsStandingBy
 from trimast.model.agent_link import AgentRejected, Hello, LinkId
@@ -110,4 +109,4 @@ class StandbyStory(Story):
 
 
 def _as_received(hello: Hello, number: int) -> Hello:
-    return hello_from_proto(hello_to_proto(hello, LINK_VERSION), LinkId(number), "")
+    return hello_from_proto(hello_to_proto(hello), LinkId(number), "")

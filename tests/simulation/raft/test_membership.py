@@ -250,14 +250,9 @@ def test_a_member_that_knows_no_current_member_finds_one_by_its_settings() -> No
         assert world.run(5.0, until=lambda: c.engine.membership().is_voter)
 
 
-@pytest.mark.parametrize("is_upgrade_complete", [False, True])
 @pytest.mark.parametrize("snapshot_index", range(8, 11))
-def test_a_snapshot_at_the_seal_does_not_revive_the_old_members(
-    snapshot_index: int, is_upgrade_complete: bool
-) -> None:
+def test_a_snapshot_at_the_seal_does_not_revive_the_old_members(snapshot_index: int) -> None:
     settings: dict[str, Any] = {"snapshot_after_entries": snapshot_index - 1, "trailing_entries": 0}
-    if not is_upgrade_complete:
-        settings["is_upgrade_complete"] = lambda: False
     with simulated(1, **settings) as world:
         leader = world.elect("a")
         world.replicas["b"].crash(power=False)
@@ -288,17 +283,6 @@ def test_a_configuration_that_is_older_than_the_snapshot_is_refused() -> None:
         store_configuration(leader.disk, world.ledger.configurations[1])
         with pytest.raises(ConfigurationUnreadable, match="belongs to configuration 2"):
             leader.start()
-
-
-@pytest.mark.parametrize(("is_complete", "file_format"), [(False, 1), (True, 2)])
-def test_snapshots_keep_their_format_while_a_rollback_is_possible(
-    is_complete: bool, file_format: int
-) -> None:
-    with simulated(1, snapshot_after_entries=1, is_upgrade_complete=lambda: is_complete) as world:
-        store = world.elect("a").store
-        world.run(0.5)
-        assert store.newest is not None
-        assert store.read(store.newest, 8, 1)[0] == file_format
 
 
 @pytest.mark.parametrize(

@@ -1,7 +1,5 @@
 """A fault stays in place. A healthy majority goes on, and the reported health is true."""
 
-from dataclasses import replace
-
 import pytest
 
 from tests.simulation.raft.lasting_faults import (
@@ -121,24 +119,21 @@ def test_a_slow_leader_that_cannot_transfer_stops_its_heartbeats(
         assert last_cause(world) is ElectionCause.DISK_STALLED
 
 
-@pytest.mark.parametrize("old_side", ["none", "leader", "followers_1_1", "followers_1_0"])
+@pytest.mark.parametrize("passive", ["none", "leader", "followers"])
 def test_a_leader_with_a_hung_disk_and_a_cut_link_is_replaced(
-    old_side: str, monkeypatch: pytest.MonkeyPatch
+    passive: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Either side suffices, so that the other one may run an earlier release."""
-    if old_side == "leader":
+    """The leader resigns and the followers campaign, and either suffices."""
+    if passive == "leader":
         monkeypatch.setattr(Resignation, "run", lambda self, is_leading: None)
-    elif old_side != "none":
+    elif passive != "none":
         monkeypatch.setattr(
             "trimast.replication.raft.loyalty.Loyalty._is_commit_due", lambda self: False
         )
-    if old_side == "followers_1_0":
-        info = property(lambda self: replace(self.engine.info, reads_health_reports=False))
-        monkeypatch.setattr(Replica, "info", info)
     with simulated(1) as world:
         freeze_disk(settle(world))
         world.partition("a", "c", at_once=False)
-        gap_max_s = 3.0 if old_side in ("none", "leader") else 8.0
+        gap_max_s = 3.0 if passive in ("none", "leader") else 8.0
         assert longest_gap_s(write_for(world, RECOVERY_S)) < gap_max_s
         assert count_elections(world) == 1
 

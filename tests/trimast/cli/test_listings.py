@@ -36,17 +36,6 @@ def test_masters_that_are_short_of_space_are_shown() -> None:
     run(story())
 
 
-def test_agents_are_listed_if_the_master_does_not_report_stalls() -> None:
-    async def story() -> None:
-        async with FakeMaster() as master:
-            master.agents.append(a_row(AgentRow, id="a1", state="active"))
-            del master.agents[0]["stall"]
-            table = await invoke("agents", "--master", master.http)
-        assert "a1  active" in table.out
-
-    run(story())
-
-
 def test_json_listings_have_the_columns_that_the_client_computes() -> None:
     secret = Secret(name="s", user="ann", role="", version=1, set_at_ms=0, set_by="ann")
     machine = MachineRow(id="p-1", stage="ready", since_ms=0, detail="")

@@ -52,7 +52,7 @@ class _Master(BaseHTTPRequestHandler):
         job = a_job(state="done")
         shown = details(job, successes=[an_instance(**instance)])
         documents = {"/v1/jobs": {"items": [job], "next": None}, "/v1/jobs/web": shown}
-        documents["/health"] = {"id": "m1", "leader": "m1", "term": 1}
+        documents["/health"] = {"id": "m1", "leader": "m1", "term": 1, "remembers_requests": True}
         documents["/sandbox/jobs/web.0.0/changes"] = {"version": ""}
         path = self.path.partition("?")[0]
         if path == "/jobs/web/files":
@@ -182,15 +182,14 @@ def test_masters_can_be_set_in_the_environment() -> None:
     run(story())
 
 
-def test_a_grpc_address_in_the_master_option_works_with_a_warning() -> None:
+def test_a_grpc_address_in_the_master_option_is_refused_with_the_http_address() -> None:
     async def story() -> None:
         async with FakeMaster() as master:
             by_grpc = await invoke("agents", "--json", "--master", master.address)
             by_http = await invoke("agents", "--json", "--master", master.http)
-        assert by_http == CommandResult(0, by_grpc.out, "")
-        assert by_grpc.code == 0
-        [warning] = by_grpc.err.splitlines()
-        assert warning.endswith(f"deprecated; replace {master.address} with {master.http}")
+        assert (by_http.code, by_http.document, by_http.err) == (0, [], "")
+        assert (by_grpc.code, by_grpc.out) == (2, "")
+        assert f"replace {master.address} with {master.http}" in by_grpc.err
 
     run(story())
 

@@ -3,7 +3,6 @@
 import asyncio
 import json
 import socket
-from pathlib import Path
 from unittest.mock import Mock
 
 import aiohttp
@@ -14,8 +13,7 @@ from click.testing import CliRunner
 from tests.harness.conditions import WAIT_MAX_S
 from trimast.cli import proxy as subject
 from trimast.cli.connection import Masters
-from trimast.cli.proxy import Forwarder, open_web
-from trimast.local.cluster_file import plan_cluster, save
+from trimast.cli.proxy import Forwarder
 from trimast.mesos.proxy import liveness
 from trimast.net.errors import REQUEST_ID_HEADER, NoLeader
 from trimast.net.http_server import HttpServer, new_application
@@ -211,24 +209,6 @@ def test_masters_without_access_rules_do_not_stop_the_proxy(
 def test_drivers_need_an_address_that_they_can_use(host: str) -> None:
     done = CliRunner().invoke(subject.proxy, ["--host", host, "--zookeeper-port", "0"])
     assert (done.exit_code, "--zookeeper-port needs an IPv4 address" in done.output) == (2, True)
-
-
-def test_a_link_from_an_old_master_fails_with_the_remedy(tmp_path: Path) -> None:
-    async def health(_request: web.Request) -> web.Response:
-        return web.json_response({"id": "m1", "leader": "m1", "term": 1})
-
-    async def main() -> None:
-        app = new_application()
-        app.router.add_get("/health", health)
-        server = HttpServer(app, host="127.0.0.1", port=0)
-        await server.start()
-        save(plan_cluster(tmp_path, [server.port, 1, 2, 3], 1, 1, ""))
-        arguments = ["--link", "--dir", str(tmp_path)]
-        result = await asyncio.to_thread(CliRunner().invoke, open_web, arguments)
-        await server.stop()
-        assert "upgrade all masters" in result.output
-
-    asyncio.run(main())
 
 
 def test_the_web_ui_connects_to_the_proxy_but_shows_the_address_of_the_master() -> None:

@@ -125,7 +125,6 @@ async def check_hung_reads(name: str, arguments: str) -> None:
         return
     async with FakeMaster() as master:
         master.api.hung_methods = {"GET", "POST", "PUT", "PATCH", "DELETE"}
-        master.cluster.is_backup_hung = True
         await run_with_timeout(name, arguments, master)
 
 
@@ -137,8 +136,6 @@ async def check_hung_writes(name: str, arguments: str) -> None:
         master.tasks = [
             a_row(TaskRow, id="x", framework_id="f", agent_id="x", fence=1, state="TASK_RUNNING")
         ]
-        # With earlier releases, a command also searches for the outcome within its timeout.
-        master.api.remembers_requests = False
         master.api.hung_methods = {"POST", "PUT", "PATCH", "DELETE"}
         result = await run_with_timeout(name, arguments, master)
     reads = {"GET /v1/status/master", "POST /v1/job-states", "POST /v1/backups"}

@@ -13,6 +13,7 @@ from trimast import jobs
 from trimast.jobs import connections
 from trimast.jobs.api import JobApi
 from trimast.net.api_client import ApiClient
+from trimast.net.errors import REQUEST_ID_HEADER
 from trimast.net.http_server import json_error
 
 WEB = {"name": "web", "command": "web"}
@@ -24,41 +25,23 @@ def writes(leader: FakeMaster) -> list[Received]:
 
 
 @told
-def test_a_submission_that_took_effect_is_not_repeated(api: ApiClient, leader: FakeMaster) -> None:
-    leader.api.remembers_requests = False
+def test_a_lost_submission_is_repeated_with_its_id(api: ApiClient, leader: FakeMaster) -> None:
     leader.api.responses_to_lose = 1
-    leader.api.responses["GET /v1/jobs/web"] = lambda _: details(a_job(), **writes(leader)[0].query)
+    leader.api.responses["POST /v1/jobs"] = CHANGED
     assert JobApi(api).submit(WEB) == CHANGED
-    assert len(writes(leader)) == 1
-
-
-@told
-def test_an_older_job_is_not_taken_for_the_submission(api: ApiClient, leader: FakeMaster) -> None:
-    leader.api.remembers_requests = False
-    leader.api.responses_to_lose = 1
-    leader.api.responses |= {"GET /v1/jobs/web": details(a_job()), "POST /v1/jobs": CHANGED}
-    JobApi(api).submit(WEB)
     first, second = writes(leader)
     assert first == second
+    assert first.headers[REQUEST_ID_HEADER] == second.headers[REQUEST_ID_HEADER]
 
 
 @told
-def test_a_submission_is_not_sent_to_a_third_leader(api: ApiClient, leader: FakeMaster) -> None:
-    leader.api.remembers_requests = False
-    leader.api.responses_to_lose = 2
-    with pytest.raises(jobs.NoLeader, match="nothing was done"):
-        JobApi(api).submit(WEB)
-    assert len(writes(leader)) == 2
-
-
-@told
-def test_last_is_resolved_and_cancelled_once(api: ApiClient, leader: FakeMaster) -> None:
-    leader.api.remembers_requests = False
+def test_last_is_resolved_once_for_all_attempts(api: ApiClient, leader: FakeMaster) -> None:
     leader.api.responses_to_lose = 1
     shown = details(a_job(state="cancelled"))
-    leader.api.responses |= {"GET /v1/jobs/last": shown, "GET /v1/jobs/web": shown}
+    leader.api.responses |= {"GET /v1/jobs/last": shown, "POST /v1/jobs/web/cancel": {}}
     JobApi(api).cancel("last")
-    assert [each.route for each in writes(leader)] == ["POST /v1/jobs/web/cancel"]
+    routes = [each.route for each in leader.api.received]
+    assert routes == ["GET /v1/jobs/last", *["POST /v1/jobs/web/cancel"] * 2]
 
 
 @told

@@ -53,7 +53,7 @@ def test_unchanged_files_make_equal_bundles() -> None:
 def test_missing_and_large_files_are_named(monkeypatch: pytest.MonkeyPatch) -> None:
     with pytest.raises(ValueError, match=r"files: .*nothing: No such file"):
         bundle(["nothing"])
-    monkeypatch.setattr(job_bundle, "BYTES_MAX_IN_1_0", 3)
+    monkeypatch.setattr(job_bundle, "_UNCHECKED_BYTES_MAX", 3)
     monkeypatch.setattr("trimast.jobs.packs.PACK_BYTES", 3)
     with pytest.raises(ValueError, match=r"the largest are run.py \(0.0 MiB\), data .*--exclude"):
         bundle(["."])

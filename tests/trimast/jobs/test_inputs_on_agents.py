@@ -11,22 +11,15 @@ from tests.harness.agent.job_tasks import over_the_link
 from tests.harness.clients.job_output import A1, A2, NAME
 from tests.harness.clients.served_cluster import ServedCluster
 from tests.harness.leader.job_cluster import JobCluster, an_agent
-from tests.harness.leader.led_cluster import LINK, SETTINGS
-from tests.harness.registry.job_story import job_info
+from tests.harness.leader.led_cluster import SETTINGS
 from trimast.agent.sandbox.fetcher.job_inputs import InputDownload
 from trimast.agent.sandbox.fetcher.sandbox_tree import SandboxTree
 from trimast.agent.sandbox.fetcher.settings import FetchFailed, Unavailable
 from trimast.agent.sandbox.fetcher.transfer import StopFlag
-from trimast.master.leader.events import AgentDisconnected
-from trimast.master.leader.jobs.feasibility import eligible_agents
 from trimast.master.leader.jobs.inputs import find_readable_input
 from trimast.master.registry.agents import RemoveAgent
-from trimast.master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
-from trimast.master.server.agent_service import CannotSend
+from trimast.master.registry.jobs.submission import ControlJob, JobAction
 from trimast.master.views.job_explanations import explanation
-from trimast.model.agent import inventory_digest
-from trimast.model.agent_link import Hello
-from trimast.model.jobs.parser import job_from_fields
 from trimast.model.jobs.results import InputRead
 from trimast.model.task_lifecycle import TaskState
 
@@ -136,28 +129,3 @@ def test_a_removed_agent_is_an_error() -> None:
     cluster.decide(RemoveAgent(A1))
     cluster.end("sum.0.0")
     assert "a1 was removed" in cluster.started[-1].inputs[0].error
-
-
-def test_release_1_0_needs_a_store() -> None:
-    cluster = cluster_with_reader()
-    with pytest.raises(CannotSend, match="upgrade the agent"):
-        over_the_link(cluster.started[-1:], link_version=1)
-    cluster.registry.rules_version = 1
-    info = job_from_fields({"name": "old", "command": "true", "input_from": ["job"]})
-    assert "has no result store" in str(cluster.decide(SubmitJob(info)))
-
-
-def test_a_reader_waits_for_an_upgraded_agent() -> None:
-    cluster = JobCluster()
-    cluster.feed(Hello(LINK, A1, an_agent(cpus=8), inventory_digest(()), 0))
-    cluster.connect(A2, an_agent(cpus=1, mem_mib=500_000))
-    cluster.submit(memory=400_000)
-    cluster.end("job.0.0")
-    cluster.submit(name="sum", input_from=["job"], cpus=2)
-    assert "needs an upgrade" in str(explanation(cluster.leader.state, cluster.job("sum")))
-    assert not list(eligible_agents(cluster.leader.state, cluster.job("sum").info))
-    assert list(eligible_agents(cluster.leader.state, job_info(cpus=2))) == [A1]
-    cluster.feed(AgentDisconnected(LINK))
-    cluster.connect(A1, an_agent(cpus=8))
-    cluster.wait(SETTINGS.tick_ms)
-    assert cluster.all_running == ["sum.0.0"]

@@ -123,10 +123,3 @@ def test_a_repeated_order_does_not_give_new_input_to_an_old_task(cluster: StoreC
     cluster.fail_over()
     cluster.connect("a1", an_agent(cpus=4))
     assert [order.inputs[0].is_pending for order in cluster.started] == [True, True]
-
-
-def test_nothing_is_recorded_before_all_masters_are_upgraded(cluster: StoreCluster) -> None:
-    before = cluster.job()
-    cluster.registry.rules_version = 2
-    cluster.decide(ControlJob(JobName("prep"), JobAction.RETRY, lost=((0, 0),)))
-    assert cluster.job() == before

@@ -15,7 +15,6 @@ from trimast.jobs.environments.workers import prepare_workers
 from trimast.jobs.provenance import PATHS_MAX
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.views.job_definition import define_job
-from trimast.model.jobs.choices import PROVENANCE_NOT_KEPT
 from trimast.model.jobs.parser import job_from_fields
 from trimast.net.errors import InvalidRequest
 
@@ -100,9 +99,3 @@ def test_the_workers_of_an_engine_name_the_packages_that_they_share() -> None:
     provenance = master.fields["provenance"]
     assert (provenance["commit"], provenance["files"]) == (git("rev-parse", "HEAD"), {"a.txt": 3})
     assert f"pytest=={pytest.__version__}" in provenance["packages"]
-
-
-def test_an_older_master_gets_the_job_without_it() -> None:
-    master = Master()
-    master.is_old = True
-    assert JobApi(master).submit(JOB)["notes"] == [PROVENANCE_NOT_KEPT]

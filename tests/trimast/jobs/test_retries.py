@@ -28,7 +28,6 @@ from trimast.model.access import Grant, Level
 from trimast.model.identity import IdentityKind
 from trimast.model.task_lifecycle import TaskState
 from trimast.net.api_client import ApiClient
-from trimast.net.errors import ClusterError
 
 JOB = Job("job")
 SCRIPT = "#!/bin/sh\n#SBATCH --mem=100M -t 10 --signal=USR1@60 --array=0-1\necho old {} ${rate}\n"
@@ -190,13 +189,6 @@ def test_some_jobs_cannot_be_updated(served: ServedCluster, fields: Any, remedy:
     Path("train.py").write_text("new")
     assert remedy in run("retry", "job", "--update", exit_code=1)
     assert (JOB.state, served.core.job("job").version) == ("failed", 1)
-
-
-def test_it_is_refused_during_an_upgrade(served: ServedCluster) -> None:
-    fail_second(served)
-    served.core.registry.rules_version = 2
-    with pytest.raises(ClusterError, match="on all masters"):
-        JOB.retry(memory=300)
 
 
 def test_an_operator_may_change_only_the_limits(served: ServedCluster) -> None:

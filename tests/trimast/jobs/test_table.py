@@ -13,7 +13,6 @@ from msgspec import msgpack
 from tests.harness.clients.job_output import A1, A2, EVE, JOB, finish_stored, get, run
 from tests.harness.clients.served_cluster import ServedCluster
 from tests.harness.programs.s3_server import BUCKET, flaky_s3
-from trimast.agent.sandbox import output_routes
 from trimast.agent.sandbox.contents import (
     Note,
     delete_input,
@@ -121,24 +120,9 @@ def test_an_unchanged_input_is_never_shown(served: ServedCluster, outputs: list[
 
 
 def check_old_release_is_named(served: ServedCluster) -> None:
-    with pytest.raises(ResultsMissing, match=r"before 1\.2; upgrade it"):
+    with pytest.raises(ResultsMissing, match=r"before 1\.2; submit the job again"):
         JOB.table()
     assert "a" not in read_everywhere(served)[0]
-
-
-def test_the_file_of_an_older_agent_is_an_error_until_its_upgrade(served: ServedCluster) -> None:
-    served.core.submit()
-    write(served, "job.0.0", '{"a": 1}')
-    served.finish("job.0.0")
-    parse = output_routes._parse_file_query
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(
-            output_routes,
-            "_parse_file_query",
-            lambda request: parse(request)._replace(is_result=False),
-        )
-        check_old_release_is_named(served)
-    assert JOB.table()[0]["a"] == 1
 
 
 @pytest.mark.parametrize("is_kept", [True, False])

@@ -49,34 +49,32 @@ MESSAGES: Final[list[agent_link.AgentMessage]] = [
 ]
 
 
-def encode(sent: agent_link.AgentMessage, link_version: int) -> bytes:
-    [message] = message_to_protos(sent, link_version)
+def encode(sent: agent_link.AgentMessage) -> bytes:
+    [message] = message_to_protos(sent)
     return message.SerializeToString()
 
 
-def received(sent: agent_link.AgentMessage, link_version: int) -> object:
-    return event_from_message(LINK, AgentMessage.FromString(encode(sent, link_version)))
+def received(sent: agent_link.AgentMessage) -> object:
+    return event_from_message(LINK, AgentMessage.FromString(encode(sent)))
 
 
-@pytest.mark.parametrize("link_version", [1, 2])
-def test_every_message_arrives_unchanged(link_version: int) -> None:
+def test_every_message_arrives_unchanged() -> None:
     assert set(map(type, MESSAGES)) == set(get_args(agent_link.AgentMessage))
-    assert [received(sent, link_version) for sent in MESSAGES] == list[object](MESSAGES)
+    assert [received(sent) for sent in MESSAGES] == list[object](MESSAGES)
 
 
 def test_a_report_carries_its_checkpoint() -> None:
     taken = TakenCheckpoint(bytes(32), 6, is_stored=True, error="why", is_empty=True)
     report = replace(FULL_REPORT, summary=RunSummary(checkpoint=taken))
     sent = agent_link.StatusReports(LINK, (report,))
-    assert received(sent, 2) == sent
+    assert received(sent) == sent
 
 
 def test_messages_are_written_as_recorded() -> None:
-    written = [(type(sent).__name__, encode(sent, 2)) for sent in MESSAGES]
+    written = [(type(sent).__name__, encode(sent)) for sent in MESSAGES]
     assert_as_recorded(Path(__file__).parent / "recorded" / "agent_messages", written)
 
 
-@pytest.mark.parametrize("link_version", [1, 2])
 @pytest.mark.parametrize(
     ("fields", "error"),
     [
@@ -92,17 +90,15 @@ def test_messages_are_written_as_recorded() -> None:
         ({"resources": Resources(ranges=(("ports", ((2, 1),)),))}, "before it begins"),
     ],
 )
-def test_an_invalid_description_is_refused(
-    fields: dict[str, Any], error: str, link_version: int
-) -> None:
+def test_an_invalid_description_is_refused(fields: dict[str, Any], error: str) -> None:
     with pytest.raises(BadMessage, match=error):
-        received(replace(FULL_HELLO, info=replace(FULL_HELLO.info, **fields)), link_version)
+        received(replace(FULL_HELLO, info=replace(FULL_HELLO.info, **fields)))
 
 
 @pytest.mark.parametrize("fields", [{"uuid": b"short"}, {"sequence": 0}, {"state": "asleep"}])
 def test_a_report_needs_its_identity_and_a_known_state(fields: dict[str, Any]) -> None:
     with pytest.raises(BadMessage):
-        received(agent_link.StatusReports(LINK, (replace(RUNNING, **fields),)), 2)
+        received(agent_link.StatusReports(LINK, (replace(RUNNING, **fields),)))
 
 
 def test_a_report_with_a_malformed_detail_keeps_its_state() -> None:

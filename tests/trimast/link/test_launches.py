@@ -1,4 +1,4 @@
-"""Orders to run tasks, between masters and agents of this release and of 1.0.0."""
+"""Orders to run tasks, between masters and agents."""
 
 import asyncio
 import json
@@ -16,23 +16,22 @@ from tests.harness.master.agent_service import HELLO, Master
 from tests.harness.mesos.full_task import DISCOVERY, FULL, LABELS
 from tests.harness.recorded_bytes import assert_as_recorded
 from trimast.agent.server.link_codec import order_from_proto
-from trimast.link.compat.option_variables import downgrade_order
-from trimast.master.server.agent_service import CannotSend, messages_from_orders
+from trimast.master.server.agent_service import messages_from_orders
 from trimast.model.agent_link import FrameworkChanged, LinkId, RunTask, TaskSecret
 from trimast.model.checks import Check, Probe, ProbeKind
 from trimast.model.container import ContainerInfo, ImageInfo, Rlimit
 from trimast.model.framework import FrameworkInfo
 from trimast.model.ids import ExecutorId, FrameworkId, JobName, TaskId
 from trimast.model.jobs.checkpoints import CheckpointPlan
-from trimast.model.jobs.process_options import DEFAULT_OPTIONS, RESERVED_VARIABLES, ProcessOptions
+from trimast.model.jobs.process_options import DEFAULT_OPTIONS
 from trimast.model.jobs.results import JobInput, ResultPlan
 from trimast.model.task import NO_COMMAND, ExecutorInfo, ExecutorKind
 from trimast.protos.trimast.v1.agent_link_pb2 import AgentMessage, Launch, LaunchTemplate
 from trimast.protos.trimast.v1.task_pb2 import Task
 
 RECORDED: Final = Path(__file__).parent / "recorded"
-RELEASED: Final = json.loads((RECORDED / "orders-1.0.0.json").read_text(encoding="ascii"))
-"""Jobs by name, each with the order that the code of release 1.0.0 has encoded for it."""
+JOB_FIELDS: Final = json.loads((RECORDED / "jobs.json").read_text(encoding="ascii"))
+"""The fields of jobs, by name."""
 ORDER: Final = order_for(a_job())
 GROUP: Final = ExecutorInfo(ExecutorId("group"), ExecutorKind.DEFAULT)
 FRAMEWORK: Final = FrameworkInfo("f", capabilities=frozenset({"MULTI_ROLE"}), labels=LABELS)
@@ -48,22 +47,18 @@ FRAMEWORK_ORDER: Final = RunTask(
 UNKNOWN_FIELD: Final = bytes([0xFA, 0x7D, 1, 65])
 
 
-def released_order(name: str) -> RunTask:
-    fields = dict(RELEASED[name]["job"])
-    if "health" in fields:
-        # Release 1.0 has stored its own default with the job.
-        fields["health"] = {"grace": "10s", **fields["health"]}
-    return order_for(a_job(**fields))
+def order_of(name: str) -> RunTask:
+    return order_for(a_job(**JOB_FIELDS[name]))
 
 
-def encode(order: RunTask, link_version: int) -> bytes:
-    [message] = messages_from_orders([order], epoch=1, link_version=link_version)
+def encode(order: RunTask) -> bytes:
+    [message] = messages_from_orders([order], epoch=1)
     return message.SerializeToString()
 
 
 def test_orders_are_written_as_recorded() -> None:
-    written = [(name, encode(released_order(name), 2)) for name in RELEASED]
-    written.append(("framework", encode(FRAMEWORK_ORDER, 2)))
+    written = [(name, encode(order_of(name))) for name in JOB_FIELDS]
+    written.append(("framework", encode(FRAMEWORK_ORDER)))
     assert_as_recorded(RECORDED / "launches", written)
 
 
@@ -97,18 +92,16 @@ def test_the_task_of_a_framework_arrives_unchanged(fields: dict[str, object]) ->
     assert over_the_link([order]) == [order]
 
 
-@pytest.mark.parametrize("link_version", [1, 2])
-def test_a_refused_task_still_belongs_to_its_group(link_version: int) -> None:
+def test_a_refused_task_still_belongs_to_its_group() -> None:
     order = replace(FRAMEWORK_ORDER, task=replace(FRAMEWORK_ORDER.task, command=NO_COMMAND))
-    [refused] = over_the_link([order], link_version)
+    [refused] = over_the_link([order])
     assert refused.decode_error
     assert (refused.task.executor, refused.group_size) == (GROUP, 2)
 
 
-@pytest.mark.parametrize("link_version", [1, 2])
-def test_an_updated_framework_reaches_the_agent(link_version: int) -> None:
+def test_an_updated_framework_reaches_the_agent() -> None:
     order = FrameworkChanged(FrameworkId("f"), FRAMEWORK)
-    [message] = messages_from_orders([order], epoch=1, link_version=link_version)
+    [message] = messages_from_orders([order], epoch=1)
     assert order_from_proto(message) == order
 
 
@@ -164,51 +157,20 @@ def test_a_bad_order_fails_only_its_task(
     assert intact == ORDER
 
 
-@pytest.mark.parametrize(("announced", "kind"), [(0, "run"), (2, "launches"), (3, "launches")])
-def test_the_master_sends_what_the_agent_understands(announced: int, kind: str) -> None:
+@pytest.mark.parametrize("announced", [2, 3])
+def test_the_master_sends_what_the_agent_understands(announced: int) -> None:
     master = Master()
     hello = AgentMessage()
     hello.CopyFrom(HELLO)
     hello.hello.link_version = announced
     [message] = asyncio.run(master.talk(hello, then=lambda: master.links.put(LinkId(1), ORDER)))
-    assert message.WhichOneof("what") == kind
-
-
-@pytest.mark.parametrize("name", RELEASED)
-def test_an_order_of_an_old_master_has_its_options(name: str) -> None:
-    [order] = orders_in(bytes.fromhex(RELEASED[name]["order"]))
-    assert not order.decode_error
-    assert order.options == released_order(name).options
-
-
-@pytest.mark.parametrize("name", RELEASED)
-def test_an_old_agent_gets_what_an_old_master_would_send(name: str) -> None:
-    [expected] = orders_in(bytes.fromhex(RELEASED[name]["order"]))
-    [order] = over_the_link([released_order(name)], link_version=1)
-    assert with_sorted_variables(order) == with_sorted_variables(expected)
-
-
-def with_sorted_variables(order: RunTask) -> RunTask:
-    command = order.task.command
-    command = replace(command, environment=tuple(sorted(command.environment)))
-    return replace(order, task=replace(order.task, command=command))
-
-
-def test_every_variable_for_old_agents_is_reserved() -> None:
-    added = set[str]()
-    for order in map(released_order, RELEASED):
-        variables = dict(downgrade_order(order).task.command.environment)
-        added |= variables.keys() - dict(order.task.command.environment).keys()
-    assert added == set(RESERVED_VARIABLES)
-
-
-def test_no_option_is_sent_to_an_agent_that_would_ignore_it() -> None:
-    with pytest.raises(CannotSend, match="upgrade the agent"):
-        encode(replace(ORDER, options=ProcessOptions(kill_signal="SIGWINCH")), 1)
+    assert message.WhichOneof("what") == "launches"
 
 
 def test_variables_are_no_options() -> None:
-    of_job = downgrade_order(order_for(a_job(output="out")))
+    of_job = order_for(a_job())
+    command = replace(of_job.task.command, environment=(("TRIMAST_OUTPUT", "out"),))
+    of_job = replace(of_job, task=replace(of_job.task, command=command))
     of_framework = replace(of_job, framework_id=FrameworkId("f"))
     for order in over_the_link([of_job, of_framework]):
         assert order.options == DEFAULT_OPTIONS

@@ -131,8 +131,10 @@ def test_a_launcher_is_found_by_any_name_of_its_directory(tmp_path: Path) -> Non
         stop([launcher], 5)
 
 
-@pytest.mark.parametrize(("option", "is_server"), [("-m", True), ("--grep", False)])
-@pytest.mark.parametrize("name", ["master", "trimast.master"])
+@pytest.mark.parametrize(
+    ("option", "name", "is_server"),
+    [("-m", "trimast.master", True), ("-m", "master", False), ("--grep", "trimast.master", False)],
+)
 def test_only_a_module_named_master_is_a_server(
     tmp_path: Path, name: str, option: str, is_server: bool
 ) -> None:

@@ -21,6 +21,7 @@ from trimast.net.errors import (
     ClusterError,
     Denied,
     ErrorCode,
+    MasterOutdated,
     NoLeader,
     NotFound,
     OutcomeUnknown,
@@ -57,15 +58,24 @@ def test_a_forked_process_opens_its_own_connection(api: ApiClient, leader: FakeM
 
 
 @told
-def test_a_write_without_a_response_is_repeated_once(api: ApiClient, leader: FakeMaster) -> None:
-    leader.api.remembers_requests = False
+def test_a_write_without_a_response_is_repeated(api: ApiClient, leader: FakeMaster) -> None:
     leader.api.responses["POST /v1/things"] = {"ok": True}
     leader.api.responses_to_lose = 1
     assert api.write("POST", "/v1/things") == {"ok": True}
     leader.api.responses_to_lose = 3
     with pytest.raises(OutcomeUnknown, match="m1 failed during this request"):
         api.write("POST", "/v1/things")
-    assert len(leader.api.received) == 4
+    assert len(leader.api.received) == 5
+
+
+@told
+def test_a_master_from_before_release_1_2_gets_no_request(
+    api: ApiClient, leader: FakeMaster
+) -> None:
+    leader.api.is_outdated = True
+    with pytest.raises(MasterOutdated, match=r"m1 is older than release 1\.2; upgrade the cluster"):
+        api.write("POST", "/v1/things")
+    assert leader.api.received == []
 
 
 @told
@@ -137,13 +147,9 @@ def test_a_leader_that_never_serves_is_not_asked_forever(
 
 @told
 def test_a_lost_write_gets_no_second_timeout(api: ApiClient, leader: FakeMaster) -> None:
-    def find_outcome(client: ApiClient) -> None:
-        assert client._timeout_s == 0
-
-    leader.api.remembers_requests = False
     leader.api.responses_to_lose = 1
     with pytest.raises(OutcomeUnknown):
-        api.limited_to(0.001).write("POST", "/v1/things", find_outcome=find_outcome)
+        api.limited_to(0.001).write("POST", "/v1/things")
     assert len(leader.api.received) == 1
 
 

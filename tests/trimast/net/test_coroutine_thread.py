@@ -11,9 +11,9 @@ import pytest
 
 from tests.harness.replication.certificates import files, issued, master
 from trimast.net import coroutine_thread
-from trimast.net.compat.grpc_addresses import fetch_http_addresses
 from trimast.net.coroutine_thread import run_in_thread
 from trimast.net.errors import NoLeader
+from trimast.net.grpc_addresses import fetch_http_addresses
 
 LOOKUPS = 30
 """About every second cancelled call completes only after its event loop has been closed."""

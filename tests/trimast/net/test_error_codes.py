@@ -1,4 +1,4 @@
-"""Clients understand an error however it is worded, and still understand older masters."""
+"""Clients understand an error however it is worded."""
 
 import asyncio
 import json
@@ -17,7 +17,6 @@ from trimast.net.failover import Failure, failure_of
     ("fields", "reason"),
     [
         ({"error": "reworded", "reason": "job_unknown"}, ErrorReason.JOB_UNKNOWN),
-        ({"error": "there is no job a; see: trimast jobs"}, ErrorReason.JOB_UNKNOWN),
         ({"error": "there is no job a", "reason": "of_a_later_release"}, None),
         ({"error": "a has no instance 3"}, None),
     ],

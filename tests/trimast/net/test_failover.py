@@ -12,6 +12,7 @@ import pytest
 from tests.harness.clients.cluster_of_fakes import master
 from tests.harness.virtual_time_loop import run_in_virtual_time
 from trimast.model.ids import MasterId
+from trimast.net.errors import ANSWERED_TRAILER
 from trimast.net.failover import (
     Heartbeats,
     LeadersFailed,
@@ -65,8 +66,11 @@ FOLLOWER = error(grpc.StatusCode.FAILED_PRECONDITION, "m2 is not the leader; ask
 CLOSED = error(grpc.StatusCode.UNAVAILABLE, "Socket closed")
 DEPOSED = error(grpc.StatusCode.UNAVAILABLE, "leadership was lost before a response")
 CUT = error(grpc.StatusCode.INTERNAL, "Received RST_STREAM with error code 2")
-FAILED = error(
-    grpc.StatusCode.INTERNAL, "this request caused an internal error of m1, and nothing was done"
+FAILED = grpc.aio.AioRpcError(
+    grpc.StatusCode.INTERNAL,
+    grpc.aio.Metadata(),
+    grpc.aio.Metadata((ANSWERED_TRAILER, "1")),
+    "this request caused an internal error of m1, and nothing was done",
 )
 REFUSED = error(grpc.StatusCode.ABORTED, "m2 is not connected")
 

@@ -372,7 +372,7 @@ def test_other_users_can_reach_only_the_open_paths(path: str, expected: str) -> 
     assert asyncio.run(main()) == expected
 
 
-def test_a_leader_of_release_1_0_recognizes_every_forwarded_caller(tmp_path: Path) -> None:
+def test_a_leader_recognizes_every_forwarded_caller(tmp_path: Path) -> None:
     async def story(get: Get, known: Known, _access: HttpAccess) -> None:
         follower = identity_of(tmp_path, known, IdentityKind.MASTER, "m2").client_context()
         vera = viewer(tmp_path, known, "vera")
@@ -383,7 +383,6 @@ def test_a_leader_of_release_1_0_recognizes_every_forwarded_caller(tmp_path: Pat
         }
         for caller, (_, forwarded) in responses.items():
             headers = json.loads(forwarded)
-            headers.pop(CLIENT_CERTIFICATE, None)  # That release ignores it.
             assert await get("/jobs", follower, headers=headers) == (200, caller)
 
     tell(tmp_path, story)

@@ -16,9 +16,9 @@ FILE = HEAD + b'"path": "a", "size": 2, "field_of_a_later_release": 1}\nhi'
 END = HEAD + b'"error": ""}\n'
 
 
-@pytest.fixture(params=[False, True], ids=["current", "1.0"])
-def sandbox(tmp_path: Path, request: pytest.FixtureRequest) -> ServedSandbox:
-    return ServedSandbox(tmp_path, is_legacy=request.param)
+@pytest.fixture
+def sandbox(tmp_path: Path) -> ServedSandbox:
+    return ServedSandbox(tmp_path)
 
 
 def test_files_ranges_and_streams_are_read(sandbox: ServedSandbox) -> None:

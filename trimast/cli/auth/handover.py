@@ -2,7 +2,7 @@
 
 import click
 
-from trimast.cli.auth.inventory import InventoryReader, print_inventory
+from trimast.cli.auth.inventory import print_inventory, read_inventory
 from trimast.cli.connection import Target, masters_options, open_api, resolve_masters
 from trimast.model.strings import printable
 from trimast.net.errors import ClusterError
@@ -45,7 +45,7 @@ def handover(
 
 def _print_rest(target: Target, user: str) -> None:
     try:
-        left = InventoryReader(resolve_masters(target), user).read()
+        left = read_inventory(resolve_masters(target), user)
     except ClusterError as error:
         # The handover is committed, so the exit code must not say that it has failed.
         click.echo(f"warning: cannot list what {user} still owns: {error}", err=True)

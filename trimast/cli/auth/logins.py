@@ -109,7 +109,7 @@ def _end_other_login(api: ApiClient, login_id: str, *, force: bool) -> None:
         _end_login(api, login_id, force=force)
     remaining: dict[str, LoginRow] = {row["id"]: row for row in api.list("/v1/logins")}
     if login_id in remaining:
-        raise Failed(f"{login_id} is still valid; upgrade all masters, and try again")
+        raise Failed(f"{login_id} is still valid; try again")
     click.echo(f"ended {known[login_id]['kind']} {login_id} of {known[login_id]['user']}")
     for row in remaining.values():
         if row["parent"] == login_id:

@@ -80,8 +80,7 @@ def new_token(
     )
     expires_at_ms = round(time.time() * 1000) + valid_ms
     body = {"kind": kind, "name": name, "uses": uses, "expires_at_ms": expires_at_ms, **fields}
-    if "now_ms" in show_access(masters):  # Masters before release 1.2 refuse the field.
-        body["valid_ms"] = valid_ms
+    body["valid_ms"] = valid_ms
     change_access(masters, "PUT", f"/v1/tokens/{token.digest.hex()}", body)
     # Only now, because the leader may have named other masters meanwhile.
     addresses = tuple(master["http"] for master in masters_in(identity.directory).values())

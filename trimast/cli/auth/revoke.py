@@ -7,7 +7,7 @@ from typing import Final
 
 import click
 
-from trimast.cli.auth.inventory import Inventory, InventoryReader, format_kind, print_inventory
+from trimast.cli.auth.inventory import Inventory, format_kind, print_inventory, read_inventory
 from trimast.cli.auth.requests import revoke_identity, show_access
 from trimast.cli.cluster.frameworks import tear_down
 from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
@@ -93,8 +93,7 @@ def _revoke_machine(masters: Masters, kind: IdentityKind, name: str) -> None:
 
 def _revoke_user(masters: Masters, user: str, unwanted: Collection[str]) -> None:
     """Revoke a user, remove the possessions of the unwanted kinds, and report on all of them."""
-    reader = InventoryReader(masters, user)
-    before = reader.read()
+    before = read_inventory(masters, user)
     # A user's work can still be removed after the masters have removed the user.
     if before.keys() & _ACCESS or not unwanted:
         revoke_identity(masters, IdentityKind.USER, user)
@@ -102,16 +101,10 @@ def _revoke_user(masters: Masters, user: str, unwanted: Collection[str]) -> None
         raise Failed(
             f"there is no user {user}, and no work owned by that name; see: trimast access"
         )
-    left = _remove_all(masters, user, reader, unwanted)
+    left = _remove_all(masters, user, unwanted)
     ended = {kind: sorted(set(before[kind]).difference(left.get(kind, ()))) for kind in before}
     print_inventory("ended", user, ended)
     print_inventory("left", user, left)
-    if not reader.is_complete:
-        click.echo(
-            "warning: a leader before release 1.2 does not report the user's secrets and results, "
-            "or whether agents have freed deleted volumes; check again after the upgrade",
-            err=True,
-        )
     if remaining := sorted(left.keys() & unwanted):
         raise Failed(
             f"{user} is revoked, but still has {', '.join(map(format_kind, remaining))}, because "
@@ -120,11 +113,9 @@ def _revoke_user(masters: Masters, user: str, unwanted: Collection[str]) -> None
     _print_remedies(user, left)
 
 
-def _remove_all(
-    masters: Masters, user: str, reader: InventoryReader, unwanted: Collection[str]
-) -> Inventory:
+def _remove_all(masters: Masters, user: str, unwanted: Collection[str]) -> Inventory:
     """Remove the unwanted kinds until they are gone or the time is up; return what is left."""
-    left = reader.read()
+    left = read_inventory(masters, user)
     if not unwanted:
         return left
     # A revoked user starts no more work, not even through a cron job, so one pass finds all of it.
@@ -136,7 +127,7 @@ def _remove_all(
     while True:
         if destroys and PossessionKind.VOLUME in left:
             _delete_unused_volumes(masters, user)
-        left = reader.read()
+        left = read_inventory(masters, user)
         if left.keys().isdisjoint(unwanted) or time.monotonic() >= deadline_s:
             return left
         time.sleep(RETRY_S)

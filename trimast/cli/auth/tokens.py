@@ -191,7 +191,7 @@ def for_user(
         raise InvalidUsage(f"{name!r} is not a valid name: use letters, digits, '.', '_' and '-'")
     masters = resolve_masters(target)
     secret = _read_chosen_secret(secret_file)
-    expiry: dict[str, Any] = {}  # Masters of release 1.0 refuse the field.
+    expiry: dict[str, Any] = {}
     if login_for is not None:
         expiry["login_ms"] = parse_duration("--login-for", login_for)
     if level is None:

@@ -7,11 +7,11 @@ from itertools import groupby, takewhile
 import click
 
 from trimast.cli.completion import complete_agent
-from trimast.cli.connection import Target, masters_options, open_api, resolve_masters
+from trimast.cli.connection import Target, masters_options, open_api
 from trimast.cli.errors import InvalidUsage, cli_errors
 from trimast.cli.output import json_option, print_rows
 from trimast.model.strings import pluralize, printable
-from trimast.net.api_client import ABSENT_AGENT_STATES, ApiClient, Document, quote_name
+from trimast.net.api_client import ABSENT_AGENT_STATES, ApiClient, quote_name
 from trimast.net.errors import NotFound
 from trimast.net.responses import AgentDetails, AgentRow, Brake, MachineUsage, Trust, VolumeRow
 
@@ -63,17 +63,7 @@ def agents(target: Target, state: str | None, labels: tuple[str, ...], as_json: 
 
 
 def _to_cells(row: AgentRow, *, as_json: bool) -> dict[str, object]:
-    # Masters of earlier releases do not send these keys.
-    cells: dict[str, object] = {
-        "stall": "",
-        "problem": "",
-        "remedy": "",
-        "usage": None,
-        "disk_users": None,
-        "no_limits_reason": "",
-    }
-    cells["name"] = row["hostname"]
-    cells.update(row)
+    cells: dict[str, object] = dict(row)
     usage = row.get("usage")
     if usage and not as_json:
         cells["usage"] = _format_usage(usage)
@@ -189,28 +179,13 @@ def remove(agent_id: str, target: Target) -> None:
     Its tasks are reported as gone, and job instances are rescheduled on other agents. Volumes of
     jobs must be given up first, with `trimast volume delete --agent`.
 
-    Its key is revoked, so it can return only with a token. During an upgrade from release 1.1, the
-    key remains, and a warning says how to revoke it.
+    Its key is revoked, so it can return only with a token.
     """
     with open_api(target) as api:
-
-        def find_outcome(api: ApiClient) -> Document:
-            if list(api.list("/v1/agents", name=agent_id)):
-                return False
-            return {}
-
         volumes = _list_volumes(api, agent_id)
-        removal = api.write("DELETE", _path(agent_id), find_outcome=find_outcome)
+        api.write("DELETE", _path(agent_id))
     click.echo(f"{agent_id} has been removed", err=True)
     _warn_about_remaining_data(volumes)
-    # A leader of an earlier release keeps every key, and does not send the field.
-    has_valid_key = removal.get("has_valid_key", True)
-    if has_valid_key and resolve_masters(target).own_identity() is not None:
-        click.echo(
-            "warning: not all masters run release 1.2, so this has not revoked its key, and it can "
-            f"return; run: trimast revoke agent {agent_id}",
-            err=True,
-        )
 
 
 def _list_volumes(api: ApiClient, agent_id: str) -> list[VolumeRow]:

@@ -37,7 +37,7 @@ def autopilot(switch: str | None, size: int | None, target: Target, as_json: boo
 
 
 def fetch_autopilot(masters: Masters) -> AutopilotStatus | None:
-    """Return the status, or None if the cluster has older masters or no certificates."""
+    """Return the status, or None if the cluster has no certificates."""
     try:
         with masters.api() as api:
             status: AutopilotStatus = api.get("/v1/autopilot")

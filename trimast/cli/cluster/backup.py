@@ -202,12 +202,6 @@ async def _download(
             if response.status == 200:
                 async for line in response.content:
                     yield _parse_line(line)
-            elif response.status == 404:
-                from trimast.net.compat.grpc_transfers import read_backup
-
-                identity = masters.certificate_directory()
-                async for reply in read_backup(master, identity, any_master=any_master):
-                    yield reply
             elif response.status == 307:
                 raise Failed(
                     "the leader has changed or is out of reach, so no backup was written; try again"

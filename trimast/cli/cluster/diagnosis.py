@@ -15,7 +15,6 @@ from trimast.model.policy import SECRET_SETTINGS
 from trimast.model.status import (
     BRAKE_REMEDY,
     CANNOT_COMMIT,
-    STALL_REMEDY,
     BackupSummary,
     ClusterSummary,
     FailureKind,
@@ -29,7 +28,6 @@ from trimast.model.status import (
 from trimast.model.strings import pluralize
 from trimast.model.token_limits import validate_token_limits
 from trimast.model.units import DAY_MS, format_duration
-from trimast.net.compat import old_messages
 
 # These limits are those of the alerts in alerts.yml.
 BACKUP_AGE_MAX_MS: Final = 2 * DAY_MS
@@ -45,8 +43,6 @@ NAMED_MAX: Final = 3
 _EXPECTED_AGENT_STATES: Final = frozenset(
     {"active", "draining", "stopping", "replaced", "retired", "gone"}
 )
-_AGENT_REMEDIES_OF_1_1: Final = {"stalled": STALL_REMEDY, "short_of_space": DISK_USE_REMEDY}
-"""Leaders before release 1.2 send no remedy with the state of an agent."""
 _IMPAIRMENT_REMEDIES: Final[Mapping[str, str]] = {
     Impairment.DISK_FULL: "free space outside its data directory",
     Impairment.DISK_STALLED: "on its machine, look for a frozen or failing disk: dmesg",
@@ -237,13 +233,8 @@ def _judge_master(
     elif report.impairment is not None:
         error = report.error
         impairment = report.impairment
-    elif report.is_short_of_space:  # Release 1.0 reports only this flag.
-        error = "its disk is nearly full"
-        impairment = Impairment.DISK_FULL
     elif not error:
         error = report.own_error
-        if error is None:
-            error = old_messages.infer_own_error(report.error)
     return MasterRow(
         id=member.id,
         state=_state_of(report),
@@ -597,9 +588,7 @@ def _missing_agent_problem(agent: MissingAgent, *, is_local: bool) -> Problem:
     problem = f"{name} is {agent.state}"
     if agent.stall:
         problem += f": {agent.stall}"
-    if agent.state in _AGENT_REMEDIES_OF_1_1:
-        remedy = _AGENT_REMEDIES_OF_1_1[agent.state].format(agent_id=agent.id)
-    elif is_local:
+    if is_local:
         remedy = REVIVE
     else:
         remedy = (

@@ -5,8 +5,7 @@ import click
 from trimast.cli.connection import Target, masters_options, open_api
 from trimast.cli.lazy_group import LazyGroup
 from trimast.cli.output import completed_option, format_empty_listing, json_option, print_rows
-from trimast.net.api_client import ApiClient, Document, quote_name
-from trimast.net.errors import NotFound
+from trimast.net.api_client import ApiClient, quote_name
 from trimast.net.responses import FrameworkRow, OfferRow
 
 COLUMNS = ("id", "state", "name", "user", "tasks", "used", "failover_timeout_ms")
@@ -51,14 +50,7 @@ def teardown(framework_id: str, target: Target) -> None:
 def tear_down(api: ApiClient, framework_id: str) -> None:
     path = f"/v1/frameworks/{quote_name(framework_id)}"
 
-    def find_outcome(api: ApiClient) -> Document:
-        try:
-            api.get(path)
-        except NotFound:
-            return {}
-        return False
-
-    api.write("DELETE", path, find_outcome=find_outcome)
+    api.write("DELETE", path)
 
 
 OFFER_COLUMNS = ("id", "state", "framework_id", "agent_id", "resources")

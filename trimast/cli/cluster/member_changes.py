@@ -43,9 +43,7 @@ def change_membership(
             advertised address may be unreachable from here.
         keep_size: Keep the wanted size of the autopilot, because replacements will follow.
     """
-    change: Document = {"add": add, "remove": remove}
-    if keep_size:  # Leaders before release 1.2 refuse this field.
-        change["keep_size"] = True
+    change: Document = {"add": add, "remove": remove, "keep_size": keep_size}
     end_s = time.monotonic() + retry_timeout_s
     with masters.api() as api, replace(masters, timeout_s=retry_timeout_s).api() as patient:
         _require_commits(api)

@@ -50,7 +50,6 @@ def collect_reports(masters: Masters) -> MasterReports:
     with ThreadPoolExecutor() as pool:
         responses = pool.map(partial(_ask, masters), unasked.values(), unasked.keys())
         for address, response in zip(unasked.values(), responses, strict=True):
-            # A master of release 1.0 responds for itself, so only the id in the status counts.
             if response is not None:
                 statuses[response["id"]] = response
                 addresses[response["id"]] = address

@@ -19,7 +19,6 @@ from trimast.cli.errors import Failed, InvalidUsage, LeaderMissing
 from trimast.local.lifecycle import cluster_in, kill_member, start_one
 from trimast.local.processes import launchers_under, send
 from trimast.local.startup import wait_until_serving
-from trimast.net.compat import old_messages
 from trimast.net.drill import DRILL_PATH, RECOVERY_MAX_S, TimedFault
 from trimast.net.errors import UNKNOWN_EFFECT, NoLeader
 from trimast.net.http_peer import detail_in
@@ -156,11 +155,6 @@ class LeaderFault:
             raise _NoResponse(f"the leader at {leader} does not respond: {reason}") from error
         if response.status in {307, 503}:
             raise _NoResponse("the leader has changed, or is out of reach")
-        if old_messages.is_unknown_parameter(response.status, detail_in(body)):
-            raise Failed(
-                f"the leader at {leader} runs a release without this drill; upgrade all masters "
-                "to 1.1 or later"
-            )
         if response.status != 200:
             raise Failed(f"the cluster refuses the drill: {detail_in(body)}")
         state: DrillState = json.loads(body)

@@ -21,11 +21,10 @@ from trimast.jobs.api import JobApi, has_finished
 from trimast.model.addresses import split_host_port
 from trimast.model.identity import IdentityKind
 from trimast.model.jobs.info import JOBS
-from trimast.net.compat import old_messages
 from trimast.net.errors import reason_of
 from trimast.net.http_peer import HttpPeer, detail_in
 from trimast.net.responses import JobDetails
-from trimast.net.tunnel import CHUNK_BYTES, MESSAGE_BYTES_MAX, Streams, Tunnel
+from trimast.net.tunnel import MESSAGE_BYTES_MAX, Streams, Tunnel
 from trimast.process.logs import set_up_logs
 
 LOOPBACK: Final = "127.0.0.1"
@@ -218,12 +217,7 @@ class ServicePort:
             self._agents.pop(instance.agent_id, None)  # It may have a new address or key.
             reason = str(error) or "timed out"
             raise _NotConnected(503, f"the agent at {agent} cannot be reached: {reason}") from None
-        if tunnel is not None:
-            await Tunnel(tunnel, local).run()
-        elif self._task_port is None:
-            await _forward_directly(instance.address, local)
-        else:
-            raise _NotConnected(400, f"--to needs release 1.1: upgrade the agent at {agent}")
+        await Tunnel(tunnel, local).run()
 
     def _format_path(self, instance: _Instance) -> str:
         path = f"/forward/{JOBS}/{quote(instance.task_id, safe='')}"
@@ -276,8 +270,8 @@ def _find_without_ports(shown: JobDetails) -> list[_Instance]:
 
 async def _open_tunnel(
     session: aiohttp.ClientSession, agent: HttpPeer, path: str
-) -> aiohttp.ClientWebSocketResponse | None:
-    """Return a WebSocket that leads to the task, or None if the agent runs release 1.0.
+) -> aiohttp.ClientWebSocketResponse:
+    """Return a WebSocket that leads to the task.
 
     Raises:
         _NotConnected: The agent has refused the request, or has not reached the task.
@@ -293,8 +287,6 @@ async def _open_tunnel(
             # The error lacks the body of the response, which has the reason.
             async with session.get(url, **agent.options) as response:
                 refusal = response.status, detail_in(await response.read())
-            if old_messages.is_unknown_route(*refusal):
-                return None
             raise _NotConnected(*refusal) from None
         first_message = await tunnel.receive()
         if first_message.type is not aiohttp.WSMsgType.TEXT:
@@ -304,24 +296,3 @@ async def _open_tunnel(
             raise _NotConnected(outcome["status"], outcome["error"])
         on_failure.pop_all()
     return tunnel
-
-
-async def _forward_directly(address: str, local: Streams) -> None:
-    """Forward a connection to an instance on an agent of release 1.0. Raises _NotConnected."""
-    try:
-        async with asyncio.timeout(CONNECT_MAX_S):
-            reader, writer = await asyncio.open_connection(*split_host_port(address))
-    except OSError:
-        remedy = "to reach a server on 127.0.0.1, upgrade its agent"
-        raise _NotConnected(502, f"{address} accepts no connection; {remedy}") from None
-    local_reader, local_writer = local
-    with closing(writer), suppress(OSError):  # Includes timeouts after a machine has failed.
-        await asyncio.gather(_copy(local_reader, writer), _copy(reader, local_writer))
-
-
-async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    """Copy until EOF and forward the EOF. The other direction stays open."""
-    while data := await reader.read(CHUNK_BYTES):
-        writer.write(data)
-        await writer.drain()
-    writer.write_eof()

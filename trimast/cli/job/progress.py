@@ -1,5 +1,6 @@
 """Waits for a job, and shows its output or its progress meanwhile."""
 
+import re
 import sys
 import time
 from dataclasses import replace
@@ -14,10 +15,9 @@ from trimast.cli.job.task_streams import InputFailed, TaskStreams
 from trimast.cli.output import print_message
 from trimast.jobs.api import JobApi
 from trimast.jobs.errors import JobFailed, ResultsMissing, list_caveats
-from trimast.jobs.failure_causes import REMEDIES, FailureCause, classify_row, end_reason_of
+from trimast.jobs.failure_causes import REMEDIES, FailureCause, classify_row
 from trimast.jobs.report import advise_retry, describe_failures, describe_time_left
 from trimast.model.strings import printable
-from trimast.net.compat import old_messages
 from trimast.net.responses import Calls, JobDetails, JobRow
 
 EXPLAIN_AFTER_S: Final = 3.0
@@ -115,7 +115,7 @@ class JobWatch:
         )
         if (job["waiting"] or job["outdated"]) and not is_busy:
             lines = self._client.list_obstacles(self._name)
-            explanation = old_messages.remove_ages(lines)
+            explanation = _remove_ages(lines)
             has_changed = explanation != self._last_explanation
             if has_changed and lines:
                 self._last_explanation = explanation
@@ -256,7 +256,7 @@ class JobWatch:
         remedies: dict[str, None] = {}
         for failure in failures[:FAILURES_SHOWN]:
             message = failure["message"]
-            if job["count"] == 1 and message and end_reason_of(failure) != "exited":
+            if job["count"] == 1 and message and failure["reason"] != "exited":
                 print_message(message)
             cause = classify_row(failure)
             is_missing = cause is FailureCause.PROGRAM_MISSING
@@ -319,11 +319,16 @@ class JobWatch:
         if not _is_waiting(job):
             return
         lines = list(self._client.explain(self._name))
-        if old_messages.remove_ages(lines) != self._last_explanation and _is_waiting(
+        if _remove_ages(lines) != self._last_explanation and _is_waiting(
             self._client.show(self._name)["job"]
         ):
-            self._last_explanation = old_messages.remove_ages(lines)
+            self._last_explanation = _remove_ages(lines)
             click.echo("\n".join(map(printable, lines)), err=True)
+
+
+def _remove_ages(lines: list[str]) -> list[str]:
+    """Return an explanation without the ages of pool requests, which change every second."""
+    return [re.sub(r"requested [0-9]+ s ago", "requested", line) for line in lines]
 
 
 def _is_waiting(job: JobRow) -> bool:

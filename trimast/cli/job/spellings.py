@@ -125,7 +125,7 @@ def _read_command(words: list[str], options: Mapping[str, bool]) -> list[str]:
     """Return a command that no `--` precedes. Its options are its own.
 
     Raises:
-        NoEquivalent: Release 1.1 took one of these options for the job.
+        NoEquivalent: One of these options may also be meant for the job.
     """
     head = list(takewhile(lambda word: word != "--", words))
     job_options = []

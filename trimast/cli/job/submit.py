@@ -363,8 +363,6 @@ def run(
     masters = resolve_masters(target, waits=True)
     fields = _prepare(fields, options, is_local=masters.is_local, is_interactive=True).fields
     task_input = _connect_input(fields, has_terminal=has_terminal, ignores_stdin=ignores_stdin)
-    # Agents of release 1.0 do not set this, and Python would hold back its output there.
-    fields["env"] = {"PYTHONUNBUFFERED": "1", **fields.get("env", {})}
     if options["name"]:  # Each run is a separate job, even under the same name.
         fields["name"] = new_name([options["name"]])
     if is_dry_run:

@@ -44,9 +44,8 @@ def volume() -> None:
 def list_volumes(user: str, agent: str, deleting: bool, target: Target, as_json: bool) -> None:
     """List volumes, with their real sizes and the agents that have their data."""
     with open_api(target) as api:
-        # Masters before release 1.2 do not know `deleting`, and None leaves it out.
         found: list[JobVolumeRow] = list(
-            api.list("/v1/volumes", user=user, agent_id=agent, deleting=deleting or None)
+            api.list("/v1/volumes", user=user, agent_id=agent, deleting=deleting)
         )
     rows = [_format_row(row, is_deleting=deleting) for row in found]
     hint = "there are no volumes; a job creates one with --volume NAME:PATH"
@@ -137,7 +136,7 @@ def confirm_deletions(target: Target, deleted: list[JobVolumeRow]) -> None:
 
 
 def _find_pending(api: ApiClient, deleted: list[JobVolumeRow]) -> list[JobVolumeRow]:
-    """Return the volumes whose deletion is unconfirmed. This works with masters of release 1.1."""
+    """Return the volumes whose deletion is unconfirmed."""
     # A volume may have got another name or owner, but its instance and its fence never change.
     removing: set[tuple[str, int, int]] = set()
     for agent_id in {row["agent_id"] for row in deleted}:

@@ -101,7 +101,7 @@ def _request_admission(masters: Masters, joiner: Member, replaced: str) -> bool:
     if replaced and not _is_master(masters, replaced):
         raise InvalidUsage(f"{replaced} is not one of the masters {', '.join(sorted(voters))}")
     status = fetch_autopilot(masters)
-    if status is None:  # Masters of earlier releases know no spares.
+    if status is None:  # A cluster without certificates has no spares.
         change_membership(masters, CHANGE_TIMEOUT_S, add=[joiner], own_id=name)
         return True
     if any(master["id"] == name for master in status["masters"]):

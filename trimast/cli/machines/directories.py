@@ -232,7 +232,6 @@ class Machine:
         backup_dir = self._read_chosen_path("backup_dir", "backups")
         if backup_dir is None:
             backup_dir = str(self.directory / "backups")
-        # After a rollback, an earlier release would not know the setting.
         zone = {} if endpoint.zone is None else {"zone": endpoint.zone}
         return self.write_settings(
             {

@@ -20,13 +20,12 @@ from trimast.cli.task.lookup import (
     framework_option,
     has_ended,
     locate_task,
-    query_has_ended,
     wait_for_start,
 )
 from trimast.cli.task.readers import find_reader
 from trimast.jobs.locations import TRUNCATED
 from trimast.model.task_lifecycle import TERMINAL_STATES
-from trimast.net.api_client import ApiClient, Document, quote_name
+from trimast.net.api_client import quote_name
 from trimast.net.responses import TaskRow
 from trimast.output.agent_client import ConnectionPool
 from trimast.output.errors import AgentUnreachable, ReadError
@@ -115,13 +114,8 @@ def kill(task_id: str, target: Target, framework_id: str, grace_s: float | None)
     grace_ms = None if grace_s is None else round(grace_s * 1000)
     body = {"grace_ms": grace_ms}
 
-    def find_outcome(api: ApiClient) -> Document:
-        if query_has_ended(api, row["id"], row["framework_id"]):
-            return {}
-        return None
-
     with cli_errors(), masters.api() as api:
-        api.write("POST", f"{_path(row)}/kill", body, find_outcome=find_outcome)
+        api.write("POST", f"{_path(row)}/kill", body)
     click.echo(f"asked {task_id} to stop", err=True)
 
 

@@ -44,8 +44,6 @@ def tasks(target: Target, completed: bool, as_json: bool, **filters: Any) -> Non
     """List tasks. A terminal --state implies --completed."""
     with open_api(target) as api:
         found: list[TaskRow] = list(api.list("/v1/tasks", completed=completed, **filters))
-    for row in found:
-        row.setdefault("item", "")  # Masters before release 1.2 do not send it.
     rows: Sequence[Row] = found
     columns = COLUMNS if as_json else TABLE_COLUMNS
     if not as_json:

@@ -38,7 +38,7 @@ from trimast.net.uploads import RENEW_AFTER_S
 RETURNS_EXCEPTIONS: Final = "trimast.return_exceptions"
 """The label from which `results` learns how `map` was called."""
 ONE_WAVE: Final = "trimast.one_wave"
-"""The label of a map whose instances all run at once. Release 1.0 has no such maps."""
+"""The label of a map whose instances all run at once."""
 WAVES: Final = 4
 """The number of ranges into which other maps divide their items. Earlier results depend on it."""
 FINISH_TIMEOUT_S: Final = 30.0

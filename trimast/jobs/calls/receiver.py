@@ -141,9 +141,7 @@ class Receiver:
         if self._unconfirmed:
             for row in cluster.attempts(name):
                 attempt = (row["number"], row["attempt"])
-                is_out_of_disk = row["reason"] == "out_of_disk"  # Masters before 1.2 say no more.
-                is_rejected_for_disk = row.get("is_rejected_for_disk", is_out_of_disk)
-                if attempt in self._unconfirmed and is_rejected_for_disk:
+                if attempt in self._unconfirmed and row["is_rejected_for_disk"]:
                     self._rejected.add(row["number"])
                 self._unconfirmed.discard(attempt)
         if self._row is not None and not has_finished(self._row):

@@ -14,7 +14,6 @@ from trimast.jobs.environment import (
     escape_placeholders,
     inherits_environment,
     is_long_lived,
-    list_task_uris,
     resolve_client_fields,
     stays_in_sandbox,
 )
@@ -154,13 +153,6 @@ def attach_environment(
         generated = api.upload(archive.generated_files)
         uris.append({"value": generated, "output_file": ".trimast-generated.tar", "cache": True})
     return {**fields, "uris": [*uris, uri], "environment": environment}
-
-
-def detach_environment(fields: Mapping[str, Any]) -> dict[str, Any]:
-    """Undo `attach_environment`."""
-    job = {**fields, "uris": list_task_uris(fields)}
-    del job["environment"]
-    return job
 
 
 def _add_script(fields: Mapping[str, Any], sources: Sources, *, is_local: bool) -> dict[str, Any]:

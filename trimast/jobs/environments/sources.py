@@ -154,13 +154,6 @@ def asks_for_environment(fields: Mapping[str, Any]) -> bool:
     return names_packages or bool(fields.get("python_version")) or _has_selection(fields)
 
 
-def is_environment_optional(fields: Mapping[str, Any]) -> bool:
-    """Return whether a job could run without an environment in release 1.0, and so still may."""
-    if environment := fields.get("environment"):
-        return bool(environment.get("shared_python"))
-    return not (asks_for_environment(fields) or has_project(fields))
-
-
 def _choose_requirements(
     fields: Mapping[str, Any], default: Path | str | None
 ) -> tuple[str, ...] | None:

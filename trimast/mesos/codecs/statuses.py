@@ -14,7 +14,6 @@ from trimast.model.status_update import (
     SIGNAL_LABEL,
     TIMESTAMP_MS_MAX,
     UUID_BYTES,
-    RunSummary,
     StatusReason,
     StatusSource,
     StatusUpdate,
@@ -83,14 +82,7 @@ def status_to_proto(update: StatusUpdate) -> mesos_pb2.TaskStatus:
     return message
 
 
-def status_from_proto(
-    message: mesos_pb2.TaskStatus,
-    framework_id: FrameworkId,
-    *,
-    sequence: int = 0,
-    fence: int = 0,
-    summary: RunSummary | None = None,
-) -> StatusUpdate:
+def status_from_proto(message: mesos_pb2.TaskStatus, framework_id: FrameworkId) -> StatusUpdate:
     """Convert a task status.
 
     Raises:
@@ -108,8 +100,6 @@ def status_from_proto(
         source=_SOURCE_FROM_PROTO[message.source],
         timestamp_ms=min(max(round(message.timestamp * 1000), 0), TIMESTAMP_MS_MAX),
         uuid=message.uuid,
-        sequence=sequence,
-        fence=fence,
         reason=_REASON_FROM_PROTO.get(message.reason) if message.HasField("reason") else None,
         message=valid_text(message.message),
         exit_code=_number(label_values.get(EXIT_CODE_LABEL)),
@@ -134,7 +124,6 @@ def status_from_proto(
             else None
         ),
         labels=tuple(label for label in labels if label[0] not in RESERVED_LABELS),
-        summary=summary,
     )
 
 

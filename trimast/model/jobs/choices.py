@@ -86,17 +86,10 @@ class Surge(StrEnum):
 
 SLURM_IDS: Final = "TRIMAST_SLURM_IDS"
 """A job asks for numeric ids by setting this variable to "". The leader fills in the ids of the job
-and of the instance, with a space between them. Masters of release 1.0 leave it empty."""
+and of the instance, with a space between them."""
 
 
-PROVENANCE_NOT_KEPT: Final = (
-    "the commit, files and packages are not recorded until all masters run release 1.2"
-)
 SLURM_SCRIPT: Final = "TRIMAST_SLURM_SCRIPT"
 """The variable with the copy of a Slurm script."""
 SLURM_SIGNAL: Final = "TRIMAST_SLURM_SIGNAL"
 """The variable with the delay in seconds, the signal and the target of `#SBATCH --signal`."""
-RETRY_NEEDS_UPGRADE: Final = (
-    "a retry with other code, memory or time needs release 1.2 on all masters; upgrade them, or"
-    " submit a new job"
-)

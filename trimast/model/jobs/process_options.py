@@ -94,5 +94,5 @@ RESERVED_VARIABLES: Final = {
 }
 """The names that `env` refuses, with the field to use instead.
 
-Agents of release 1.0 take these variables for options, which would bypass their validation.
+Release 1.0 took these variables for options. A job that sets one most likely means the field.
 """

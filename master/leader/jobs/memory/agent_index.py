@@ -13,7 +13,6 @@ from itertools import filterfalse
 from typing import Final, NamedTuple
 
 from trimast.master.leader.allocator.scarcity import scarce_names
-from trimast.model.agent import AgentRelease
 from trimast.model.attributes import Attribute
 from trimast.model.ids import AgentId
 from trimast.model.jobs.info import Constraint
@@ -35,7 +34,6 @@ class Capacity(NamedTuple):
     total: Resources
     can_bridge: bool
     volume_roots: tuple[str, ...]
-    release: AgentRelease = max(AgentRelease)
 
 
 @dataclass(slots=True)

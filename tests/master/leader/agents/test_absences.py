@@ -19,7 +19,7 @@ from tests.harness.leader.led_cluster import (
 from trimast.master.leader.agents.absences import RECORDED_MAX, TAKEOVER_GRACE_MS
 from trimast.master.leader.events import AgentDisconnected
 from trimast.master.leader.liveness.tracker import RESTART_GRACE_MS
-from trimast.master.registry.agents import AdmitAgent, RecordAbsences
+from trimast.master.registry.agents import RecordAbsences
 from trimast.master.registry.records import Absence
 from trimast.model.agent import HeldTask
 from trimast.model.agent_link import (
@@ -124,16 +124,12 @@ def test_an_absence_that_commits_after_the_return_is_erased() -> None:
     assert cluster.record().absence is None
 
 
-def test_absences_wait_for_the_new_rules_and_are_stored_once_in_batches() -> None:
+def test_absences_are_stored_once_in_batches() -> None:
     cluster = with_job()
     for number in range(RECORDED_MAX):
         agent_id = AgentId(f"idle{number}")
         cluster.registry.agents[agent_id] = replace(cluster.record(), agent_id=agent_id)
     cluster.elect()
-    cluster.keep_old_rules()
-    cluster.wait(5_000)
-    assert not cluster.committed(RecordAbsences)
-    cluster.registry.rules_version = 2
     cluster.wait(5_000)
     sizes = [len(command.absences) for command in cluster.committed(RecordAbsences)]
     assert sizes == [RECORDED_MAX, 1]
@@ -276,12 +272,3 @@ def test_a_new_leader_counts_no_former_outage_against_new_work(absent_ms: int) -
     cluster.wait(15_000)
     assert not is_replaced(cluster)
     assert cluster.record().is_reachable
-
-
-def test_an_admission_erases_the_outage_under_the_rules_of_release_1_1() -> None:
-    cluster = with_job()
-    cluster.disconnect(AGENT)
-    cluster.wait(RECORDED_MS)
-    cluster.registry.rules_version = 2
-    cluster.decide(AdmitAgent(AGENT, AGENT_INFO, FIRST))
-    assert cluster.record().absence is None

@@ -1,7 +1,5 @@
 """An agent that has announced its exit gets no work, and nobody waits for it."""
 
-import pytest
-
 from tests.harness.leader.fleet_cluster import with_job
 from tests.harness.leader.led_cluster import AGENT, SETTINGS
 from trimast.master.leader.liveness.states import Condition
@@ -9,16 +7,13 @@ from trimast.master.registry.agent_lifecycle import AgentPhase
 from trimast.model.agent_link import Pong, StopAnnounced
 
 
-@pytest.mark.parametrize("has_old_rules", [False, True])
-def test_no_retry_is_placed_on_a_stopping_agent(has_old_rules: bool) -> None:
+def test_no_retry_is_placed_on_a_stopping_agent() -> None:
     cluster = with_job()
-    if has_old_rules:
-        cluster.keep_old_rules()
     cluster.feed(StopAnnounced(cluster.current_link))
     cluster.lose(signal=15)
     cluster.wait(3_000)
     assert cluster.all_running == []
-    assert cluster.record().has_announced_stop is not has_old_rules
+    assert cluster.record().has_announced_stop
     cluster.connect("spare")
     cluster.wait(100)
     assert cluster.all_running == ["job.0.1"]

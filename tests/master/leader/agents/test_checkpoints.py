@@ -475,14 +475,6 @@ def test_a_retry_of_a_gang_resumes_from_the_last_attempt_of_all_instances(is_dra
     assert training.finish() == [(0, note), (0, note), (0, "")]
 
 
-def test_an_older_agent_gets_no_job_with_checkpoints() -> None:
-    training = Training()
-    training.hello()
-    training.work()
-    assert not training.all_running
-    assert "or to keep checkpoints" in training.explain()
-
-
 @pytest.mark.parametrize(
     "fields",
     [

@@ -93,21 +93,6 @@ def test_a_copy_that_keeps_trying_is_rarely_recorded(after_ms: int, records: int
     assert len(cluster.committed(RecordAgentCopy)) == records
 
 
-def test_under_the_old_rules_a_copy_is_refused_without_a_record() -> None:
-    cluster = FleetCluster()
-    cluster.keep_old_rules()
-    cluster.hello()
-    assert repel(cluster, CLONE).is_copy
-    assert not cluster.committed(RecordAgentCopy)
-
-
-def test_a_pong_of_an_old_agent_refuses_nobody_for_good() -> None:
-    cluster = FleetCluster()
-    cluster.hello(NO_INCARNATION)
-    [rejection] = orders_in(cluster.hello(FIRST), AgentRejected)
-    assert not rejection.is_copy
-
-
 def test_a_reboot_replaces_a_link_that_does_not_repeat_the_probe() -> None:
     cluster = with_job()
     cluster.hello(REBOOTED)
@@ -177,7 +162,7 @@ def test_another_machine_gets_the_volumes_of_an_absent_agent_only_after_a_confir
     moved_from: str,
 ) -> None:
     cluster = FleetCluster()
-    cluster.hello(keeps_job_volumes=True)
+    cluster.hello()
     name = cluster.submit(volumes=["db:data"])
     cluster.feed(StopAnnounced(cluster.current_link))
     cluster.disconnect(AGENT)

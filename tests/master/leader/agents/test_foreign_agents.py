@@ -13,10 +13,11 @@ from trimast.master.leader.events import (
     CommandRequested,
 )
 from trimast.master.registry.agents import RemoveAgent
+from trimast.master.registry.records import ClusterIdentity
 from trimast.master.registry.restore import begin_restored_cluster, hold_work
 from trimast.master.registry.snapshot import capture
 from trimast.master.server.registry_codec import SnapshotDecoder, snapshot_chunks
-from trimast.model.agent import NO_INCARNATION, Incarnation, inventory_digest
+from trimast.model.agent import Incarnation, inventory_digest
 from trimast.model.agent_link import Hello, LinkId, Ping, Welcome
 from trimast.model.ids import AgentId
 
@@ -29,16 +30,11 @@ OLD = replace(
     incarnation=Incarnation("i2", "two"),
     cluster_uuid="old",
 )
-OF_1_1 = replace(OLD, cluster_uuid="")
-OF_1_0 = replace(OF_1_1, incarnation=NO_INCARNATION)
+WITHOUT_UUID = replace(OLD, cluster_uuid="")
 
 
 def identify(cluster: LedCluster, uuid: str) -> LedCluster:
-    """Let a new leader adopt the rules, and with them this id."""
-    cluster.registry.rules_version = 2
-    cluster.leader.state.proposed_uuid = uuid
-    cluster.wait(cluster.settings.tick_ms + 100)
-    assert cluster.registry.has_rules_of_1_2
+    cluster.registry.identity = ClusterIdentity(uuid, cluster.registry.restore.has_happened)
     return cluster
 
 
@@ -50,7 +46,7 @@ def restore(cluster: LedCluster) -> LedCluster:
     return LedCluster(registry=decoder.state, index=1_000)
 
 
-@pytest.mark.parametrize("hello", [OLD, OF_1_1, OF_1_0])
+@pytest.mark.parametrize("hello", [OLD, WITHOUT_UUID])
 @pytest.mark.parametrize("epoch_seen", [1, 2, 3])
 @pytest.mark.parametrize("uuid", ["", "new"])
 @pytest.mark.parametrize("is_id_taken", [False, True])
@@ -88,13 +84,13 @@ def test_an_agent_that_has_registered_before_the_id_is_told_of_it() -> None:
 
 
 def test_a_restore_keeps_the_id() -> None:
-    cluster = identify(restore(identify(LedCluster(), "old")), "unused")
+    cluster = restore(identify(LedCluster(), "old"))
     assert not orders_in(cluster.feed(replace(OLD, cluster_uuid="other")), Welcome)
     [welcome] = orders_in(cluster.feed(OLD), Welcome)
     assert welcome.cluster_uuid == "old"
 
 
-@pytest.mark.parametrize("hello", [OLD, OF_1_1, OF_1_0])
+@pytest.mark.parametrize("hello", [OLD, WITHOUT_UUID])
 @pytest.mark.parametrize("uuid", ["", "new"])
 def test_agents_return_to_a_backup_from_before_the_id(hello: Hello, uuid: str) -> None:
     cluster = identify(restore(LedCluster()), uuid)
@@ -102,7 +98,7 @@ def test_agents_return_to_a_backup_from_before_the_id(hello: Hello, uuid: str) -
     assert welcome.cluster_uuid == uuid
 
 
-def test_a_removed_agent_of_an_earlier_release_may_return() -> None:
+def test_a_removed_agent_that_knows_no_cluster_may_return() -> None:
     cluster = identify(LedCluster(), "new")
     cluster.feed(NEW)
     cluster.feed(AgentDisconnected(LINK))

@@ -34,8 +34,3 @@ def test_a_limit_ends_with_its_drain() -> None:
     cluster.decide(DrainAgent(AGENT, None))
     cluster.decide(ControlJob(JobName("job"), JobAction.CANCEL))
     assert grace_periods(cluster.wait(50)) == [None]
-
-
-def test_only_a_drain_with_a_limit_needs_new_masters() -> None:
-    assert DrainAgent(AGENT, Drain(0)).since == 1
-    assert DrainAgent(AGENT, Drain(0, grace_max_ms=0)).since == 2

@@ -61,19 +61,6 @@ def test_an_earlier_incarnation_cannot_change_the_record() -> None:
     assert cluster.record() == before
 
 
-def test_the_incarnation_is_stored_once_the_rules_are_adopted() -> None:
-    cluster = FleetCluster()
-    cluster.keep_old_rules()
-    cluster.hello()
-    cluster.submit()
-    cluster.feed(Pong(cluster.current_link))
-    assert cluster.record().incarnation == NO_INCARNATION
-    cluster.registry.rules_version = 2
-    cluster.feed(Pong(cluster.current_link))
-    assert cluster.record().incarnation == FIRST
-    assert not cluster.registry.has_inherited_tasks(AGENT)
-
-
 def test_an_old_disk_ends_a_task_with_a_used_sequence_number() -> None:
     cluster = with_job()
     [task] = cluster.registry.tasks.values()

@@ -11,8 +11,6 @@ from trimast.master.registry.jobs.eviction import FinishManifests
 from trimast.master.registry.jobs.manifests import ManifestQueue
 from trimast.master.registry.jobs.submission import JobAction
 from trimast.master.registry.pool_records import Stage
-from trimast.master.registry.versions import AdoptRules
-from trimast.model.agent import NO_INCARNATION
 from trimast.model.agent_link import LinkId, ManifestWritten
 from trimast.model.ids import AgentId
 from trimast.model.jobs.manifest import decode_manifest
@@ -126,19 +124,6 @@ def test_a_pool_keeps_its_machine_until_the_manifest_is_written() -> None:
     cluster.respond()
     cluster.wait(1_000)
     assert cluster.stages == [Stage.RELEASING]
-
-
-def test_jobs_of_release_1_0_get_manifests_after_the_upgrade() -> None:
-    cluster = StoreCluster()
-    cluster.keep_old_rules()
-    assert not is_pending(with_finished_job(cluster))
-    cluster.leader.state.agents.link_of[AgentId("a1")].incarnation = NO_INCARNATION
-    cluster.decide(AdoptRules(2))
-    cluster.wait(1_200)
-    assert not cluster.orders
-    cluster.connect("upgraded")
-    cluster.wait(1_200)
-    assert len(cluster.orders) == 1
 
 
 @pytest.mark.parametrize("limit", ["ABANDON_AFTER_MS", "UNWRITABLE_MAX"])

@@ -182,14 +182,6 @@ def test_a_time_limit_runs_from_the_start_of_the_process_and_through_a_pause() -
     assert start_of(cluster) == end_ms
 
 
-def test_the_start_of_a_process_is_stored_only_under_the_new_rules() -> None:
-    cluster = with_agents(1)
-    cluster.submit(time_limit="1h")
-    cluster.registry.rules_version = 1
-    report_running(cluster)
-    assert [task.running_since_ms for task in cluster.registry.tasks.values()] == [0]
-
-
 @pytest.mark.parametrize("has_failover", [False, True])
 def test_backfill_that_waits_for_its_inputs_returns_to_the_queue(has_failover: bool) -> None:
     cluster = with_an_hour_to_fill()

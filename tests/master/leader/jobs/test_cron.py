@@ -29,7 +29,6 @@ from trimast.master.registry.jobs.cron import RUNS_MAX, SPANS_MAX, RunCronJob, r
 from trimast.master.registry.jobs.limits import JobBudget
 from trimast.master.registry.jobs.records import CronState, JobState
 from trimast.master.registry.jobs.submission import JobAction, SubmitJob
-from trimast.master.registry.versions import COMMAND_VERSION, AdoptRules
 from trimast.master.views.job_explanations import explanation
 from trimast.master.views.job_rows import job_row
 from trimast.model.access import FULL_ACCESS, Grant, Level
@@ -304,16 +303,10 @@ def count_starts(cluster: JobCluster) -> Counter[str]:
     return Counter(run.task.task_id.partition(".")[0] for run in cluster.started)
 
 
-@pytest.mark.parametrize("rules_version", [2, COMMAND_VERSION])
-def test_a_leader_whose_clock_is_behind_repeats_no_run_that_has_left_the_list(
-    rules_version: int,
-) -> None:
+def test_a_leader_whose_clock_is_behind_repeats_no_run_that_has_left_the_list() -> None:
     cluster = scheduled("*/5 * * * *")
-    cluster.registry.rules_version = rules_version
-    cluster.leader.state.due_ms.pop(PeriodicTask.ADOPT_RULES, None)
     cluster.wait(1_000)
     skip_time(cluster, 5 * MINUTE_MS, 14)
-    cluster.decide(AdoptRules(COMMAND_VERSION))
     cluster.set_clock(-HOUR_MS)
     fail_over(cluster)
     skip_time(cluster, 5 * MINUTE_MS, 6)

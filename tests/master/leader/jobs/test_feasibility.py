@@ -138,6 +138,6 @@ def test_a_stopping_agent_is_not_explained_by_its_disk(cluster: JobCluster) -> N
     snapshot = snapshot_for(cluster)
     room = snapshot.rooms[AGENT]
     room.agent = replace(room.agent, has_announced_stop=True)
-    # A stopping agent reports this for the masters of release 1.0.
+    # A stopping agent of release 1.2 reports this too.
     room.status = AgentStatus(Connection.READY, {Condition.SHORT_OF_SPACE: ""})
     assert unschedulable_reason(snapshot.job, room) is STOPPED

@@ -118,11 +118,9 @@ def test_without_a_valid_digest_the_other_instances_still_start(reported: str) -
     assert not cluster.job().image_pins[0].digest
 
 
-@pytest.mark.parametrize(("image", "rules_version"), [(f"app@{OLD}", 2), (IMAGE, 1)])
-def test_digests_and_jobs_of_1_0_are_not_pinned(image: str, rules_version: int) -> None:
+def test_a_digest_is_not_pinned() -> None:
     cluster = Pulling()
-    cluster.registry.rules_version = rules_version
-    cluster.submit(image=image, count=3)
+    cluster.submit(image=f"app@{OLD}", count=3)
     assert len(cluster.all_running) == 3
     assert cluster.job().image_pins == ()
 

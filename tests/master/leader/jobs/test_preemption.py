@@ -223,15 +223,11 @@ def test_an_unschedulable_job_loses_its_reservation_once_agents_had_time_to_retu
     assert not cluster.scheduler.reservations.by_job
 
 
-@pytest.mark.parametrize(("rules_version", "is_stored"), [(1, False), (2, True)])
-def test_a_preemption_is_stored_only_under_the_new_rules(
-    rules_version: int, is_stored: bool
-) -> None:
+def test_a_preemption_is_stored() -> None:
     cluster = behind_lower_priority(1)
-    cluster.registry.rules_version = rules_version
     cluster.skip_wait(JOB, PREEMPT_AFTER_MS)
     commands = cluster.step(preempt_instances)
-    assert (RecordReservation(JOB, (ReservedRoom(AgentId("a1"), 1),)) in commands) is is_stored
+    assert RecordReservation(JOB, (ReservedRoom(AgentId("a1"), 1),)) in commands
 
 
 def test_sibling_roles_together_keep_the_guarantee_of_their_parent() -> None:

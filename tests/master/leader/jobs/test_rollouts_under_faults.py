@@ -22,7 +22,6 @@ from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.submission import FinishUpdate, JobAction, ScaleJob
 from trimast.master.registry.jobs.targets import next_version
 from trimast.master.registry.records import Drain
-from trimast.master.registry.versions import AdoptRules
 from trimast.master.server.compat.stored_jobs import flatten_record, restore_record
 from trimast.master.views.job_explanations import explanation
 from trimast.master.views.job_rows import job_row
@@ -260,9 +259,8 @@ def test_limits_that_no_update_could_keep_are_refused(update: dict[str, Any]) ->
 
 def test_a_restart_from_release_1_0_gets_a_deadline() -> None:
     cluster = start(8, count=6)
-    cluster.registry.rules_version = 1
     cluster.order(WEB, JobAction.RESTART)
-    cluster.decide(AdoptRules(2))
+    cluster.registry.jobs.records[WEB] = replace(cluster.job(WEB), progress=None)
     cluster.settle(2_000)
     assert fails_at_ms(cluster.job(WEB)) is not None
 

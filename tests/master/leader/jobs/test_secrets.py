@@ -5,6 +5,7 @@ from random import Random
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.registry.access_commands import FOUND
@@ -78,7 +79,7 @@ def test_only_its_owner_uses_or_changes_a_secret() -> None:
         assert "only carl" in error_of(cluster, DeleteSecret(OF_CARL), other)
         assert "only carl" in error_of(cluster, SetSecret(OF_CARL, b"3", is_text=True), other)
     for change in (a_job(command="env"), a_job(secrets=[]), a_job(name="deploy")):
-        assert "only its owner carl" in error_of(cluster, change, "olga")
+        assert "only its owner carl" in error_of(cluster, replace(change, owner="carl"), "olga")
 
 
 def test_the_secret_of_a_role_is_for_those_who_were_granted_that_role() -> None:

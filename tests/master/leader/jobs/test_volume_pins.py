@@ -142,14 +142,6 @@ def test_each_instance_has_its_own_volume_within_the_quota() -> None:
     assert "web.2 cannot get its volumes: the disk quota of role team" in explain(cluster)
 
 
-def test_an_agent_of_an_earlier_release_gets_no_named_volume() -> None:
-    cluster = JobCluster()
-    cluster.connect(HOME)
-    cluster.leader.state.agents.link_of[HOME].keeps_job_volumes = False
-    cluster.deploy(**NAMED)
-    assert cluster.started == []
-
-
 def test_an_agent_is_not_told_to_create_a_volume_that_has_had_data() -> None:
     assert volumes_to_reconcile(deploy(NAMED).registry, HOME) == ()
 

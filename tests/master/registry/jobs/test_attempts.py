@@ -198,11 +198,9 @@ def test_a_late_success_swaps_places_with_the_latest_attempt() -> None:
     assert table.of(JOB).unstored == [(A1, 1)]
 
 
-@pytest.mark.parametrize(("rules_version", "is_recorded"), [(1, False), (2, True)])
-def test_a_stop_before_the_start_is_recorded(rules_version: int, is_recorded: bool) -> None:
+def test_a_stop_before_the_start_is_recorded() -> None:
     cluster = a_cluster()
     cluster.decide(StopInstances(JOB, (0,), StopReason.MOVED))
-    cluster.registry.rules_version = rules_version
     cluster.end("job.0.0", state=TaskState.DROPPED)
     [attempt] = cluster.registry.jobs.attempts.earlier[JOB]
-    assert attempt.is_stopped_before_start is is_recorded
+    assert attempt.is_stopped_before_start

@@ -48,15 +48,6 @@ def test_a_job_without_retries_survives_the_platform(
     assert bool(cluster.job().failed) is is_failed
 
 
-@pytest.mark.parametrize(("report", "is_failed"), [({}, False), (LAUNCHER_DIED, True)])
-def test_the_old_rules_know_no_new_reason(report: dict[str, Any], is_failed: bool) -> None:
-    cluster = with_job(retries=0)
-    cluster.keep_old_rules()
-    cluster.lose(**report)
-    assert cluster.latest_attempt().reason is EndReason.LOST
-    assert bool(cluster.job().failed) is is_failed
-
-
 def test_an_at_most_once_instance_is_not_repeated_after_a_stop() -> None:
     cluster = with_job(at_most_once=True)
     cluster.lose(signal=15)

@@ -18,7 +18,7 @@ from trimast.master.registry.jobs.records import CronState, StopReason
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.starts import AgentAssignment, StartInstances
 from trimast.master.registry.jobs.stored_sentences import SET_ASIDE
-from trimast.master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
+from trimast.master.registry.jobs.submission import ControlJob, JobAction, SetJobAside, SubmitJob
 from trimast.model.refusal import Refused
 
 MINUTE_MS = 60_000
@@ -103,20 +103,18 @@ def test_runs_that_are_due_while_a_job_is_stopped_never_start(
 
 
 @pytest.mark.parametrize(
-    ("rules_version", "actions", "is_started"),
+    ("actions", "is_started"),
     [
-        (2, [JobAction.RELEASE], True),
-        (1, [JobAction.RELEASE], False),
-        (2, [JobAction.HOLD, JobAction.RELEASE], False),
-        (2, [JobAction.CANCEL, JobAction.RETRY, JobAction.RELEASE], False),
+        ([JobAction.RELEASE], True),
+        ([JobAction.HOLD, JobAction.RELEASE], False),
+        ([JobAction.CANCEL, JobAction.RETRY, JobAction.RELEASE], False),
     ],
 )
 def test_a_job_that_was_only_set_aside_starts_its_missed_run(
-    rules_version: int, actions: list[JobAction], is_started: bool
+    actions: list[JobAction], is_started: bool
 ) -> None:
     told = story_with_runs("allow", 0)
-    told.state.rules_version = rules_version
-    told.decide(ControlJob(JOB, JobAction.HOLD, SET_ASIDE), at_ms=MINUTE_MS + 1)
+    told.decide(SetJobAside(JOB, JobAction.HOLD, SET_ASIDE), at_ms=MINUTE_MS + 1)
     for action in actions:
         told.decide(ControlJob(JOB, action), at_ms=MINUTE_MS + 2)
     told.decide(RunCronJob(JOB, MINUTE_MS), at_ms=MINUTE_MS + 3)

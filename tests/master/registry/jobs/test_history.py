@@ -69,14 +69,6 @@ def test_a_long_run_proves_the_first_version(run_ms: int, target: int | None) ->
     assert find_rollback_target(cluster.job(WEB)) == target
 
 
-def test_the_first_version_needs_no_proof_under_the_rules_of_1_1() -> None:
-    cluster = JobCluster()
-    cluster.registry.rules_version = 2
-    cluster.deploy("v1")
-    cluster.deploy("v2")
-    assert find_rollback_target(cluster.job(WEB)) == 1
-
-
 def test_the_history_is_bounded_and_keeps_the_last_good_version() -> None:
     cluster = JobCluster()
     cluster.connect("a1", an_agent())

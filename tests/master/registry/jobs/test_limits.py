@@ -17,6 +17,7 @@ from trimast.model.jobs.parser import job_from_fields
 from trimast.model.refusal import RefusalReason, Refused
 
 MIB = 1024 * 1024
+REMEDY = "; wait, use job arrays, or have an operator raise the masters'"
 AMPLE = JobBudget(100, 100 * MIB, 100, 100 * MIB)
 
 
@@ -45,7 +46,7 @@ def test_open_jobs_are_counted_for_each_client() -> None:
     assert [submit(story, a_job(name), budget) for name in "abc"] == [
         "",
         "",
-        "dora has reached the limit of open jobs (2)",
+        f"dora has reached the limit of open jobs (2){REMEDY} --user-jobs-max",
     ]
     assert submit(story, a_job("c"), budget, by="olga") == ""
     story.decide(ControlJob(JobName("a"), JobAction.CANCEL), "dora")
@@ -56,7 +57,7 @@ def test_all_clients_together_have_a_limit() -> None:
     story = a_story_with_users(is_strict=True)  # It has one job already.
     submit(story, a_job("a"), AMPLE)
     why = submit(story, a_job("b"), replace(AMPLE, jobs=2))
-    assert why == "the cluster has reached the limit of open jobs (2)"
+    assert why == f"the cluster has reached the limit of open jobs (2){REMEDY} --jobs-max"
     why = submit(story, a_job("b", mib=3), replace(AMPLE, bytes=2 * MIB))
     assert why.endswith("this one 3.0 MiB, and 2.0 MiB are allowed")
 
@@ -89,7 +90,7 @@ def test_versions_of_a_service_count() -> None:
     budget = replace(AMPLE, user_jobs=1, user_bytes=3 * MIB)
     assert submit(story, a_job("a", mib=1, service=True), budget) == ""
     assert submit(story, a_job("a", mib=1, service=True, user="x"), budget) == ""
-    assert "take 2.0 MiB" in submit(story, a_job("a", mib=2, service=True), budget)
+    assert "take 4.0 MiB" in submit(story, a_job("a", mib=2, service=True), budget)
 
 
 def test_a_schedule_skips_runs_for_which_there_is_no_room() -> None:
@@ -100,7 +101,7 @@ def test_a_schedule_skips_runs_for_which_there_is_no_room() -> None:
     schedule = story.state.jobs.records[name].schedule
     assert schedule is not None
     assert (schedule.runs, schedule.skipped_ms) == ((), 360_000)
-    assert schedule.skip_reason == "dora has reached the limit of open jobs (1)"
+    assert schedule.skip_reason.startswith("dora has reached the limit of open jobs (1); ")
     refusal_of(story, RunCronJob(name, 420_000), AMPLE)
     [run] = story.state.jobs.records[name].schedule.runs  # type: ignore[union-attr]
     assert story.state.jobs.state_of(story.state.jobs.records[run]) is JobState.WAITING
@@ -133,7 +134,7 @@ def test_a_job_may_fill_the_budget_exactly_and_evicts_no_more_than_it_needs() ->
 
 
 def test_a_limit_on_jobs_names_its_setting() -> None:
-    state = RegistryState(rules_version=3)
+    state = RegistryState()
     error = validate_budget(state, "dora", replace(AMPLE, user_jobs=0), 0)
     assert str(error).endswith(" --user-jobs-max")
     error = validate_budget(state, "dora", replace(AMPLE, jobs=0), 0)

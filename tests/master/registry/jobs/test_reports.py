@@ -134,15 +134,11 @@ def test_an_instance_of_a_service_cannot_be_withdrawn() -> None:
     assert isinstance(told.decide(StopInstances(JOB, (0,), StopReason.WITHDRAWN)), Refused)
 
 
-@pytest.mark.parametrize(
-    ("rules_version", "suffix"), [(2, ""), (3, "; its results could not be uploaded")]
-)
-def test_a_stop_does_not_hide_a_failed_upload(rules_version: int, suffix: str) -> None:
+def test_a_stop_does_not_hide_a_failed_upload() -> None:
     told = running_story()
-    told.state.rules_version = rules_version
     told.decide(StopInstances(JOB, (0,), StopReason.DRAINED))
     report(told, FIRST, state=TaskState.KILLED, summary=RunSummary(upload=Upload.FAILED))
-    assert last_attempt(told).message == f"its agent was drained{suffix}"
+    assert last_attempt(told).message == "its agent was drained; its results could not be uploaded"
 
 
 def test_the_first_reason_of_a_stop_stays() -> None:

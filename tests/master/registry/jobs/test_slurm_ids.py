@@ -79,12 +79,7 @@ def test_a_restore_skips_the_ids_of_the_lost_cluster_and_of_earlier_restores() -
     assert lost.next < first.next < second.next - 1_000
 
 
-def test_other_jobs_and_those_that_began_under_release_1_0_take_no_ids() -> None:
+def test_other_jobs_take_no_ids() -> None:
     cluster = with_agents(4)
-    cluster.registry.rules_version = 1
-    cluster.submit(env=REQUEST, count=2, max_parallel=1)
-    cluster.registry.rules_version = 2
-    cluster.end("job.0.0")
-    assert list_variables(cluster) == ["", ""]
     cluster.submit(name="plain")
     assert cluster.registry.slurm_ids == IdCounter()

@@ -47,7 +47,7 @@ def test_an_instance_is_not_started_twice() -> None:
 
 
 def test_numbers_beyond_the_next_ones_are_ignored() -> None:
-    told = story(count=2)
+    told = story(count=2, service=True)
     assert started(told, (A1, (1,))) == []
     assert started(told, (A1, (0, 1, 2))) == ["job.0.0", "job.1.0"]
 

@@ -1,4 +1,4 @@
-"""Finished jobs are kept and evicted under the rules of release 1.0."""
+"""An evicted job keeps its result and its latest attempts."""
 
 import pytest
 
@@ -9,17 +9,9 @@ from trimast.master.registry.jobs.attempts import ROWS_PER_PAGE, Attempt, EndRea
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
-from trimast.master.registry.snapshot import capture
-from trimast.master.server.registry_codec import SnapshotDecoder, snapshot_chunks
 from trimast.model.ids import JobName
 from trimast.model.jobs.parser import job_from_fields
 from trimast.model.refusal import RefusalReason, Refused
-
-
-@pytest.fixture(autouse=True)
-def few_are_kept(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("trimast.master.registry.jobs.state.FINISHED_JOBS_MAX", 3)
-    monkeypatch.setattr("trimast.master.registry.jobs.state.PAST_JOBS_MAX", 4)
 
 
 def finish_jobs(story: Story, client: str, number: int) -> None:
@@ -29,38 +21,10 @@ def finish_jobs(story: Story, client: str, number: int) -> None:
         story.decide(ControlJob(name, JobAction.CANCEL), client)
 
 
-def kept_after_many_others() -> Story:
-    story = a_story_with_users()
-    story.decide(ControlJob(JOB, JobAction.CANCEL), "carl")
-    finish_jobs(story, "dora", 9)
-    return story
-
-
-def test_the_client_with_the_most_finished_jobs_loses_its_oldest() -> None:
-    jobs = kept_after_many_others().state.jobs
-    assert list(jobs.records) == [JOB, "dora-7", "dora-8"]
-    assert list(jobs.past) == ["dora-3", "dora-4", "dora-5", "dora-6"]
-
-
-def test_results_are_kept_alike_after_a_snapshot() -> None:
-    story = a_story_with_users()
-    for client in ("dora", "carl", "olga", "dora", "carl"):
-        finish_jobs(story, client, 4)
-        reading = SnapshotDecoder()
-        for chunk in snapshot_chunks(capture(story.state)):
-            reading.take(chunk)
-        restored = a_story_with_users()
-        restored.state, restored.index = reading.state, story.index
-        for each in (story, restored):
-            finish_jobs(each, "vera", 3)
-            finish_jobs(each, "olga", 3)
-        assert restored.state == story.state
-        assert list(restored.state.jobs.past) == list(story.state.jobs.past)
-
-
 def test_a_past_job_does_not_name_the_jobs_that_it_has_waited_for() -> None:
     story = a_story_with_users()
-    finish_jobs(story, "carl", 4)
+    finish_jobs(story, "carl", 1)
+    story.state.jobs.retire(JobName("carl-0"))
     name = JobName("next")
     info = job_from_fields({"name": name, "command": "x", "after": ["carl-0:any"]})
     story.decide(SubmitJob(info), "carl")
@@ -71,9 +35,11 @@ def test_a_past_job_does_not_name_the_jobs_that_it_has_waited_for() -> None:
 
 
 def test_a_dependency_on_an_evicted_job_without_success_is_refused_with_that_reason() -> None:
-    story = kept_after_many_others()
-    info = job_from_fields({"name": "next", "command": "x", "after": ["dora-6"]})
-    detail = "after: dora-6 did not succeed; submit it again first"
+    story = a_story_with_users()
+    finish_jobs(story, "dora", 1)
+    story.state.jobs.retire(JobName("dora-0"))
+    info = job_from_fields({"name": "next", "command": "x", "after": ["dora-0"]})
+    detail = "after: dora-0 did not succeed; submit it again first"
     assert story.decide(SubmitJob(info), "dora") == Refused(RefusalReason.INVALID, detail)
 
 
@@ -95,10 +61,10 @@ def test_only_launches_of_an_unfinished_batch_job_produce_results(
     assert jobs.is_producing(JOB, fence=5) is expected
 
 
-@pytest.mark.parametrize(("count", "is_kept"), [(ROWS_PER_PAGE, True), (ROWS_PER_PAGE + 1, False)])
-def test_only_a_small_evicted_job_keeps_its_attempts(count: int, is_kept: bool) -> None:
+@pytest.mark.parametrize("count", [ROWS_PER_PAGE, ROWS_PER_PAGE + 1])
+def test_an_evicted_job_keeps_its_latest_attempts(count: int) -> None:
     jobs = JobsState()
     jobs.put(JobRecord(job_info(name=JOB, count=count), 1, 0, next=count, done=count), 5)
     jobs.attempts.add(JOB, Attempt(0, 0, A1, EndReason.EXITED, 5, exit_code=0))
     jobs.retire(JOB)
-    assert (jobs.attempts.latest(JOB, 0) is not None) is is_kept
+    assert jobs.attempts.latest(JOB, 0) is not None

@@ -1,6 +1,7 @@
-"""The sentences in old logs keep their meaning, and mean nothing under the rules of release 1.2."""
+"""The sentences in old records keep their meaning, and mean nothing in new ones."""
 
 import pytest
+from msgspec.structs import replace
 
 from tests.harness.registry.job_story import JOB, job_info, job_of, report, running_story, story
 from trimast.master.registry.jobs import stored_sentences
@@ -13,7 +14,6 @@ from trimast.master.registry.jobs.submission import (
     SetJobAside,
     SubmitJob,
 )
-from trimast.master.registry.versions import AdoptRules
 from trimast.master.views.job_health import summarize_jobs
 from trimast.model.task_lifecycle import TaskState
 
@@ -30,7 +30,6 @@ WAITING_TO_START = "waiting to start"
 def test_the_sentences_are_those_of_the_releases() -> None:
     assert stored_sentences.SET_ASIDE == SET_ASIDE
     assert stored_sentences.HELD_BY_RESTORE == HELD_BY_RESTORE
-    assert stored_sentences.TAG_MOVED == TAG_MOVED
     assert stored_sentences.UPDATE_STOPPED == UPDATE_STOPPED
 
 
@@ -40,12 +39,7 @@ def test_the_sentences_are_those_of_the_releases() -> None:
 )
 def test_only_an_old_hold_has_the_meaning_of_its_reason(reason: str, cause: HoldCause) -> None:
     log = story()
-    log.state.rules_version = 2
-    log.decide(ControlJob(JOB, JobAction.HOLD, stored_sentences.escape_hold_reason(reason)))
-    assert job_of(log).hold_cause is HoldCause.USER
-
-    log.decide(ControlJob(JOB, JobAction.HOLD, reason))
-    log.decide(AdoptRules(3))
+    log.state.jobs.put(replace(job_of(log), held=reason), 0)
     assert job_of(log).hold_cause is cause
 
     log.decide(ControlJob(JOB, JobAction.HOLD, reason))
@@ -55,35 +49,28 @@ def test_only_an_old_hold_has_the_meaning_of_its_reason(reason: str, cause: Hold
 
 def test_the_leader_sets_a_job_aside_in_any_words() -> None:
     log = story()
-    log.decide(AdoptRules(3))
     log.decide(SetJobAside(JOB, JobAction.HOLD, "reworded"))
     assert summarize_jobs(log.state, 0).set_aside == (JOB,)
     log.decide(ControlJob(JOB, JobAction.RELEASE))
     assert job_of(log).hold_cause is None
 
 
-@pytest.mark.parametrize(("rules", "reason"), [(2, EndReason.IMAGE_CHANGED), (3, EndReason.EXITED)])
-def test_only_an_old_message_decides_the_end_reason(rules: int, reason: EndReason) -> None:
+def test_no_message_decides_the_end_reason() -> None:
     log = running_story(retries=0)
-    log.state.rules_version = rules
     report(log, "job.0.0", state=TaskState.FAILED, exit_code=1, message=TAG_MOVED)
-    assert job_of(log).failures[-1].reason is reason
+    assert job_of(log).failures[-1].reason is EndReason.EXITED
 
 
-@pytest.mark.parametrize("rules", [2, 3])
-def test_only_an_old_message_postpones_a_start(rules: int) -> None:
+def test_no_message_postpones_a_start() -> None:
     log = running_story(retries=1)
-    log.state.rules_version = rules
     report(log, "job.0.0", state=TaskState.FAILED, exit_code=1, message=WAITING_TO_START)
-    assert log.state.jobs.instances[JOB][0].is_start_postponed == (rules == 2)
+    assert not log.state.jobs.instances[JOB][0].is_start_postponed
 
 
-@pytest.mark.parametrize("rules", [2, 3])
-def test_only_an_old_message_stops_an_update(rules: int) -> None:
+def test_no_message_stops_an_update() -> None:
     log = running_story(service=True)
-    log.state.rules_version = rules
     log.decide(SubmitJob(job_info(count=1, service=True, command="y")))
     log.decide(FinishUpdate(JOB, 2, UPDATE_STOPPED))
-    assert job_of(log).is_update_stopped == (rules == 2)
+    assert not job_of(log).is_update_stopped
     log.decide(FinishUpdate(JOB, 1, "it hung"))
     assert job_of(log).is_update_stopped

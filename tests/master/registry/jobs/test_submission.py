@@ -181,15 +181,15 @@ def test_a_finished_job_keeps_its_result_and_its_end_time() -> None:
     assert job_of(told).ended_at_ms == 50
 
 
-def test_an_update_and_its_rollback_each_forget_earlier_failures() -> None:
+def test_a_rollback_forgets_earlier_failures() -> None:
     told = story(1, service=True)
     failing = Instance(0, is_running=False, failures=3, last_failure="it crashed")
     started(told, (A1, (0,)))
     report(told, "job.0.0")
-    for command in (SubmitJob(job_info(service=True, command="y")), FinishUpdate(JOB, 2, "slow")):
-        told.state.jobs.set_instance(JOB, 0, failing)
-        told.decide(command)
-        assert JOB not in told.state.jobs.failing
+    told.decide(SubmitJob(job_info(service=True, command="y")))
+    told.state.jobs.set_instance(JOB, 0, failing)
+    told.decide(FinishUpdate(JOB, 2, "slow"))
+    assert JOB not in told.state.jobs.failing
 
 
 def test_a_failed_rollback_names_both_errors() -> None:

@@ -94,7 +94,7 @@ def test_a_surge_ends_with_its_outgoing_attempt() -> None:
 def test_a_rollback_stops_and_records_the_newer_attempt() -> None:
     told = running_story(service=True)
     told.decide(SubmitJob(job_info(service=True, command="y")))
-    told.decide(BEGIN)
+    told.decide(SurgeInstances(JOB, (0,), SurgeStep.BEGIN, version=2))
     told.decide(StartInstances(JOB, (AgentAssignment(A1, (0,)),), version=2))
     outcome = told.decide(FinishUpdate(JOB, 2, "it crashed"))
     assert isinstance(outcome, Applied)

@@ -72,7 +72,7 @@ def test_a_rejected_agent_is_not_active_until_it_is_welcomed() -> None:
 
 def test_an_unconfirmed_move_names_the_setting_that_confirms_it() -> None:
     cluster = FleetCluster()
-    cluster.hello(keeps_job_volumes=True)
+    cluster.hello()
     cluster.submit(volumes=["db:data"])
     cluster.feed(StopAnnounced(cluster.current_link))
     cluster.disconnect(AGENT)

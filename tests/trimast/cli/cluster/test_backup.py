@@ -53,17 +53,6 @@ def test_the_file_has_the_data_that_the_leader_sent(tmp_path: Path) -> None:
     assert names_in(tmp_path) == ["b"]
 
 
-def test_a_leader_of_release_1_0_sends_its_backup_over_grpc(tmp_path: Path) -> None:
-    async def story() -> None:
-        async with FakeMaster() as master:
-            master.cluster.backup = replies(DATA)
-            done = await invoke("backup", "--out", str(tmp_path / "b"), "--master", master.http)
-        assert done.code == 0, done.err
-
-    run(story())
-    assert (tmp_path / "b").read_bytes() == b"somemore"
-
-
 def test_a_damaged_or_incomplete_backup_is_deleted(tmp_path: Path) -> None:
     async def story() -> None:
         out = tmp_path / "b"

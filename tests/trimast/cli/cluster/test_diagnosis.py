@@ -9,6 +9,7 @@ from trimast.cli.cluster.diagnosis import NAMED_MAX, Diagnosis, diagnose
 from trimast.cli.cluster.status import diagnosis_to_json, format_diagnosis
 from trimast.model.autopilot import AutopilotStatus, MasterCondition, PilotedMaster, WaitReason
 from trimast.model.disk_use import UserDiskUse
+from trimast.model.impairment import Impairment
 from trimast.model.status import (
     AgentSummary,
     BackupSummary,
@@ -259,11 +260,11 @@ def test_a_majority_of_emptied_disks_needs_a_recovery() -> None:
     ("fields", "tolerance", "problem"),
     [
         (
-            {"is_short_of_space": True},
+            {"impairment": Impairment.DISK_FULL, "error": "its disk is nearly full"},
             1,
             "master m2 (m2:5050) is impaired: its disk is nearly full",
         ),
-        ({"error": "it lacks files"}, 1, "master m2 (m2:5050) is not ready: it lacks files"),
+        ({"own_error": "it lacks files"}, 1, "master m2 (m2:5050) is not ready: it lacks files"),
         ({"version": "1+b"}, 2, "the cluster runs 2 versions"),
         ({"clock_ms": 3_600_000}, 2, "the clock of m2 differs from this machine's by 60m"),
         ({"certificates": {"own": 3 * DAY_MS}}, 2, "the certificate of master m2 expires in 3d"),
@@ -336,7 +337,7 @@ def test_backlog_and_brake_have_a_remedy(
     assert len(problems) == count
 
 
-def test_the_conditions_that_an_older_leader_reports_are_problems() -> None:
+def test_an_agent_without_a_described_problem_is_named_with_its_state() -> None:
     missing = [
         MissingAgent("a1", "one", "stalled", "it hangs"),
         MissingAgent("a2", "two", "short_of_space"),
@@ -415,5 +416,5 @@ def test_a_backup_in_a_store_needs_no_note() -> None:
 
 
 def test_waiting_is_not_the_only_advice_for_a_master_that_may_be_revoked() -> None:
-    [problem] = with_master("m2", error="it knows no leader").problems
+    [problem] = with_master("m2", own_error="it knows no leader").problems
     assert "trimast join --replace m2" in problem.remedy

@@ -105,7 +105,6 @@ def test_a_change_is_repeated_after_a_failover() -> None:
     async def story() -> None:
         async with FakeMaster() as master:
             members = Members(master)
-            master.api.remembers_requests = False
             members.changes_to_lose = 1
             result = await invoke("master", "remove", "m2", "--master", master.http)
             assert "m2" not in members.addresses
@@ -114,13 +113,12 @@ def test_a_change_is_repeated_after_a_failover() -> None:
     run(story())
 
 
-def test_a_change_that_crashed_two_leaders_is_not_sent_to_a_third() -> None:
+def test_a_change_that_crashed_all_its_leaders_is_not_sent_again() -> None:
     async def story() -> None:
         async with FakeMaster() as master:
             members = Members(master)
-            master.api.remembers_requests = False
-            members.changes_to_lose = 2
-            members.lags = {}  # After any progress, the command would try a third leader.
+            members.changes_to_lose = 3
+            members.lags = {}  # After any progress, the command would try another leader.
             result = await invoke("master", "remove", "m2", "--master", master.http)
             assert "m2" in members.addresses
         assert result.code == 1

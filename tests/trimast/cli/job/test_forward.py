@@ -432,15 +432,6 @@ def test_web_pages_and_malformed_ports_are_refused(site: Site) -> None:
     site.run(story)
 
 
-def test_an_instance_on_an_agent_of_1_0_is_reached_directly(site: Site) -> None:
-    async def story() -> None:
-        site.add_task(await site.listen())
-        await site.start(has_route=False)
-        assert await site.request() == b"HELLO"
-
-    site.run(story)
-
-
 @pytest.mark.parametrize("status", [403, 404])
 def test_a_refusal_is_printed_and_not_bypassed(site: Site, status: int) -> None:
     async def refuse(_request: web.Request) -> web.Response:

@@ -121,21 +121,3 @@ def test_the_offers_of_a_framework_are_explained() -> None:
         assert (result.code, result.out) == (0, "f1 is well\n")
 
     run(story())
-
-
-def test_a_kill_and_a_teardown_whose_responses_are_lost_are_not_repeated() -> None:
-    async def story() -> None:
-        async with FakeMaster() as master:
-            to = ("--master", master.http)
-            master.api.remembers_requests = False
-            master.api.responses_to_lose = 2
-            master.api.responses["POST /v1/tasks/f1/t1/kill"] = lambda _: master.tasks.clear()
-            master.api.responses["DELETE /v1/frameworks/f1"] = {}
-            master.tasks += [a_task("f1", "running")]
-            killed = await invoke("task", "kill", "t1", *to)
-            torn_down = await invoke("framework", "teardown", "f1", *to)
-        assert (killed.code, torn_down.code) == (0, 0), killed.err + torn_down.err
-        writes = [each.route for each in master.api.received if not each.route.startswith("GET")]
-        assert writes == ["POST /v1/tasks/f1/t1/kill", "DELETE /v1/frameworks/f1"]
-
-    run(story())

@@ -13,6 +13,7 @@ from trimast.jobs.calls.receiver import Receiver
 from trimast.jobs.calls.worker import INSIDE_CALL
 from trimast.model.ids import TaskId
 from trimast.model.jobs.choices import BUILD_FAILED, BUILD_LOG
+from trimast.model.jobs.start_error import StartError
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
 from trimast.net.errors import NoLeader
@@ -116,7 +117,8 @@ def test_the_log_of_a_failed_build_is_read_once(served: ServedCluster) -> None:
         update = core.ended(task_id, TaskState.FAILED, agent_id)
         message = f"Cannot start the task: {BUILD_FAILED}: uv has failed"
         reason = StatusReason.CONTAINER_LAUNCH_FAILED
-        core.report_from(agent_id, replace(update, reason=reason, message=message))
+        update = replace(update, reason=reason, message=message, start_error=StartError.BUILD)
+        core.report_from(agent_id, update)
     core.wait(30)
     errors = str(jobs.results("job", return_exceptions=True))
     assert (errors.count(BUILD_FAILED), errors.count("no compiler")) == (2, 1)

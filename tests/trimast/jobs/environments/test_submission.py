@@ -18,30 +18,25 @@ from trimast.jobs.description import BadDescription
 from trimast.jobs.environments import archives
 from trimast.jobs.environments.workers import WorkerSetup, prepare_workers
 from trimast.model.ids import TaskId
-from trimast.model.jobs.choices import BUILD_FAILED, BUILD_LOG, ENVIRONMENT_ARCHIVE
+from trimast.model.jobs.choices import BUILD_FAILED, BUILD_LOG
 from trimast.model.jobs.launch_rules import check_launch
+from trimast.model.jobs.start_error import StartError
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
 from trimast.net.api_client import ApiClient
-from trimast.net.errors import MasterOutdated
-
-REFUSAL_OF_1_0 = jobs.InvalidRequest("unknown field 'environment'; did you mean 'env'?")
 
 
 class AcceptingApi(ApiClient):
     """Validates jobs as a master does, and keeps the last one."""
 
-    def __init__(self, *, refusal: Exception | None = None) -> None:
+    def __init__(self) -> None:
         super().__init__([], 1)
         self.job: dict[str, Any] = {}
-        self._refusal = refusal
 
     def upload_all(self, *_: Any, **__: Any) -> None:
         pass
 
     def write(self, method: str, path: str, body: Any = None, /, **_: Any) -> Any:
-        if self._refusal is not None and "environment" in body:
-            raise self._refusal
         order = order_for(a_job(**body))
         check_launch(order.task, order.options)
         self.job = body
@@ -77,14 +72,6 @@ def test_an_environment_does_not_move_a_shared_directory(project: Path) -> None:
 def test_exclude_needs_something_to_upload() -> None:
     with pytest.raises(BadDescription, match="needs --file or --project"):
         JobApi(AcceptingApi()).submit({"command": "true", "cwd": ".", "exclude": ["node1"]})
-
-
-def test_masters_of_release_1_0_still_take_what_they_took() -> None:
-    api = AcceptingApi(refusal=REFUSAL_OF_1_0)
-    assert "not installed" in JobApi(api).submit({"command": ["inline.py"]})["notes"][0]
-    assert ENVIRONMENT_ARCHIVE not in str(api.job)
-    with pytest.raises(jobs.InvalidRequest, match="on all masters"):
-        JobApi(api).submit({"command": "true", "python_version": "3.12"})
 
 
 @pytest.mark.usefixtures("main")
@@ -182,14 +169,9 @@ def test_a_failed_job_shows_the_log_of_its_build_once(served: ServedCluster) -> 
         report = served.core.ended(task_id, TaskState.FAILED, agent_id)
         message = f"Cannot start the task: {BUILD_FAILED}: uv has failed"
         reason = StatusReason.CONTAINER_LAUNCH_FAILED
-        served.core.report_from(agent_id, replace(report, reason=reason, message=message))
+        report = replace(report, reason=reason, message=message, start_error=StartError.BUILD)
+        served.core.report_from(agent_id, report)
     served.core.wait(30)
     with pytest.raises(jobs.JobFailed) as caught:
         jobs.Job("job").wait()
     assert str(caught.value).count("gcc is missing") == 1
-
-
-def test_an_unreachable_master_is_not_called_an_old_one() -> None:
-    client = JobApi(AcceptingApi(refusal=MasterOutdated("master m2 is unreachable")))
-    notes = client.submit({"command": ["inline.py"]})["notes"]
-    assert notes == ["its packages are not installed (master m2 is unreachable)"]

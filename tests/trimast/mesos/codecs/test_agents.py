@@ -8,7 +8,8 @@ from trimast.link.orders import (
     kept_volume_from_proto,
     kept_volume_to_proto,
 )
-from trimast.mesos.codecs.agents import agent_info_from_proto, agent_info_to_proto
+from trimast.mesos.codecs.agents import agent_info_to_proto
+from trimast.mesos.codecs.resources import attributes_from_proto, resources_from_proto
 from trimast.model.agent import AgentInfo, HeldVolume, VolumeRecord
 from trimast.model.attributes import Attribute
 from trimast.model.resources import Resources
@@ -19,9 +20,11 @@ INFO = AgentInfo(
 )
 
 
-def test_an_agent_survives_encoding_and_decoding() -> None:
+def test_an_agent_is_encoded_with_its_address_and_traits() -> None:
     message = agent_info_to_proto(INFO)
-    assert agent_info_from_proto(message, boot_id="boot", version="1.0") == INFO
+    assert (message.hostname, message.port) == ("host", 5051)
+    assert resources_from_proto(message.resources) == INFO.resources
+    assert attributes_from_proto(message.attributes) == INFO.attributes
 
 
 @pytest.mark.parametrize("is_doomed", [True, False])

@@ -3,13 +3,12 @@
 import pytest
 from msgspec.structs import replace
 
-from trimast.link.compat.mesos_messages import status_report_from_proto, status_report_to_proto
 from trimast.mesos.codecs.statuses import status_from_proto, status_to_proto
 from trimast.model.checks import CheckResult, ProbeKind
 from trimast.model.container import ContainerStatus
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, TaskId
 from trimast.model.resources import Resources
-from trimast.model.status_update import RunSummary, StatusReason, StatusSource, StatusUpdate, Upload
+from trimast.model.status_update import StatusReason, StatusSource, StatusUpdate
 from trimast.model.task_lifecycle import TaskState
 from trimast.net.messages import BadMessage
 from trimast.protos.mesos.v1 import mesos_pb2
@@ -26,8 +25,6 @@ def an_update(state: TaskState, reason: StatusReason | None = None) -> StatusUpd
         source=StatusSource.EXECUTOR,
         timestamp_ms=1_700_000_000_123,
         uuid=b"u" * 16,
-        sequence=3,
-        fence=9,
         reason=reason,
         message="how it went",
         exit_code=3,
@@ -38,13 +35,13 @@ def an_update(state: TaskState, reason: StatusReason | None = None) -> StatusUpd
 @pytest.mark.parametrize("state", list(TaskState))
 def test_every_state_survives_encoding_and_decoding(state: TaskState) -> None:
     update = an_update(state)
-    assert status_report_from_proto(status_report_to_proto(update)) == update
+    assert status_from_proto(status_to_proto(update), FRAMEWORK) == update
 
 
 @pytest.mark.parametrize("reason", list(StatusReason))
 def test_every_reason_survives_encoding_and_decoding(reason: StatusReason) -> None:
     update = an_update(TaskState.FAILED, reason)
-    assert status_report_from_proto(status_report_to_proto(update)) == update
+    assert status_from_proto(status_to_proto(update), FRAMEWORK) == update
 
 
 @pytest.mark.parametrize(
@@ -52,7 +49,7 @@ def test_every_reason_survives_encoding_and_decoding(reason: StatusReason) -> No
 )
 def test_the_container_status_survives_encoding_and_decoding(container: ContainerStatus) -> None:
     update = replace(an_update(TaskState.RUNNING), container=container)
-    assert status_report_from_proto(status_report_to_proto(update)) == update
+    assert status_from_proto(status_to_proto(update), FRAMEWORK) == update
 
 
 def test_addresses_are_where_mesos_clients_expect_them() -> None:
@@ -97,21 +94,15 @@ def test_data_of_executors_and_checks_survive_encoding_and_decoding() -> None:
         labels=(("k", "v"),),
         check=CheckResult(ProbeKind.HTTP, status_code=404),
     )
-    assert status_report_from_proto(status_report_to_proto(update)) == update
+    assert status_from_proto(status_to_proto(update), FRAMEWORK) == update
 
 
 def test_limitations_and_pauses_survive_encoding_and_decoding() -> None:
     mem = Resources.of({"mem": 64_500})
     update = replace(an_update(TaskState.FAILED), limitation=mem, is_paused=True)
-    assert status_report_from_proto(status_report_to_proto(update)) == update
+    assert status_from_proto(status_to_proto(update), FRAMEWORK) == update
     assert status_to_proto(update).limitation.resources[0].scalar.value == 64.5
 
 
 def test_every_reason_of_mesos_is_known() -> None:
     assert {f"REASON_{each.name}" for each in StatusReason} == {*mesos_pb2.TaskStatus.Reason.keys()}
-
-
-@pytest.mark.parametrize("summary", [RunSummary(), RunSummary(1, 2, 3, "é", Upload.STORED)])
-def test_the_summary_survives_encoding_and_decoding(summary: RunSummary) -> None:
-    update = replace(an_update(TaskState.FAILED), summary=summary)
-    assert status_report_from_proto(status_report_to_proto(update)) == update

@@ -5,8 +5,6 @@ from typing import Any
 import pytest
 
 from tests.harness.agent.job_tasks import ENVIRONMENT, ENVIRONMENT_URI, a_job, order_for
-from trimast.link.compat.option_variables import downgrade_order
-from trimast.master.registry.jobs.submission import SubmitJob
 from trimast.model.jobs.info import JobInfo
 from trimast.model.jobs.launch_rules import check_launch
 
@@ -44,11 +42,3 @@ def test_an_invalid_value_is_refused(field: str, value: object) -> None:
 def test_an_image_has_no_environment() -> None:
     with pytest.raises(ValueError, match="install the packages in the image"):
         check(a_job(uris=[ENVIRONMENT_URI], environment=ENVIRONMENT, image="alpine"))
-
-
-def test_release_1_0_runs_only_tasks_that_can_do_without_a_build() -> None:
-    assert SubmitJob(a_job_with()).since == 2
-    with pytest.raises(ValueError, match="upgrade the agent"):
-        downgrade_order(order_for(a_job_with()))
-    optional = a_job_with(shared_python="/bin/python3", shared_module="json")
-    assert downgrade_order(order_for(optional)) == downgrade_order(order_for(a_job()))

@@ -1,4 +1,4 @@
-"""Translates the gRPC addresses that release 1.0 took in `--master` to HTTP addresses."""
+"""Translates gRPC addresses to HTTP addresses, since agents and users share TRIMAST_MASTERS."""
 
 from collections.abc import Iterable
 from pathlib import Path

@@ -1,1 +1,0 @@
-"""Adapters for agents of release 1.0."""
