@@ -65,7 +65,7 @@ backup:
 networkPolicy:
   enabled: true
   # The peers that may reach the HTTP and gRPC ports, in the format of a NetworkPolicy.
-  # Users need only HTTP. gRPC is for frameworks on the SDK, and for clients of release 1.0.
+  # Users need only HTTP. gRPC is for frameworks on the SDK.
   clients:
     - podSelector:
         matchLabels: {trimast-client: "true"}
