@@ -266,9 +266,9 @@ test-pythons: setup test-tools
 test-mesos: setup
 	$(BIN)/pytest -q -s --tier=long $(MESOS_TESTS)
 
-# One process after the other, as an operator does it.
+# One process after the other, as an operator does it. BEGAN_WITH is a commit before release 1.2.
 test-upgrade: setup
-	$(BIN)/python -m tests.upgrade $(FROM)
+	$(BIN)/python -m tests.upgrade $(FROM) $(BEGAN_WITH)
 
 sim: setup
 	SEEDS=$(SEEDS) $(if $(SEED),SEED=$(SEED)) $(if $(PROFILE),PROFILE=$(PROFILE)) $(BIN)/pytest -q --timeout=0 tests/simulation tests/master/leader/jobs/test_invariants.py

@@ -31,6 +31,10 @@ class Pods:
         release.use_chart_of(released_source(self.old_version))
         release.values["image"]["tag"] = RELEASED_TAG
         release.values["agents"]["replicas"] = AGENTS
+        # The first leader may write to the log before all masters are up, under old rules.
+        release.values["masters"]["env"] = [
+            {"name": "TRIMAST_SNAPSHOT_AFTER_BYTES", "value": "65536"}
+        ]
         provision = commands_with("tls provision")
         printed = release.shell(f"PATH={workstation.path}\n{provision}")
         release.shell("helm install trimast deploy/helm/trimast -n trimast -f values.yaml")

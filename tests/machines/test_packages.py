@@ -11,6 +11,7 @@ from tests.harness.machines import cache
 from tests.harness.machines.bed import Bed
 from tests.harness.machines.cluster import MachineCluster
 from tests.harness.machines.machine import OUTSIDE, Machine
+from tests.harness.releases import PREVIOUS_RELEASE
 
 INSTALL: Final = {
     "deb": "dpkg --force-unsafe-io --install",
@@ -66,10 +67,10 @@ def test_settings_and_data_survive_a_restart_and_a_removal(
 
 
 @pytest.mark.parametrize("kind", list(INSTALL))
-def test_an_upgrade_from_1_0_asks_nothing_and_restarts_nothing(
+def test_an_upgrade_asks_nothing_and_restarts_nothing(
     bed: Bed, machine: Machine, package: Path, kind: str
 ) -> None:
-    install(bed, machine, cache.released_package("1.0.0"), kind)
+    install(bed, machine, cache.released_package(PREVIOUS_RELEASE), kind)
     join = init_master(machine)
     machine.run(ADD_VARIABLE)
     show_state = f"cat /etc/trimast/*.env; {SHOW_PIDS} trimast-master"
@@ -79,7 +80,7 @@ def test_an_upgrade_from_1_0_asks_nothing_and_restarts_nothing(
     assert machine.run(show_state) == before
     machine.run("trimast stop --force; trimast start")
     machine.run(f"trimast health --wait 60 {machine.address}:5050")
-    machine.run(join)  # agent.env still has the example of release 1.0.
+    machine.run(join)
     assert_agent_has_variable(machine)
 
 

@@ -15,7 +15,7 @@ from tests.harness.machines.host import copy_disk, mounted
 from tests.harness.machines.machine import OUTSIDE, Machine
 from tests.harness.releases import PREVIOUS_RELEASE, RELEASES
 from tests.incident.documents import section
-from tests.upgrade.scenario import MASTERS, run_upgrade
+from tests.upgrade.scenario import MASTERS, RETENTION_SETTINGS, YEAR_MS, run_upgrade
 from tests.upgrade.workstation import Workstation
 from trimast.model.version import VERSION
 
@@ -55,10 +55,9 @@ class Machines:
         return self._first.run(command)
 
     def upgrade_first_master(self) -> None:
-        # The rollback must work with these settings, which the old release does not know.
-        [retention] = [command for command in UPDATES.commands() if "_RETENTION_MS" in command]
         for machine in self._masters:
-            machine.run(retention)
+            for name in RETENTION_SETTINGS:
+                machine.run(f"echo TRIMAST_{name.upper()}={YEAR_MS} >> /etc/trimast/master.env")
         self._upgrade(self._first, "master")
 
     def roll_back_first_master(self) -> None:

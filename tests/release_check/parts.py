@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from tests.harness.releases import RELEASES
+from tests.harness.releases import FIRST_RELEASE_COMMIT, RELEASES
 from tests.pythons import VERSIONS
 from tests.soak import WORKLOADS
 
@@ -53,6 +53,7 @@ def split(suite: Part, *, keywords: Sequence[str], shards: int) -> list[Part]:
 def list_parts() -> list[Part]:
     soak_minutes = dict.fromkeys(WORKLOADS, SOAK_MINUTES)
     soak_minutes["consistency"] = CONSISTENCY_MINUTES
+    began_with_1_0 = {"FROM": RELEASES["1.2.0"], "BEGAN_WITH": FIRST_RELEASE_COMMIT}
     return [
         Part("test", "test"),
         Part("rest", "test-rest"),
@@ -61,6 +62,7 @@ def list_parts() -> list[Part]:
             Part(f"upgrade-{release.removesuffix('.0')}", "test-upgrade", {"FROM": commit})
             for release, commit in RELEASES.items()
         ),
+        Part("upgrade-1.0-1.2", "test-upgrade", began_with_1_0),
         Part("parsers", "fuzz"),
         Part("fuzz-api", "fuzz-api"),
         Part("mesos", "test-mesos"),

@@ -6,18 +6,23 @@ Fails if a task is lost, started twice or restarted, if a result is wrong, if th
 masters differ, if new rules apply before all masters know them, or if a log has an error.
 
 If both builds have the same command version, the copy of this one gets the next, so that the
-masters always adopt new rules. Builds from before format 1 cannot be upgraded.
+masters always adopt new rules.
+
+`python -m tests.upgrade COMMIT FIRST_COMMIT` upgrades a cluster that began with a release before
+1.2, as in docs/deploying.md, "Upgrade to 2.0".
 """
 
 import itertools
 import json
+import shlex
 import subprocess
 import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
+from random import Random
 from tempfile import TemporaryDirectory
 from typing import Any, Final
 from urllib.request import urlopen
@@ -25,11 +30,21 @@ from urllib.request import urlopen
 from tests.harness.cluster.adopted_rules import READ_TRIES, read_rules_version
 from tests.harness.cluster.long_task import TASK_SCRIPT, read_ledger
 from tests.harness.conditions import eventually
-from tests.upgrade.builds import ROOT, Build, earlier_build, this_build
+from tests.incident.documents import section
+from tests.upgrade.builds import (
+    ROOT,
+    Build,
+    CommandFailed,
+    earlier_build,
+    make_snapshots_frequent,
+    output_of,
+    this_build,
+)
 from tests.upgrade.logs import ClusterLogs
-from trimast.local.cluster_file import ClusterFile
-from trimast.local.lifecycle import bring_down, cluster_in
-from trimast.local.processes import ProcessIdentity, is_alive, stop
+from trimast.local.cluster_file import ClusterFile, Master
+from trimast.local.lifecycle import bring_down, cluster_in, free_ports
+from trimast.local.processes import ProcessIdentity, is_alive, launchers_under, stop
+from trimast.local.startup import SETTINGS_NAME, master_arguments, start_member
 from trimast.master.recovery.data_directories import inspect_directory, registry_after
 from trimast.master.registry.snapshot import capture
 from trimast.master.server.registry_codec import snapshot_chunks
@@ -109,6 +124,21 @@ class Update:
         assert member.process is not None
         stop([member.process], STOP_WITHIN_S)
 
+    def outlives_first_rules(self) -> None:
+        """Run jobs until each master has a snapshot. A log of 1.2 may begin under old rules."""
+        while not all(self.metric(name, SNAPSHOTS) for name in MASTERS):
+            self.runs("job", "wait", self.begins_batch())
+
+    def writes_snapshots(self) -> None:
+        """Write more than 64 KiB to the log, and wait until each master has taken a snapshot."""
+        before = {name: self.metric(name, SNAPSHOTS) for name in MASTERS}
+        script = section("deploying", "Upgrade to 2.0").command("padding")
+        program = shlex.join(map(str, self.client.command("trimast.cli")))
+        masters = {"TRIMAST_MASTERS": ",".join(self.cluster.master_addresses)}
+        environment = self.client.environment() | masters
+        output_of("sh", "-ec", script.replace("trimast", program), environment=environment)
+        assert eventually(lambda: all(self.metric(m, SNAPSHOTS) > before[m] for m in MASTERS))
+
     def works(self, what: str) -> None:
         """Checks a job from its start to its output, and that all masters have the same state."""
         compared = {
@@ -130,7 +160,8 @@ class Update:
     def _compare_stored_states(self) -> None:
         """Check that the builds agree: each master's snapshot holds what its build has computed."""
         for _ in range(READ_TRIES):
-            directories = [inspect_directory(self.directory / name).findings for name in MASTERS]
+            paths = [self.directory / master.id for master in self.cluster.masters]
+            directories = [inspect_directory(path).findings for path in paths]
             logs = [directory.log for directory in directories if directory.log is not None]
             # A commit index reaches the disk only with the next write. In an idle cluster, the
             # lowest one may therefore stay behind the snapshot of another master.
@@ -209,6 +240,7 @@ def frameworks(old: Build, directory: Path) -> Iterator[None]:
 def update_while_it_works(update: Update, old: Build, new: Build) -> None:
     update.submits_endless_work()
     service = update.serving()
+    update.outlives_first_rules()
     with frameworks(old, update.directory):
         update.works("the earlier build")
         old_rules = update.rules_version()
@@ -265,18 +297,100 @@ def restart(update: Update, new: Build) -> None:
     update.checks_jobs()
 
 
+def come_from_first_release(update: Update, old: Build) -> None:
+    """Upgrade a cluster of a release before 1.2 to `old`, including its launchers."""
+    update.submits_endless_work()
+    update.runs("job", "wait", update.begins_batch())
+    for master in MASTERS:
+        update.replaces(master, old)
+    update.client = old
+    for agent in update.cluster.agents:
+        update.runs("agent", "drain", agent.agent_id, "--deadline", "1s", "--wait")
+        update.replaces(agent.id, old)
+        update.runs("agent", "activate", agent.agent_id)
+    update.runs("job", "wait", update.begins_batch())
+    assert eventually(lambda: len(update.serving()) == 3)
+    for launcher in launchers_under(update.directory):
+        assert bytes(old.python) in Path(f"/proc/{launcher.pid}/cmdline").read_bytes()
+    update.upgraded.clear()
+
+
+def check_refusal(update: Update, old: Build, new: Build) -> None:
+    """Check that the new build refuses a master's old data, and that the old one starts again."""
+    update.stops("m1")
+    files = _read_files(update.directory / "m1")
+    arguments = master_arguments(update.cluster, update.cluster.masters[0])
+    refusal = ""
+    try:
+        output_of(*new.command("trimast.master"), *arguments, environment=new.environment())
+    except CommandFailed as error:
+        refusal = str(error)
+    assert "Upgrade to 2.0" in refusal, refusal
+    assert _read_files(update.directory / "m1") == files
+    old.trimast("revive", "--dir", update.directory)
+    say(f"the new build says: {refusal.splitlines()[-1]}")
+
+
+def _read_files(directory: Path) -> dict[Path, bytes]:
+    return {path: path.read_bytes() for path in directory.rglob("*") if path.is_file()}
+
+
+def add_empty_master(update: Update) -> None:
+    """Add a master, which must get a snapshot although the leader's disk has the whole log."""
+    raft, grpc, http = (f"127.0.0.1:{port}" for port in free_ports(3, Random()))
+    master = Master(id="m4", raft=raft, grpc=grpc, http=http)
+    start_member(replace(update.cluster, masters=(*update.cluster.masters, master)), master)
+    update.runs("master", "add", f"m4={raft}/{grpc}/{http}")
+    assert update.metric("m4", "snapshots_installed_total") > 0
+    update.runs("transfer-leader", "--to", "m4")
+
+
+def update_old_cluster(update: Update, old: Build, new: Build) -> None:
+    come_from_first_release(update, old)
+    service = update.serving()
+    check_refusal(update, old, new)
+    settings = update.directory / SETTINGS_NAME
+    settings.write_text("[master]\nsnapshot_after_bytes = 65536\n")
+    for master in MASTERS:
+        update.stops(master)
+        old.trimast("revive", "--dir", update.directory)
+    update.writes_snapshots()
+    settings.unlink()
+    old_rules = update.rules_version()
+    for member_id in (*MASTERS, *AGENTS):
+        batch = update.begins_batch()
+        update.replaces(member_id, new)
+        update.runs("job", "wait", batch)
+    update.client = new
+    assert eventually(lambda: update.rules_version() > old_rules)
+    update.works("all processes are new")
+    add_empty_master(update)
+    update.works("a master that began empty leads")
+    assert update.serving() == service, "the service was restarted"
+    update.checks_jobs()
+    update.checks_schedule()
+
+
 def say(text: str) -> None:
     """With the seconds since the start."""
     print(f"{time.monotonic() - BEGAN_S:5.0f} s  {text}", flush=True)
 
 
-def main(commit: str) -> None:
+def main(commit: str, first_commit: str = "") -> None:
     with TemporaryDirectory(prefix="trimast-upgrade-") as scratch:
         old = earlier_build(commit, Path(scratch, "old"))
         new = this_build(Path(scratch, "new"), old)
         say("both builds are installed")
+        if first_commit:
+            first = earlier_build(first_commit, Path(scratch, "first"))
+            with cluster_of(first, Path(scratch, "aged")) as update:
+                update_old_cluster(update, old, new)
+            return
+        make_snapshots_frequent(old)
+        make_snapshots_frequent(new)
         with cluster_of(old, Path(scratch, "restarted")) as update:
             update.submits_endless_work()
+            update.outlives_first_rules()
             update.works("the earlier build")
             restart(update, new)
         with cluster_of(old, Path(scratch, "updated")) as update:
@@ -298,6 +412,6 @@ def cluster_of(build: Build, directory: Path) -> Iterator[Update]:
 
 
 if __name__ == "__main__":
-    if len(sys.argv) != 2:
-        sys.exit("Name the earlier commit: python -m tests.upgrade COMMIT")
-    main(sys.argv[1])
+    if len(sys.argv) not in {2, 3}:
+        sys.exit("Name the earlier commit: python -m tests.upgrade COMMIT [FIRST_COMMIT]")
+    main(*sys.argv[1:])

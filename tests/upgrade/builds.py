@@ -13,7 +13,8 @@ from trimast.local.processes import environment_of_children
 
 ROOT: Final = Path(__file__).parents[2]
 PACKAGES: Final = ("agent", "master", "protos", "replication", "trimast")
-OFTEN: Final = {"digest_every_entries": 20, "snapshot_after_entries": 50, "trailing_entries": 5}
+FREQUENT_DIGESTS: Final = {"digest_every_entries": 20}
+FREQUENT_SNAPSHOTS: Final = {"snapshot_after_entries": 50, "trailing_entries": 5}
 """Defaults of the replicated log that are changed in both copies. Otherwise, masters would compare
 their states and send each other snapshots only after thousands of entries."""
 PATIENT: Final = {"election_timeout_min_ms": 2000, "election_timeout_max_ms": 2400}
@@ -102,9 +103,13 @@ def _command_version(directory: Path) -> int:
 
 
 def _adjust_for_test(build: Build) -> Build:
-    _change_defaults(build.directory / "replication" / "config.py", OFTEN)
+    _change_defaults(build.directory / "replication" / "config.py", FREQUENT_DIGESTS)
     _change_defaults(build.directory / "master" / "config.py", PATIENT)
     return build
+
+
+def make_snapshots_frequent(build: Build) -> None:
+    _change_defaults(build.directory / "replication" / "config.py", FREQUENT_SNAPSHOTS)
 
 
 def _change_defaults(config: Path, defaults: Mapping[str, int]) -> None:

@@ -89,6 +89,7 @@ class _Scenario:
         self._add_user(ADMIN, "admin")
         self._add_user(DEVELOPER, "developer")
         self._log_in(_RETIRED, "viewer")
+        self._write_padding()
         with self._workload.running():
             self._back_up(self._backup)
             self._check("the old release runs", upgraded=0)
@@ -98,7 +99,6 @@ class _Scenario:
             self._workstation.install(ROOT)
             self._check_users()
             self._check_environment(DEVELOPER)
-            self._turn_autopilot_on()
             self._configure_prometheus()
             self._end_old_login()
             self._revoke_master_tokens()
@@ -111,6 +111,11 @@ class _Scenario:
         self._report("the old backup is restored")
         self._lock_out()
         self._report("the lockout has finished")
+
+    def _write_padding(self) -> None:
+        """Make the masters with a low `snapshot_after_bytes` take a snapshot."""
+        guide = section("deploying", "Upgrade to 2.0")
+        self._workstation.run(ADMIN, guide.command("padding"))
 
     def _log_in(self, user: str, level: str) -> None:
         printed = self._deployment.run_on_first_master(f"trimast token user {user} --level {level}")
@@ -167,13 +172,6 @@ class _Scenario:
         with self._workstation.proxy(ADMIN), opener.open(f"{PROXY_URL}/flags", timeout=60) as body:
             flags = json.load(body)["flags"]
         assert {flags[name] for name in RETENTION_SETTINGS} == {YEAR_MS}, flags
-
-    def _turn_autopilot_on(self) -> None:
-        show = "trimast master autopilot --json"
-        assert not json.loads(self._workstation.run(ADMIN, show))["is_on"]
-        self._workstation.run(ADMIN, section("deploying", "Updates").command("autopilot"))
-        autopilot = json.loads(self._workstation.run(ADMIN, show))
-        assert (autopilot["is_on"], autopilot["size"]) == (True, len(MASTERS))
 
     def _configure_prometheus(self) -> None:
         output = self._workstation.directory / "prometheus"
