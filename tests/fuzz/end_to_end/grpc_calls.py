@@ -87,6 +87,7 @@ _OFTEN: Final = 5 * list(_SPECIAL)
 _MESSAGES: Final[Mapping[str, Callable[[KnownIds], Any]]] = {
     "Cluster/GetLeader": lambda _: cluster_pb2.GetLeaderRequest(),
     "Cluster/WatchLeader": lambda _: cluster_pb2.WatchLeaderRequest(),
+    "Cluster/GetOwnPolicy": lambda _: cluster_pb2.GetOwnPolicyRequest(),
     "Cluster/Teardown": lambda _: cluster_pb2.TeardownRequest(framework_id="none"),
     "RunningJobs/AuthorizeInput": lambda _: agent_link_pb2.AuthorizeInputRequest(
         agent_id="a1", key=bytes(32), job="lasting", index=1
