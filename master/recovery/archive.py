@@ -72,7 +72,7 @@ class ArchiveWriter:
     ) -> None:
         self._header = header
         self._snapshot = snapshot
-        is_needed = snapshot.access.has_authority or snapshot.secrets
+        is_needed = snapshot.header.authorities or snapshot.secrets
         # In a backup that is not encrypted, the key would reveal the secrets.
         self._seal_key: bytes | None = None
         if is_needed and snapshot.backups.recipient:
@@ -81,12 +81,12 @@ class ArchiveWriter:
         self.recipient: Final = snapshot.backups.recipient
         self.incomplete_jobs: list[JobName] = []
         self.corrupt_files: list[Path] = []
-        if snapshot.access.has_authority and not self.recipient:
+        if snapshot.header.authorities and not self.recipient:
             raise BackupRefused(
                 "the cluster has no recovery key to encrypt backups for; create one: "
                 "trimast backup --new-key"
             )
-        if snapshot.access.has_authority and seal_key is None:
+        if snapshot.header.authorities and seal_key is None:
             raise BackupRefused(
                 "the backup needs registry.key from the identity directory of a master"
             )

@@ -130,7 +130,7 @@ class BackupSource:
             contents=(await asyncio.to_thread(count, snapshot)).as_fields(),
         )
         key: bytes | None
-        if snapshot.access.has_authority:
+        if snapshot.header.authorities:
             key = seal_key or None
         else:
             key = self.find_secrets_key()
@@ -175,7 +175,7 @@ class BackupSender:
             leading=leading,
             index=header.index,
             term=header.term,
-            epoch=snapshot.epoch,
+            epoch=snapshot.header.epoch,
             agents=len(snapshot.agents),
             frameworks=len(snapshot.frameworks),
             tasks=len(snapshot.tasks),

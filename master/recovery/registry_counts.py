@@ -37,7 +37,7 @@ class RegistryCounts:
 
 def count(snapshot: RegistrySnapshot) -> RegistryCounts:
     return RegistryCounts(
-        snapshot.epoch,
+        snapshot.header.epoch,
         _by_state(agent.state for agent in snapshot.agents),
         _by_state(framework.state for framework in snapshot.frameworks),
         _by_state(task.state for task in snapshot.tasks),

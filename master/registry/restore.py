@@ -33,19 +33,14 @@ def begin_restored_cluster(kept: RegistrySnapshot, now_ms: int) -> RegistrySnaps
     slurm_ids = kept.slurm_ids
     if slurm_ids != IdCounter():  # An unused counter begins at the clock anyway.
         slurm_ids = skip_unknown_ids(slurm_ids, now_ms)
-    epoch = max(kept.epoch + 1, now_ms // EPOCH_MS)
-    restore = replace(kept.restore, first_attempt=first_attempt)
-    clock = kept.clock
-    if clock is not None:
-        # The age of the backup counts, or tokens and logins that have expired would work again.
-        clock_ms = max(clock.clock_ms, now_ms - clock.skew_ms)
-        clock = ClockReading(epoch, ClusterMs(clock_ms), now_ms - clock_ms)
-        restore = replace(restore, skew_ms=clock.skew_ms)
+    epoch = max(kept.header.epoch + 1, now_ms // EPOCH_MS)
+    # The age of the backup counts, or tokens and logins that have expired would work again.
+    clock_ms = max(kept.clock.clock_ms, now_ms - kept.clock.skew_ms)
+    clock = ClockReading(epoch, ClusterMs(clock_ms), now_ms - clock_ms)
     return dataclasses.replace(
         kept,
-        epoch=epoch,
+        header=replace(kept.header, epoch=epoch, leader_id=None),
         clock=clock,
-        leader_id=None,
         survivors=[],
         slurm_ids=slurm_ids,
         # A task may have written to a volume since, so none may be created again.
@@ -53,7 +48,7 @@ def begin_restored_cluster(kept: RegistrySnapshot, now_ms: int) -> RegistrySnaps
         tasks=[_restore_task(task) for task in kept.tasks],
         jobs=[job.starting_at(first_attempt) for job in kept.jobs],
         checkpoints=_restore_checkpoints(kept),
-        restore=restore,
+        restore=replace(kept.restore, first_attempt=first_attempt, skew_ms=clock.skew_ms),
     )
 
 

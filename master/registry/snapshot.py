@@ -1,8 +1,21 @@
-"""A consistent snapshot of the registry. Cheap to take, since records are immutable."""
+"""A consistent snapshot of the registry. Cheap to take, since records are immutable.
 
+`RegistrySnapshot` is the table of all that is stored. A field gives a section its name, its place
+and the type of its records, and says how they are copied from the state and added to an empty one.
+"""
+# ruff: noqa: RUF009 - These calls return `field`.
+
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, fields
+from typing import Any, Final, NamedTuple
 
-from trimast.master.registry.auth_state import AccessState
+from trimast.master.registry.auth_state import (
+    BrowserSession,
+    IdentityKey,
+    LockoutRecord,
+    LoginRecord,
+    TemplateOrigin,
+)
 from trimast.master.registry.checkpoints.table import Lineage
 from trimast.master.registry.clock import ClockReading
 from trimast.master.registry.jobs.attempts import JobAttempts
@@ -28,98 +41,197 @@ from trimast.master.registry.records import (
 from trimast.master.registry.request_outcomes import RequestRecord
 from trimast.master.registry.state import RegistryState
 from trimast.master.registry.usage import UsageKey
+from trimast.model.access import AuthorityRecord, Grant, Handover, IdentityRecord, TokenRecord
+from trimast.model.accounts import UnixAccount
 from trimast.model.agent import VolumeRecord
 from trimast.model.ids import AgentId, JobName, MasterId
 from trimast.model.resources import Resources
+from trimast.model.value import Value
+
+_Table = Callable[[RegistryState], dict[Any, Any]]
+_Add = Callable[[RegistryState, Any], object]
+
+
+class Section(NamedTuple):
+    """How a field of `RegistrySnapshot` is taken from the state, and how one record gets back."""
+
+    copy: Callable[[RegistryState], Any]
+    add: _Add
+
+
+def _section(copy: Callable[[RegistryState], Any], add: _Add) -> Any:
+    return field(metadata={Section: Section(copy, add)})
+
+
+def _listed(records: Callable[[RegistryState], Iterable[Any]], add: _Add) -> Any:
+    return _section(lambda state: list(records(state)), add)
+
+
+def _values(table: _Table, key: Callable[[Any], object]) -> Any:
+    """Store the values of a dict, from which its keys follow."""
+    return _listed(
+        lambda state: table(state).values(),
+        lambda state, record: table(state).__setitem__(key(record), record),
+    )
+
+
+def _items(table: _Table) -> Any:
+    return _listed(
+        lambda state: table(state).items(), lambda state, item: table(state).__setitem__(*item)
+    )
+
+
+def _keys(table: _Table) -> Any:
+    """Store a dict that serves as an ordered set."""
+    return _listed(table, lambda state, key: table(state).__setitem__(key, None))
+
+
+def _single(name: str, owner: Callable[[RegistryState], object] = lambda state: state) -> Any:
+    return _section(
+        lambda state: getattr(owner(state), name),
+        lambda state, record: setattr(owner(state), name, record),
+    )
+
+
+class Header(Value):
+    """The parts of the registry that are not records."""
+
+    epoch: int
+    leader_id: MasterId | None
+    command_version: int
+    rules_version: int
+    access_version: int
+    authorities: tuple[AuthorityRecord, ...]
+    revoked_masters: tuple[bytes, ...]
+    retired_masters: tuple[str, ...]
+
+
+def _copy_header(state: RegistryState) -> Header:
+    return Header(
+        epoch=state.epoch,
+        leader_id=state.leader_id,
+        command_version=state.command_version,
+        rules_version=state.rules_version,
+        access_version=state.access.version,
+        authorities=state.access.authorities,
+        revoked_masters=state.access.revoked_masters,
+        retired_masters=state.access.retired_masters,
+    )
+
+
+def _add_header(state: RegistryState, header: Header) -> None:
+    state.epoch = header.epoch
+    state.leader_id = header.leader_id
+    state.command_version = header.command_version
+    state.rules_version = header.rules_version
+    state.access.version = header.access_version
+    state.access.authorities = header.authorities
+    state.access.revoked_masters = header.revoked_masters
+    state.access.retired_masters = header.retired_masters
+
+
+def _add_usage(state: RegistryState, record: tuple[int, UsageKey, Resources]) -> None:
+    day, use, used = record
+    state.usage.setdefault(day, {})[use] = used
 
 
 @dataclass(frozen=True, slots=True)
 class RegistrySnapshot:
     """A copy of the registry. Lists keep the state's order, which determines eviction."""
 
-    epoch: int
-    leader_id: MasterId | None
-    agents: list[AgentRecord]
-    frameworks: list[FrameworkRecord]
-    tasks: list[TaskRecord]
-    completed_tasks: list[TaskRecord]
-    completed_frameworks: list[FrameworkRecord]
-    used: list[tuple[AgentId, Resources]]
-    reserved: list[tuple[AgentId, Resources]]
-    volumes: list[tuple[AgentId, tuple[VolumeRecord, ...]]]
-    operations: list[OperationRecord] = field(default_factory=list)
-    jobs: list[JobRecord] = field(default_factory=list)
-    instances: dict[JobName, dict[int, Instance]] = field(default_factory=dict)
-    command_version: int = 0
-    rules_version: int = 0
-    past_jobs: list[JobRecord] = field(default_factory=list)
-    access: AccessState = field(default_factory=AccessState)
-    roles: list[RoleRecord] = field(default_factory=list)
-    usage: list[tuple[int, UsageKey, Resources]] = field(default_factory=list)
-    machines: list[MachineRecord] = field(default_factory=list)
-    backups: BackupRecord = field(default_factory=BackupRecord)
-    autopilot: AutopilotRecord = field(default_factory=AutopilotRecord)
-    policy: PolicyRecord | None = None
-    identity: ClusterIdentity = field(default_factory=ClusterIdentity)
-    removed_agents: list[tuple[AgentId, int]] = field(default_factory=list)
-    restore: RestoreRecord = field(default_factory=RestoreRecord)
-    clock: ClockReading | None = None
-    slurm_ids: IdCounter = field(default_factory=IdCounter)
-    attempts: list[JobAttempts] = field(default_factory=list)
-    checkpoints: list[list[Lineage]] = field(default_factory=list)
-    manifests: list[PendingManifest] = field(default_factory=list)
-    unused_attempts: list[tuple[JobName, int]] = field(default_factory=list)
-    survivors: list[tuple[AgentId, tuple[Survivor, ...]]] = field(default_factory=list)
-    job_volumes: list[JobVolume] = field(default_factory=list)
-    secrets: list[SecretRecord] = field(default_factory=list)
-    pools: list[PoolRecord] = field(default_factory=list)
-    pool_machines: list[PoolMachine] = field(default_factory=list)
-    requests: list[RequestRecord] = field(default_factory=list)
-    forgotten_requests: list[tuple[str, int]] = field(default_factory=list)
+    header: Header = _section(_copy_header, _add_header)
+    backups: BackupRecord = _single("backups")
+    restore: RestoreRecord = _single("restore")
+    clock: ClockReading = _single("clock")
+    lockout: LockoutRecord | None = _single("lockout", lambda s: s.access)
+    identity: ClusterIdentity = _single("identity")
+    autopilot: AutopilotRecord = _single("autopilot")
+    policy: PolicyRecord | None = _single("policy")
+    agents: list[AgentRecord] = _values(lambda s: s.agents, lambda agent: agent.agent_id)
+    removed_agents: list[tuple[AgentId, int]] = _items(lambda s: s.removed_agents)
+    frameworks: list[FrameworkRecord] = _values(lambda s: s.frameworks, lambda f: f.framework_id)
+    tasks: list[TaskRecord] = _listed(
+        lambda s: s.tasks.values(), lambda s, task: s.restore_tasks([task])
+    )
+    completed_tasks: list[TaskRecord] = _values(
+        lambda s: s.completed_tasks, lambda task: (task.key, task.fence)
+    )
+    completed_frameworks: list[FrameworkRecord] = _values(
+        lambda s: s.completed_frameworks, lambda framework: framework.framework_id
+    )
+    used: list[tuple[AgentId, Resources]] = _items(lambda s: s.used)
+    reserved: list[tuple[AgentId, Resources]] = _items(lambda s: s.reserved)
+    volumes: list[tuple[AgentId, tuple[VolumeRecord, ...]]] = _items(lambda s: s.volumes)
+    job_volumes: list[JobVolume] = _listed(
+        lambda s: s.job_volumes.values(), RegistryState.put_job_volume
+    )
+    roles: list[RoleRecord] = _values(lambda s: s.roles, lambda role: role.name)
+    machines: list[MachineRecord] = _values(lambda s: s.machines, lambda record: record.machine)
+    secrets: list[SecretRecord] = _values(lambda s: s.secrets, lambda secret: secret.key)
+    pools: list[PoolRecord] = _values(lambda s: s.pools, lambda pool: pool.info.name)
+    pool_machines: list[PoolMachine] = _values(lambda s: s.pool_machines, lambda record: record.id)
+    requests: list[RequestRecord] = _listed(
+        lambda s: s.requests.records.values(), lambda s, request: s.requests.restore(request)
+    )
+    forgotten_requests: list[tuple[str, int]] = _items(lambda s: s.requests.forgotten_index)
+    usage: list[tuple[int, UsageKey, Resources]] = _listed(
+        lambda s: ((day, *use) for day, uses in s.usage.items() for use in uses.items()), _add_usage
+    )
+    identities: list[IdentityRecord] = _listed(
+        lambda s: s.access.identities.values(), lambda s, record: s.access.put_identity(record)
+    )
+    tokens: list[TokenRecord] = _values(lambda s: s.access.tokens, lambda token: token.digest)
+    grants: list[tuple[str, Grant]] = _items(lambda s: s.access.grants)
+    revoked_users: list[tuple[str, int]] = _items(lambda s: s.access.revoked_users)
+    login_expiries: list[tuple[bytes, int]] = _items(lambda s: s.access.login_expiries)
+    logins: list[LoginRecord] = _values(lambda s: s.access.logins, lambda login: login.key)
+    sessions: list[BrowserSession] = _values(lambda s: s.access.sessions, lambda r: r.digest)
+    accounts: list[UnixAccount] = _values(lambda s: s.access.accounts, lambda account: account.user)
+    handovers: list[Handover] = _values(lambda s: s.access.handovers, lambda handover: handover.job)
+    retired_hosts: list[tuple[str, str]] = _items(lambda s: s.access.retired_hosts)
+    origins: list[tuple[IdentityKey, TemplateOrigin]] = _items(lambda s: s.access.origins)
+    shut_out: list[IdentityKey] = _keys(lambda s: s.access.shut_out)
+    unstarted_masters: list[str] = _keys(lambda s: s.access.unstarted_masters)
+    operations: list[OperationRecord] = _listed(
+        lambda s: (record for kept in s.operations.values() for record in kept.values()),
+        RegistryState.add_operation,
+    )
+    jobs: list[JobRecord] = _listed(
+        lambda s: s.jobs.records.values(), lambda s, job: s.jobs.restore(job)
+    )
+    instances: dict[JobName, dict[int, Instance]] = _section(
+        lambda s: {name: dict(instances) for name, instances in s.jobs.instances.items()},
+        lambda s, record: s.jobs.set_instance(*record),
+    )
+    past_jobs: list[JobRecord] = _listed(
+        lambda s: s.jobs.past.values(), lambda s, job: s.jobs.put_past(job)
+    )
+    checkpoints: list[list[Lineage]] = _listed(
+        lambda s: (list(job.values()) for job in s.jobs.checkpoints.lineages.values()),
+        lambda s, lineage: s.jobs.checkpoints.put(lineage),
+    )
+    unused_attempts: list[tuple[JobName, int]] = _items(lambda s: s.jobs.unused_attempts)
+    slurm_ids: IdCounter = _single("slurm_ids")
+    survivors: list[tuple[AgentId, tuple[Survivor, ...]]] = _listed(
+        lambda s: s.jobs.survivors_on.items(), lambda s, item: s.jobs.set_survivors(*item)
+    )
+    attempts: list[JobAttempts] = _listed(
+        lambda s: map(s.jobs.attempts.of, s.jobs.attempts.jobs),
+        lambda s, attempts: s.jobs.attempts.restore(attempts),
+    )
+    manifests: list[PendingManifest] = _listed(
+        lambda s: s.jobs.manifests.pending.values(),
+        lambda s, manifest: s.jobs.manifests.put(manifest),
+    )
+
+
+SECTIONS: Final[dict[str, Section]] = {
+    each.name: each.metadata[Section] for each in fields(RegistrySnapshot)
+}
 
 
 def capture(state: RegistryState) -> RegistrySnapshot:
-    return RegistrySnapshot(
-        epoch=state.epoch,
-        leader_id=state.leader_id,
-        agents=list(state.agents.values()),
-        frameworks=list(state.frameworks.values()),
-        tasks=list(state.tasks.values()),
-        completed_tasks=list(state.completed_tasks.values()),
-        completed_frameworks=list(state.completed_frameworks.values()),
-        used=list(state.used.items()),
-        reserved=list(state.reserved.items()),
-        volumes=list(state.volumes.items()),
-        operations=[record for kept in state.operations.values() for record in kept.values()],
-        jobs=list(state.jobs.records.values()),
-        instances={name: dict(instances) for name, instances in state.jobs.instances.items()},
-        command_version=state.command_version,
-        rules_version=state.rules_version,
-        past_jobs=list(state.jobs.past.values()),
-        access=state.access.copy(),
-        roles=list(state.roles.values()),
-        usage=[(day, use, used) for day, uses in state.usage.items() for use, used in uses.items()],
-        machines=list(state.machines.values()),
-        backups=state.backups,
-        autopilot=state.autopilot,
-        policy=state.policy,
-        identity=state.identity,
-        removed_agents=list(state.removed_agents.items()),
-        restore=state.restore,
-        clock=state.clock,
-        slurm_ids=state.slurm_ids,
-        attempts=[state.jobs.attempts.of(name) for name in state.jobs.attempts.jobs],
-        checkpoints=[list(job.values()) for job in state.jobs.checkpoints.lineages.values()],
-        manifests=list(state.jobs.manifests.pending.values()),
-        unused_attempts=list(state.jobs.unused_attempts.items()),
-        survivors=list(state.jobs.survivors_on.items()),
-        job_volumes=list(state.job_volumes.values()),
-        secrets=list(state.secrets.values()),
-        pools=list(state.pools.values()),
-        pool_machines=list(state.pool_machines.values()),
-        requests=list(state.requests.records.values()),
-        forgotten_requests=list(state.requests.forgotten_index.items()),
-    )
+    return RegistrySnapshot(*(section.copy(state) for section in SECTIONS.values()))
 
 
 def replace_all(state: RegistryState, restored: RegistryState) -> None:

@@ -6,52 +6,25 @@ position. See docs/decisions/0043-msgspec-for-stored-formats.md.
 
 from collections.abc import Iterable, Iterator
 from functools import lru_cache, reduce
+from itertools import chain
 from operator import or_
 from sys import intern
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, get_origin, get_type_hints
 
 from msgspec import Raw, msgpack
 from msgspec.structs import astuple, force_setattr, replace
 
-from trimast.master.registry.auth_state import (
-    BrowserSession,
-    IdentityKey,
-    LockoutRecord,
-    LoginRecord,
-    TemplateOrigin,
-)
 from trimast.master.registry.checkpoints.table import Lineage
-from trimast.master.registry.clock import ClockReading
 from trimast.master.registry.command import Command, Entry
 from trimast.master.registry.commands import COMMANDS
-from trimast.master.registry.jobs.attempts import JobAttempts
-from trimast.master.registry.jobs.manifests import PendingManifest
-from trimast.master.registry.jobs.records import Instance, JobRecord, Survivor
+from trimast.master.registry.jobs.records import Instance, JobRecord
 from trimast.master.registry.jobs.reports import UpdateInstanceStatuses
 from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.jobs.submission import SubmitJob
-from trimast.master.registry.pool_records import PoolMachine, PoolRecord
-from trimast.master.registry.records import (
-    AgentRecord,
-    AutopilotRecord,
-    BackupRecord,
-    ClusterIdentity,
-    FrameworkRecord,
-    IdCounter,
-    JobVolume,
-    MachineRecord,
-    OperationRecord,
-    PolicyRecord,
-    RestoreRecord,
-    RoleRecord,
-    SecretRecord,
-    TaskRecord,
-)
-from trimast.master.registry.request_outcomes import RequestRecord
-from trimast.master.registry.snapshot import RegistrySnapshot
+from trimast.master.registry.records import AutopilotRecord, ClusterIdentity, IdCounter, TaskRecord
+from trimast.master.registry.snapshot import SECTIONS, RegistrySnapshot
 from trimast.master.registry.state import RegistryState
 from trimast.master.registry.tasks import LaunchGroup, LaunchTask, UpdateTaskStatus
-from trimast.master.registry.usage import UsageKey
 from trimast.master.server.compat.stored_jobs import (
     FlatJobRecord,
     FlatSubmitJob,
@@ -60,10 +33,7 @@ from trimast.master.server.compat.stored_jobs import (
     restore_record,
     restore_submission,
 )
-from trimast.model.access import AuthorityRecord, Grant, Handover, IdentityRecord, TokenRecord
-from trimast.model.accounts import UnixAccount
-from trimast.model.agent import VolumeRecord
-from trimast.model.ids import AgentId, JobName, MasterId
+from trimast.model.ids import JobName
 from trimast.model.jobs.provenance import intern_provenance
 from trimast.model.resources import Resources
 from trimast.model.status_update import StatusUpdate
@@ -123,19 +93,6 @@ def command_from_bytes(data: bytes) -> Entry:
     return entry
 
 
-class _Header(Value):
-    """The parts of the registry that are not collections of records."""
-
-    epoch: int
-    leader_id: MasterId | None
-    command_version: int
-    rules_version: int
-    access_version: int
-    authorities: tuple[AuthorityRecord, ...]
-    revoked_masters: tuple[bytes, ...]
-    retired_masters: tuple[str, ...]
-
-
 class _StoredJob(Value):
     """A job with its bit sets as bytes, because MessagePack integers have only 64 bits.
 
@@ -177,61 +134,25 @@ def _to_bytes(bits: int) -> bytes:
     return bits.to_bytes((bits.bit_length() + 7) // 8, "little")
 
 
+def _list_of(hint: Any) -> Any:
+    return hint if get_origin(hint) is list else list[hint]
+
+
 _SECTION_TYPES: Final[dict[str, Any]] = {
-    "header": list[_Header],
-    "backups": list[BackupRecord],
-    "restore": list[RestoreRecord],
-    "clock": list[ClockReading],
-    "lockout": list[LockoutRecord],
-    "identity": list[ClusterIdentity],
-    "autopilot": list[AutopilotRecord],
-    "policy": list[PolicyRecord],
-    "agents": list[AgentRecord],
-    "removed_agents": list[tuple[AgentId, int]],
-    "frameworks": list[FrameworkRecord],
-    "tasks": list[TaskRecord],
-    "completed_tasks": list[TaskRecord],
-    "completed_frameworks": list[FrameworkRecord],
-    "used": list[tuple[AgentId, Resources]],
-    "reserved": list[tuple[AgentId, Resources]],
-    "volumes": list[tuple[AgentId, tuple[VolumeRecord, ...]]],
-    "job_volumes": list[JobVolume],
-    "roles": list[RoleRecord],
-    "machines": list[MachineRecord],
-    "secrets": list[SecretRecord],
-    "pools": list[PoolRecord],
-    "pool_machines": list[PoolMachine],
-    "requests": list[RequestRecord],
-    "forgotten_requests": list[tuple[str, int]],
-    "usage": list[tuple[int, UsageKey, Resources]],
-    "identities": list[IdentityRecord],
-    "tokens": list[TokenRecord],
-    "grants": list[tuple[str, Grant]],
-    "revoked_users": list[tuple[str, int]],
-    "login_expiries": list[tuple[bytes, int]],
-    "logins": list[LoginRecord],
-    "sessions": list[BrowserSession],
-    "accounts": list[UnixAccount],
-    "handovers": list[Handover],
-    "retired_hosts": list[tuple[str, str]],
-    "origins": list[tuple[IdentityKey, TemplateOrigin]],
-    "shut_out": list[IdentityKey],
-    "unstarted_masters": list[str],
-    "operations": list[OperationRecord],
+    **{name: _list_of(hint) for name, hint in get_type_hints(RegistrySnapshot).items()},
     "jobs": list[_StoredJob],
-    "instances": list[tuple[JobName, int, Instance]],
     "past_jobs": list[_StoredJob],
+    "instances": list[tuple[JobName, int, Instance]],
     "checkpoints": list[Lineage],
-    "unused_attempts": list[tuple[JobName, int]],
-    "slurm_ids": list[IdCounter],
-    "survivors": list[tuple[AgentId, tuple[Survivor, ...]]],
-    "attempts": list[JobAttempts],
     "attempt_pages": list[tuple[JobName, int, bytes]],
-    "manifests": list[PendingManifest],
     "manifest_pages": list[tuple[str, int, bytes]],
     "end": list[None],
 }
-"""Each chunk of a snapshot is the name of a section and a list of some of its records."""
+"""Each chunk of a snapshot is the name of a section and a list of some of its records.
+
+Most are stored as they are in `RegistrySnapshot`. Large records are split, to bound the chunks.
+"""
+_UNSET: Final = (None, ClusterIdentity(), AutopilotRecord(), IdCounter())
 
 _SECTION_DECODERS: Final = {name: msgpack.Decoder(kind) for name, kind in _SECTION_TYPES.items()}
 _decode_chunk: Final = msgpack.Decoder(tuple[str, Raw]).decode
@@ -239,7 +160,7 @@ _decode_chunk: Final = msgpack.Decoder(tuple[str, Raw]).decode
 
 def snapshot_chunks(snapshot: RegistrySnapshot) -> Iterator[bytes]:
     """Yield chunks that take about a millisecond each to decode. This empties the snapshot."""
-    for section, records in _sections(snapshot).items():
+    for section, records in _list_sections(snapshot):
         batch: list[Raw] = []
         size = 0
         for data in map(_encode, records):
@@ -254,89 +175,31 @@ def snapshot_chunks(snapshot: RegistrySnapshot) -> Iterator[bytes]:
     yield _encode(("end", []))
 
 
-def _sections(snapshot: RegistrySnapshot) -> dict[str, Iterable[object]]:
-    access = snapshot.access
-    header = _Header(
-        epoch=snapshot.epoch,
-        leader_id=snapshot.leader_id,
-        command_version=snapshot.command_version,
-        rules_version=snapshot.rules_version,
-        access_version=access.version,
-        authorities=access.authorities,
-        revoked_masters=access.revoked_masters,
-        retired_masters=access.retired_masters,
-    )
+def _list_sections(snapshot: RegistrySnapshot) -> Iterator[tuple[str, Iterable[object]]]:
     first_jobs: dict[bytes, JobName] = {}
-    return {
-        "header": [header],
-        "backups": [snapshot.backups],
-        "restore": [snapshot.restore],
-        "clock": {snapshot.clock} - {None},
-        "lockout": {access.lockout} - {None},
-        # Earlier releases do not know this section, so it is left out until there is an id.
-        "identity": {snapshot.identity} - {ClusterIdentity()},
-        "autopilot": {snapshot.autopilot} - {AutopilotRecord()},
-        "policy": {snapshot.policy} - {None},
-        "agents": snapshot.agents,
-        "removed_agents": snapshot.removed_agents,
-        "frameworks": snapshot.frameworks,
-        "tasks": _drain(snapshot.tasks),
-        "completed_tasks": snapshot.completed_tasks,
-        "completed_frameworks": snapshot.completed_frameworks,
-        "used": snapshot.used,
-        "reserved": snapshot.reserved,
-        "volumes": snapshot.volumes,
-        "job_volumes": snapshot.job_volumes,
-        "roles": snapshot.roles,
-        "machines": snapshot.machines,
-        "secrets": snapshot.secrets,
-        "pools": snapshot.pools,
-        "pool_machines": snapshot.pool_machines,
-        "requests": snapshot.requests,
-        "forgotten_requests": snapshot.forgotten_requests,
-        "usage": snapshot.usage,
-        "identities": access.identities.values(),
-        "tokens": access.tokens.values(),
-        "grants": access.grants.items(),
-        "revoked_users": access.revoked_users.items(),
-        "login_expiries": access.login_expiries.items(),
-        "logins": access.logins.values(),
-        "sessions": access.sessions.values(),
-        "accounts": access.accounts.values(),
-        "handovers": access.handovers.values(),
-        "retired_hosts": access.retired_hosts.items(),
-        "origins": access.origins.items(),
-        "shut_out": access.shut_out,
-        "unstarted_masters": access.unstarted_masters,
-        "operations": snapshot.operations,
-        "jobs": (_StoredJob.from_record(job, first_jobs) for job in snapshot.jobs),
-        "instances": (
-            (job.info.name, number, instance)
-            for job in snapshot.jobs
-            for number, instance in snapshot.instances.get(job.info.name, {}).items()
-        ),
-        "past_jobs": (_StoredJob.from_record(job, first_jobs) for job in snapshot.past_jobs),
-        "checkpoints": (lineage for job in snapshot.checkpoints for lineage in job),
-        "unused_attempts": snapshot.unused_attempts,
-        # An unused counter is left out.
-        "slurm_ids": {snapshot.slurm_ids} - {IdCounter()},
-        "survivors": snapshot.survivors,
-        "attempts": (replace(attempts, pages={}) for attempts in snapshot.attempts),
-        "attempt_pages": (
-            (attempts.job, number, page)
-            for attempts in snapshot.attempts
-            for number, page in attempts.pages.items()
-        ),
-        "manifests": (
-            replace(manifest, attempts=replace(manifest.attempts, pages={}))
-            for manifest in snapshot.manifests
-        ),
-        "manifest_pages": (
-            (manifest.job.prefix, number, page)
-            for manifest in snapshot.manifests
-            for number, page in manifest.attempts.pages.items()
-        ),
-    }
+    for name in SECTIONS:
+        value = getattr(snapshot, name)
+        match name:
+            case "tasks":
+                yield name, _drain(value)
+            case "jobs" | "past_jobs":
+                yield name, (_StoredJob.from_record(job, first_jobs) for job in value)
+            case "instances":
+                jobs = (job.info.name for job in snapshot.jobs)
+                yield name, ((job, *item) for job in jobs for item in value.get(job, {}).items())
+            case "checkpoints":
+                yield name, chain.from_iterable(value)
+            case "attempts":
+                yield name, (replace(attempts, pages={}) for attempts in value)
+                yield "attempt_pages", ((a.job, *page) for a in value for page in a.pages.items())
+            case "manifests":
+                yield name, (replace(m, attempts=replace(m.attempts, pages={})) for m in value)
+                pages = ((m.job.prefix, *page) for m in value for page in m.attempts.pages.items())
+                yield "manifest_pages", pages
+            case _ if isinstance(value, list):
+                yield name, value
+            case _:
+                yield name, [] if value in _UNSET else [value]
 
 
 def _drain(tasks: list[TaskRecord]) -> Iterator[TaskRecord]:
@@ -384,111 +247,33 @@ class SnapshotDecoder:
         self.is_complete = section == "end"
 
     def _add(self, section: str, record: Any) -> None:
-        state = self.state
-        access = self.state.access
+        jobs = self.state.jobs
         match section:
-            case "header":
-                state.epoch = record.epoch
-                state.leader_id = record.leader_id
-                state.command_version = record.command_version
-                state.rules_version = record.rules_version
-                access.version = record.access_version
-                access.authorities = record.authorities
-                access.revoked_masters = record.revoked_masters
-                access.retired_masters = record.retired_masters
-            case "lockout":
-                access.lockout = record
-            case (
-                "autopilot" | "backups" | "clock" | "identity" | "policy" | "restore" | "slurm_ids"
-            ):
-                setattr(state, section, record)
-            case "instances":
-                state.jobs.set_instance(*record)
+            case "attempt_pages":
+                jobs.attempts.restore_page(*record)
+            case "manifest_pages":
+                prefix, number, page = record
+                jobs.manifests.pending[prefix].attempts.pages[number] = page
+            case "jobs" | "past_jobs":
+                job = record.to_record(jobs, is_evicted=section == "past_jobs")
+                SECTIONS[section].add(self.state, job)
+            case _:
+                SECTIONS[section].add(self.state, self._with_shared_values(section, record))
+
+    def _with_shared_values(self, section: str, record: Any) -> Any:
+        match section:
             case "agents":
                 force_setattr(record, "agent_id", intern(record.agent_id))
                 force_setattr(record.info, "resources", self._share(record.info.resources))
-                state.agents[record.agent_id] = record
-            case "removed_agents":
-                agent_id, deleted_ms = record
-                state.removed_agents[agent_id] = deleted_ms
-            case "frameworks" | "completed_frameworks":
-                getattr(state, section)[record.framework_id] = record
             case "completed_tasks":
                 self._deduplicate([record])
-                state.completed_tasks[record.key, record.fence] = record
             case "used":
-                agent_id, resources = record
-                state.used[AgentId(intern(agent_id))] = self._share(resources)
-            case "reserved" | "volumes":
-                agent_id, value = record
-                getattr(state, section)[agent_id] = value
-            case "job_volumes":
-                state.put_job_volume(record)
-            case "roles":
-                state.roles[record.name] = record
-            case "machines":
-                state.machines[record.machine] = record
-            case "secrets":
-                state.secrets[record.key] = record
-            case "pools":
-                state.pools[record.info.name] = record
-            case "pool_machines":
-                state.pool_machines[record.id] = record
-            case "requests":
-                state.requests.restore(record)
-            case "forgotten_requests":
-                user, index = record
-                state.requests.forgotten_index[user] = index
-            case "usage":
-                day, use, seconds = record
-                state.usage.setdefault(day, {})[use] = seconds
-            case "identities":
-                access.put_identity(record)
-            case "tokens":
-                access.tokens[record.digest] = record
-            case "grants":
-                access.grants.update([record])
-            case "revoked_users":
-                access.revoked_users.update([record])
-            case "login_expiries":
-                access.login_expiries.update([record])
-            case "logins":
-                access.logins[record.key] = record
-            case "sessions":
-                access.sessions[record.digest] = record
-            case "accounts":
-                access.accounts[record.user] = record
-            case "retired_hosts" | "origins":
-                getattr(access, section).update([record])
-            case "shut_out" | "unstarted_masters":
-                getattr(access, section)[record] = None
-            case "handovers":
-                access.handovers[record.job] = record
-            case "operations":
-                state.add_operation(record)
-            case "jobs":
-                state.jobs.restore(record.to_record(state.jobs, is_evicted=False))
-            case "past_jobs":
-                state.jobs.put_past(record.to_record(state.jobs, is_evicted=True))
-            case "checkpoints":
-                state.jobs.checkpoints.put(record)
-            case "unused_attempts":
-                name, attempt = record
-                state.jobs.unused_attempts[name] = attempt
-            case "survivors":
-                state.jobs.set_survivors(*record)
-            case "attempts":
-                state.jobs.attempts.restore(record)
+                return intern(record[0]), self._share(record[1])
             case "manifests":
                 force_setattr(record, "provenance", intern_provenance(record.provenance))
-                state.jobs.manifests.put(record)
-            case "manifest_pages":
-                prefix, number, page = record
-                state.jobs.manifests.pending[prefix].attempts.pages[number] = page
-            case "attempt_pages":
-                state.jobs.attempts.restore_page(*record)
             case _:
-                raise AssertionError(f"section {section} has no records")
+                pass
+        return record
 
     def _share(self, resources: Resources) -> Resources:
         shared: Resources = self._seen.setdefault(resources, resources)

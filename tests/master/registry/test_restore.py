@@ -41,7 +41,7 @@ SEEN_AFTER_THE_BACKUP = 500
 def restored(snapshot: RegistrySnapshot) -> LedCluster:
     """A leader of the restored cluster."""
     begun = begin_restored_cluster(snapshot, NOW_MS)
-    state = RegistryState(begun.epoch, begun.leader_id)
+    state = RegistryState(begun.header.epoch, begun.header.leader_id)
     state.agents = {each.agent_id: each for each in begun.agents}
     state.frameworks = {each.framework_id: each for each in begun.frameworks}
     for task in begun.tasks:
@@ -69,7 +69,7 @@ def come(cluster: LedCluster, *held: HeldTask) -> list[LeaderEffect]:
 def test_agents_with_newer_epochs_than_the_backup_can_connect() -> None:
     snapshot = a_backup()
     agents = {agent.agent_id: agent for agent in snapshot.agents}
-    without = LedCluster(registry=RegistryState(epoch=snapshot.epoch, agents=agents))
+    without = LedCluster(registry=RegistryState(epoch=snapshot.header.epoch, agents=agents))
     assert orders_in(come(without), AgentRejected)
     cluster = restored(snapshot)
     assert come(cluster, HeldTask(FRAMEWORK, TASK, 4)) == [
@@ -118,5 +118,5 @@ def test_finished_tasks_are_unchanged() -> None:
 
 
 def test_the_epoch_of_a_restored_cluster_fits_a_zookeeper_sequence_number() -> None:
-    [name] = nodes_for(begin_restored_cluster(a_backup(), NOW_MS).epoch, b"").children(GROUP)
+    [name] = nodes_for(begin_restored_cluster(a_backup(), NOW_MS).header.epoch, b"").children(GROUP)
     assert int(name.removeprefix("json.info_")) < 2**31
