@@ -286,30 +286,6 @@ def test_the_api_of_a_master_is_imported_only_to_assemble_it() -> None:
     }
 
 
-def test_only_entry_points_of_the_scheduler_see_the_whole_state() -> None:
-    """An entry point is imported by a file that dispatches, and by no file of the scheduler."""
-    leader = ROOT / "master/leader"
-    dispatchers = ("dispatch.py", "decisions.py", "timers.py", "allocation.py", "agents/reports.py")
-    scheduler = sorted((leader / "jobs").rglob("*.py"))
-
-    def imported_names(paths: list[Path]) -> set[str]:
-        imports = (node for path in paths for node in read_imports(path))
-        return {alias.name for node in imports for alias in node.names}
-
-    dispatched = imported_names([leader / name for name in dispatchers])
-    entry_points = dispatched - imported_names(scheduler)
-
-    def problems_of(path: Path) -> Iterator[str]:
-        for statement in ast.parse(path.read_text(encoding="utf-8")).body:
-            if isinstance(statement, ast.FunctionDef) and statement.name in entry_points:
-                continue
-            for node in ast.walk(statement):
-                if isinstance(node, ast.Name) and node.id in {"LeaderState", "JobScheduler"}:
-                    yield f"line {node.lineno}: take parts of {node.id}; see jobs/interfaces.py"
-
-    assert problems_in(scheduler, problems_of) == []
-
-
 def test_the_layers_of_the_leader_import_only_downward() -> None:
     leader = "trimast.master.leader"
 

@@ -1,7 +1,7 @@
 """Effects: the actions that the leader's core asks its server to perform."""
 
-from trimast.master.leader.interfaces import Proposer
 from trimast.master.leader.presence import StreamId
+from trimast.master.leader.state import LeaderState
 from trimast.master.registry.command import Command, Entry
 from trimast.master.registry.jobs.limits import JobBudget
 from trimast.master.registry.outcome import Outcome
@@ -255,7 +255,7 @@ LeaderEffect = (
 
 
 def propose(
-    state: Proposer,
+    state: LeaderState,
     command: Command,
     now_ms: int,
     correlation_id: int = 0,

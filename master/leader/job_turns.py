@@ -21,7 +21,8 @@ from trimast.master.leader.jobs.queue_updates import (
     wake_for_room,
     withdraw,
 )
-from trimast.master.leader.jobs.starts import STARTED_MAX, StartContext, find_quantum, try_to_start
+from trimast.master.leader.jobs.starts import STARTED_MAX, find_quantum, try_to_start
+from trimast.master.leader.state import LeaderState
 from trimast.master.leader.takeover import read_band
 from trimast.master.registry.jobs.dependencies import is_blocked, pending_inputs
 from trimast.master.registry.jobs.records import JobRecord
@@ -58,7 +59,7 @@ class Turn(NamedTuple):
 
 
 def take_turn(
-    state: StartContext, role: str, checks_max: int, now_ms: int, *, instances_max: int = 0
+    state: LeaderState, role: str, checks_max: int, now_ms: int, *, instances_max: int = 0
 ) -> Turn:
     """Place instances of the role's first job that can start. The role stays awake until none can.
 
@@ -78,7 +79,7 @@ def take_turn(
     return Turn(start, finder.checks)
 
 
-def _resume_search(state: StartContext, role: str) -> Search:
+def _resume_search(state: LeaderState, role: str) -> Search:
     """Return the role's search, or a new one if that is outdated and cheap to repeat."""
     searches = state.jobs.searches.for_room
     quota = quota_left(state, role)
@@ -95,7 +96,7 @@ def _resume_search(state: StartContext, role: str) -> Search:
 class _JobFinder:
     """Advances the search of a role for one turn, during which free resources do not change."""
 
-    def __init__(self, state: StartContext, role: str, instances_max: int, now_ms: int) -> None:
+    def __init__(self, state: LeaderState, role: str, instances_max: int, now_ms: int) -> None:
         self._state = state
         self._role = role
         self._instances_max = instances_max

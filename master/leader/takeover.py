@@ -16,7 +16,6 @@ from trimast.master.leader.allocator.ledger import Accounts, AgentAccount
 from trimast.master.leader.checkpoints.evacuation import schedule_evacuation
 from trimast.master.leader.effects import LeaderEffect
 from trimast.master.leader.jobs.eviction import schedule_eviction
-from trimast.master.leader.jobs.interfaces import QueueContext
 from trimast.master.leader.jobs.queue_updates import (
     SCANNED_MAX,
     count_scanned,
@@ -177,14 +176,14 @@ def resume_jobs(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     return []
 
 
-def read_band(state: QueueContext, band: Band, heads_max: int, now_ms: int) -> None:
+def read_band(state: LeaderState, band: Band, heads_max: int, now_ms: int) -> None:
     """Read the next heads behind the bookmark of a band, and advance the bookmark."""
     for _ in _limit_batch(state, heads_max):
         _read_next_head(state, band, now_ms)
     _place_bookmark(state, band, now_ms)
 
 
-def _limit_batch(state: QueueContext, steps_max: int) -> Iterator[None]:
+def _limit_batch(state: LeaderState, steps_max: int) -> Iterator[None]:
     """Yield before each step, until the steps have compared too many agents or needs."""
     scanned_max = count_scanned(state.jobs) + SCANNED_MAX
     for _ in range(steps_max):
@@ -209,7 +208,7 @@ def _prepare_starts(state: LeaderState, now_ms: int) -> None:
             return
 
 
-def _read_remainder(state: QueueContext, now_ms: int) -> None:
+def _read_remainder(state: LeaderState, now_ms: int) -> None:
     inheritance = state.jobs.inheritance
     for _ in _limit_batch(state, RESUMED_MAX):
         if inheritance.unopened:
@@ -222,7 +221,7 @@ def _read_remainder(state: QueueContext, now_ms: int) -> None:
             return
 
 
-def _place_bookmark(state: QueueContext, band: Band, now_ms: int) -> None:
+def _place_bookmark(state: LeaderState, band: Band, now_ms: int) -> None:
     """Put the bookmark of a band before its oldest unread head, or remove it if none is left."""
     queue = state.jobs.queue
     unopened = state.jobs.inheritance.unopened
@@ -237,7 +236,7 @@ def _place_bookmark(state: QueueContext, band: Band, now_ms: int) -> None:
         withdraw(state, band.role, now_ms)
 
 
-def _read_next_head(state: QueueContext, band: Band, now_ms: int) -> None:
+def _read_next_head(state: LeaderState, band: Band, now_ms: int) -> None:
     unopened = state.jobs.inheritance.unopened[band]
     for _ in range(min(SKIPPED_PER_JOB, len(unopened))):
         _, cohort = unopened.pop()
@@ -246,7 +245,7 @@ def _read_next_head(state: QueueContext, band: Band, now_ms: int) -> None:
             return
 
 
-def _read_head(state: QueueContext, cohort: Cohort, now_ms: int) -> None:
+def _read_head(state: LeaderState, cohort: Cohort, now_ms: int) -> None:
     scheduler = state.jobs
     census = state.registry.jobs.census
     if head := scheduler.inheritance.open_cohort(census, cohort, scheduler.starts.numbers):

@@ -4,13 +4,13 @@ The ledger and the registry still count them: they belong to the agent, may be r
 recover.
 """
 
-from trimast.master.leader.interfaces import AgentResources
+from trimast.master.leader.state import LeaderState
 from trimast.model.ids import AgentId
 from trimast.model.resource_kind import kind_of
 from trimast.model.resources import Resources
 
 
-def usable_free(state: AgentResources, agent_id: AgentId) -> Resources:
+def usable_free(state: LeaderState, agent_id: AgentId) -> Resources:
     """Return the resources that new tasks can use. A broken GPU in use is not free anyway."""
     free = state.ledger.accounts[agent_id].free
     link = state.agents.link_of.get(agent_id)
@@ -22,7 +22,7 @@ def usable_free(state: AgentResources, agent_id: AgentId) -> Resources:
     return _subtract_gpus(free, len(unused_broken))
 
 
-def usable_total(state: AgentResources, agent_id: AgentId) -> Resources:
+def usable_total(state: LeaderState, agent_id: AgentId) -> Resources:
     """Return the resources that new tasks could use if the agent were idle."""
     total = state.ledger.accounts[agent_id].total
     link = state.agents.link_of.get(agent_id)

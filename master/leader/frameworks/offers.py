@@ -11,7 +11,6 @@ from trimast.master.leader.frameworks.unanswered_offers import (
     defer_to_other_users,
     offers_for_others,
 )
-from trimast.master.leader.interfaces import OfferContext
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.records import Participant
@@ -135,7 +134,7 @@ def discard_offers_to(
     return [CountOffers("rescinded", len(offers))]
 
 
-def rescind(state: OfferContext, offers: list[Offer], now_ms: int | None) -> list[LeaderEffect]:
+def rescind(state: LeaderState, offers: list[Offer], now_ms: int | None) -> list[LeaderEffect]:
     """Rescind these offers.
 
     Args:

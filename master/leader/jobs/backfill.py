@@ -13,10 +13,10 @@ from typing import Final, NamedTuple, TypeVar
 
 from trimast.master.leader.jobs.feasibility import Snapshot, eligible_agents
 from trimast.master.leader.jobs.forecast import AgentForecast, is_current
-from trimast.master.leader.jobs.interfaces import PlanContext
 from trimast.master.leader.jobs.memory.outlooks import NEVER_MS, Outlooks, Slot
 from trimast.master.leader.jobs.memory.reservations import Reservation
 from trimast.master.leader.jobs.time_limits import START_MS
+from trimast.master.leader.state import LeaderState
 from trimast.master.registry.records import TaskRecord
 from trimast.model.ids import AgentId
 from trimast.model.jobs.info import InstanceId, JobInfo
@@ -39,7 +39,7 @@ Steps = Generator[Sequence[InstanceId], None, _Result]
 
 
 def find_first_slots(
-    state: PlanContext, job: JobInfo, agent_ids: Iterable[AgentId], count: int, outlooks: Outlooks
+    state: LeaderState, job: JobInfo, agent_ids: Iterable[AgentId], count: int, outlooks: Outlooks
 ) -> Steps[list[Slot]]:
     """Return the slots in which up to `count` instances can start first, and update `outlooks`."""
     reservations = state.jobs.reservations
@@ -80,11 +80,11 @@ def _spare_early_slots(slots: list[Slot], count: int) -> list[Slot]:
     return sorted(in_time, key=lambda slot: -slot.latest_ms)[:count]
 
 
-def _pause_ms(state: PlanContext) -> int:
+def _pause_ms(state: LeaderState) -> int:
     return SEARCH_EVERY_MS + SEARCH_MS_PER_AGENT * len(state.allocator.agents)
 
 
-def review_reservation(state: PlanContext, job: JobInfo, reservation: Reservation) -> Steps[None]:
+def review_reservation(state: LeaderState, job: JobInfo, reservation: Reservation) -> Steps[None]:
     """Update the expected start of a starving job, or drop its reservation if there is none."""
     reservations = state.jobs.reservations
     reservation.priority = job.policy.priority
@@ -95,7 +95,7 @@ def review_reservation(state: PlanContext, job: JobInfo, reservation: Reservatio
         reservations.drop(job.name)
 
 
-def move_if_better(state: PlanContext, job: JobInfo, reservation: Reservation) -> Steps[None]:
+def move_if_better(state: LeaderState, job: JobInfo, reservation: Reservation) -> Steps[None]:
     """Search all agents for an earlier start, unless the last search is recent."""
     reservations = state.jobs.reservations
     due_ms = max(reservation.made_ms, reservation.searched_ms) + _pause_ms(state)
@@ -125,7 +125,7 @@ def count_by_agent(slots: Iterable[Slot]) -> Counter[AgentId]:
     return Counter(slot.agent_id for slot in slots)
 
 
-def update_starts(state: PlanContext, job: JobInfo, reservation: Reservation) -> Steps[list[Slot]]:
+def update_starts(state: LeaderState, job: JobInfo, reservation: Reservation) -> Steps[list[Slot]]:
     """Record when a job needs its agents, stop late backfill, and return the slots."""
     reservations = state.jobs.reservations
     agents = reservation.agents
@@ -171,7 +171,7 @@ def _find_starts(
 
 
 def _is_better(
-    state: PlanContext,
+    state: LeaderState,
     job: JobInfo,
     reservation: Reservation,
     found: Sequence[Slot],
@@ -215,7 +215,7 @@ class _Batch(NamedTuple):
 
 
 def _forecast_in_batches(
-    state: PlanContext,
+    state: LeaderState,
     job: JobInfo,
     agent_ids: Iterable[AgentId],
     limit_on: Callable[[AgentId], int],

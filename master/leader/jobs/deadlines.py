@@ -12,8 +12,8 @@ from trimast.master.leader.jobs.feasibility import (
     count_placeable,
 )
 from trimast.master.leader.jobs.health import count_stoppable
-from trimast.master.leader.jobs.interfaces import Cluster
 from trimast.master.leader.jobs.ready_agents import update_agent_index
+from trimast.master.leader.state import LeaderState
 from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.surges import outgoing_task
@@ -61,42 +61,42 @@ def is_overdue(job: JobRecord, clock_ms: ClusterMs) -> bool:
     return due_ms is not None and clock_ms >= due_ms
 
 
-def describe_stall(cluster: Cluster, job: JobRecord, awaited: Sequence[int]) -> str:
+def describe_stall(state: LeaderState, job: JobRecord, awaited: Sequence[int]) -> str:
     """Return the error of an overdue rollout that waits for these instances, if for any."""
     deadline = duration_text(progress_deadline_ms(job) or 0)
-    cause = _find_cause(cluster, job, awaited)
+    cause = _find_cause(state, job, awaited)
     return f"no progress within its `progress_deadline` of {deadline}: {cause}"
 
 
-def _find_cause(cluster: Cluster, job: JobRecord, awaited: Sequence[int]) -> str:
+def _find_cause(state: LeaderState, job: JobRecord, awaited: Sequence[int]) -> str:
     info = job.info
-    jobs = cluster.registry.jobs
+    jobs = state.registry.jobs
     for number in awaited:
         instance = jobs.instances[info.name][number]
-        outgoing = outgoing_task(cluster.registry, info.name, number)
+        outgoing = outgoing_task(state.registry, info.name, number)
         if instance.stopping or (outgoing is not None and outgoing.kill is not None):
             return f"instance {number} has not stopped"
         if instance.is_running or (instance.failures and not instance.target):
             return f"instance {number} has not become healthy"
     causes: list[str] = []
-    if obstacle := _find_obstacle(cluster, info):
+    if obstacle := _find_obstacle(state, info):
         causes.append(_OBSTACLES[obstacle])
     if info.name in jobs.surging:
         causes.append("a higher `update.max_unavailable` would let an old instance stop first")
-    elif not (awaited or info.policy.is_gang) and count_stoppable(cluster, info) <= 0:
+    elif not (awaited or info.policy.is_gang) and count_stoppable(state, info) <= 0:
         causes.append(UNAVAILABLE)
     return ", and ".join(causes) or "a new instance could not be placed"
 
 
-def _find_obstacle(cluster: Cluster, job: JobInfo) -> Obstacle | None:
+def _find_obstacle(state: LeaderState, job: JobInfo) -> Obstacle | None:
     """Return why a job cannot start. Like placement, this examines only agents that have room."""
-    snapshot = Snapshot(cluster, job)
+    snapshot = Snapshot(state, job)
     obstacle = assess(snapshot, job.min_started).obstacle
     if obstacle is not Obstacle.BUSY:
         return obstacle  # Free resources would not help.
-    update_agent_index(cluster)
+    update_agent_index(state)
     placed = Counter[AgentId]()
-    for agent_id in candidate_agents(cluster, job):
+    for agent_id in candidate_agents(state, job):
         fitting = count_placeable(job, snapshot.add(agent_id), job.min_started)
         if fitting and (taken := snapshot.count_left(agent_id, placed, fitting)):
             placed[agent_id] = taken

@@ -13,13 +13,13 @@ from typing import Final, NamedTuple
 
 from trimast.master.leader.allocator.scarcity import count_unneeded, scarce_names
 from trimast.master.leader.allocator.shares import times_within
-from trimast.master.leader.jobs.interfaces import Cluster
 from trimast.master.leader.jobs.memory.agent_index import Capacity, EligibleAgents
 from trimast.master.leader.jobs.memory.reservations import Purpose
 from trimast.master.leader.jobs.ready_agents import update_agent_index
 from trimast.master.leader.jobs.volume_pins import Pins, keep_room_on, list_next_starts
 from trimast.master.leader.liveness.availability import Unavailability, find_unavailability
 from trimast.master.leader.liveness.states import AgentStatus, Connection
+from trimast.master.leader.state import LeaderState
 from trimast.master.leader.usable_resources import usable_free, usable_total
 from trimast.master.registry.jobs.starts import number_active
 from trimast.master.registry.records import AgentRecord, Participant, TaskRecord
@@ -156,14 +156,14 @@ class Snapshot:
 
     def __init__(
         self,
-        cluster: Cluster,
+        state: LeaderState,
         job: JobInfo,
         agent_ids: Iterable[AgentId] = (),
         *,
         may_backfill: bool = True,
         is_barred: Callable[[AgentId], bool] | None = None,
     ) -> None:
-        self.cluster: Final = cluster
+        self.cluster: Final = state
         self.job: Final = job
         self.rooms: dict[AgentId, Room] = {}
         self.released: dict[Participant, Resources] = {}
@@ -172,18 +172,18 @@ class Snapshot:
         self.may_grow = False
         self.pins: Pins | None = None
         if job.run.claims:
-            self.consider(list_next_starts(cluster, job))
+            self.consider(list_next_starts(state, job))
         self._may_backfill = may_backfill
         self._is_barred = is_barred
-        self._running = cluster.registry.jobs.running_on(job.name)
-        self._starting = cluster.jobs.starts.on_agents.get(job.name) or Counter()
-        self._failing = cluster.jobs.failing.of(job.name)
+        self._running = state.registry.jobs.running_on(job.name)
+        self._starting = state.jobs.starts.on_agents.get(job.name) or Counter()
+        self._failing = state.jobs.failing.of(job.name)
         self._warm: Container[AgentId] = ()
         environment = job.run.options.environment
-        if environment is not None and (record := cluster.registry.jobs.records.get(job.name)):
-            self._warm = cluster.jobs.warm.of(record.owner, environment.digest)
+        if environment is not None and (record := state.registry.jobs.records.get(job.name)):
+            self._warm = state.jobs.warm.of(record.owner, environment.digest)
         for agent_id in agent_ids:
-            if agent_id in cluster.registry.agents:
+            if agent_id in state.registry.agents:
                 self.add(agent_id)
 
     def add(self, agent_id: AgentId) -> Room:
@@ -371,36 +371,36 @@ def find_lasting_obstacle(snapshot: Snapshot) -> Obstacle | None:
     return Obstacle.MAX_PER_AGENT
 
 
-def count_possible(cluster: Cluster, job: JobInfo, without: Container[AgentId]) -> int:
+def count_possible(state: LeaderState, job: JobInfo, without: Container[AgentId]) -> int:
     """Return how many instances the ready agents, except for some, could run if they were idle."""
     possible = 0
-    for per_agent, agent_ids in _eligible_agents(cluster, job):
+    for per_agent, agent_ids in _eligible_agents(state, job):
         remaining = sum(1 for agent_id in agent_ids if agent_id not in without)
         possible += min(per_agent, job.policy.max_per_agent or per_agent) * remaining
     return possible
 
 
-def eligible_agents(cluster: Cluster, job: JobInfo) -> Iterator[AgentId]:
+def eligible_agents(state: LeaderState, job: JobInfo) -> Iterator[AgentId]:
     """Yield the ready agents that could run an instance if they were idle."""
-    return (agent_id for _, agent_ids in _eligible_agents(cluster, job) for agent_id in agent_ids)
+    return (agent_id for _, agent_ids in _eligible_agents(state, job) for agent_id in agent_ids)
 
 
-def _is_idle(cluster: Cluster, agent_id: AgentId) -> bool:
-    account = cluster.ledger.accounts[agent_id]
+def _is_idle(state: LeaderState, agent_id: AgentId) -> bool:
+    account = state.ledger.accounts[agent_id]
     return account.free == account.total
 
 
 def candidate_agents(
-    cluster: Cluster, job: JobInfo, *, only_idle: bool = False
+    state: LeaderState, job: JobInfo, *, only_idle: bool = False
 ) -> Iterator[AgentId]:
     """Yield the ready agents that may have room now. `unschedulable_reason` has the last word.
 
     Agents with scarce resources that the job does not need come last.
     """
     needed = job.run.template.resources
-    index = cluster.jobs.agents
-    accounts = cluster.ledger.accounts
-    agents = cluster.registry.agents
+    index = state.jobs.agents
+    accounts = state.ledger.accounts
+    agents = state.registry.agents
 
     def fits(agent_id: AgentId) -> bool:
         index.examined += 1
@@ -412,7 +412,7 @@ def candidate_agents(
         return False
 
     def is_idle_and_fits(agent_id: AgentId) -> bool:
-        return _is_idle(cluster, agent_id) and fits(agent_id)
+        return _is_idle(state, agent_id) and fits(agent_id)
 
     accepts = is_idle_and_fits if only_idle else fits
     selected = index.select(job.policy.constraints)
@@ -423,10 +423,10 @@ def candidate_agents(
     return index.search(key, accepts, scarce_names(needed))
 
 
-def _eligible_agents(cluster: Cluster, job: JobInfo) -> list[tuple[int, list[AgentId]]]:
+def _eligible_agents(state: LeaderState, job: JobInfo) -> list[tuple[int, list[AgentId]]]:
     """Return groups of agents, each with the number of instances that one of them could run."""
-    update_agent_index(cluster)
-    index = cluster.jobs.agents
+    update_agent_index(state)
+    index = state.jobs.agents
     selected = index.select(job.policy.constraints)
     if selected is not None:
         index.scanned += len(selected)

@@ -11,7 +11,6 @@ from typing import Final, NamedTuple
 
 from trimast.master.leader.allocator.scarcity import count_unneeded
 from trimast.master.leader.jobs.feasibility import Room, Snapshot, count_placeable
-from trimast.master.leader.jobs.interfaces import PlanContext
 from trimast.master.leader.jobs.memory.outlooks import NEVER_MS, Outlook, Slot
 from trimast.master.leader.jobs.placement import missing_share
 from trimast.master.leader.jobs.time_limits import (
@@ -20,6 +19,7 @@ from trimast.master.leader.jobs.time_limits import (
     allowed_stop_ms,
     longest_stay_ms,
 )
+from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.history import definition_of_attempt
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.records import TaskRecord
@@ -59,7 +59,7 @@ class AgentForecast:
     """
 
     def __init__(
-        self, state: PlanContext, snapshot: Snapshot, agent_id: AgentId, now_ms: int
+        self, state: LeaderState, snapshot: Snapshot, agent_id: AgentId, now_ms: int
     ) -> None:
         self.agent_id: Final = agent_id
         self.overdue: list[tuple[TaskRecord, int]] = []
@@ -266,7 +266,7 @@ class AgentForecast:
         return self._now_ms + clock_ms - self._state.clock_ms(self._now_ms)
 
 
-def is_current(state: PlanContext, job: JobInfo, agent_id: AgentId, outlook: Outlook) -> bool:
+def is_current(state: LeaderState, job: JobInfo, agent_id: AgentId, outlook: Outlook) -> bool:
     """Return whether a new forecast would find the same slots, apart from its guesses."""
     if outlook.inputs is None or state.jobs.reservations.now_ms >= outlook.expires_ms:
         return False
@@ -277,7 +277,7 @@ def is_current(state: PlanContext, job: JobInfo, agent_id: AgentId, outlook: Out
     return outlook.inputs == _read_inputs(state, job, agent_id)
 
 
-def _read_inputs(state: PlanContext, job: JobInfo, agent_id: AgentId) -> object:
+def _read_inputs(state: LeaderState, job: JobInfo, agent_id: AgentId) -> object:
     """Return the values that decide a forecast, or None if the plans of other jobs do too."""
     registry = state.registry
     link = state.agents.link_of.get(agent_id)

@@ -17,7 +17,6 @@ from trimast.master.leader.jobs.feasibility import (
     candidate_agents,
     find_obstacle,
 )
-from trimast.master.leader.jobs.interfaces import PlanContext
 from trimast.master.leader.jobs.memory.need_tree import END, TreeSearch
 from trimast.master.leader.jobs.memory.needs import Need, imagine_job
 from trimast.master.leader.jobs.memory.queue import JobClass
@@ -84,7 +83,7 @@ class _Reclaim(NamedTuple):
 class _Comparison:
     """Compares classes with unused offers during one iteration, and counts the `checks`."""
 
-    def __init__(self, state: PlanContext, offers: list[Offer], now_ms: int) -> None:
+    def __init__(self, state: LeaderState, offers: list[Offer], now_ms: int) -> None:
         self.checks = 0
         self._state = state
         self._offers = offers
@@ -132,7 +131,7 @@ class _Comparison:
 
 
 def _assume_rescinded(
-    state: PlanContext, job: JobInfo, offers: list[Offer], others: Iterable[AgentId] = ()
+    state: LeaderState, job: JobInfo, offers: list[Offer], others: Iterable[AgentId] = ()
 ) -> Snapshot:
     """Return a snapshot without the offers, which has their agents and some others."""
     agent_ids = [offer.agent_id for offer in offers]
@@ -143,7 +142,7 @@ def _assume_rescinded(
 
 
 def _choose_offers(
-    state: PlanContext, job: JobRecord, offers: list[Offer], now_ms: int
+    state: LeaderState, job: JobRecord, offers: list[Offer], now_ms: int
 ) -> _Reclaim | None:
     """Choose the offers that a job needs, or return None if no offer helps it."""
     info = job.info

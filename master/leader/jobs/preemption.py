@@ -22,7 +22,6 @@ from trimast.master.leader.jobs.feasibility import (
     eligible_agents,
     jobs_of,
 )
-from trimast.master.leader.jobs.interfaces import Cluster, PlanContext
 from trimast.master.leader.jobs.memory.batches import take_batch
 from trimast.master.leader.jobs.memory.preemption import PreemptionSearch
 from trimast.master.leader.jobs.memory.reservations import Purpose, Reservation, Reservations
@@ -71,7 +70,7 @@ def preempt_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     return effects
 
 
-def _find_claimants(state: PlanContext, now_ms: int) -> Iterator[JobName]:
+def _find_claimants(state: LeaderState, now_ms: int) -> Iterator[JobName]:
     """Yield the jobs that may have victims, so that no others are compared with all tasks."""
     scheduler = state.jobs
     jobs = state.registry.jobs
@@ -97,7 +96,7 @@ def _find_claimants(state: PlanContext, now_ms: int) -> Iterator[JobName]:
 
 
 def _preempt_for(
-    state: PlanContext, search: PreemptionSearch, job: JobRecord, now_ms: int
+    state: LeaderState, search: PreemptionSearch, job: JobRecord, now_ms: int
 ) -> list[StopInstances]:
     """Reserve room for a job, and return the stops that free it."""
     info = job.info
@@ -159,14 +158,14 @@ def _number_promised(order: RoleTree, reservations: Reservations, job: JobInfo, 
 class _Losses:
     """The resources that each role loses with its victims, including the rest of their gangs."""
 
-    def __init__(self, cluster: Cluster) -> None:
-        self._cluster = cluster
+    def __init__(self, state: LeaderState) -> None:
+        self._state = state
         self._by_role: dict[str, Resources] = {}
         self._jobs: set[JobName] = set()
         self._leaving: dict[str, Resources] = {}
 
     def copy(self) -> "_Losses":
-        other = _Losses(self._cluster)
+        other = _Losses(self._state)
         other._by_role = dict(self._by_role)
         other._jobs = set(self._jobs)
         other._leaving = dict(self._leaving)
@@ -184,7 +183,7 @@ class _Losses:
         for role, loss in self._by_role.items():
             if role != task.role:
                 released[jobs_of(role)] = self._leaving.get(role, NOTHING) + loss
-        order = self._cluster.allocator.order
+        order = self._state.allocator.order
         with order.assuming(released=released):
             return order.can_spare(task.role, self.total_with(task), claimant_role)
 
@@ -197,11 +196,11 @@ class _Losses:
         name = task.instance_id.job
         loss = self._by_role.get(task.role, NOTHING)
         amounts = task.info.resources.amounts
-        if not self._cluster.registry.jobs.records[name].info.policy.is_gang:
+        if not self._state.registry.jobs.records[name].info.policy.is_gang:
             return loss + amounts
         if name in self._jobs:
             return loss  # The whole gang was counted with its first victim.
-        return loss + amounts.times(self._cluster.jobs.number_running(name))
+        return loss + amounts.times(self._state.jobs.number_running(name))
 
 
 class _Plan:

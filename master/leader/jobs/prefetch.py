@@ -7,13 +7,12 @@ anyway, and only for the next fraction of a second: see `memory/pace.py`.
 
 from collections.abc import Iterable, Iterator
 from itertools import islice, takewhile
-from typing import Final, Protocol
+from typing import Final
 
 from trimast.master.leader.allocator.ledger import holder_of
 from trimast.master.leader.allocator.scarcity import count_unneeded
 from trimast.master.leader.effects import LeaderEffect, SendOrder, propose
 from trimast.master.leader.events import CommandDecided
-from trimast.master.leader.interfaces import Proposer
 from trimast.master.leader.jobs.feasibility import (
     Snapshot,
     assess,
@@ -21,9 +20,6 @@ from trimast.master.leader.jobs.feasibility import (
     count_placeable,
     jobs_of,
 )
-from trimast.master.leader.jobs.interfaces import Cluster, PlanContext, PlanMemory
-from trimast.master.leader.jobs.memory.pace import Pace
-from trimast.master.leader.jobs.memory.proposals import PendingPrefetches
 from trimast.master.leader.jobs.queue_updates import first_in_line, update_jobs
 from trimast.master.leader.liveness.tracker import AgentTracker
 from trimast.master.leader.periodic import PeriodicTask
@@ -55,22 +51,8 @@ REVOKED_MAX: Final = 500
 """The most tasks to revoke in one event loop iteration. The others start shortly."""
 
 
-class PrefetchMemory(PlanMemory, Protocol):
-    """Adds the durations of instances and the prefetches in flight."""
-
-    paces: dict[JobName, Pace]
-    prefetches: PendingPrefetches
-
-
-class PrefetchContext(PlanContext, Proposer, Protocol):
-    """The parts that plan and propose prefetches."""
-
-    @property
-    def jobs(self) -> PrefetchMemory: ...
-
-
 def prefetch_behind(
-    state: PrefetchContext, tasks: Iterable[TaskRecord], now_ms: int
+    state: LeaderState, tasks: Iterable[TaskRecord], now_ms: int
 ) -> list[LeaderEffect]:
     """Prefetch further instances of the same jobs behind these running tasks."""
     if not state.settings.place_jobs:
@@ -127,7 +109,7 @@ def prefetched_tasks(registry: RegistryState, name: JobName) -> Iterator[TaskRec
 
 
 def _plan_prefetch(
-    state: PrefetchContext, name: JobName, running: list[TaskRecord], now_ms: int
+    state: LeaderState, name: JobName, running: list[TaskRecord], now_ms: int
 ) -> PrefetchInstances | None:
     jobs = state.registry.jobs
     job = state.registry.jobs.records.get(name)
@@ -158,7 +140,7 @@ def _plan_prefetch(
 
 
 def _missing(
-    state: PrefetchContext, job: JobRecord, running: list[TaskRecord], length: int, now_ms: int
+    state: LeaderState, job: JobRecord, running: list[TaskRecord], length: int, now_ms: int
 ) -> dict[TaskId, int]:
     """Return how many more instances to prefetch, keyed by the last task of each queue."""
     missing: dict[TaskId, int] = {}
@@ -183,7 +165,7 @@ def _missing(
     return missing
 
 
-def _is_next(state: PlanContext, job: JobRecord, task: TaskRecord, now_ms: int) -> bool:
+def _is_next(state: LeaderState, job: JobRecord, task: TaskRecord, now_ms: int) -> bool:
     """Return whether the job would get the resources of its running task back if that exited."""
     info = job.info
     agent_id = task.agent_id
@@ -219,19 +201,19 @@ def _is_next(state: PlanContext, job: JobRecord, task: TaskRecord, now_ms: int) 
     )
 
 
-def _has_plainer_agent(cluster: Cluster, job: JobInfo, agent_id: AgentId) -> bool:
+def _has_plainer_agent(state: LeaderState, job: JobInfo, agent_id: AgentId) -> bool:
     """Return whether an agent with fewer unneeded scarce resources has room for an instance."""
     needed = job.run.template.resources
-    unneeded = count_unneeded(needed, cluster.ledger.accounts[agent_id].total)
+    unneeded = count_unneeded(needed, state.ledger.accounts[agent_id].total)
     if not unneeded:
         return False
-    snapshot = Snapshot(cluster, job)
-    rooms = map(snapshot.add, islice(candidate_agents(cluster, job), RIVALS_MAX))
+    snapshot = Snapshot(state, job)
+    rooms = map(snapshot.add, islice(candidate_agents(state, job), RIVALS_MAX))
     plainer = takewhile(lambda room: count_unneeded(needed, room.total) < unneeded, rooms)
     return any(count_placeable(job, room, 1) for room in plainer)
 
 
-def _could_follow(cluster: Cluster, job: JobInfo, task: TaskRecord) -> bool:
-    snapshot = Snapshot(cluster, job, (task.agent_id,), may_backfill=False)
+def _could_follow(state: LeaderState, job: JobInfo, task: TaskRecord) -> bool:
+    snapshot = Snapshot(state, job, (task.agent_id,), may_backfill=False)
     snapshot.release(task)
     return assess(snapshot, 1).instances > 0

@@ -4,7 +4,7 @@ from itertools import chain, islice
 from typing import Final
 
 from trimast.master.leader.jobs.feasibility import eligible_agents
-from trimast.master.leader.jobs.interfaces import Cluster
+from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.attempts import EndReason
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.starts import can_skip_ahead
@@ -22,28 +22,28 @@ _CANNOT_EXECUTE: Final = (126, 127)
 
 
 def judge_failure(
-    cluster: Cluster, job: JobInfo, number: int, agent_id: AgentId, now_ms: int
+    state: LeaderState, job: JobInfo, number: int, agent_id: AgentId, now_ms: int
 ) -> None:
     """Record the failure of an instance, and decide whether its agent or the job is to blame."""
-    failing = cluster.jobs.failing
+    failing = state.jobs.failing
     has_become_long = failing.record_failure(job.name, agent_id, now_ms)
     suspects = failing.long_streaks.get(job.name, {})
     if agent_id not in suspects or job.name in failing.faulty_jobs:
         return
-    if has_become_long and all(agent in suspects for agent in eligible_agents(cluster, job)):
+    if has_become_long and all(agent in suspects for agent in eligible_agents(state, job)):
         failing.faulty_jobs.add(job.name)  # Avoiding agents cannot help.
         return
-    attempt = cluster.registry.jobs.attempts.latest(job.name, number)
+    attempt = state.registry.jobs.attempts.latest(job.name, number)
     if attempt is not None and attempt.reason in _OUTSIDE_THE_PROGRAM:
         return
     is_proven = agent_id in failing.proven.get(job.name, ())
     lacks_program = attempt is not None and attempt.exit_code in _CANNOT_EXECUTE
     if is_proven and lacks_program:
         return  # The command was right, so the agent has lost something, such as a mount.
-    if _works_elsewhere(cluster, job):
+    if _works_elsewhere(state, job):
         return
     streak = suspects[agent_id]
-    if _fails_on_most_agents(cluster, job):
+    if _fails_on_most_agents(state, job):
         failing.faulty_jobs.add(job.name)
     elif is_proven:
         failing.end_streak(job.name, agent_id)
@@ -54,18 +54,18 @@ def judge_failure(
         failing.faulty_jobs.add(job.name)
 
 
-def _works_elsewhere(cluster: Cluster, job: JobInfo) -> bool:
+def _works_elsewhere(state: LeaderState, job: JobInfo) -> bool:
     """Return whether an agent that is not failing runs the job, or had its latest success."""
-    failing = cluster.jobs.failing
+    failing = state.jobs.failing
     latest_success = islice(reversed(failing.proven.get(job.name, {})), 1)
-    witnesses = chain(latest_success, cluster.registry.jobs.running_on(job.name))
+    witnesses = chain(latest_success, state.registry.jobs.running_on(job.name))
     return any(agent_id not in failing.long_streaks[job.name] for agent_id in witnesses)
 
 
-def _fails_on_most_agents(cluster: Cluster, job: JobInfo) -> bool:
-    suspects = cluster.jobs.failing.long_streaks[job.name]
+def _fails_on_most_agents(state: LeaderState, job: JobInfo) -> bool:
+    suspects = state.jobs.failing.long_streaks[job.name]
     # The suspects cannot be a majority of more agents than these.
-    agent_ids = list(islice(eligible_agents(cluster, job), 2 * len(suspects)))
+    agent_ids = list(islice(eligible_agents(state, job), 2 * len(suspects)))
     return 2 * len(suspects.keys() & agent_ids) > len(agent_ids)
 
 

@@ -12,9 +12,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from trimast.master.leader.effects import LeaderEffect, propose
-from trimast.master.leader.interfaces import Timers
 from trimast.master.leader.jobs.feasibility import Snapshot, find_lasting_obstacle, jobs_of
-from trimast.master.leader.jobs.interfaces import Cluster, PlanContext, PlanMemory, QueueContext
 from trimast.master.leader.jobs.memory.batches import take_batch
 from trimast.master.leader.jobs.memory.needs import UNKNOWN_NEED, Need
 from trimast.master.leader.jobs.memory.queue import Profile
@@ -22,6 +20,7 @@ from trimast.master.leader.jobs.memory.reservations import Purpose
 from trimast.master.leader.jobs.memory.searches import QuotaLeft
 from trimast.master.leader.jobs.memory.waiting_jobs import RequeueBacklog
 from trimast.master.leader.jobs.ready_agents import update_agent_index, update_usage_outside
+from trimast.master.leader.jobs.scheduler import JobScheduler
 from trimast.master.leader.jobs.starvation import find_wait_start
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.state import LeaderState
@@ -50,7 +49,7 @@ RECLAIM_OFFERS_AFTER_MS: Final = 100
 """How long a new job waits for free resources before it is compared with open offers."""
 
 
-def update_jobs(state: QueueContext, names: Iterable[JobName], now_ms: int) -> None:
+def update_jobs(state: LeaderState, names: Iterable[JobName], now_ms: int) -> None:
     """Requeue these changed jobs, and the jobs that depend on those that have finished."""
     if not state.settings.place_jobs:
         return
@@ -74,7 +73,7 @@ def update_jobs(state: QueueContext, names: Iterable[JobName], now_ms: int) -> N
         state.offer_soon((), now_ms)
 
 
-def _release_dependents(state: QueueContext, name: JobName, now_ms: int) -> None:
+def _release_dependents(state: LeaderState, name: JobName, now_ms: int) -> None:
     """Requeue the dependents of a finished job. Starts wait only for those that it may release."""
     scheduler = state.jobs
     dependents = state.registry.jobs.dependents[name]
@@ -86,21 +85,21 @@ def _release_dependents(state: QueueContext, name: JobName, now_ms: int) -> None
 
 
 def requeue_soon(
-    timers: Timers, backlog: RequeueBacklog, names: Iterable[JobName], now_ms: int
+    state: LeaderState, backlog: RequeueBacklog, names: Iterable[JobName], now_ms: int
 ) -> None:
     """Requeue any number of jobs, in batches."""
     backlog.add(names)
     if backlog.outdated or backlog.deferred:
-        timers.schedule_by(PeriodicTask.REQUEUE_JOBS, now_ms, now_ms)
+        state.schedule_by(PeriodicTask.REQUEUE_JOBS, now_ms, now_ms)
 
 
-def on_services_changed(state: QueueContext, now_ms: int) -> None:
+def on_services_changed(state: LeaderState, now_ms: int) -> None:
     """Requeue the jobs that services had left no room for."""
     requeue_soon(state, state.jobs.backlog, state.jobs.waiting.blocked_by_services, now_ms)
     state.jobs.waiting.blocked_by_services.clear()
 
 
-def requeue(state: QueueContext, name: JobName, now_ms: int) -> None:
+def requeue(state: LeaderState, name: JobName, now_ms: int) -> None:
     """Put a job where it belongs: into the queue, among the unschedulable jobs, or into neither."""
     scheduler = state.jobs
     job = state.registry.jobs.records.get(name)
@@ -142,7 +141,7 @@ def requeue(state: QueueContext, name: JobName, now_ms: int) -> None:
         scheduler.reservations.drop(name)
 
 
-def _begin_wait(state: PlanContext, job: JobRecord, now_ms: int) -> None:
+def _begin_wait(state: LeaderState, job: JobRecord, now_ms: int) -> None:
     name = job.info.name
     waiting = state.jobs.waiting
     waiting.begin_wait(name, state.clock_ms(now_ms))
@@ -151,7 +150,7 @@ def _begin_wait(state: PlanContext, job: JobRecord, now_ms: int) -> None:
     state.jobs.reservations.needs_review = True
 
 
-def _is_schedulable(state: QueueContext, job: JobRecord, now_ms: int) -> bool:
+def _is_schedulable(state: LeaderState, job: JobRecord, now_ms: int) -> bool:
     scheduler = state.jobs
     jobs = state.registry.jobs
     name = job.info.name
@@ -185,7 +184,7 @@ def _is_schedulable(state: QueueContext, job: JobRecord, now_ms: int) -> bool:
     return True
 
 
-def _classify(state: PlanContext, job: JobRecord) -> Profile:
+def _classify(state: LeaderState, job: JobRecord) -> Profile:
     """Return all that `feasibility.py` reads from a job, apart from its role and its reservation.
 
     Source: the equivalence classes in Verma et al., "Large-scale cluster management at Google with
@@ -207,7 +206,7 @@ def _classify(state: PlanContext, job: JobRecord) -> Profile:
     return Profile(need, cohort)
 
 
-def first_in_line(state: PlanContext, job: JobRecord, now_ms: int) -> JobRecord:
+def first_in_line(state: LeaderState, job: JobRecord, now_ms: int) -> JobRecord:
     """Return a queued job at the version that has the first claim on room."""
     versions = split_by_version(state.registry.jobs, job)
     for version in versions[:-1]:
@@ -217,7 +216,7 @@ def first_in_line(state: PlanContext, job: JobRecord, now_ms: int) -> JobRecord:
     return versions[-1]
 
 
-def _needs_reservation(jobs: JobsState, scheduler: PlanMemory, job: JobRecord | None) -> bool:
+def _needs_reservation(jobs: JobsState, scheduler: JobScheduler, job: JobRecord | None) -> bool:
     if job is None or job.held or job.cancelled:
         return False
     name = job.info.name
@@ -240,7 +239,7 @@ def _needs_reservation(jobs: JobsState, scheduler: PlanMemory, job: JobRecord | 
     return False
 
 
-def wake(state: QueueContext, role: str, now_ms: int) -> None:
+def wake(state: LeaderState, role: str, now_ms: int) -> None:
     """Give a role a turn in the next allocation."""
     state.jobs.searches.over_quota.pop(role, None)
     if search := state.jobs.searches.for_room.get(role):
@@ -249,7 +248,7 @@ def wake(state: QueueContext, role: str, now_ms: int) -> None:
     state.offer_soon((), now_ms)
 
 
-def withdraw(state: QueueContext, role: str, now_ms: int) -> None:
+def withdraw(state: LeaderState, role: str, now_ms: int) -> None:
     """Take the jobs of a role out of fair sharing, so that others may borrow its guarantee."""
     state.jobs.searches.forget(role)
     if jobs_of(role) in state.allocator.order:
@@ -259,7 +258,7 @@ def withdraw(state: QueueContext, role: str, now_ms: int) -> None:
             state.offer_soon((), now_ms)
 
 
-def wake_for_changes(state: QueueContext, now_ms: int) -> None:
+def wake_for_changes(state: LeaderState, now_ms: int) -> None:
     """Wake the roles that freed resources or quotas may help. Call this before each allocation."""
     scheduler = state.jobs
     scheduler.reservations.now_ms = now_ms
@@ -271,7 +270,7 @@ def wake_for_changes(state: QueueContext, now_ms: int) -> None:
     wake_for_room(state)
 
 
-def wake_for_room(state: QueueContext) -> None:
+def wake_for_room(state: LeaderState) -> None:
     """Wake the roles that freed resources, released reservations or larger quotas may help."""
     scheduler = state.jobs
     freed = state.ledger.take_freed()
@@ -307,12 +306,12 @@ def wake_for_room(state: QueueContext) -> None:
             state.allocator.wake(jobs_of(role))
 
 
-def quota_left(cluster: Cluster, role: str) -> QuotaLeft:
+def quota_left(state: LeaderState, role: str) -> QuotaLeft:
     """Return what limits and guarantees allow a role. Its jobs wait for an amount to grow."""
-    order = cluster.allocator.order
+    order = state.allocator.order
     if not order.has_quotas:
         return {}
-    cluster.update_shares()
+    state.update_shares()
     parts = {"limit": order.headroom(role, ()), "guarantee": order.unguaranteed(jobs_of(role))}
     return {(kind, name): milli for kind, part in parts.items() for name, milli in part.items()}
 
@@ -322,7 +321,7 @@ def has_grown(before: QuotaLeft, after: QuotaLeft) -> bool:
     return any(key not in after or after[key] > milli for key, milli in before.items())
 
 
-def _rescale_if_due(state: PlanContext) -> None:
+def _rescale_if_due(state: LeaderState) -> None:
     """Let the shares of users and jobs follow the size of the cluster."""
     queue = state.jobs.queue
     totals = state.allocator.order.cluster
@@ -337,7 +336,7 @@ def _rescale_if_due(state: PlanContext) -> None:
         state.jobs.backlog.add(queue.rescale(totals))
 
 
-def _reassess_if_due(state: PlanContext, now_ms: int) -> None:
+def _reassess_if_due(state: LeaderState, now_ms: int) -> None:
     """Reassess all classes after agents or quotas have changed; many classes only once a tick."""
     backlog = state.jobs.backlog
     if not backlog.is_cluster_changed:
@@ -349,12 +348,12 @@ def _reassess_if_due(state: PlanContext, now_ms: int) -> None:
     backlog.begin_reassessment(classes, next_ms=now_ms + state.settings.tick_ms)
 
 
-def count_scanned(scheduler: PlanMemory) -> int:
+def count_scanned(scheduler: JobScheduler) -> int:
     """Return a running total of the effort of requeuing, in the unit of `SCANNED_MAX`."""
     return scheduler.agents.scanned + AGENTS_PER_NEED * scheduler.queue.work
 
 
-def _requeue_outdated(state: QueueContext, now_ms: int) -> None:
+def _requeue_outdated(state: LeaderState, now_ms: int) -> None:
     backlog = state.jobs.backlog
     scanned_max = count_scanned(state.jobs) + SCANNED_MAX
     names = list(islice(backlog.outdated, REQUEUED_MAX))
@@ -376,7 +375,7 @@ def _requeue_outdated(state: QueueContext, now_ms: int) -> None:
         state.reschedule(PeriodicTask.REQUEUE_JOBS, now_ms, is_more=True)
 
 
-def _reassess_next_class(state: QueueContext, now_ms: int) -> None:
+def _reassess_next_class(state: LeaderState, now_ms: int) -> None:
     """Requeue the first job of a class. The others follow only if that job leaves the class."""
     unassessed = state.jobs.backlog.unassessed
     job_class = unassessed.pop()

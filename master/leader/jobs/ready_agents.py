@@ -2,8 +2,8 @@
 
 from trimast.master.leader.allocator.allocator import Allocator
 from trimast.master.leader.allocator.ledger import OfferLedger
-from trimast.master.leader.jobs.interfaces import Cluster
 from trimast.master.leader.jobs.memory.agent_index import Capacity
+from trimast.master.leader.state import LeaderState
 from trimast.master.leader.usable_resources import usable_total
 from trimast.model.ids import AgentId
 from trimast.model.resources import NOTHING
@@ -20,38 +20,38 @@ def update_usage_outside(allocator: Allocator, ledger: OfferLedger, agent_id: Ag
         allocator.order.set_outside(agent_id, account.used)
 
 
-def update_agent_index(cluster: Cluster) -> None:
+def update_agent_index(state: LeaderState) -> None:
     """Bring the scheduler's index up to date with the agents that are ready for tasks."""
-    for changed in (cluster.allocator.changed, cluster.ledger.resized):
+    for changed in (state.allocator.changed, state.ledger.resized):
         for agent_id in changed:
-            _index_agent(cluster, agent_id)
+            _index_agent(state, agent_id)
         changed.clear()
 
 
-def update_index_entry(cluster: Cluster, agent_id: AgentId) -> None:
+def update_index_entry(state: LeaderState, agent_id: AgentId) -> None:
     """Index the change of one agent now, since no allocation follows a loss.
 
     Otherwise one later iteration would do this for all agents behind a failed switch.
     """
-    for changed in (cluster.allocator.changed, cluster.ledger.resized):
+    for changed in (state.allocator.changed, state.ledger.resized):
         if agent_id in changed:
             del changed[agent_id]
-            _index_agent(cluster, agent_id)
+            _index_agent(state, agent_id)
 
 
-def _index_agent(cluster: Cluster, agent_id: AgentId) -> None:
-    cluster.jobs.backlog.is_cluster_changed = True
-    cluster.jobs.reservations.needs_review = True
-    update_usage_outside(cluster.allocator, cluster.ledger, agent_id)
-    link = cluster.agents.link_of.get(agent_id)
-    agent = cluster.registry.agents.get(agent_id)
-    if link is None or agent is None or agent_id not in cluster.allocator.agents:
-        cluster.jobs.agents.remove(agent_id)
+def _index_agent(state: LeaderState, agent_id: AgentId) -> None:
+    state.jobs.backlog.is_cluster_changed = True
+    state.jobs.reservations.needs_review = True
+    update_usage_outside(state.allocator, state.ledger, agent_id)
+    link = state.agents.link_of.get(agent_id)
+    agent = state.registry.agents.get(agent_id)
+    if link is None or agent is None or agent_id not in state.allocator.agents:
+        state.jobs.agents.remove(agent_id)
         return
     capacity = Capacity(
-        total=usable_total(cluster, agent_id),
+        total=usable_total(state, agent_id),
         can_bridge=link.can_bridge,
         volume_roots=link.volume_roots,
     )
-    cluster.jobs.agents.add(agent_id, capacity, agent.attributes)
-    cluster.jobs.backlog.reexamine([agent_id])
+    state.jobs.agents.add(agent_id, capacity, agent.attributes)
+    state.jobs.backlog.reexamine([agent_id])

@@ -7,11 +7,10 @@ from collections import Counter
 from collections.abc import Sequence
 from functools import partial
 from itertools import islice
-from typing import Final, NamedTuple, Protocol
+from typing import Final, NamedTuple
 
 from trimast.master.leader.effects import LeaderEffect, propose
 from trimast.master.leader.frameworks.offers import rescind
-from trimast.master.leader.interfaces import OfferContext, Proposer
 from trimast.master.leader.jobs.feasibility import (
     Snapshot,
     UnschedulableReason,
@@ -22,13 +21,13 @@ from trimast.master.leader.jobs.feasibility import (
     unschedulable_reason,
 )
 from trimast.master.leader.jobs.health import count_stoppable, find_indispensable, is_instance_up
-from trimast.master.leader.jobs.interfaces import Cluster, PlanContext
 from trimast.master.leader.jobs.memory.reservations import Purpose, Reservation
 from trimast.master.leader.jobs.memory.rollouts import Wait
 from trimast.master.leader.jobs.needed_offers import find_needed_offers
 from trimast.master.leader.jobs.placement import Placer, find_home, place_with_volumes
 from trimast.master.leader.jobs.reservations import find_next_slots
 from trimast.master.leader.jobs.volume_pins import Pins
+from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.records import JobRecord, StopReason
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.surges import SurgeInstances, SurgeStep, outgoing_task
@@ -40,10 +39,6 @@ from trimast.model.ports import PortPicker
 
 TRIED_MAX: Final = 50
 """The most instances without room for a replacement to examine in one call."""
-
-
-class ReplacementContext(PlanContext, OfferContext, Proposer, Protocol):
-    """The parts that find room for replacements, take it from offers, and propose the stops."""
 
 
 class ReplacementPlan(NamedTuple):
@@ -71,7 +66,7 @@ class Replacement(NamedTuple):
 
 
 def replace_instances(
-    state: ReplacementContext,
+    state: LeaderState,
     job: JobRecord,
     numbers: Sequence[int],
     limit: int,
@@ -106,17 +101,17 @@ def replace_instances(
     return Replacement([], [])
 
 
-def _is_reserved_for_another_version(cluster: Cluster, job: JobRecord) -> bool:
+def _is_reserved_for_another_version(state: LeaderState, job: JobRecord) -> bool:
     """Return whether the job's only reservation is promised to instances of another version."""
-    jobs = cluster.registry.jobs
+    jobs = state.registry.jobs
     name = job.info.name
-    reservation = cluster.jobs.reservations.by_job.get(name)
+    reservation = state.jobs.reservations.by_job.get(name)
     if reservation is None or reservation.purpose is not Purpose.REPLACEMENT:
         return False
     promised = jobs.records[name].at_version(reservation.version)
     if promised.version == job.version:
         return False
-    down = _numbers_down(cluster, promised)
+    down = _numbers_down(state, promised)
     if job.version == jobs.records[name].version:
         # The update takes waiting instances first, and must not be blocked by one that crashes.
         return any(jobs.instances[name][number].is_running for number in down)
@@ -124,7 +119,7 @@ def _is_reserved_for_another_version(cluster: Cluster, job: JobRecord) -> bool:
 
 
 def _list_options(
-    cluster: PlanContext,
+    state: LeaderState,
     job: JobRecord,
     numbers: Sequence[int],
     limit: int,
@@ -141,18 +136,18 @@ def _list_options(
     dispensable: list[int] = []
     for number in numbers:
         # A new attempt has the address as soon as it is up, even if the outgoing one still runs.
-        if not is_instance_up(cluster.registry, name, number):
+        if not is_instance_up(state.registry, name, number):
             dispensable.append(number)
-        elif outgoing_task(cluster.registry, name, number) is None:  # A surge must end first.
+        elif outgoing_task(state.registry, name, number) is None:  # A surge must end first.
             healthy.append(number)
     options = [_Option(dispensable, limit)]
-    stops = min(limit, count_stoppable(cluster, job.info))
-    indispensable = find_indispensable(cluster, job.info, stops, now_ms)
+    stops = min(limit, count_stoppable(state, job.info))
+    indispensable = find_indispensable(state, job.info, stops, now_ms)
     stop_first = _Option([number for number in healthy if number != indispensable], stops)
     if not policy.update.surges:
         return [*options, stop_first]
     options.append(_Option(healthy, limit, surges=True))
-    if _awaits_agents(cluster, job, now_ms):
+    if _awaits_agents(state, job, now_ms):
         stop_first = _Option((), 0)
     if job.progress is None or reason is StopReason.DRAINED:
         return [*options, stop_first]  # Only a rollout has a deadline that ends a wait.
@@ -162,7 +157,7 @@ def _list_options(
     return [*options, stop_first, wait]
 
 
-def _awaits_agents(state: PlanContext, job: JobRecord, now_ms: int) -> bool:
+def _awaits_agents(state: LeaderState, job: JobRecord, now_ms: int) -> bool:
     """Return whether the room for a surge may be on an agent that a new leader has yet to see."""
     if job.info.count != 1 or not job.info.policy.update.surges or not state.agents.awaited:
         return False
@@ -171,7 +166,7 @@ def _awaits_agents(state: PlanContext, job: JobRecord, now_ms: int) -> bool:
 
 
 def find_wait(
-    state: PlanContext, job: JobRecord, numbers: Sequence[int], limit: int, now_ms: int
+    state: LeaderState, job: JobRecord, numbers: Sequence[int], limit: int, now_ms: int
 ) -> Wait | None:
     """Return why `replace_instances` has chosen nothing, or None if room or limits are why."""
     info = job.info
@@ -195,27 +190,25 @@ def find_wait(
     return None
 
 
-def _plan_option(cluster: Cluster, job: JobRecord, option: _Option) -> ReplacementPlan:
+def _plan_option(state: LeaderState, job: JobRecord, option: _Option) -> ReplacementPlan:
     nothing = ReplacementPlan([], Counter(), [])
     if not option.numbers or option.limit <= 0:
         return nothing
     if option.awaits_slot:
         chosen = list(option.numbers[: option.limit])
-        wanted = len({*_numbers_down(cluster, job), *chosen})
-        if agents := find_next_slots(cluster, job.info, wanted):
+        wanted = len({*_numbers_down(state, job), *chosen})
+        if agents := find_next_slots(state, job.info, wanted):
             return ReplacementPlan(chosen, agents, [])
         return nothing
-    find = partial(
-        find_replaceable, cluster, job, option.numbers, option.limit, surges=option.surges
-    )
+    find = partial(find_replaceable, state, job, option.numbers, option.limit, surges=option.surges)
     plan = find(takes_offers=False)
-    if not plan.numbers and cluster.ledger.open_offers:
+    if not plan.numbers and state.ledger.open_offers:
         return find(takes_offers=True)
     return plan
 
 
 def find_replaceable(
-    cluster: Cluster,
+    state: LeaderState,
     job: JobRecord,
     numbers: Sequence[int],
     limit: int,
@@ -233,16 +226,16 @@ def find_replaceable(
         surges: The instances keep running, so their replacements need room beside them.
     """
     info = job.info
-    registry = cluster.registry
+    registry = state.registry
     instances = registry.jobs.instances.get(info.name, {})
     # Instances that are down already have the first claim on any room.
-    pending = {number: None for number in _numbers_down(cluster, job) if number not in numbers}
+    pending = {number: None for number in _numbers_down(state, job) if number not in numbers}
     if info.policy.is_gang:
         # Stopping one instance stops the whole gang, so all others count as down.
         pending = dict.fromkeys(number for number in instances if number not in numbers[:1])
         numbers = numbers[:1]
         limit = 1
-    snapshot = Snapshot(cluster, info, eligible_agents(cluster, info))
+    snapshot = Snapshot(state, info, eligible_agents(state, info))
     if info.policy.is_gang:
         for room in snapshot.rooms.values():
             room.is_failing = False  # A gang uses failing agents as a last resort.
@@ -279,7 +272,7 @@ def find_replaceable(
     placer = Placer(info, snapshot.rooms.values(), PortPicker())
     # A start prefers the agent with the data, so the reservation must prefer it too.
     homes = filter(
-        None, (find_home(cluster.registry, info, number) for number in (*pending, *chosen))
+        None, (find_home(state.registry, info, number) for number in (*pending, *chosen))
     )
     agents = Counter(islice(filter(placer.place_on, homes), count))
     agents.update(placer.place(count - agents.total()))
@@ -330,15 +323,15 @@ def _assume_offers_rescinded(snapshot: Snapshot) -> list[Offer]:
     return offers
 
 
-def can_move(cluster: Cluster, job: JobRecord, number: int) -> bool:
+def can_move(state: LeaderState, job: JobRecord, number: int) -> bool:
     """Return whether another agent can take a running instance: at once for a service."""
-    job = job.at_version(next_version(cluster.registry.jobs, job.info.name, number))
+    job = job.at_version(next_version(state.registry.jobs, job.info.name, number))
     info = job.info
-    task = cluster.registry.task_of_instance(job.info.name, number)
-    if volumes_of_task(cluster.registry, task):
+    task = state.registry.task_of_instance(job.info.name, number)
+    if volumes_of_task(state.registry, task):
         return False
-    others = [agent_id for agent_id in eligible_agents(cluster, info) if agent_id != task.agent_id]
-    snapshot = Snapshot(cluster, info, others)
+    others = [agent_id for agent_id in eligible_agents(state, info) if agent_id != task.agent_id]
+    snapshot = Snapshot(state, info, others)
     if info.policy.is_gang:
         has_room = bool(others)
     elif info.policy.is_service:
@@ -354,12 +347,12 @@ def can_move(cluster: Cluster, job: JobRecord, number: int) -> bool:
     if not info.policy.is_service:
         return True
     # Instances of the service that are down already may need the same room.
-    plan = find_replaceable(cluster, job, [number], 1, takes_offers=True)
+    plan = find_replaceable(state, job, [number], 1, takes_offers=True)
     return bool(plan.numbers)
 
 
 def reserve_replacements(
-    cluster: Cluster,
+    state: LeaderState,
     job: JobRecord,
     numbers: list[int],
     agents: Counter[AgentId],
@@ -369,12 +362,12 @@ def reserve_replacements(
 ) -> None:
     """Reserve what `find_replaceable` has found, so that no other job takes it in between."""
     info = job.info
-    instances = cluster.registry.jobs.instances[job.info.name]
+    instances = state.registry.jobs.instances[job.info.name]
     # This replaces the job's earlier reservation, so it must cover those instances too.
     if info.policy.is_gang:
         stopped = list(instances)
     else:
-        stopped = [*_numbers_down(cluster, job), *numbers]
+        stopped = [*_numbers_down(state, job), *numbers]
     reservation = Reservation.of(job, Purpose.REPLACEMENT, agents, now_ms)
     reservation.replaces = {number: instances[number].attempt for number in stopped}
     if awaits_slot:
@@ -382,10 +375,10 @@ def reserve_replacements(
         # Room that an instance was stopped for must not yield to other services.
         down = (number for number in stopped if number not in numbers)
         reservation.awaits_slot = all(instances[number].outgoing for number in down)
-    cluster.jobs.reservations.put(info.name, reservation)
+    state.jobs.reservations.put(info.name, reservation)
 
 
-def keep_room_for_replacements(state: PlanContext, name: JobName, now_ms: int) -> None:
+def keep_room_for_replacements(state: LeaderState, name: JobName, now_ms: int) -> None:
     """Reserve room for the instances of a service that are stopping, or down during an update.
 
     They lack a reservation after a move, a failover, a failed new version or a change of the job.
@@ -399,7 +392,7 @@ def keep_room_for_replacements(state: PlanContext, name: JobName, now_ms: int) -
             _keep_room_for_version(state, version, now_ms)
 
 
-def _keep_room_for_version(state: PlanContext, job: JobRecord, now_ms: int) -> None:
+def _keep_room_for_version(state: LeaderState, job: JobRecord, now_ms: int) -> None:
     name = job.info.name
     jobs = state.registry.jobs
     down = [jobs.instances[name][number] for number in _numbers_down(state, job)]
@@ -420,15 +413,15 @@ def _keep_room_for_version(state: PlanContext, job: JobRecord, now_ms: int) -> N
         reserve_replacements(state, job, [], agents, now_ms, awaits_slot=True)
 
 
-def _numbers_down(cluster: Cluster, job: JobRecord) -> list[int]:
+def _numbers_down(state: LeaderState, job: JobRecord) -> list[int]:
     """Return the instances that need room for an attempt of `job.version`, or will shortly."""
     name = job.info.name
-    jobs = cluster.registry.jobs
-    reservation = cluster.jobs.reservations.by_job.get(name)
+    jobs = state.registry.jobs
+    reservation = state.jobs.reservations.by_job.get(name)
     replaces: dict[int, int] = {}
     if reservation and jobs.records[name].at_version(reservation.version).version == job.version:
         replaces = reservation.replaces
-    starting = cluster.jobs.starts.numbers.get(name, ())
+    starting = state.jobs.starts.numbers.get(name, ())
     down: list[int] = []
     for number, instance in jobs.instances.get(name, {}).items():
         if number >= job.info.count or number in starting:

@@ -8,7 +8,6 @@ from msgspec.structs import replace
 
 from trimast.master.leader.effects import LeaderEffect, SendOrder, propose
 from trimast.master.leader.events import CommandDecided
-from trimast.master.leader.jobs.interfaces import Cluster, QueueContext
 from trimast.master.leader.jobs.memory.pace import Pace
 from trimast.master.leader.jobs.memory.rollouts import Rollouts
 from trimast.master.leader.jobs.prefetch import prefetch_behind
@@ -118,7 +117,7 @@ def on_instance_reports_decided(
 
 
 def _on_services_exited(
-    state: QueueContext, names: Iterable[JobName], agent_ids: list[AgentId], now_ms: int
+    state: LeaderState, names: Iterable[JobName], agent_ids: list[AgentId], now_ms: int
 ) -> None:
     for job in filter(None, map(state.registry.jobs.records.get, names)):
         if job.info.policy.is_service:
@@ -153,34 +152,38 @@ def _record_report_time(
         rollouts.reported_ms.setdefault(instance_id.job, {})[instance_id.number] = now_ms
 
 
-def _record_environment(cluster: Cluster, instance_id: InstanceId, update: StatusUpdate) -> None:
+def _record_environment(state: LeaderState, instance_id: InstanceId, update: StatusUpdate) -> None:
     """Note that an agent has the environment of an instance whose process has started."""
-    job = cluster.registry.jobs.records.get(instance_id.job)
+    job = state.registry.jobs.records.get(instance_id.job)
     if job is None or (environment := job.info.run.options.environment) is None:
         return
-    instance = cluster.registry.jobs.instance(instance_id.job, instance_id.number)
+    instance = state.registry.jobs.instance(instance_id.job, instance_id.number)
     is_current = instance is None or instance.version == job.version
     if is_current and update.state in (TaskState.RUNNING, TaskState.FINISHED):
-        cluster.jobs.warm.record(job.owner, environment.digest, update.agent_id)
+        state.jobs.warm.record(job.owner, environment.digest, update.agent_id)
 
 
 def _record_result(
-    cluster: Cluster, rollouts: Rollouts, instance_id: InstanceId, update: StatusUpdate, now_ms: int
+    state: LeaderState,
+    rollouts: Rollouts,
+    instance_id: InstanceId,
+    update: StatusUpdate,
+    now_ms: int,
 ) -> None:
     """Note agents on which all instances of a job fail."""
     name = instance_id.job
     if update.state is TaskState.FINISHED:
-        cluster.jobs.failing.record_success(name, update.agent_id, instance_id.number)
-        _record_work_done(cluster.registry.jobs, rollouts, instance_id, update)
-    job = cluster.registry.jobs.records.get(name)
+        state.jobs.failing.record_success(name, update.agent_id, instance_id.number)
+        _record_work_done(state.registry.jobs, rollouts, instance_id, update)
+    job = state.registry.jobs.records.get(name)
     if update.state is not TaskState.FAILED or job is None:
         return
     rollout = rollouts.by_job.get(name)
-    instance = cluster.registry.jobs.instance(name, instance_id.number)
+    instance = state.registry.jobs.instance(name, instance_id.number)
     is_current = instance is None or instance.version == job.version
     if rollout is not None and update.message and is_current:
         rollout.last_error = update.message
-    judge_failure(cluster, job.info, instance_id.number, update.agent_id, now_ms)
+    judge_failure(state, job.info, instance_id.number, update.agent_id, now_ms)
 
 
 def _record_work_done(

@@ -36,7 +36,6 @@ from trimast.master.leader.jobs.feasibility import (
     count_placeable,
     eligible_agents,
 )
-from trimast.master.leader.jobs.interfaces import Cluster, PlanContext, QueueContext
 from trimast.master.leader.jobs.memory.outlooks import NEVER_MS, Outlooks, Slot
 from trimast.master.leader.jobs.memory.reservations import Purpose, Reservation
 from trimast.master.leader.jobs.placement import missing_share
@@ -107,7 +106,7 @@ def maintain_reservations(state: LeaderState, now_ms: int) -> list[LeaderEffect]
     ]
 
 
-def _run_pass(state: QueueContext, *, is_settling: bool) -> Steps[None]:
+def _run_pass(state: LeaderState, *, is_settling: bool) -> Steps[None]:
     reservations = state.jobs.reservations
     yield from _review(state, is_settling=is_settling)
     reviewed_ms = reservations.now_ms
@@ -119,7 +118,7 @@ def _run_pass(state: QueueContext, *, is_settling: bool) -> Steps[None]:
             reviewed_ms = reservations.now_ms
 
 
-def _review(state: QueueContext, *, is_settling: bool) -> Steps[None]:
+def _review(state: LeaderState, *, is_settling: bool) -> Steps[None]:
     now_ms = state.jobs.reservations.now_ms
     # This walks over all running jobs, so it is computed only on demand, and only once.
     services = cache(lambda: _service_usage(state.registry))
@@ -130,7 +129,7 @@ def _review(state: QueueContext, *, is_settling: bool) -> Steps[None]:
         yield from review_reservation(state, job, reservation)
 
 
-def _search(state: QueueContext) -> Steps[None]:
+def _search(state: LeaderState) -> Steps[None]:
     yield from _set_aside_hopeless(state)
     for job, reservation in _list_holders(state):
         yield from move_if_better(state, job, reservation)
@@ -140,7 +139,7 @@ def _search(state: QueueContext) -> Steps[None]:
         _review_after(state, since_ms + RESERVE_AFTER_MS)
 
 
-def _review_after(state: PlanContext, clock_ms: int) -> None:
+def _review_after(state: LeaderState, clock_ms: int) -> None:
     """Ask for a pass at the first tick after a time on the cluster clock."""
     reservations = state.jobs.reservations
     tick_ms = state.settings.tick_ms
@@ -148,16 +147,16 @@ def _review_after(state: PlanContext, clock_ms: int) -> None:
     reservations.review_by(due_ms - due_ms % tick_ms + tick_ms)
 
 
-def _list_holders(cluster: Cluster) -> Iterator[tuple[JobInfo, Reservation]]:
+def _list_holders(state: LeaderState) -> Iterator[tuple[JobInfo, Reservation]]:
     """Yield the starving jobs that hold agents."""
-    for name, reservation in cluster.jobs.reservations.with_purpose(Purpose.STARVATION).items():
-        job = cluster.registry.jobs.records.get(name)
+    for name, reservation in state.jobs.reservations.with_purpose(Purpose.STARVATION).items():
+        job = state.registry.jobs.records.get(name)
         if job is not None and reservation.agents:
             yield job.at_version(reservation.version).info, reservation
 
 
 def _drop_useless(
-    state: QueueContext, services: _GetServices, now_ms: int, *, is_settling: bool
+    state: LeaderState, services: _GetServices, now_ms: int, *, is_settling: bool
 ) -> None:
     reservations = state.jobs.reservations
     for name, reservation in list(reservations.by_job.items()):
@@ -179,7 +178,7 @@ def _drop_useless(
             reservations.release_spare_slots(name)
 
 
-def _rank_starving(state: PlanContext) -> Steps[None]:
+def _rank_starving(state: LeaderState) -> Steps[None]:
     """Give a claim to each job that has begun to starve, or has changed since."""
     starving = state.jobs.waiting.starving
     cutoff_ms = state.clock_ms(state.jobs.reservations.now_ms) - RESERVE_AFTER_MS
@@ -197,7 +196,7 @@ def _rank_starving(state: PlanContext) -> Steps[None]:
             yield ()
 
 
-def _list_claimants(state: PlanContext) -> list[JobName]:
+def _list_claimants(state: LeaderState) -> list[JobName]:
     """Return the first starving job of each role and the holders of quotas, by target start."""
     starving = state.jobs.waiting.starving
     holders = state.jobs.reservations.with_purpose(Purpose.STARVATION)
@@ -207,7 +206,7 @@ def _list_claimants(state: PlanContext) -> list[JobName]:
     return [claim.name for claim in ordered]
 
 
-def _postpone(state: PlanContext, name: JobName) -> None:
+def _postpone(state: LeaderState, name: JobName) -> None:
     """Let the next job of a role claim the reservation that this one cannot use."""
     starving = state.jobs.waiting.starving
     now_ms = state.jobs.reservations.now_ms
@@ -217,7 +216,7 @@ def _postpone(state: PlanContext, name: JobName) -> None:
     state.jobs.reservations.review_by(now_ms)
 
 
-def _reserve_for_starving(state: QueueContext, services: _GetServices) -> Steps[None]:
+def _reserve_for_starving(state: LeaderState, services: _GetServices) -> Steps[None]:
     """Reserve room for the starving jobs with the strongest claims."""
     for _ in range(ATTEMPTS_MAX):
         yield from _rank_starving(state)
@@ -226,7 +225,7 @@ def _reserve_for_starving(state: QueueContext, services: _GetServices) -> Steps[
             return
 
 
-def _try_next_claim(state: QueueContext, services: _GetServices) -> Steps[bool]:
+def _try_next_claim(state: LeaderState, services: _GetServices) -> Steps[bool]:
     """Search room for the first job that may have a reservation, and return whether one may."""
     reservations = state.jobs.reservations
     existing = reservations.with_purpose(Purpose.STARVATION)
@@ -273,7 +272,7 @@ def _find_rivals(
     return rivals
 
 
-def _outranks(state: PlanContext, job: JobInfo, rival: JobName) -> bool:
+def _outranks(state: LeaderState, job: JobInfo, rival: JobName) -> bool:
     """Return whether a starving job may displace the reservation of another."""
     reservation = state.jobs.reservations.by_job[rival]
     holder = state.registry.jobs.records.get(rival)
@@ -285,7 +284,7 @@ def _outranks(state: PlanContext, job: JobInfo, rival: JobName) -> bool:
     return bool(reservation.starts_ms) and reservation.yields_to(job)
 
 
-def _set_aside_hopeless(state: QueueContext) -> Steps[None]:
+def _set_aside_hopeless(state: LeaderState) -> Steps[None]:
     """Dequeue jobs that services leave no room for, so that their role's guarantee can be lent."""
     now_ms = state.jobs.reservations.now_ms
     names = _find_idle_claims(state, now_ms)
@@ -308,7 +307,7 @@ def _set_aside_hopeless(state: QueueContext) -> Steps[None]:
         update_jobs(state, (info.name,), state.jobs.reservations.now_ms)
 
 
-def _is_blocked_by_services(state: PlanContext, job: JobInfo) -> Steps[bool]:
+def _is_blocked_by_services(state: LeaderState, job: JobInfo) -> Steps[bool]:
     """Return whether services leave too little room for a job, or False if the job changes."""
     backlog = state.jobs.backlog
     since_ms = state.jobs.waiting.since_ms[job.name]
@@ -334,11 +333,11 @@ def _is_blocked_by_services(state: PlanContext, job: JobInfo) -> Steps[bool]:
 
 
 def _examine_batch(
-    cluster: Cluster, job: JobInfo, unexamined: dict[AgentId, None], placed: Counter[AgentId]
+    state: LeaderState, job: JobInfo, unexamined: dict[AgentId, None], placed: Counter[AgentId]
 ) -> None:
     """Remove a batch of agents, and record in `placed` how many instances fit beside services."""
-    registry = cluster.registry
-    snapshot = Snapshot(cluster, job)
+    registry = state.registry
+    snapshot = Snapshot(state, job)
     cost = 0
     while unexamined and cost < FORECAST_MAX:
         agent_id, _ = unexamined.popitem()
@@ -353,7 +352,7 @@ def _examine_batch(
             placed[agent_id] = taken
 
 
-def _find_idle_claims(state: PlanContext, now_ms: int) -> list[JobName]:
+def _find_idle_claims(state: LeaderState, now_ms: int) -> list[JobName]:
     """Return the first job of each role that is below its guarantee, if it has waited in vain."""
     order = state.allocator.order
     if not order.has_guarantees:
@@ -371,7 +370,7 @@ def _find_idle_claims(state: PlanContext, now_ms: int) -> list[JobName]:
 
 
 def _reserve(
-    state: QueueContext,
+    state: LeaderState,
     job: JobRecord,
     services: _GetServices,
     rivals: Iterable[JobName],
@@ -413,15 +412,15 @@ def _reserve(
         yield from update_starts(state, info, reservation)
 
 
-def find_next_slots(cluster: Cluster, job: JobInfo, wanted: int) -> Counter[AgentId]:
+def find_next_slots(state: LeaderState, job: JobInfo, wanted: int) -> Counter[AgentId]:
     """Return the agents that will have room for a surge, or none if waiting cannot help.
 
     Nobody knows which task finishes first, so these are more agents than the surge needs.
     """
-    rooms = Snapshot(cluster, job, eligible_agents(cluster, job)).rooms
-    usage = _service_usage(cluster.registry)
+    rooms = Snapshot(state, job, eligible_agents(state, job)).rooms
+    usage = _service_usage(state.registry)
     staying = {agent_id: usage.get(agent_id, []) for agent_id in rooms}
-    best_case = _once_batch_work_ends(cluster, job, staying)
+    best_case = _once_batch_work_ends(state, job, staying)
     _release_batch_quota(best_case, wanted, lambda: usage)
     best_case.stopped = 0  # The old instances keep running.
     if assess(best_case, wanted).instances < wanted:
@@ -431,13 +430,13 @@ def find_next_slots(cluster: Cluster, job: JobInfo, wanted: int) -> Counter[Agen
     able.sort(
         key=lambda agent_id: count_unneeded(job.run.template.resources, rooms[agent_id].total)
     )
-    if _lacks_quota(cluster, job):
+    if _lacks_quota(state, job):
         return Counter(able[:wanted])  # Further slots would idle at the expense of other roles.
     return Counter(able[:SLOTS_MAX])
 
 
-def _lacks_quota(cluster: Cluster, job: JobInfo) -> bool:
-    return assess_limits(Snapshot(cluster, job), job.min_started).obstacle is Obstacle.QUOTA
+def _lacks_quota(state: LeaderState, job: JobInfo) -> bool:
+    return assess_limits(Snapshot(state, job), job.min_started).obstacle is Obstacle.QUOTA
 
 
 def _fair_count(order: RoleTree, job: JobInfo, running: int) -> int:
@@ -450,7 +449,7 @@ def _fair_count(order: RoleTree, job: JobInfo, running: int) -> int:
 
 
 def _can_help(
-    state: PlanContext, job: JobInfo, reservation: Reservation, services: _GetServices, now_ms: int
+    state: LeaderState, job: JobInfo, reservation: Reservation, services: _GetServices, now_ms: int
 ) -> bool:
     """Return whether the job will be able to start on what is reserved for it."""
     if any(agent_id not in state.allocator.agents for agent_id in reservation.agents):
@@ -477,23 +476,23 @@ def _can_help(
 
 
 def _count_allowed_later(
-    cluster: Cluster, job: JobInfo, wanted: int, services: _GetServices
+    state: LeaderState, job: JobInfo, wanted: int, services: _GetServices
 ) -> int:
     """Return how many of `wanted` instances the limits allow once only services are left."""
-    best_case = _once_batch_work_ends(cluster, job, {})
+    best_case = _once_batch_work_ends(state, job, {})
     _release_batch_quota(best_case, wanted, services)
     return assess_limits(best_case, wanted).instances
 
 
-def _once_batch_work_ends(cluster: Cluster, job: JobInfo, staying: _ServiceUsage) -> Snapshot:
+def _once_batch_work_ends(state: LeaderState, job: JobInfo, staying: _ServiceUsage) -> Snapshot:
     """Return a snapshot of these agents with only their services, the most that waiting achieves.
 
     This is an approximation: it assumes that the tasks of frameworks finish too.
     """
-    snapshot = Snapshot(cluster, job, staying)
+    snapshot = Snapshot(state, job, staying)
     for agent_id, room in snapshot.rooms.items():
         _keep_only(room, job, staying[agent_id])
-    snapshot.stopped = cluster.jobs.number_running(job.name)
+    snapshot.stopped = state.jobs.number_running(job.name)
     return snapshot
 
 

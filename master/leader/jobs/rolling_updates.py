@@ -17,7 +17,6 @@ from trimast.master.leader.jobs.memory.rollouts import Rollout, Rollouts
 from trimast.master.leader.jobs.prefetch import prefetched_tasks, revoke_prefetched
 from trimast.master.leader.jobs.queue_updates import update_jobs
 from trimast.master.leader.jobs.replacements import (
-    ReplacementContext,
     find_wait,
     keep_room_for_replacements,
     replace_instances,
@@ -124,7 +123,7 @@ def advance_rolling_updates(state: LeaderState, now_ms: int) -> list[LeaderEffec
 
 
 def _next_step(
-    state: ReplacementContext, rollouts: Rollouts, job: JobRecord, now_ms: int, *, is_late: bool
+    state: LeaderState, rollouts: Rollouts, job: JobRecord, now_ms: int, *, is_late: bool
 ) -> list[LeaderEffect]:
     name = job.info.name
     rollout = rollouts.by_job[name]

@@ -2,7 +2,7 @@
 
 from collections.abc import Collection, Mapping, Sequence
 from itertools import islice
-from typing import Final, Protocol
+from typing import Final
 
 from trimast.master.leader.allocator.ledger import OfferLedger
 from trimast.master.leader.allocator.role_tree import RoleTree
@@ -20,18 +20,18 @@ from trimast.master.leader.jobs.feasibility import (
     jobs_of,
     unschedulable_reason,
 )
-from trimast.master.leader.jobs.interfaces import Cluster, QueueContext, QueueMemory
 from trimast.master.leader.jobs.memory.pace import Pace
 from trimast.master.leader.jobs.placement import Placer, find_home, place_with_volumes
 from trimast.master.leader.jobs.probes import choose_probe
 from trimast.master.leader.jobs.queue_updates import requeue, update_jobs, wake
+from trimast.master.leader.jobs.scheduler import JobScheduler
 from trimast.master.leader.jobs.volume_pins import PINNED_MAX
 from trimast.master.leader.run_orders import run_task
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.records import Instance, JobRecord
 from trimast.master.registry.jobs.starts import AgentAssignment, StartInstances, limits_on
 from trimast.master.registry.records import TaskRecord
-from trimast.model.ids import AgentId, JobName
+from trimast.model.ids import AgentId
 from trimast.model.jobs.choices import Strategy
 from trimast.model.jobs.info import JobInfo
 from trimast.model.ports import PortPicker, as_resources, ports_in
@@ -48,23 +48,6 @@ AVOID_MS: Final = 60_000
 """How long an instance waits for another agent before it returns to one that it avoids."""
 
 
-class StartMemory(QueueMemory, Protocol):
-    """Adds the choice of ports and the record of a proposed start."""
-
-    ports: PortPicker
-
-    def is_proposed(self, name: JobName, number: int) -> bool: ...
-
-    def begin_start(self, job: JobInfo, start: StartInstances) -> None: ...
-
-
-class StartContext(QueueContext, Protocol):
-    """The parts that place instances and promise them resources."""
-
-    @property
-    def jobs(self) -> StartMemory: ...
-
-
 def find_quantum(order: RoleTree, job: JobInfo) -> int:
     """Return how many instances a job may start before the order of roles is decided again."""
     if len(order) == 1:
@@ -75,7 +58,7 @@ def find_quantum(order: RoleTree, job: JobInfo) -> int:
 
 
 def try_to_start(
-    state: StartContext, snapshot: Snapshot, job: JobRecord, limit: int, now_ms: int
+    state: LeaderState, snapshot: Snapshot, job: JobRecord, limit: int, now_ms: int
 ) -> StartInstances | Obstacle:
     """Place up to `limit` instances, or a whole gang, and promise them their resources."""
     info = job.info
@@ -132,7 +115,7 @@ def _search(snapshot: Snapshot, count: int) -> None:
 
 
 def _place(
-    state: StartContext, snapshot: Snapshot, numbers: list[int], limit: int, now_ms: int
+    state: LeaderState, snapshot: Snapshot, numbers: list[int], limit: int, now_ms: int
 ) -> dict[AgentId, list[int]]:
     job = snapshot.job
     placed: dict[AgentId, list[int]] = {}
@@ -169,16 +152,18 @@ def _place(
     return placed
 
 
-def avoids_until_ms(cluster: Cluster, job: JobInfo, instance: Instance) -> int:
+def avoids_until_ms(state: LeaderState, job: JobInfo, instance: Instance) -> int:
     """Return the cluster time from which an instance may run on an agent that it avoids."""
-    has_others = any(agent_id not in instance.avoid for agent_id in eligible_agents(cluster, job))
+    has_others = any(agent_id not in instance.avoid for agent_id in eligible_agents(state, job))
     # Waiting is pointless without another agent, and would cost a service its availability.
     if not instance.avoid or not has_others or job.policy.is_service:
         return 0
     return instance.not_before_ms + AVOID_MS
 
 
-def _probe_failing_agent(scheduler: StartMemory, snapshot: Snapshot, now_ms: int) -> AgentId | None:
+def _probe_failing_agent(
+    scheduler: JobScheduler, snapshot: Snapshot, now_ms: int
+) -> AgentId | None:
     """Place one instance on a failing agent whose backoff has elapsed, and return that agent."""
     job = snapshot.job
     for agent_id, streak in scheduler.failing.of(job.name).items():
@@ -195,7 +180,7 @@ def _probe_failing_agent(scheduler: StartMemory, snapshot: Snapshot, now_ms: int
     return None
 
 
-def _take_probe(state: StartContext, job: JobInfo, new: list[int], earlier_probes: int) -> int:
+def _take_probe(state: LeaderState, job: JobInfo, new: list[int], earlier_probes: int) -> int:
     """Return an instance for a failing agent, and shorten `new` by one to stay within limits."""
     record = state.registry.jobs.records[job.name]
     probe = choose_probe(state.registry, record, new[0], earlier_probes)
@@ -227,7 +212,7 @@ def _place_gang(
 
 
 def _promise(
-    state: StartContext,
+    state: LeaderState,
     snapshot: Snapshot,
     job: JobRecord,
     placed: Mapping[AgentId, Sequence[int]],

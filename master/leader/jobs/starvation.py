@@ -6,8 +6,8 @@ docs/decisions/0148-the-order-of-reservations.md.
 
 from typing import Final
 
-from trimast.master.leader.jobs.interfaces import PlanContext
 from trimast.master.leader.jobs.memory.starving_jobs import Claim
+from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.state import RegistryState
@@ -21,7 +21,7 @@ UNLIMITED_ALLOWANCE_MS: Final = 900_000
 """The allowance without a time limit. It is short, because such a job is never backfilled."""
 
 
-def find_wait_start(state: PlanContext, job: JobRecord, now_ms: int) -> int:
+def find_wait_start(state: LeaderState, job: JobRecord, now_ms: int) -> int:
     """Return the cluster time from which the wait of a job counts, if it enters the queue now.
 
     Waits survive a failover. Otherwise, daily failovers could starve a job with a long allowance.
@@ -75,7 +75,7 @@ def make_claim(job: JobRecord, since_ms: int) -> Claim:
     )
 
 
-def find_provisional_until(state: PlanContext, holder: JobInfo) -> int | None:
+def find_provisional_until(state: LeaderState, holder: JobInfo) -> int | None:
     """Return the cluster time until which a more urgent job may take a reservation over.
 
     The result is None if the reservation is firm. That bounds how long its job is put off.
@@ -89,7 +89,7 @@ def find_provisional_until(state: PlanContext, holder: JobInfo) -> int | None:
     return target_ms
 
 
-def is_more_urgent(state: PlanContext, job: JobInfo, holder: JobInfo) -> bool:
+def is_more_urgent(state: LeaderState, job: JobInfo, holder: JobInfo) -> bool:
     """Return whether a starving job may take over the provisional reservation of its peer."""
     is_peer = (job.policy.role, job.policy.priority) == (holder.policy.role, holder.policy.priority)
     if not is_peer or job.run.template.max_completion_ms is None:

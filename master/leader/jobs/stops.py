@@ -1,12 +1,11 @@
 """Stops instances of jobs: of cancelled and restarted jobs, and on lost or draining agents."""
 
 from collections.abc import Iterable, Iterator
-from typing import Final, Protocol
+from typing import Final
 
 from trimast.master.leader.agent_changes import apply_agent_event
 from trimast.master.leader.effects import LeaderEffect, SendOrder, propose
 from trimast.master.leader.events import CommandDecided
-from trimast.master.leader.interfaces import Proposer, Timers
 from trimast.master.leader.jobs.memory.rollouts import Rollouts
 from trimast.master.leader.jobs.memory.stops import LostAgents, StopBacklog
 from trimast.master.leader.jobs.prefetch import prefetched_tasks, revoke_prefetched
@@ -42,22 +41,6 @@ EXAMINED_TASKS_MAX: Final = 2_500
 _NEVER_MS: Final = 1 << 40
 
 
-class StopMemory(Protocol):
-    """The instances to stop in batches, and the services to restart gradually."""
-
-    stops: StopBacklog
-    rollouts: Rollouts
-
-
-class StopContext(Timers, Protocol):
-    """The parts that schedule stops for later event loop iterations."""
-
-    registry: RegistryState
-
-    @property
-    def jobs(self) -> StopMemory: ...
-
-
 def on_job_action_decided(
     state: LeaderState, command: ControlJob, event: CommandDecided, now_ms: int
 ) -> list[LeaderEffect]:
@@ -86,7 +69,7 @@ def on_job_action_decided(
     return []
 
 
-def restart_instances(state: StopContext, name: JobName, now_ms: int) -> None:
+def restart_instances(state: LeaderState, name: JobName, now_ms: int) -> None:
     """Restart the instances of a job. A service gets a rolling restart, to stay available."""
     job = state.registry.jobs.records.get(name)
     if job is not None and uses_rolling_restart(job):
@@ -95,7 +78,7 @@ def restart_instances(state: StopContext, name: JobName, now_ms: int) -> None:
         stop_later(state, name, now_ms)
 
 
-def stop_later(state: StopContext, name: JobName, now_ms: int) -> None:
+def stop_later(state: LeaderState, name: JobName, now_ms: int) -> None:
     """Schedule all instances of a cancelled or restarted job to be stopped in batches."""
     if name in state.registry.jobs.finished:
         return
@@ -103,7 +86,7 @@ def stop_later(state: StopContext, name: JobName, now_ms: int) -> None:
     state.schedule_by(PeriodicTask.STOP_INSTANCES, now_ms, now_ms)
 
 
-def stop_if_cancelled(state: StopContext, names: Iterable[JobName], now_ms: int) -> None:
+def stop_if_cancelled(state: LeaderState, names: Iterable[JobName], now_ms: int) -> None:
     """Stop the jobs that are cancelled.
 
     Call this after status reports, since failures can cancel a job.
@@ -223,7 +206,7 @@ def _give_up_instances(
 
 
 def stop_attempts(
-    proposer: Proposer,
+    state: LeaderState,
     jobs: JobsState,
     attempts: Iterable[InstanceId],
     reason: StopReason,
@@ -240,7 +223,7 @@ def stop_attempts(
             commands.append(SurgeInstances(name, tuple(stopped), SurgeStep.RETIRE))
         else:
             commands.append(StopInstances(name, tuple(stopped), reason))
-    return [propose(proposer, command, now_ms) for command in commands]
+    return [propose(state, command, now_ms) for command in commands]
 
 
 def _take_lost_agents(

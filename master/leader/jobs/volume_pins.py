@@ -10,8 +10,8 @@ from itertools import chain, islice
 from typing import Final
 
 from trimast.master.leader.allocator.shares import times_within
-from trimast.master.leader.jobs.interfaces import Cluster
 from trimast.master.leader.jobs.memory.reservations import Purpose
+from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.targets import next_version
 from trimast.master.registry.jobs.volumes import (
@@ -41,8 +41,8 @@ class Pins:
         blocked: For each of the other instances, why it cannot start.
     """
 
-    def __init__(self, cluster: Cluster, job: JobInfo, numbers: Iterable[int]) -> None:
-        self._cluster = cluster
+    def __init__(self, state: LeaderState, job: JobInfo, numbers: Iterable[int]) -> None:
+        self._state = state
         self._job = job
         self.homes: set[AgentId] = set()
         self.pinned: dict[int, AgentId] = {}
@@ -51,9 +51,9 @@ class Pins:
         self.blocked: dict[int, str] = {}
         self._grown_mib: Counter[AgentId] = Counter()
         self._added: Counter[AgentId] = Counter()
-        quota_mib = _measure_quota_mib(cluster, job)
+        quota_mib = _measure_quota_mib(state, job)
         for number in numbers:
-            needs = find_needs(cluster.registry, job, number)
+            needs = find_needs(state.registry, job, number)
             self.homes |= needs.homes
             self.has_new |= not needs.existing
             if reason := self._validate(number, needs, quota_mib):
@@ -78,7 +78,7 @@ class Pins:
         if not self.new:
             return 0
         needs = next(iter(self.new.values()))
-        storable = count_storable(self._cluster.registry, self._job, needs, agent_id)
+        storable = count_storable(self._state.registry, self._job, needs, agent_id)
         return min(len(self.new), storable)
 
     def count_left(self, agent_id: AgentId, placed: Mapping[AgentId, int]) -> int:
@@ -89,10 +89,10 @@ class Pins:
 
     @cached_property
     def _may_lack_volumes(self) -> bool:
-        return any(find_agents_with_unknown_volumes(self._cluster))
+        return any(find_agents_with_unknown_volumes(self._state))
 
     def _validate(self, number: int, needs: VolumeNeeds, quota_mib: int) -> str | None:
-        registry = self._cluster.registry
+        registry = self._state.registry
         job = self._job
         if len(needs.homes) > 1:
             return "its volumes are on different agents"
@@ -118,66 +118,68 @@ class Pins:
         return None
 
 
-def find_agents_with_unknown_volumes(cluster: Cluster) -> Iterator[AgentId]:
+def find_agents_with_unknown_volumes(state: LeaderState) -> Iterator[AgentId]:
     """Yield the agents that may have volumes which the backup lacks, while a restore is held.
 
     A link alone is not enough, because the volumes of an agent are adopted after its admission.
     """
-    if not cluster.registry.restore.is_held:
+    if not state.registry.restore.is_held:
         return
-    for agent in cluster.registry.agents.values():
-        if not agent.is_removed and cluster.agents.active_link(agent.agent_id) is None:
+    for agent in state.registry.agents.values():
+        if not agent.is_removed and state.agents.active_link(agent.agent_id) is None:
             yield agent.agent_id
 
 
-def _measure_quota_mib(cluster: Cluster, job: JobInfo) -> int:
+def _measure_quota_mib(state: LeaderState, job: JobInfo) -> int:
     """Return the disk quota that is left for volumes, beside the sandbox of one instance."""
-    left_mib = quota_left_mib(cluster.registry, job.policy.role)
-    cluster.update_shares()
-    headroom = cluster.allocator.order.headroom(job.policy.role, ())
+    left_mib = quota_left_mib(state.registry, job.policy.role)
+    state.update_shares()
+    headroom = state.allocator.order.headroom(job.policy.role, ())
     if "disk" not in headroom:
         return left_mib
     spare_milli = headroom["disk"] - job.run.template.resources.scalar_milli("disk")
     return max(0, min(left_mib, spare_milli // 1000))
 
 
-def list_next_starts(cluster: Cluster, job: JobInfo) -> list[int]:
+def list_next_starts(state: LeaderState, job: JobInfo) -> list[int]:
     """Return the waiting instances, or else all, since the next start is then a replacement."""
-    jobs = cluster.registry.jobs
+    jobs = state.registry.jobs
     record = jobs.records.get(job.name)
     waiting: list[int] = []
     if record is not None:
-        starting = cluster.jobs.starts.numbers.get(job.name, ())
+        starting = state.jobs.starts.numbers.get(job.name, ())
         numbers = islice(chain(jobs.waiting.get(job.name, ()), record.never_tried), PINNED_MAX)
         waiting = [number for number in numbers if number < job.count and number not in starting]
         if record.has_mixed_versions:
             waiting = [
                 number
                 for number in waiting
-                if _version_to_start(cluster, record, number).runs_like(job)
+                if _version_to_start(state, record, number).runs_like(job)
             ]
     return waiting or list(range(min(job.count or 1, PINNED_MAX)))
 
 
-def _version_to_start(cluster: Cluster, job: JobRecord, number: int) -> JobInfo:
-    return job.at_version(next_version(cluster.registry.jobs, job.info.name, number)).info
+def _version_to_start(state: LeaderState, job: JobRecord, number: int) -> JobInfo:
+    return job.at_version(next_version(state.registry.jobs, job.info.name, number)).info
 
 
-def keep_room_on(cluster: Cluster, agent_id: AgentId, against: JobInfo | None = None) -> Resources:
+def keep_room_on(
+    state: LeaderState, agent_id: AgentId, against: JobInfo | None = None
+) -> Resources:
     """Return what a job, or any framework, must leave to services that can run only on an agent.
 
     Otherwise, a full cluster would take their room during each restart delay and each reboot.
     """
-    if agent_id not in cluster.registry.volumes:
+    if agent_id not in state.registry.volumes:
         return NOTHING
-    reservations = cluster.jobs.reservations
-    if against is not None and _has_reserved(cluster, against, agent_id):
+    reservations = state.jobs.reservations
+    if against is not None and _has_reserved(state, against, agent_id):
         return NOTHING  # Instances were stopped on the promise of that room.
     kept = NOTHING
-    for job in sorted(_list_waiting_on(cluster, agent_id), key=_rank):
+    for job in sorted(_list_waiting_on(state, agent_id), key=_rank):
         if against is not None and job.name == against.name:
             break  # It goes before the rest, or two services could block each other forever.
-        if not _has_reserved(cluster, job, agent_id):
+        if not _has_reserved(state, job, agent_id):
             kept += job.run.template.resources.amounts
             reservations.kept_on.setdefault(job.name, {})[agent_id] = None
     return kept
@@ -187,25 +189,25 @@ def _rank(job: JobInfo) -> tuple[int, str]:
     return -job.policy.priority, job.name
 
 
-def _has_reserved(cluster: Cluster, job: JobInfo, agent_id: AgentId) -> bool:
-    reservation = cluster.jobs.reservations.by_job.get(job.name)
+def _has_reserved(state: LeaderState, job: JobInfo, agent_id: AgentId) -> bool:
+    reservation = state.jobs.reservations.by_job.get(job.name)
     if reservation is None or reservation.purpose is Purpose.STARVATION:
         return False
     return agent_id in reservation.agents
 
 
-def _list_waiting_on(cluster: Cluster, agent_id: AgentId) -> Iterator[JobInfo]:
+def _list_waiting_on(state: LeaderState, agent_id: AgentId) -> Iterator[JobInfo]:
     """Yield a service for each of its instances that lacks nothing but room on this agent."""
-    registry = cluster.registry
+    registry = state.registry
     users = (volume.last_user for volume in registry.job_volumes_on(agent_id))
     for name, number in dict.fromkeys((user.job, user.number) for user in users if user):
         record = registry.jobs.records.get(name)
-        if record is None or not _is_waiting(cluster, record, number):
+        if record is None or not _is_waiting(state, record, number):
             continue
-        job = _version_to_start(cluster, record, number)
+        job = _version_to_start(state, record, number)
         needs = find_needs(registry, job, number)
         needed = job.run.template.resources
-        headroom = cluster.allocator.order.headroom(job.policy.role, ())
+        headroom = state.allocator.order.headroom(job.policy.role, ())
         if (
             needs.homes == {agent_id}
             and not needs.writers
@@ -216,15 +218,15 @@ def _list_waiting_on(cluster: Cluster, agent_id: AgentId) -> Iterator[JobInfo]:
             yield job
 
 
-def _is_waiting(cluster: Cluster, job: JobRecord, number: int) -> bool:
+def _is_waiting(state: LeaderState, job: JobRecord, number: int) -> bool:
     info = job.info
     if not info.policy.is_service or job.held or job.cancelled or number >= info.count:
         return False
-    if number in cluster.jobs.starts.numbers.get(info.name, ()):
+    if number in state.jobs.starts.numbers.get(info.name, ()):
         return False
-    if cluster.jobs.number_running(info.name) >= info.policy.max_parallel:
+    if state.jobs.number_running(info.name) >= info.policy.max_parallel:
         return False
-    instance = cluster.registry.jobs.instance(info.name, number)
+    instance = state.registry.jobs.instance(info.name, number)
     if instance is None:
         return number >= job.next or bool(job.again >> number & 1)
     return not instance.is_running
