@@ -139,7 +139,7 @@ class CannotFork(OSError):
 # Slots. A prefetched task reuses the cgroup and /dev/shm of its predecessor, because creating and
 # removing them takes the kernel as long as running a short program. They are reused only after a
 # successful task that left nothing behind, and only by a task with the same user and limits. See
-# docs/decisions/0041-short-tasks-share-a-slot.md.
+# docs/decisions/0008-a-cgroup-a-task.md.
 
 AGE_MAX_S: Final = 5.0
 """The age after which a slot is not reused.

@@ -1,7 +1,7 @@
 """Keeps a stream open to every master, so that a new leader can invite this agent at once.
 
 A failover then needs no polling, no new connection and no TLS handshake, and the leader decides how
-many agents register at a time. See docs/decisions/0061-agents-wait-at-every-master.md.
+many agents register at a time. See docs/decisions/0100-agents-in-standby.md.
 """
 
 import asyncio

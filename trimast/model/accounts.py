@@ -1,4 +1,4 @@
-"""The Unix accounts of the tasks of users; see docs/decisions/0076-one-uid-per-user.md."""
+"""The Unix accounts of the tasks of users; see docs/decisions/0018-users-of-tasks.md."""
 
 import hashlib
 from collections.abc import Container
