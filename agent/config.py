@@ -19,7 +19,7 @@ from trimast.model.jobs.results import normalize_store
 from trimast.model.resource_syntax import resources_from_text
 from trimast.model.specs import field_errors
 from trimast.model.units import MIB
-from trimast.net.listen_policy import check_may_listen
+from trimast.net.server.listen_policy import check_may_listen
 from trimast.process.settings import LOG_LEVELS
 
 RECONNECT = "reconnect"

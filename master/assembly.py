@@ -13,33 +13,33 @@ import structlog
 from aiohttp import web
 
 from trimast.auth.principal import current_user
-from trimast.master.api.access_routes import AccessRoutes
-from trimast.master.api.agent_routes import AgentRoutes
-from trimast.master.api.audit_routes import AuditRoutes
-from trimast.master.api.backup_routes import BackupRoutes
-from trimast.master.api.discovery_routes import ServiceRoutes
-from trimast.master.api.drill_routes import DrillRoutes
-from trimast.master.api.file_routes import FileRoutes
-from trimast.master.api.framework_routes import FrameworkRoutes
-from trimast.master.api.handover_routes import HandoverRoutes
+from trimast.master.api.access.access_routes import AccessRoutes
+from trimast.master.api.access.audit_routes import AuditRoutes
+from trimast.master.api.access.handover_routes import HandoverRoutes
+from trimast.master.api.access.lockout_routes import LockoutRoutes
+from trimast.master.api.access.login_routes import LoginRoutes
+from trimast.master.api.access.secret_routes import SecretRoutes
+from trimast.master.api.access.session_routes import SessionRoutes
+from trimast.master.api.cluster.agent_routes import AgentRoutes
+from trimast.master.api.cluster.backup_routes import BackupRoutes
+from trimast.master.api.cluster.drill_routes import DrillRoutes
+from trimast.master.api.cluster.master_routes import AutopilotRoutes, MasterRoutes
+from trimast.master.api.cluster.policy_routes import PolicyRoutes
+from trimast.master.api.cluster.pool_routes import PoolRoutes
+from trimast.master.api.cluster.role_routes import RoleRoutes
+from trimast.master.api.cluster.status_routes import StatusRoutes
+from trimast.master.api.frameworks.framework_routes import FrameworkRoutes
+from trimast.master.api.frameworks.task_routes import TaskRoutes
 from trimast.master.api.jobs.assembly import build_job_routes
-from trimast.master.api.jobs.result_routes import ResultRoutes
-from trimast.master.api.lockout_routes import LockoutRoutes
-from trimast.master.api.log_routes import LogRoutes
-from trimast.master.api.login_routes import LoginRoutes
-from trimast.master.api.master_routes import AutopilotRoutes, MasterRoutes
+from trimast.master.api.jobs.file_routes import FileRoutes
+from trimast.master.api.jobs.report_routes import ReportRoutes
+from trimast.master.api.jobs.volume_routes import VolumeRoutes
 from trimast.master.api.openapi.document import OpenApiRoutes
-from trimast.master.api.policy_routes import PolicyRoutes
-from trimast.master.api.pool_routes import PoolRoutes
-from trimast.master.api.report_routes import ReportRoutes
-from trimast.master.api.role_routes import RoleRoutes
+from trimast.master.api.results.log_routes import LogRoutes
+from trimast.master.api.results.result_routes import ResultRoutes
+from trimast.master.api.results.sandbox_routes import SandboxRoutes
 from trimast.master.api.router import Router
-from trimast.master.api.sandbox_routes import SandboxRoutes
-from trimast.master.api.secret_routes import SecretRoutes
-from trimast.master.api.session_routes import SessionRoutes
-from trimast.master.api.status_routes import StatusRoutes
-from trimast.master.api.task_routes import TaskRoutes
-from trimast.master.api.volume_routes import VolumeRoutes
+from trimast.master.api.services.discovery_routes import ServiceRoutes
 from trimast.master.api.web.routes import WebUi, is_from_web_ui
 from trimast.master.api.web.watch import WatchApi
 from trimast.master.api.web.watch_hub import WatchHub
@@ -74,16 +74,16 @@ from trimast.master.server.supervision import Supervision
 from trimast.mesos.zookeeper.server import ZooKeeperServer
 from trimast.model.addresses import host_in, join_host_port
 from trimast.model.policy import ClusterPolicy
-from trimast.net.grpc_server import new_grpc_server
-from trimast.net.http_server import (
+from trimast.net.grpc.server import new_grpc_server
+from trimast.net.server.http_server import (
     CONNECTIONS_MAX,
     HttpServer,
     add_recent_log_route,
     new_application,
 )
-from trimast.net.metrics import add_metrics_route
-from trimast.net.open_files import ConnectionShares, raise_open_files_limit, share_open_files
-from trimast.net.origin_checks import CrossSiteGuard, HostNames
+from trimast.net.server.metrics import add_metrics_route
+from trimast.net.server.open_files import ConnectionShares, raise_open_files_limit, share_open_files
+from trimast.net.server.origin_checks import CrossSiteGuard, HostNames
 from trimast.process.clock import wall_ms
 from trimast.process.event_loop import LoopWatch
 from trimast.process.fair_threads import FairThreads, share_default_threads
@@ -457,7 +457,7 @@ def _mount_api(
         services,
     ]
     if access.identity is not None:
-        from trimast.master.api.join_routes import JoinRoutes  # See `master/auth/guard.py`.
+        from trimast.master.api.access.join_routes import JoinRoutes  # See `master/auth/guard.py`.
 
         join_routes = JoinRoutes(
             leader_check,

@@ -14,7 +14,7 @@ from trimast.model.addresses import (
 from trimast.model.bounds import AtLeast, Between, OneOf
 from trimast.model.identity import is_name
 from trimast.model.policy import CREDENTIALS, DEFAULTS, ClusterPolicy
-from trimast.net.listen_policy import check_may_listen
+from trimast.net.server.listen_policy import check_may_listen
 from trimast.process.settings import LOG_LEVELS
 
 SUPERVISORS = ("systemd", "external", "self")

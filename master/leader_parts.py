@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from trimast.master.api.cluster_service import ClusterService
+from trimast.master.api.cluster.cluster_service import ClusterService
 from trimast.master.auth.secret_cipher import SecretCipher
 from trimast.master.autopilot.driver import AutopilotDriver
 from trimast.master.config import MasterConfig

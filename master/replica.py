@@ -23,7 +23,7 @@ from trimast.master.server.registry_log import RegistryLog
 from trimast.master.server.replication_settings import named_masters, replication_config
 from trimast.master.server.warm_up import WarmUp
 from trimast.model.ids import MasterId
-from trimast.net.metrics import new_registry
+from trimast.net.server.metrics import new_registry
 from trimast.process.clock import monotonic_ms, wall_ms
 from trimast.process.cpu_priority import CpuPriority
 from trimast.process.event_loop import Throttle

@@ -4,7 +4,7 @@ from pathlib import Path
 from typing import Final
 
 from trimast.master.leader.liveness.states import TRANSITIONS, Condition
-from trimast.master.registry.agent_lifecycle import LIFECYCLE, AgentPhase
+from trimast.master.registry.cluster.agent_lifecycle import LIFECYCLE, AgentPhase
 from trimast.master.registry.jobs.attempts import EndReason
 from trimast.master.registry.jobs.lifecycle import (
     LOSSES_MAX,

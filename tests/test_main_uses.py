@@ -23,7 +23,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from tests.conformance.pymesos import install
 from tests.harness.cluster.joined_cluster import TOKEN, WAIT_MAX_S, JoinedCluster
 from tests.harness.conditions import eventually
-from trimast.net.short_http import open_socket
+from trimast.net.client.short_http import open_socket
 
 pytestmark = pytest.mark.timeout(600)
 

@@ -25,7 +25,7 @@ from trimast.master.server.operator_requests import OperatorRequests
 from trimast.master.server.peers import MasterAddress, PeerDirectory
 from trimast.master.server.streams import Streams
 from trimast.model.ids import MasterId
-from trimast.net.messages import BadMessage
+from trimast.net.grpc.messages import BadMessage
 from trimast.process.event_loop import Throttle
 from trimast.protos.mesos.v1.master import master_pb2
 from trimast.protos.mesos.v1.scheduler import scheduler_pb2

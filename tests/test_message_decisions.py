@@ -20,7 +20,7 @@ TRANSLATORS = {
     "replication/transport/tls_channel.py": "OpenSSL, between masters",
     "trimast/mesos/protocol_messages.py": "the protocol of Mesos",
     "trimast/model/jobs/cron.py": "cronsim",
-    "trimast/net/coroutine_thread.py": "asyncio",
+    "trimast/net/client/coroutine_thread.py": "asyncio",
     "trimast/process/uv_messages.py": "uv",
     "trimast/stores/bucket_errors.py": "the client of buckets",
     "trimast/stores/errors.py": "OpenSSL, toward stores",

@@ -16,7 +16,7 @@ OWN = {"tests", "trimast"}
 
 PURE = (
     *("agent/core", "master/leader", "master/registry", "master/views", "trimast/model"),
-    "trimast/net/leader_search.py",
+    "trimast/net/client/leader_search.py",
 )
 """The cores and their values. They use no clock, randomness or I/O."""
 
@@ -288,11 +288,12 @@ def test_the_api_of_a_master_is_imported_only_to_assemble_it() -> None:
 
 def test_the_layers_of_the_leader_import_only_downward() -> None:
     leader = "trimast.master.leader"
+    subjects = ("frameworks", "jobs", "results", "scheduler", "services")
 
     def problems_of(path: Path) -> Iterator[str]:
         importer = module_of(path)
         for module in imported_modules(path):
-            if is_allowed(importer, {f"{leader}.jobs", f"{leader}.frameworks"}):
+            if is_allowed(importer, {f"{leader}.{name}" for name in subjects}):
                 if is_allowed(module, {f"{leader}.agents"}):
                     yield f"may not import {module}; read `state.agents.status` instead"
             elif is_allowed(importer, {f"{leader}.liveness"}):

@@ -75,7 +75,7 @@ REST_PATHS: Final = (
     "tests/simulation/raft/test_short_disks.py",
     "tests/simulation/raft/test_snapshots.py",
     "tests/trimast/jobs/test_outputs.py",
-    "tests/trimast/net/test_grpc_server.py",
+    "tests/trimast/net/grpc/test_server.py",
     "tests/trimast/process/test_garbage_collector.py",
     # These check the packages, the source and the tools of developers.
     "tests/agent/test_path_access.py",

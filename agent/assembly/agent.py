@@ -49,8 +49,8 @@ from trimast.model.addresses import join_host_port, local_host
 from trimast.model.agent_link import MachineReport
 from trimast.model.ids import JOBS
 from trimast.net.errors import CannotListen
-from trimast.net.leader_finder import LeaderFinder
-from trimast.net.metrics import new_registry
+from trimast.net.grpc.leader_finder import LeaderFinder
+from trimast.net.server.metrics import new_registry
 from trimast.process.clock import monotonic_ms
 from trimast.process.core_runner import CoreRunner
 from trimast.process.event_loop import LoopWatch
@@ -285,7 +285,7 @@ class RunningAgent:
             ),
         ]
         if self._access.identity is not None:
-            from trimast.net.renewal import keep_renewed  # See `agent/auth/guard.py`.
+            from trimast.net.client.renewal import keep_renewed  # See `agent/auth/guard.py`.
 
             self._background_tasks.append(start_critical_task(keep_renewed(self._access.identity)))
         log.info(

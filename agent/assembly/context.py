@@ -13,7 +13,7 @@ from trimast.agent.sandbox.disk_usage import DiskLimits
 from trimast.agent.server.master_link import MasterLink
 from trimast.agent.server.metrics import AgentMetrics
 from trimast.agent.server.work_dir import WorkDir
-from trimast.net.leader_finder import LeaderFinder
+from trimast.net.grpc.leader_finder import LeaderFinder
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

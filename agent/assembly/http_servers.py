@@ -5,9 +5,9 @@ from trimast.agent.assembly.execution import Execution
 from trimast.agent.assembly.storage import Storage
 from trimast.agent.sandbox.output_routes import wait_for_recovery
 from trimast.agent.server.routes import add_routes
-from trimast.net.http_server import HttpServer, add_recent_log_route, new_application
-from trimast.net.metrics import add_metrics_route
-from trimast.net.open_files import http_connections_max
+from trimast.net.server.http_server import HttpServer, add_recent_log_route, new_application
+from trimast.net.server.metrics import add_metrics_route
+from trimast.net.server.open_files import http_connections_max
 
 
 class HttpServers:

@@ -23,7 +23,7 @@ from trimast.agent.sandbox.result_checker import ResultChecker
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.agent.sandbox.steps import StepRunner
 from trimast.agent.server.task_sampler import TaskSampler
-from trimast.net.content import ContentReader
+from trimast.net.grpc.content import ContentReader
 
 
 class Storage:

@@ -24,9 +24,9 @@ from trimast.model.agent_link import RunTask
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import TaskKey
 from trimast.model.status import RECENT_LOG_PATH
-from trimast.net.call_limits import ClientCalls
-from trimast.net.http_guard import HttpAccess, Routes, restrict_to_local_users
-from trimast.net.http_server import JSON_LINES, json_error
+from trimast.net.server.call_limits import ClientCalls
+from trimast.net.server.http_guard import HttpAccess, Routes, restrict_to_local_users
+from trimast.net.server.http_server import JSON_LINES, json_error
 from trimast.output.protocol import PEER_PREFIX
 
 EXECUTOR_PATHS: Final = ("/api/v1/executor", "/slave(1)/api/v1/executor")

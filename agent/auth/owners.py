@@ -16,7 +16,7 @@ from trimast.model.access import Verb
 from trimast.model.agent_link import RunTask
 from trimast.model.ids import FrameworkId, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS
-from trimast.net.http_server import json_error
+from trimast.net.server.http_server import json_error
 
 ORDERED_MAX: Final = 20_000
 UNKNOWN: Final = ""

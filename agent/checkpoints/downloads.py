@@ -29,7 +29,7 @@ from trimast.model.jobs.checkpoints import (
     CheckpointPlan,
     CheckpointSource,
 )
-from trimast.net.http_peer import HasContext, HttpPeer
+from trimast.net.client.http_peer import HasContext, HttpPeer
 from trimast.output.agent_client import AgentClient
 from trimast.output.errors import ReadError
 from trimast.output.protocol import PEER_CHECKPOINT_PATH

@@ -9,7 +9,7 @@ from trimast.agent.sandbox.file_routes import BadQuery
 from trimast.agent.sandbox.output_routes import query_number
 from trimast.model.ids import JobName
 from trimast.model.jobs.checkpoints import CheckpointId
-from trimast.net.http_server import json_error
+from trimast.net.server.http_server import json_error
 
 
 def parse_checkpoint_id(request: web.Request) -> CheckpointId:

@@ -8,7 +8,7 @@ from google.protobuf.message import DecodeError
 
 from trimast.mesos.calls import JSON, PROTOBUF, Refusal
 from trimast.mesos.json_parser import message_from_json
-from trimast.net.messages import BadMessage
+from trimast.net.grpc.messages import BadMessage
 from trimast.protos.mesos.v1.agent import agent_pb2
 
 RECORDIO: Final = "application/recordio"

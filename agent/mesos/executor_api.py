@@ -46,8 +46,8 @@ from trimast.model.status_update import RESERVED_LABELS, UUID_BYTES
 from trimast.model.task import TaskInfo
 from trimast.model.task_lifecycle import TaskState
 from trimast.model.units import NS_PER_MS
-from trimast.net.http_server import is_client_connected
-from trimast.net.messages import BadMessage, check_resource_count, missing_fields
+from trimast.net.grpc.messages import BadMessage, check_resource_count, missing_fields
+from trimast.net.server.http_server import is_client_connected
 from trimast.process.clock import wall_ms
 from trimast.protos.mesos.v1 import mesos_pb2
 from trimast.protos.mesos.v1.executor import executor_pb2

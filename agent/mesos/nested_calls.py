@@ -32,8 +32,8 @@ from trimast.mesos.codecs.commands import command_from_proto
 from trimast.mesos.operator_calls import name_of
 from trimast.model.access import Verb
 from trimast.model.ids import validate_id
-from trimast.net.http_server import is_client_connected
-from trimast.net.messages import BadMessage
+from trimast.net.grpc.messages import BadMessage
+from trimast.net.server.http_server import is_client_connected
 from trimast.process.fair_slots import NoFreeSlot
 from trimast.protos.mesos.v1 import mesos_pb2
 from trimast.protos.mesos.v1.agent import agent_pb2

@@ -11,8 +11,8 @@ from trimast.agent.mesos.content_types import ResponseFormat, call_from_record
 from trimast.agent.mesos.nested_containers import OutputChunk
 from trimast.mesos.calls import Refusal, encoded
 from trimast.mesos.recordio import BadRecord, RecordReader, to_record
-from trimast.net.http_server import is_client_connected
-from trimast.net.messages import BadMessage
+from trimast.net.grpc.messages import BadMessage
+from trimast.net.server.http_server import is_client_connected
 from trimast.protos.mesos.v1.agent import agent_pb2
 
 HEARTBEAT_S: Final = 30.0

@@ -24,7 +24,7 @@ from trimast.agent.sandbox.files import (
 )
 from trimast.mesos.facts import AGENT
 from trimast.mesos.legacy_routes import add_endpoint, json_response
-from trimast.net.http_server import abort_connection, json_error
+from trimast.net.server.http_server import abort_connection, json_error
 from trimast.output.protocol import OMITTED_HEADER
 
 READ_BYTES_MAX: Final = 16 * 4096

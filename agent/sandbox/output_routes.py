@@ -22,7 +22,7 @@ from trimast.auth.principal import current_principal
 from trimast.model.ids import FrameworkId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, InstanceId, task_id_of
 from trimast.model.jobs.patterns import unescape_pattern, validate_pattern
-from trimast.net.http_server import json_error
+from trimast.net.server.http_server import json_error
 from trimast.output.protocol import (
     DELETED_HEADER,
     PEER_PREFIX,

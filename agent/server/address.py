@@ -11,7 +11,7 @@ import structlog
 from trimast.agent.config import AgentConfig
 from trimast.auth.identity_directory import masters_in
 from trimast.model.addresses import address_in, split_host_port
-from trimast.net.listener import is_foreign_address
+from trimast.net.server.listener import is_foreign_address
 
 log = structlog.get_logger()
 

@@ -30,9 +30,9 @@ from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.auth.access_log import record_refused, record_run
 from trimast.auth.principal import current_principal
 from trimast.model.ids import FrameworkId, LaunchId, TaskId, TaskKey
-from trimast.net.call_limits import ClientCalls, usable_limit
-from trimast.net.http_server import JSON_LINES, is_client_connected, json_error
 from trimast.net.relay import run_until_first_done
+from trimast.net.server.call_limits import ClientCalls, usable_limit
+from trimast.net.server.http_server import JSON_LINES, is_client_connected, json_error
 from trimast.process.fair_slots import NoFreeSlot
 
 

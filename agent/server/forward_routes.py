@@ -19,9 +19,9 @@ from trimast.agent.runtime.task_ports import PortForbidden, PortUnreachable, Tas
 from trimast.agent.server.exec_routes import ExecChecks, ExecRefused
 from trimast.auth.access_log import record_refused, record_run
 from trimast.auth.principal import current_principal
-from trimast.net.call_limits import ClientCalls, usable_limit
-from trimast.net.http_server import abort_connection, json_error
 from trimast.net.relay import run_until_first_done
+from trimast.net.server.call_limits import ClientCalls, usable_limit
+from trimast.net.server.http_server import abort_connection, json_error
 from trimast.net.tunnel import MESSAGE_BYTES_MAX, Streams, Tunnel
 from trimast.process.fair_slots import NoFreeSlot
 

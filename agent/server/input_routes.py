@@ -16,7 +16,7 @@ from trimast.agent.runtime.terminals import Terminals
 from trimast.agent.server.exec_routes import NO_TERMINAL, ExecChecks, ExecRefused
 from trimast.auth.access_log import record_run
 from trimast.model.ids import LaunchId
-from trimast.net.http_server import json_error
+from trimast.net.server.http_server import json_error
 
 WAIT_S: Final = 5.0
 """How long a request waits for a task that does not read its input."""

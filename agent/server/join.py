@@ -12,7 +12,7 @@ from trimast.agent.core.records import AgentRegistered
 from trimast.agent.server.journal import read_journal
 from trimast.auth.identity_directory import CERTIFICATE_FILE, TlsFilesRefused, write_identity
 from trimast.model.join_token import BadToken, JoinToken, parse_token
-from trimast.net.enrollment import CannotEnroll, Enrolled, join, load_or_create_key
+from trimast.net.client.enrollment import CannotEnroll, Enrolled, join, load_or_create_key
 
 log = structlog.get_logger()
 

@@ -45,7 +45,7 @@ from trimast.model.resource_syntax import resources_from_text
 from trimast.model.resources import NOTHING, Resources
 from trimast.model.status_update import StatusUpdate
 from trimast.model.task import NO_COMMAND, ExecutorInfo, ExecutorKind, TaskInfo
-from trimast.net.messages import BadMessage, in_batches
+from trimast.net.grpc.messages import BadMessage, in_batches
 from trimast.protos.trimast.v1 import access_pb2
 from trimast.protos.trimast.v1 import agent_link_pb2 as pb
 

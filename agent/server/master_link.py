@@ -34,10 +34,10 @@ from trimast.model.backoff import exponential_delay_ms
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.checkpoints import CheckpointId
 from trimast.model.jobs.results import InputRead
-from trimast.net.failover import Heartbeats
-from trimast.net.leader_finder import LeaderFinder, NoLeader
-from trimast.net.leader_search import QUERY_TIMEOUT_S
-from trimast.net.messages import BadMessage
+from trimast.net.client.leader_search import QUERY_TIMEOUT_S
+from trimast.net.grpc.failover import Heartbeats
+from trimast.net.grpc.leader_finder import LeaderFinder, NoLeader
+from trimast.net.grpc.messages import BadMessage
 from trimast.process.fair_slots import FairSlots
 from trimast.process.fatal import start_critical_task
 from trimast.protos.trimast.v1 import agent_link_pb2, agent_link_pb2_grpc

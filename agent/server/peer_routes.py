@@ -15,8 +15,8 @@ from trimast.auth.access_log import record_read, record_refused
 from trimast.auth.principal import RulesMissing, Unidentified, acting_for, working_for
 from trimast.model.identity import IdentityKind
 from trimast.model.jobs.results import InputRead
-from trimast.net.http_guard import certificate_of
-from trimast.net.http_server import json_error
+from trimast.net.server.http_guard import certificate_of
+from trimast.net.server.http_server import json_error
 from trimast.output.protocol import PEER_CHECKPOINT_PATH, PEER_PREFIX
 
 if TYPE_CHECKING:  # See `guard.py`.

@@ -48,8 +48,8 @@ from trimast.mesos.renderer import Renderer
 from trimast.model.access import Verb
 from trimast.model.addresses import is_loopback
 from trimast.model.ids import JobName
-from trimast.net.http_server import json_error
-from trimast.net.origin_checks import CrossSiteGuard, HostNames
+from trimast.net.server.http_server import json_error
+from trimast.net.server.origin_checks import CrossSiteGuard, HostNames
 from trimast.output.protocol import PEER_CHECKPOINT_PATH
 from trimast.process.clock import monotonic_ms, wall_ms
 

@@ -16,7 +16,7 @@ import structlog
 
 from trimast.agent.server.standby_notice import Call, StandbyNotice
 from trimast.model.backoff import retry_delay_ms
-from trimast.net.leader_finder import LeaderFinder
+from trimast.net.grpc.leader_finder import LeaderFinder
 from trimast.process.fatal import start_critical_task
 from trimast.protos.trimast.v1 import agent_link_pb2, agent_link_pb2_grpc
 

@@ -18,7 +18,7 @@ from trimast.mesos.legacy_json import container_status_document
 from trimast.mesos.legacy_routes import add_endpoint, listing_response
 from trimast.mesos.renderer import Renderer
 from trimast.model.ids import FrameworkId, LaunchId, TaskId, TaskKey
-from trimast.net.http_server import json_error
+from trimast.net.server.http_server import json_error
 
 Usage = Mapping[LaunchId, TaskUsage]
 

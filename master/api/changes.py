@@ -27,7 +27,7 @@ from trimast.master.server.leadership import ActiveLeader
 from trimast.master.server.operator_requests import LeadershipLost, OperatorRequests
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.net.errors import UNKNOWN_EFFECT, ErrorCode
-from trimast.net.http_server import is_client_connected
+from trimast.net.server.http_server import is_client_connected
 
 ResponseT = TypeVar("ResponseT")
 

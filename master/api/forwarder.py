@@ -13,10 +13,10 @@ from trimast.auth.allowed_users import name_of
 from trimast.auth.principal import current_principal, current_user
 from trimast.master.server.leader_check import LeaderCheck
 from trimast.model.addresses import host_in, is_loopback
+from trimast.net.client.http_peer import HttpPeer
 from trimast.net.errors import DO_NOT_FORWARD, FORWARD_HEADER, REQUEST_HEADERS, ErrorCode
-from trimast.net.http_guard import identity_headers
-from trimast.net.http_peer import HttpPeer
-from trimast.net.http_server import abort_connection, is_client_connected, json_error
+from trimast.net.server.http_guard import identity_headers
+from trimast.net.server.http_server import abort_connection, is_client_connected, json_error
 from trimast.process.fair_slots import FairSlots
 
 CONNECT_TIMEOUT_S: Final = 2.0

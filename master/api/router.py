@@ -52,8 +52,8 @@ from trimast.net.errors import (
     REQUEST_WITHDRAW_HEADER,
     ErrorCode,
 )
-from trimast.net.http_server import BODIES, BodyRefused, json_error
-from trimast.net.large_input import read_input
+from trimast.net.server.http_server import BODIES, BodyRefused, json_error
+from trimast.net.server.large_input import read_input
 from trimast.process.fair_slots import FairSlots
 
 BODY_BYTES_MAX: Final = 1024 * 1024

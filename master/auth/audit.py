@@ -19,9 +19,9 @@ from trimast.master.auth.audit_gaps import (
     parse_records,
 )
 from trimast.master.registry.command import Entry
+from trimast.master.registry.frameworks.reservations import ConvertResources
+from trimast.master.registry.frameworks.tasks import LaunchGroup, LaunchTask
 from trimast.master.registry.outcome import Outcome
-from trimast.master.registry.reservations import ConvertResources
-from trimast.master.registry.tasks import LaunchGroup, LaunchTask
 from trimast.model.refusal import Refused
 from trimast.model.units import format_iso_timestamp
 

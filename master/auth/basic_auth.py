@@ -14,15 +14,15 @@ from prometheus_client import CollectorRegistry, Counter
 
 from trimast.auth.access_log import FailedAttempts
 from trimast.auth.principal import Principal, acting_for, current_principal
-from trimast.master.registry.auth_state import PasswordHashes
+from trimast.master.registry.access.auth_state import PasswordHashes
 from trimast.model.access import Grant, Level
 from trimast.model.addresses import is_loopback
 from trimast.model.identity import IdentityKind
 from trimast.model.passwords import Passwords, hash_password
 from trimast.model.policy import CREDENTIALS
 from trimast.model.status import CONFIG_PATH
-from trimast.net.http_peer import PASSWORD_VARIABLE
-from trimast.net.http_server import json_error
+from trimast.net.client.http_peer import PASSWORD_VARIABLE
+from trimast.net.server.http_server import json_error
 
 log = structlog.get_logger()
 

@@ -31,7 +31,7 @@ from trimast.auth.identity_directory import (
 )
 from trimast.auth.own_identity import OwnIdentity
 from trimast.auth.replacement import choose_next_authority, open_authority, read_replacement
-from trimast.master.registry.auth import ReplaceAuthority
+from trimast.master.registry.access.auth import ReplaceAuthority
 from trimast.model.access import AuthorityRecord, Grant
 from trimast.model.identity import Identity, IdentityKind, is_name
 

@@ -9,7 +9,7 @@ from google.protobuf.message import Message
 from trimast.auth.local_users import LocalUsers
 from trimast.auth.principal import Principal, Unidentified
 from trimast.model.addresses import address_in, is_loopback
-from trimast.net.large_input import read_input, size_of
+from trimast.net.server.large_input import read_input, size_of
 
 _PEER: Final = re.compile(r"ipv[46]:\[?(?P<host>[^\]]+?)\]?:(?P<port>\d+)")
 

@@ -27,8 +27,7 @@ from trimast.master.auth.interceptor import end_call
 from trimast.master.auth.permissions import MASTER_ROUTES
 from trimast.master.config import MasterConfig
 from trimast.master.leader.events import CommandRequested, LeaderEvent
-from trimast.master.registry.agents import RemoveAgent
-from trimast.master.registry.auth import (
+from trimast.master.registry.access.auth import (
     CreateAuthority,
     EnrollIdentity,
     FinishRotation,
@@ -39,15 +38,16 @@ from trimast.master.registry.auth import (
     RotateAuthority,
     SwitchAuthority,
 )
-from trimast.master.registry.auth_state import AccessState, IdentityKey
-from trimast.master.registry.backups import SetRecoveryKey
+from trimast.master.registry.access.auth_state import AccessState, IdentityKey
+from trimast.master.registry.access.lockout import BeginLockout
+from trimast.master.registry.access.logins import EndLogin, EndSession, ExpireLogins, ExpireSessions
 from trimast.master.registry.clock import ClusterMs
+from trimast.master.registry.cluster.agents import RemoveAgent
+from trimast.master.registry.cluster.backups import SetRecoveryKey
+from trimast.master.registry.cluster.policy import SetPolicy
 from trimast.master.registry.collections import keep_newest
 from trimast.master.registry.command import Entry
-from trimast.master.registry.lockout import BeginLockout
-from trimast.master.registry.logins import EndLogin, EndSession, ExpireLogins, ExpireSessions
 from trimast.master.registry.outcome import Outcome
-from trimast.master.registry.policy import SetPolicy
 from trimast.master.server.catch_up import AppliedLog, has_caught_up
 from trimast.master.server.policy import CurrentPolicy
 from trimast.model.access import Grant, InitialAccess
@@ -56,9 +56,9 @@ from trimast.model.ids import AgentId
 from trimast.model.refusal import Refused
 from trimast.model.status import TARGETS_PATH
 from trimast.model.token_limits import REPORTED_AFTER_EXPIRY_MS
-from trimast.net.call_limits import ClientCalls
-from trimast.net.grpc_server import start_grpc_server
-from trimast.net.http_guard import HttpAccess, restrict_to_local_users
+from trimast.net.grpc.server import start_grpc_server
+from trimast.net.server.call_limits import ClientCalls
+from trimast.net.server.http_guard import HttpAccess, restrict_to_local_users
 from trimast.process.clock import wall_ms
 from trimast.process.fair_threads import FairThreads
 
@@ -298,7 +298,7 @@ class MasterAccess:
                     submit(CommandRequested(0, command, by=by))
 
     async def _keep_certificate_current(self) -> None:
-        from trimast.net.renewal import CHECK_EVERY_S
+        from trimast.net.client.renewal import CHECK_EVERY_S
 
         disk = FairThreads("identity")
         while True:

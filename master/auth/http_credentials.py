@@ -11,11 +11,11 @@ from prometheus_client import CollectorRegistry
 
 from trimast.auth.principal import Principal, Unidentified, current_principal
 from trimast.master.auth.basic_auth import Authentication, has_revoked_password, has_valid_password
-from trimast.master.registry.auth_state import AccessState
+from trimast.master.registry.access.auth_state import AccessState
 from trimast.master.registry.clock import ClusterMs
 from trimast.model.identity import IdentityKind
 from trimast.model.passwords import Passwords
-from trimast.net.http_guard import Credential, SessionEnded, caller_certificate_of
+from trimast.net.server.http_guard import Credential, SessionEnded, caller_certificate_of
 
 if TYPE_CHECKING:  # See `master/auth/guard.py`.
     from trimast.auth.identification import Identifier

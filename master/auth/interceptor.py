@@ -34,9 +34,9 @@ from trimast.master.auth.grpc_users import describe_call, ip_address_of
 from trimast.master.auth.permissions import validate_method_access
 from trimast.master.server.grpc_status import abort
 from trimast.master.server.streams import IdleStreams
-from trimast.net.call_limits import ClientCalls, usable_limit
-from trimast.net.metrics import RESPONSE_BUCKETS_S
-from trimast.net.open_files import REMEDY
+from trimast.net.server.call_limits import ClientCalls, usable_limit
+from trimast.net.server.metrics import RESPONSE_BUCKETS_S
+from trimast.net.server.open_files import REMEDY
 from trimast.process.clock import monotonic_ms
 from trimast.process.fair_slots import NoFreeSlot
 

@@ -8,7 +8,7 @@ from trimast.auth.authority import Seal
 from trimast.auth.identity_directory import SEAL_FILE, TlsFilesRefused, write_private
 from trimast.auth.key_wrap import unwrap_key
 from trimast.auth.own_identity import OwnIdentity
-from trimast.master.registry.auth_state import LockoutRecord
+from trimast.master.registry.access.auth_state import LockoutRecord
 from trimast.model.access import AuthorityRecord
 
 

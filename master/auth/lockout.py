@@ -23,7 +23,7 @@ from trimast.auth.identity_directory import KEY_FILE, TlsFilesRefused
 from trimast.auth.key_wrap import wrap_key
 from trimast.auth.own_identity import OwnIdentity
 from trimast.master.auth.keyring import reseal_authority
-from trimast.master.registry.auth_state import AccessState, LockoutRecord, revoke_passwords
+from trimast.master.registry.access.auth_state import AccessState, LockoutRecord, revoke_passwords
 from trimast.model.access import AuthorityRecord
 from trimast.model.addresses import split_host_port
 from trimast.model.identity import MEMBER_HOST

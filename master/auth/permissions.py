@@ -11,32 +11,32 @@ from trimast.auth.principal import Principal, current_principal
 from trimast.master.leader import events as ev
 from trimast.master.leader.effects import CloseFrameworkStream
 from trimast.master.leader.events import FrameworkSubscribed, LeaderEvent
-from trimast.master.registry.agents import DrainAgent, RemoveAgent, TrustAgent
-from trimast.master.registry.auth import EnrollIdentity
-from trimast.master.registry.autopilot import ConfigureAutopilot
-from trimast.master.registry.backups import ReleaseHold
-from trimast.master.registry.command import Command
-from trimast.master.registry.epochs import ConfirmQuorum
-from trimast.master.registry.failovers import BeginDrill
-from trimast.master.registry.jobs.command import validate_start
-from trimast.master.registry.jobs.records import JobRecord
-from trimast.master.registry.jobs.submission import SubmitJob
-from trimast.master.registry.logins import CreateLink, EndLogin, EndSession
-from trimast.master.registry.maintenance import ScheduleMaintenance, SetMachineMode
-from trimast.master.registry.ownership import (
+from trimast.master.registry.access.auth import EnrollIdentity
+from trimast.master.registry.access.logins import CreateLink, EndLogin, EndSession
+from trimast.master.registry.access.ownership import (
     OWNED_COMMANDS,
     name_of_job,
     owner_of_task,
     validate_access,
 )
-from trimast.master.registry.policy import SetPolicy
+from trimast.master.registry.cluster.agents import DrainAgent, RemoveAgent, TrustAgent
+from trimast.master.registry.cluster.autopilot import ConfigureAutopilot
+from trimast.master.registry.cluster.backups import ReleaseHold
+from trimast.master.registry.cluster.failovers import BeginDrill
+from trimast.master.registry.cluster.maintenance import ScheduleMaintenance, SetMachineMode
+from trimast.master.registry.cluster.policy import SetPolicy
+from trimast.master.registry.command import Command
+from trimast.master.registry.epochs import ConfirmQuorum
+from trimast.master.registry.frameworks.tasks import RequestKill
+from trimast.master.registry.jobs.command import validate_start
+from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.jobs.submission import SubmitJob
 from trimast.master.registry.state import RegistryState
-from trimast.master.registry.tasks import RequestKill
 from trimast.model.access import Verb
 from trimast.model.identity import IdentityKind
 from trimast.model.jobs.info import JOBS
 from trimast.model.status import RECENT_LOG_PATH
-from trimast.net.http_guard import Routes
+from trimast.net.server.http_guard import Routes
 
 _CLUSTER_COMMANDS: Final = (
     *(DrainAgent, RemoveAgent, TrustAgent, ConfirmQuorum, BeginDrill),

@@ -11,7 +11,7 @@ from trimast.auth.identity_directory import AUTHORITY_FILE, write_identity, writ
 from trimast.auth.own_identity import OwnIdentity
 from trimast.auth.provisioning import read_provisioning
 from trimast.model.join_token import parse_token
-from trimast.net.enrollment import CannotEnroll, Enrolled, renew_with_token
+from trimast.net.client.enrollment import CannotEnroll, Enrolled, renew_with_token
 from trimast.process.clock import wall_ms
 
 log = structlog.get_logger()

@@ -14,8 +14,8 @@ from trimast.master.autopilot.policy import Change, Goal
 from trimast.master.autopilot.reporter import AutopilotReporter
 from trimast.master.autopilot.roster import locate_roster
 from trimast.master.leader.events import CommandRequested
-from trimast.master.registry.auth import forget_master
-from trimast.master.registry.autopilot import (
+from trimast.master.registry.access.auth import forget_master
+from trimast.master.registry.cluster.autopilot import (
     SIZE_DEFAULT,
     ConfigureAutopilot,
     RecordAutopilotDecision,

@@ -8,7 +8,7 @@ import structlog
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 
 from trimast.master.autopilot.policy import Change, Wait
-from trimast.master.registry.autopilot import RecordAutopilotDecision
+from trimast.master.registry.cluster.autopilot import RecordAutopilotDecision
 from trimast.model.autopilot import Action, AutopilotStatus, MasterCondition, WaitReason
 from trimast.replication.membership import ChangeOutcome, ChangeRefusalCause, ChangeRefused
 

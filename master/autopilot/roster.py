@@ -2,7 +2,7 @@
 
 from contextlib import suppress
 
-from trimast.master.registry.autopilot import list_roster
+from trimast.master.registry.cluster.autopilot import list_roster
 from trimast.master.registry.state import RegistryState
 from trimast.master.server.peers import peers_from_text
 from trimast.model.addresses import split_host_port

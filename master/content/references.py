@@ -6,9 +6,9 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from trimast.master.registry.clock import ClusterMs
-from trimast.master.registry.jobs.needs import awaits_retry
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.state import JobsState
+from trimast.master.registry.results.needs import awaits_retry
 from trimast.model.ids import JobName
 from trimast.model.jobs.info import JobInfo
 

@@ -21,8 +21,8 @@ from trimast.master.registry.jobs.submission import ControlJob, JobAction, Submi
 from trimast.master.server.peers import PeerDirectory
 from trimast.model.strings import pluralize
 from trimast.model.units import MIB
-from trimast.net.content import ContentMissing, ContentUnavailable, copy_content
-from trimast.net.grpc_channel import open_channel
+from trimast.net.grpc.channel import open_channel
+from trimast.net.grpc.content import ContentMissing, ContentUnavailable, copy_content
 from trimast.replication.replicated_log import LogStatus
 
 log = structlog.get_logger()

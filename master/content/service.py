@@ -10,7 +10,7 @@ from prometheus_client import CollectorRegistry, Gauge
 from trimast.master.content.replicator import ContentReplicator
 from trimast.master.content.store import ContentStore
 from trimast.master.content.survey import NAMES_MAX, Survey
-from trimast.net.content import NOT_COPIED_YET
+from trimast.net.grpc.content import NOT_COPIED_YET
 from trimast.protos.trimast.v1 import content_pb2, content_pb2_grpc
 
 _Context = grpc.aio.ServicerContext[Any, Any]

@@ -28,8 +28,8 @@ from trimast.master.registry.jobs.state import JobsState
 from trimast.model.command import content_name
 from trimast.model.policy import ClusterPolicy
 from trimast.model.units import MIB, format_mib
-from trimast.net.call_limits import is_limited, usable_limit
-from trimast.net.content import PIECE_BYTES
+from trimast.net.grpc.content import PIECE_BYTES
+from trimast.net.server.call_limits import is_limited, usable_limit
 from trimast.process.durable_files import sync_directory, write_all
 from trimast.process.fair_slots import FairSlots
 from trimast.process.fair_threads import FairThreads

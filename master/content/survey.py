@@ -11,7 +11,7 @@ import grpc.aio
 
 from trimast.master.server.peers import MasterAddress, PeerDirectory
 from trimast.model.ids import MasterId
-from trimast.net.grpc_channel import open_channel
+from trimast.net.grpc.channel import open_channel
 from trimast.protos.trimast.v1 import content_pb2, content_pb2_grpc
 
 NAMES_MAX: Final = 1_000

@@ -27,7 +27,7 @@ from dns.rrset import from_text as records_from_text
 
 from trimast.master.discovery.catalog import AddressReader, StaleRegistry
 from trimast.master.registry.jobs.records import JobRecord
-from trimast.master.views.service_addresses import InstanceAddress, address_of
+from trimast.master.views.services.addresses import InstanceAddress, address_of
 from trimast.model.addresses import address_in
 from trimast.model.ids import JobName
 from trimast.process.clock import monotonic_ms

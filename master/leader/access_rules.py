@@ -7,7 +7,7 @@ from trimast.master.leader.effects import LeaderEffect, SendOrder
 from trimast.master.leader.liveness.states import Connection
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.state import LeaderState
-from trimast.master.registry.auth import (
+from trimast.master.registry.access.auth import (
     AccessCommand,
     ConfirmMaster,
     CreateToken,
@@ -15,7 +15,7 @@ from trimast.master.registry.auth import (
     EnrollIdentity,
     RecordAction,
 )
-from trimast.master.registry.logins import SESSION_COMMANDS
+from trimast.master.registry.access.logins import SESSION_COMMANDS
 from trimast.master.registry.outcome import Outcome
 from trimast.model.agent_link import LinkId
 from trimast.model.identity import IdentityKind

@@ -9,13 +9,13 @@ from typing import Final
 from trimast.master.leader.effects import LeaderEffect, LogAgentStall, propose
 from trimast.master.leader.frameworks.offers import withdraw_offers_of_agent
 from trimast.master.leader.frameworks.status_updates import announce_tasks
-from trimast.master.leader.jobs.ready_agents import update_index_entry
 from trimast.master.leader.liveness.events import AdmissionCommitted, AgentEvent
 from trimast.master.leader.liveness.states import UNKNOWN_AGENT
 from trimast.master.leader.liveness.tracker import StatusChange
 from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.scheduler.ready_agents import update_index_entry
 from trimast.master.leader.state import LeaderState
-from trimast.master.registry.agents import RecordAbsences, RecordAgentStall
+from trimast.master.registry.cluster.agents import RecordAbsences, RecordAgentStall
 from trimast.model.ids import AgentId
 from trimast.model.status_update import StatusReason
 

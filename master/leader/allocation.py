@@ -8,10 +8,10 @@ from trimast.master.leader.allocator.ledger import holder_of
 from trimast.master.leader.allocator.pacer import Prospect
 from trimast.master.leader.effects import LeaderEffect, propose
 from trimast.master.leader.frameworks.offers import open_offer, send_offers
-from trimast.master.leader.job_turns import CHECKS_MAX, take_turn
-from trimast.master.leader.jobs.queue_updates import wake_for_changes
-from trimast.master.leader.jobs.volume_pins import keep_room_on
 from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.scheduler.queue_updates import wake_for_changes
+from trimast.master.leader.scheduler.turns import CHECKS_MAX, take_turn
+from trimast.master.leader.scheduler.volume_pins import keep_room_on
 from trimast.master.leader.state import LeaderState
 from trimast.master.leader.usable_resources import usable_free
 from trimast.master.registry.records import Participant

@@ -11,14 +11,12 @@ from trimast.master.leader.agents.loss import (
     on_agent_marked_unreachable,
     on_agent_removal_decided,
 )
-from trimast.master.leader.agents.manifests import on_manifests_finished
 from trimast.master.leader.agents.registration import on_agent_admitted, on_agent_trusted
 from trimast.master.leader.agents.reports import (
     on_acknowledgement_decided,
     on_report_decided,
     on_task_marked_gone,
 )
-from trimast.master.leader.agents.result_audit import on_results_marked
 from trimast.master.leader.effects import LeaderEffect, RespondToOperator, propose
 from trimast.master.leader.events import CommandDecided, CommandRequested
 from trimast.master.leader.frameworks.accept_steps import on_conversion_decided
@@ -30,22 +28,26 @@ from trimast.master.leader.frameworks.subscription import (
     on_framework_removed,
     on_tasks_retired,
 )
-from trimast.master.leader.job_volumes import on_volumes_changed, on_volumes_claimed
 from trimast.master.leader.jobs.cron import budget_for, on_cron_run_decided
 from trimast.master.leader.jobs.handover import on_handover_decided
-from trimast.master.leader.jobs.prefetch import on_instances_prefetched, prefetch_behind
-from trimast.master.leader.jobs.queue_updates import update_jobs
 from trimast.master.leader.jobs.reports import on_instance_reports_decided
-from trimast.master.leader.jobs.rolling_updates import on_job_changed, on_rollout_finished
-from trimast.master.leader.jobs.starts import on_instances_started
 from trimast.master.leader.jobs.stops import kill_tasks, on_instances_stopped, on_job_action_decided
+from trimast.master.leader.jobs.volumes import on_volumes_changed, on_volumes_claimed
 from trimast.master.leader.operator_commands import on_operators_conversion_decided
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.pools.machines import note_use, on_machine_moved, on_machines_requested
 from trimast.master.leader.restore_hold import on_hold_released
+from trimast.master.leader.results.manifests import on_manifests_finished
+from trimast.master.leader.results.result_audit import on_results_marked
 from trimast.master.leader.roles import apply_role_changes, validate_role_limits
+from trimast.master.leader.scheduler.prefetch import on_instances_prefetched, prefetch_behind
+from trimast.master.leader.scheduler.queue_updates import update_jobs
+from trimast.master.leader.scheduler.starts import on_instances_started
+from trimast.master.leader.services.rolling_updates import on_job_changed, on_rollout_finished
 from trimast.master.leader.state import LeaderState
-from trimast.master.registry.agents import (
+from trimast.master.registry.access.auth import AccessCommand
+from trimast.master.registry.access.handover import HandOverJobs
+from trimast.master.registry.cluster.agents import (
     AdmitAgent,
     DrainAgent,
     ForgetAgent,
@@ -55,14 +57,28 @@ from trimast.master.registry.agents import (
     TrustAgent,
     UpdateAgent,
 )
-from trimast.master.registry.auth import AccessCommand
-from trimast.master.registry.backups import ReleaseHold
-from trimast.master.registry.frameworks import AdmitFramework, RemoveFramework, RetireTasks
+from trimast.master.registry.cluster.backups import ReleaseHold
+from trimast.master.registry.cluster.pools import MoveMachine, RequestMachines, SetPool
+from trimast.master.registry.cluster.roles import SetRoles
+from trimast.master.registry.frameworks.registration import (
+    AdmitFramework,
+    RemoveFramework,
+    RetireTasks,
+)
+from trimast.master.registry.frameworks.reservations import (
+    AcknowledgeOperation,
+    ConvertResources,
+    RemoveDestroyedVolumes,
+)
+from trimast.master.registry.frameworks.tasks import (
+    AcknowledgeStatusUpdate,
+    LaunchGroup,
+    LaunchTask,
+    MarkTaskGone,
+    RequestKill,
+    UpdateTaskStatus,
+)
 from trimast.master.registry.jobs.cron import RunCronJob
-from trimast.master.registry.jobs.eviction import FinishManifests
-from trimast.master.registry.jobs.handover import HandOverJobs
-from trimast.master.registry.jobs.lost_results import MarkResultsLost
-from trimast.master.registry.jobs.progress import FinishRestart, RecordProgress
 from trimast.master.registry.jobs.records import size_of_info
 from trimast.master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
 from trimast.master.registry.jobs.retries import RetryWithVersion
@@ -74,25 +90,13 @@ from trimast.master.registry.jobs.submission import (
     ScaleJob,
     SubmitJob,
 )
-from trimast.master.registry.jobs.surges import SurgeInstances
 from trimast.master.registry.jobs.volume_commands import AdoptVolumes, DeleteVolume
 from trimast.master.registry.outcome import Outcome
-from trimast.master.registry.pools import MoveMachine, RequestMachines, SetPool
 from trimast.master.registry.records import TaskRecord
-from trimast.master.registry.reservations import (
-    AcknowledgeOperation,
-    ConvertResources,
-    RemoveDestroyedVolumes,
-)
-from trimast.master.registry.roles import SetRoles
-from trimast.master.registry.tasks import (
-    AcknowledgeStatusUpdate,
-    LaunchGroup,
-    LaunchTask,
-    MarkTaskGone,
-    RequestKill,
-    UpdateTaskStatus,
-)
+from trimast.master.registry.results.eviction import FinishManifests
+from trimast.master.registry.results.lost_results import MarkResultsLost
+from trimast.master.registry.services.progress import FinishRestart, RecordProgress
+from trimast.master.registry.services.surges import SurgeInstances
 from trimast.master.registry.versions import AdoptRules
 from trimast.model.access import FULL_ACCESS
 from trimast.model.refusal import RefusalReason, Refused

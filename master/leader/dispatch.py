@@ -19,11 +19,9 @@ from trimast.master.leader.agents.loss import (
     on_goodbye,
     on_pong_received,
 )
-from trimast.master.leader.agents.manifests import notice_new_manifests, on_manifest_written
 from trimast.master.leader.agents.pings import expect_reports
 from trimast.master.leader.agents.registration import on_inventory_received
 from trimast.master.leader.agents.reports import on_agent_reported, on_report_acknowledged
-from trimast.master.leader.agents.result_audit import on_results_verified
 from trimast.master.leader.agents.standby import (
     find_standby_link,
     hold_orders,
@@ -62,12 +60,14 @@ from trimast.master.leader.frameworks.subscription import (
     on_framework_update_requested,
     on_teardown_requested,
 )
-from trimast.master.leader.jobs.eviction import schedule_eviction
-from trimast.master.leader.jobs.reservations import schedule_review
 from trimast.master.leader.operator_commands import on_conversion_requested, on_pause_requested
 from trimast.master.leader.pools.machines import on_hook_finished
 from trimast.master.leader.requests import request_number, respond_to_request
 from trimast.master.leader.restore_hold import publish_survivors
+from trimast.master.leader.results.eviction import schedule_eviction
+from trimast.master.leader.results.manifests import notice_new_manifests, on_manifest_written
+from trimast.master.leader.results.result_audit import on_results_verified
+from trimast.master.leader.scheduler.reservations import schedule_review
 from trimast.master.leader.state import LeaderState
 from trimast.master.leader.steps import InvalidGroup, InvalidOperation, InvalidTask, Step, TaskGroup
 from trimast.master.leader.timers import next_deadline_ms, on_deadline_passed

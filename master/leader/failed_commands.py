@@ -13,14 +13,14 @@ from trimast.master.leader.failure_memory import Scope
 from trimast.master.leader.jobs.stops import stop_later
 from trimast.master.leader.requests import request_number
 from trimast.master.leader.state import LeaderState
+from trimast.master.registry.access.ownership import name_of_job
+from trimast.master.registry.cluster.pools import MoveMachine, RequestMachines, SetPool
 from trimast.master.registry.command import Command
+from trimast.master.registry.frameworks.tasks import LaunchGroup, LaunchTask
 from trimast.master.registry.jobs.reports import UpdateInstanceStatuses
 from trimast.master.registry.jobs.stored_sentences import SET_ASIDE
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, SetJobAside, SubmitJob
-from trimast.master.registry.ownership import name_of_job
-from trimast.master.registry.pools import MoveMachine, RequestMachines, SetPool
 from trimast.master.registry.state import RegistryState
-from trimast.master.registry.tasks import LaunchGroup, LaunchTask
 from trimast.model.ids import JobName
 from trimast.model.refusal import RefusalReason, Refused
 

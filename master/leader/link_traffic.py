@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from trimast.master.leader.liveness.links import MS_PER_AGENT, AgentLink
-from trimast.master.registry.jobs.lost_results import MarkResultsLost
+from trimast.master.registry.results.lost_results import MarkResultsLost
 from trimast.model.agent_link import Hello, LinkId, Order, VerifyResults
 from trimast.model.ids import AgentId, JobName
 

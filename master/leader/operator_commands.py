@@ -11,12 +11,12 @@ from trimast.master.leader.effects import (
 )
 from trimast.master.leader.events import CommandDecided, ConversionRequested, PauseRequested
 from trimast.master.leader.frameworks.offers import withdraw_offers_of_agent
-from trimast.master.leader.job_volumes import send_volumes
+from trimast.master.leader.jobs.volumes import send_volumes
 from trimast.master.leader.roles import limits_against
 from trimast.master.leader.state import LeaderState
+from trimast.master.registry.frameworks.reservations import ConvertResources, validate_volumes
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
 from trimast.master.registry.records import Participant
-from trimast.master.registry.reservations import ConvertResources, validate_volumes
 from trimast.model.agent_link import PauseTask
 from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.ids import FrameworkId, TaskKey

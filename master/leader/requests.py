@@ -9,12 +9,12 @@ from msgspec import Struct
 
 from trimast.master.leader import events as ev
 from trimast.master.leader.effects import LeaderEffect, RespondToOperator
-from trimast.master.registry.agents import AdmitAgent
-from trimast.master.registry.frameworks import AdmitFramework
+from trimast.master.registry.cluster.agents import AdmitAgent
+from trimast.master.registry.frameworks.registration import AdmitFramework
+from trimast.master.registry.frameworks.reservations import ConvertResources
+from trimast.master.registry.frameworks.tasks import LaunchGroup, LaunchTask
 from trimast.master.registry.jobs.reports import UpdateInstanceStatuses
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
-from trimast.master.registry.reservations import ConvertResources
-from trimast.master.registry.tasks import LaunchGroup, LaunchTask
 from trimast.model.refusal import RefusalReason
 
 _NON_REQUEST_EVENTS: Final = (

@@ -11,15 +11,15 @@ from msgspec.structs import replace
 
 from trimast.master.leader.agents.missing_tasks import report_task_gone
 from trimast.master.leader.effects import LeaderEffect, SendOrder, propose
-from trimast.master.leader.jobs.queue_updates import update_jobs
 from trimast.master.leader.liveness.links import AgentLink
 from trimast.master.leader.liveness.states import Connection
 from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.scheduler.queue_updates import update_jobs
 from trimast.master.leader.state import LeaderState
-from trimast.master.registry.backups import ReleaseHold
+from trimast.master.registry.cluster.backups import ReleaseHold
 from trimast.master.registry.jobs.records import Survivor
-from trimast.master.registry.jobs.survivors import RecordSurvivors
 from trimast.master.registry.records import TaskRecord
+from trimast.master.registry.services.survivors import RecordSurvivors
 from trimast.master.registry.state import RegistryState
 from trimast.model.agent import ServiceTask
 from trimast.model.agent_link import KillTask, LinkId

@@ -8,11 +8,11 @@ from typing import Final
 
 from trimast.master.leader.effects import LeaderEffect
 from trimast.master.leader.frameworks.offers import rescind
-from trimast.master.leader.jobs.prefetch import prefetched_tasks, revoke_prefetched
-from trimast.master.leader.jobs.ready_agents import update_usage_outside
 from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.scheduler.prefetch import prefetched_tasks, revoke_prefetched
+from trimast.master.leader.scheduler.ready_agents import update_usage_outside
 from trimast.master.leader.state import LeaderState
-from trimast.master.registry.roles import SetRoles
+from trimast.master.registry.cluster.roles import SetRoles
 from trimast.model.framework import Offer, is_within_role
 from trimast.model.resources import Resources, milli_text
 from trimast.model.units import DAY_MS

@@ -7,13 +7,13 @@ from msgspec.structs import replace
 from trimast.master.leader.checkpoints.queries import plan_checkpoint
 from trimast.master.leader.effects import SendOrder
 from trimast.master.leader.state import LeaderState
+from trimast.master.registry.access.secrets import find_secret, validate_use
 from trimast.master.registry.jobs.images import pin_image, pin_local_image
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.slurm_ids import with_slurm_ids
 from trimast.master.registry.jobs.volumes import volumes_of_task
 from trimast.master.registry.records import AgentRecord, TaskRecord
 from trimast.master.registry.retention import truncate_framework_info
-from trimast.master.registry.secrets import find_secret, validate_use
 from trimast.master.registry.state import RegistryState
 from trimast.model.addresses import address_in, join_host_port
 from trimast.model.agent_link import LinkId, RunTask, TaskSecret

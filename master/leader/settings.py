@@ -4,7 +4,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final
 
-from trimast.master.leader.jobs.memory.queue import QueuePolicy
+from trimast.master.leader.scheduler.memory.queue import QueuePolicy
 from trimast.model.backoff import exponential_delay_ms
 from trimast.model.policy import ClusterPolicy
 

@@ -11,9 +11,6 @@ from trimast.master.leader.allocator.role_tree import RoleTree
 from trimast.master.leader.checkpoints.memory import EvacuationMemory
 from trimast.master.leader.failure_memory import FailureMemory
 from trimast.master.leader.frameworks.deliveries import Deliveries
-from trimast.master.leader.jobs.memory.queue import JobQueue
-from trimast.master.leader.jobs.memory.retention import RetentionMemory
-from trimast.master.leader.jobs.scheduler import JobScheduler
 from trimast.master.leader.link_traffic import LinkTraffic
 from trimast.master.leader.liveness.backlog import OutageBacklog
 from trimast.master.leader.liveness.brake import Brake
@@ -22,13 +19,16 @@ from trimast.master.leader.liveness.tracker import AgentTracker
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.pools.memory import PoolMemory
 from trimast.master.leader.presence import FrameworkPresence, StreamId
+from trimast.master.leader.results.memory import RetentionMemory
+from trimast.master.leader.scheduler.memory.queue import JobQueue
+from trimast.master.leader.scheduler.state import JobScheduler
 from trimast.master.leader.settings import LeaderSettings
 from trimast.master.leader.steps import Step
 from trimast.master.registry.clock import ClusterMs, WallMs
 from trimast.master.registry.command import Command
+from trimast.master.registry.frameworks.tasks import LaunchGroup, LaunchTask
 from trimast.master.registry.records import Participant
 from trimast.master.registry.state import RegistryState
-from trimast.master.registry.tasks import LaunchGroup, LaunchTask
 from trimast.model.ids import AgentId, FrameworkId, OfferId, OperationId, TaskId, TaskKey
 from trimast.model.operation import Operation
 from trimast.model.resources import NOTHING, Resources

@@ -11,29 +11,29 @@ from typing import Final
 
 from trimast.master.leader.agents.absences import resume_absences
 from trimast.master.leader.agents.loss import continue_removal
-from trimast.master.leader.agents.manifests import notice_new_manifests
 from trimast.master.leader.allocator.ledger import Accounts, AgentAccount
 from trimast.master.leader.checkpoints.evacuation import schedule_evacuation
 from trimast.master.leader.effects import LeaderEffect
-from trimast.master.leader.jobs.eviction import schedule_eviction
-from trimast.master.leader.jobs.queue_updates import (
+from trimast.master.leader.jobs.stops import restart_instances, stop_later
+from trimast.master.leader.periodic import ON_DEMAND, PeriodicTask
+from trimast.master.leader.results.eviction import schedule_eviction
+from trimast.master.leader.results.manifests import notice_new_manifests
+from trimast.master.leader.scheduler.queue_updates import (
     SCANNED_MAX,
     count_scanned,
     update_jobs,
     wake,
     withdraw,
 )
-from trimast.master.leader.jobs.stops import restart_instances, stop_later
-from trimast.master.leader.jobs.stored_reservations import resume_reservation
-from trimast.master.leader.periodic import ON_DEMAND, PeriodicTask
+from trimast.master.leader.scheduler.stored_reservations import resume_reservation
 from trimast.master.leader.settings import LeaderSettings
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.jobs.cohorts import Band, Cohort
 from trimast.master.registry.jobs.dependencies import pending_dependencies
 from trimast.master.registry.jobs.state import JobsState
-from trimast.master.registry.jobs.targets import split_by_version
 from trimast.master.registry.records import Participant
+from trimast.master.registry.services.targets import split_by_version
 from trimast.master.registry.state import RegistryState
 from trimast.master.registry.versions import COMMAND_VERSION
 from trimast.model.ids import AgentId, JobName

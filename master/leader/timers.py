@@ -19,9 +19,7 @@ from trimast.master.leader.agents.loss import (
     mark_lost_agents,
     remove_agents,
 )
-from trimast.master.leader.agents.manifests import write_manifests
 from trimast.master.leader.agents.pings import ping_agents
-from trimast.master.leader.agents.result_audit import audit_results
 from trimast.master.leader.agents.standby import invite_agents
 from trimast.master.leader.allocation import allocate
 from trimast.master.leader.checkpoints.evacuation import evacuate_checkpoints
@@ -31,24 +29,26 @@ from trimast.master.leader.frameworks.offers import expire_filters, rescind_expi
 from trimast.master.leader.frameworks.operation_feedback import repeat_operation_updates
 from trimast.master.leader.frameworks.status_updates import retry_deliveries
 from trimast.master.leader.frameworks.subscription import retire_tasks_of_removed
-from trimast.master.leader.jobs.autoscaler import scale_services
 from trimast.master.leader.jobs.cron import run_cron_jobs
-from trimast.master.leader.jobs.eviction import evict_jobs
-from trimast.master.leader.jobs.offer_reclaim import reclaim_offers
-from trimast.master.leader.jobs.preemption import preempt_instances
-from trimast.master.leader.jobs.prefetch import revoke_overdue_prefetches
-from trimast.master.leader.jobs.queue_updates import requeue_jobs, retry_instances
-from trimast.master.leader.jobs.reservations import maintain_reservations
-from trimast.master.leader.jobs.rolling_updates import advance_rolling_updates
 from trimast.master.leader.jobs.stops import replace_lost_instances, stop_instances
-from trimast.master.leader.jobs.surges import advance_surges
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.pools.machines import scale_pools
 from trimast.master.leader.restore_hold import resolve_differences
+from trimast.master.leader.results.eviction import evict_jobs
+from trimast.master.leader.results.manifests import write_manifests
+from trimast.master.leader.results.result_audit import audit_results
 from trimast.master.leader.roles import count_past_usage
+from trimast.master.leader.scheduler.offer_reclaim import reclaim_offers
+from trimast.master.leader.scheduler.preemption import preempt_instances
+from trimast.master.leader.scheduler.prefetch import revoke_overdue_prefetches
+from trimast.master.leader.scheduler.queue_updates import requeue_jobs, retry_instances
+from trimast.master.leader.scheduler.reservations import maintain_reservations
+from trimast.master.leader.services.autoscaler import scale_services
+from trimast.master.leader.services.rolling_updates import advance_rolling_updates
+from trimast.master.leader.services.surges import advance_surges
 from trimast.master.leader.state import LeaderState
 from trimast.master.leader.takeover import resume_jobs
-from trimast.master.registry.frameworks import RemoveFramework
+from trimast.master.registry.frameworks.registration import RemoveFramework
 from trimast.master.registry.versions import COMMAND_VERSION, AdoptRules
 
 PROPOSED_AGAIN_MAX: Final = 100

@@ -7,7 +7,7 @@ from trimast.auth.access_log import record_refused
 from trimast.auth.principal import Principal
 from trimast.model.access import validate_run
 from trimast.model.framework import DEFAULT_ROLE
-from trimast.net.messages import BadMessage
+from trimast.net.grpc.messages import BadMessage
 from trimast.protos.mesos.v1 import mesos_pb2
 from trimast.protos.mesos.v1.scheduler import scheduler_pb2
 

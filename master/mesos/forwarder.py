@@ -24,10 +24,10 @@ from trimast.master.server.streams import SlowReader
 from trimast.mesos.calls import Refusal, parse_call, read_body
 from trimast.mesos.facts import STREAM_ID
 from trimast.mesos.protocol_messages import is_stale_stream
-from trimast.net.http_guard import on_behalf_of
-from trimast.net.http_server import abort_connection, is_client_connected
-from trimast.net.large_input import read_input
 from trimast.net.relay import whole_chunks
+from trimast.net.server.http_guard import on_behalf_of
+from trimast.net.server.http_server import abort_connection, is_client_connected
+from trimast.net.server.large_input import read_input
 from trimast.process.event_loop import Throttle, rest
 from trimast.process.fair_slots import FairSlots
 from trimast.process.fatal import start_critical_task

@@ -20,8 +20,8 @@ from trimast.mesos.facts import MASTER
 from trimast.mesos.json_parser import message_from_json
 from trimast.mesos.json_writer import message_to_json
 from trimast.mesos.legacy_routes import add_endpoint, text_response
-from trimast.net.large_input import read_input
-from trimast.net.messages import BadMessage
+from trimast.net.grpc.messages import BadMessage
+from trimast.net.server.large_input import read_input
 from trimast.protos.mesos.v1.master import master_pb2
 
 _Call = master_pb2.Call

@@ -5,8 +5,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from trimast.master.registry.records import AgentRecord, FrameworkRecord, FrameworkState, TaskRecord
-from trimast.master.views.registry_view import Groups, RegistryView, statuses_of
-from trimast.master.views.roles import (
+from trimast.master.views.cluster.roles import (
     RolePorts,
     RoleRow,
     RoleShares,
@@ -15,6 +14,7 @@ from trimast.master.views.roles import (
     shares_of_offers,
     shares_of_tasks,
 )
+from trimast.master.views.registry_view import Groups, RegistryView, statuses_of
 from trimast.mesos.facts import AGENT, AGENT_CAPABILITIES, state_name
 from trimast.mesos.legacy_json import (
     description_document,

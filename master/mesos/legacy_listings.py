@@ -26,14 +26,7 @@ from trimast.master.mesos.redirects import NO_LEADER, Redirect, confirmed_leader
 from trimast.master.registry.records import TaskRecord
 from trimast.master.server.leader_check import LeaderCheck
 from trimast.master.server.leadership import ActiveLeader
-from trimast.master.views.registry_view import (
-    BATCH_SIZE,
-    RegistryView,
-    add_finished_job_tasks,
-    group,
-    take_view,
-)
-from trimast.master.views.roles import (
+from trimast.master.views.cluster.roles import (
     RoleRow,
     RoleShares,
     ports_by_role,
@@ -41,6 +34,13 @@ from trimast.master.views.roles import (
     shares_of_offers,
     shares_of_tasks,
     tasks_by_agent,
+)
+from trimast.master.views.registry_view import (
+    BATCH_SIZE,
+    RegistryView,
+    add_finished_job_tasks,
+    group,
+    take_view,
 )
 from trimast.mesos.calls import Refusal
 from trimast.mesos.facts import MASTER, state_name

@@ -9,7 +9,7 @@ from google.protobuf.message import Message
 
 from trimast.master.server.streams import SlowReader
 from trimast.mesos.record_stream import NotRead, RecordStream
-from trimast.net.http_server import abort_connection, is_client_connected
+from trimast.net.server.http_server import abort_connection, is_client_connected
 from trimast.process.event_loop import Throttle
 
 CONNECTION_CHECK_S: Final = 1.0

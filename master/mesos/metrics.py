@@ -13,7 +13,7 @@ from prometheus_client.core import Metric
 from trimast.master.leader.state import LeaderState
 from trimast.master.metrics.frameworks import FrameworkCounts
 from trimast.master.registry.records import FrameworkRecord, Participant
-from trimast.master.views.roles import role_rows
+from trimast.master.views.cluster.roles import role_rows
 from trimast.mesos.metrics import RESOURCES, resource_metrics, system_metrics
 from trimast.model.resources import Resources, total_scalars
 from trimast.model.status_update import StatusReason

@@ -11,9 +11,9 @@ from trimast.master.registry.records import (
     TaskRecord,
     visible_state,
 )
-from trimast.master.views.executors_of import ExecutorIds
+from trimast.master.views.cluster.roles import RoleShares, shares_of_offers
+from trimast.master.views.frameworks.executors_of import ExecutorIds
 from trimast.master.views.registry_view import statuses_of
-from trimast.master.views.roles import RoleShares, shares_of_offers
 from trimast.mesos.codecs.agents import agent_info_to_proto
 from trimast.mesos.codecs.offers import offer_to_proto, operation_update_to_proto, resources_of
 from trimast.mesos.codecs.offers import operation_to_proto as operation_info_to_proto

@@ -16,17 +16,17 @@ from trimast.master.leader.agents.drain import (
 )
 from trimast.master.leader.events import CommandRequested, ConversionRequested, LeaderEvent
 from trimast.master.leader.state import LeaderState
-from trimast.master.registry.agents import DrainAgent, RemoveAgent
+from trimast.master.registry.cluster.agents import DrainAgent, RemoveAgent
+from trimast.master.registry.cluster.maintenance import ScheduleMaintenance, SetMachineMode
+from trimast.master.registry.cluster.roles import RoleChange, SetRoles, check_role
 from trimast.master.registry.command import Command
-from trimast.master.registry.frameworks import RemoveFramework
-from trimast.master.registry.maintenance import ScheduleMaintenance, SetMachineMode
+from trimast.master.registry.frameworks.registration import RemoveFramework
 from trimast.master.registry.records import Drain, MachineId, MachineRecord
-from trimast.master.registry.roles import RoleChange, SetRoles, check_role
 from trimast.master.registry.state import RegistryState
 from trimast.master.server.grpc_status import mesos_status_of
 from trimast.master.server.leadership import ActiveLeader
 from trimast.master.server.operator_requests import LeadershipLost, OperatorRequests
-from trimast.master.views.role_warnings import validate_guarantees
+from trimast.master.views.cluster.role_warnings import validate_guarantees
 from trimast.mesos.calls import Refusal
 from trimast.mesos.codecs.resources import resources_from_proto, scalar_milli
 from trimast.model.addresses import address_in
@@ -36,8 +36,8 @@ from trimast.model.operation import Operation, OperationKind
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.resource_kind import kinds_in, names_in
 from trimast.model.resource_syntax import NO_QUANTITIES, Quantities, Quantity
-from trimast.net.large_input import read_input, size_of
-from trimast.net.messages import BadMessage, check_resource_count, check_resource_names
+from trimast.net.grpc.messages import BadMessage, check_resource_count, check_resource_names
+from trimast.net.server.large_input import read_input, size_of
 from trimast.protos.mesos.v1 import mesos_pb2
 from trimast.protos.mesos.v1.maintenance import maintenance_pb2
 from trimast.protos.mesos.v1.master import master_pb2

@@ -17,12 +17,13 @@ from trimast.master.mesos.operator_codec import (
     framework_to_proto,
     task_to_proto,
 )
-from trimast.master.registry.agents import AdmitAgent
 from trimast.master.registry.checkpoints.copies import count_only_on
+from trimast.master.registry.cluster.agents import AdmitAgent
 from trimast.master.registry.command import Command
 from trimast.master.registry.outcome import Outcome
 from trimast.master.server.streams import Outbox
-from trimast.master.views.cluster_events import (
+from trimast.master.views.cluster.roles import shares_of_offers, shares_of_tasks
+from trimast.master.views.frameworks.cluster_events import (
     AgentAdded,
     AgentRemoved,
     ClusterEvent,
@@ -33,9 +34,8 @@ from trimast.master.views.cluster_events import (
     TaskUpdated,
     cluster_events,
 )
-from trimast.master.views.executors_of import executors_of
+from trimast.master.views.frameworks.executors_of import executors_of
 from trimast.master.views.registry_view import JOBS_FRAMEWORK
-from trimast.master.views.roles import shares_of_offers, shares_of_tasks
 from trimast.mesos.calls import encoded
 from trimast.mesos.codecs.statuses import task_state_to_proto
 from trimast.mesos.listings import listed_status
@@ -43,7 +43,7 @@ from trimast.mesos.recordio import to_record
 from trimast.model.agent_link import Welcome
 from trimast.model.ids import AgentId, FrameworkId
 from trimast.model.jobs.info import JOBS
-from trimast.net.call_limits import is_limited, usable_limit
+from trimast.net.server.call_limits import is_limited, usable_limit
 from trimast.process.clock import wall_ms
 from trimast.process.fair_slots import NoFreeSlot
 from trimast.protos.mesos.v1.master import master_pb2

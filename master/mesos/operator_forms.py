@@ -16,8 +16,8 @@ from trimast.mesos.calls import Refusal, check_method, read_body
 from trimast.mesos.facts import MASTER
 from trimast.mesos.json_parser import message_from_json
 from trimast.mesos.legacy_routes import add_endpoint
-from trimast.net.large_input import read_input
-from trimast.net.messages import BadMessage
+from trimast.net.grpc.messages import BadMessage
+from trimast.net.server.large_input import read_input
 from trimast.protos.mesos.v1.master import master_pb2
 
 FIELDS_MAX: Final = 100

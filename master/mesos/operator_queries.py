@@ -21,15 +21,15 @@ from trimast.master.registry.records import (
     TaskRecord,
 )
 from trimast.master.registry.state import RegistryState
-from trimast.master.views.executors_of import executors_of
-from trimast.master.views.registry_view import RegistryView, add_finished_job_tasks, group
-from trimast.master.views.roles import (
+from trimast.master.views.cluster.roles import (
     offers_by_agent,
     role_rows,
     shares_of_offers,
     shares_of_tasks,
     tasks_by_agent,
 )
+from trimast.master.views.frameworks.executors_of import executors_of
+from trimast.master.views.registry_view import RegistryView, add_finished_job_tasks, group
 from trimast.mesos.calls import Steps
 from trimast.model.resource_syntax import Quantities
 from trimast.model.task_lifecycle import TaskState

@@ -41,7 +41,7 @@ from trimast.master.server.leader_check import LeaderCheck
 from trimast.master.server.leadership import ActiveLeader
 from trimast.master.server.operator_requests import LeadershipLost, OperatorRequests
 from trimast.master.server.streams import SlowReader, Streams
-from trimast.master.views.executors_of import executors_of
+from trimast.master.views.frameworks.executors_of import executors_of
 from trimast.mesos.calls import Refusal, accepted_type, read_call
 from trimast.mesos.facts import MASTER, SCHEDULER_PATH, STREAM_ID
 from trimast.mesos.legacy_routes import add_endpoint
@@ -50,8 +50,8 @@ from trimast.mesos.resource_formats import fit_resources
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import AgentId, FrameworkId
 from trimast.model.refusal import RefusalReason, Refused
-from trimast.net.large_input import read_input, size_of
-from trimast.net.messages import BadMessage
+from trimast.net.grpc.messages import BadMessage
+from trimast.net.server.large_input import read_input, size_of
 from trimast.process.event_loop import Throttle
 from trimast.protos.mesos.v1.scheduler import scheduler_pb2
 

@@ -41,14 +41,14 @@ from trimast.model.operation import Operation
 from trimast.model.resource_kind import names_in
 from trimast.model.status_update import UUID_BYTES
 from trimast.model.task import ExecutorInfo, TaskInfo, validate_task_settings
-from trimast.net.large_input import size_of
-from trimast.net.messages import (
+from trimast.net.grpc.messages import (
     BadMessage,
     check_resource_count,
     check_resource_names,
     missing_fields,
     reads_a_message,
 )
+from trimast.net.server.large_input import size_of
 from trimast.protos.mesos.v1 import mesos_pb2
 from trimast.protos.mesos.v1.scheduler import scheduler_pb2
 from trimast.protos.trimast.v1 import scheduler_link_pb2

@@ -24,8 +24,8 @@ from trimast.master.mesos.scheduler_codec import (
 from trimast.master.server.leader_check import LeaderCheck
 from trimast.master.server.leadership import ActiveLeader
 from trimast.master.server.streams import IdleStreams, Streams
-from trimast.net.large_input import read_input, size_of
-from trimast.net.messages import BadMessage, check_text, in_batches
+from trimast.net.grpc.messages import BadMessage, check_text, in_batches
+from trimast.net.server.large_input import read_input, size_of
 from trimast.protos.mesos.v1 import mesos_pb2
 from trimast.protos.mesos.v1.scheduler import scheduler_pb2
 from trimast.protos.trimast.v1 import scheduler_link_pb2, scheduler_link_pb2_grpc

@@ -9,10 +9,10 @@ from trimast.master.leader import effects as fx
 from trimast.master.metrics.frameworks import FrameworkCounts
 from trimast.master.metrics.latencies import FailoverMetrics, TaskStartMetrics
 from trimast.master.registry.command import Command
+from trimast.master.registry.frameworks.tasks import MarkTaskGone, UpdateTaskStatus
 from trimast.master.registry.jobs.reports import UpdateInstanceStatuses
 from trimast.master.registry.outcome import Applied, Outcome
 from trimast.master.registry.state import RegistryState
-from trimast.master.registry.tasks import MarkTaskGone, UpdateTaskStatus
 from trimast.model.agent_link import ExecutorMessage, RunTask, Welcome
 from trimast.model.ids import AgentId
 from trimast.model.refusal import Refused

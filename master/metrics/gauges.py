@@ -16,18 +16,18 @@ from trimast.master.leader.liveness.availability import (
 )
 from trimast.master.leader.state import LeaderState
 from trimast.master.metrics.leader_gauge import restrict_to_leader
+from trimast.master.registry.access.ownership import owner_of_job
 from trimast.master.registry.clock import ClusterMs
-from trimast.master.registry.ownership import owner_of_job
-from trimast.master.registry.pool_records import Stage
+from trimast.master.registry.cluster.pool_records import Stage
 from trimast.master.registry.records import FrameworkState
 from trimast.master.registry.state import RegistryState
 from trimast.master.server.health import MasterHealth
-from trimast.master.views.agents.health import METRIC_STATES, metric_state
-from trimast.master.views.cluster_counts import offered_resources, total_resources, used_resources
-from trimast.master.views.job_health import FAILING_JOBS_MAX, summarize_jobs
-from trimast.master.views.orphans import count_orphans
-from trimast.master.views.pools import find_kept_results
-from trimast.master.views.roles import role_rows
+from trimast.master.views.access.orphans import count_orphans
+from trimast.master.views.cluster.agent_health import METRIC_STATES, metric_state
+from trimast.master.views.cluster.counts import offered_resources, total_resources, used_resources
+from trimast.master.views.cluster.pools import find_kept_results
+from trimast.master.views.cluster.roles import role_rows
+from trimast.master.views.jobs.health import FAILING_JOBS_MAX, summarize_jobs
 from trimast.model.ids import JobName
 from trimast.model.impairment import Impairment
 from trimast.model.jobs.info import JOBS

@@ -7,12 +7,12 @@ from prometheus_client import CollectorRegistry, Histogram
 
 from trimast.master.leader.effects import ConfirmSubscription, LeaderEffect, SendOffers, SendOrder
 from trimast.master.registry.command import Command
+from trimast.master.registry.frameworks.tasks import LaunchTask, UpdateTaskStatus
 from trimast.master.registry.jobs.reports import UpdateInstanceStatuses
 from trimast.master.registry.jobs.starts import StartInstances
 from trimast.master.registry.outcome import Applied
 from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.state import RegistryState
-from trimast.master.registry.tasks import LaunchTask, UpdateTaskStatus
 from trimast.model.agent_link import Welcome
 from trimast.model.ids import AgentId, TaskKey
 from trimast.model.task_lifecycle import TaskState

@@ -42,7 +42,7 @@ from trimast.model.access import AuthorityRecord
 from trimast.model.ids import JobName
 from trimast.model.jobs.results import is_in_store
 from trimast.model.units import format_mib
-from trimast.net.messages import BadMessage
+from trimast.net.grpc.messages import BadMessage
 from trimast.process.clock import wall_ms
 from trimast.replication.recovery.backup_file import (
     BackupFile,

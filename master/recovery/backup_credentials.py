@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from trimast.auth.identity_directory import TlsFilesRefused
 from trimast.master.auth.secret_cipher import NoSecretsKey, SecretCipher
-from trimast.master.registry.policy import BACKUP_SECRET
+from trimast.master.registry.cluster.policy import BACKUP_SECRET
 from trimast.master.registry.state import RegistryState
 from trimast.model.store_credentials import extract_credentials, parse_credentials, select_options
 from trimast.replication.recovery.backup_file import BackupRefused

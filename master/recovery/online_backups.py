@@ -26,9 +26,9 @@ from trimast.master.recovery.backup_stores import (
     upload_backup,
 )
 from trimast.master.recovery.registry_counts import count
-from trimast.master.registry.backups import RecordBackup, RecordBackupFailure
+from trimast.master.registry.cluster.backups import RecordBackup, RecordBackupFailure
+from trimast.master.registry.cluster.policy import SetPolicy
 from trimast.master.registry.command import Command, Entry
-from trimast.master.registry.policy import SetPolicy
 from trimast.master.registry.snapshot import RegistrySnapshot, capture
 from trimast.master.registry.state import RegistryState
 from trimast.master.server.leadership import Leadership

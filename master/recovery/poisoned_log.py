@@ -17,7 +17,7 @@ from trimast.master.registry.outcome import Outcome
 from trimast.master.server.registry_codec import command_from_bytes
 from trimast.master.server.registry_log import RegistryLog
 from trimast.model.strings import printable
-from trimast.net.messages import BadMessage
+from trimast.net.grpc.messages import BadMessage
 from trimast.replication.recovery.inspection import Findings
 from trimast.replication.storage.data_directory import locked
 from trimast.replication.storage.files import OsDirectory

@@ -22,14 +22,14 @@ from trimast.master.recovery.data_directories import (
     registry_after,
 )
 from trimast.master.recovery.registry_counts import format_counts
-from trimast.master.registry.restore import begin_restored_cluster
+from trimast.master.registry.cluster.restore import begin_restored_cluster
 from trimast.master.registry.snapshot import capture
 from trimast.master.server.registry_codec import command_from_bytes
 from trimast.master.server.registry_log import CapturedRegistry
 from trimast.model.addresses import join_host_port
 from trimast.model.strings import printable
-from trimast.net.listener import is_listening
-from trimast.net.messages import BadMessage
+from trimast.net.grpc.messages import BadMessage
+from trimast.net.server.listener import is_listening
 from trimast.replication.membership import Configuration, Member, NewMember
 from trimast.replication.recovery.inspection import READ_ERRORS, Findings
 from trimast.replication.recovery.restored_directory import Base, base_beyond, write_base_snapshot

@@ -53,9 +53,9 @@ from trimast.master.recovery.data_directories import (
 )
 from trimast.master.recovery.encryption import key_option
 from trimast.master.recovery.registry_counts import format_counts
-from trimast.master.registry.auth import LOGINS_MAX
-from trimast.master.registry.auth_state import AccessState
-from trimast.master.registry.restore import begin_restored_cluster, hold_work
+from trimast.master.registry.access.auth import LOGINS_MAX
+from trimast.master.registry.access.auth_state import AccessState
+from trimast.master.registry.cluster.restore import begin_restored_cluster, hold_work
 from trimast.master.registry.snapshot import capture
 from trimast.master.server.peers import MasterAddress, peers_from_text
 from trimast.master.server.registry_log import CapturedRegistry

@@ -8,11 +8,11 @@ Each entry carries the epoch of the leader that proposed it. Only `BeginEpoch` i
 another epoch than the current one, so a deposed leader can change nothing.
 """
 
+from trimast.master.registry.access.ownership import OWNED_COMMANDS, validate_access
 from trimast.master.registry.clock import ClockReading, ClusterMs
 from trimast.master.registry.command import Commit, Entry
 from trimast.master.registry.epochs import BeginEpoch, stale_epoch
 from trimast.master.registry.outcome import Outcome, refused
-from trimast.master.registry.ownership import OWNED_COMMANDS, validate_access
 from trimast.master.registry.requests import remember_outcome, validate_request
 from trimast.master.registry.state import RegistryState
 from trimast.master.registry.versions import COMMAND_VERSION

@@ -2,42 +2,25 @@
 
 from typing import Any, Final, TypeGuard
 
-from trimast.master.registry import (
+from trimast.master.registry import epochs, requests, versions
+from trimast.master.registry.access import auth, handover, lockout, logins, secrets
+from trimast.master.registry.checkpoints import copies
+from trimast.master.registry.cluster import (
     agents,
-    auth,
     autopilot,
     backups,
-    epochs,
     failovers,
-    frameworks,
-    lockout,
-    logins,
     maintenance,
     policy,
     pools,
-    requests,
-    reservations,
     roles,
-    secrets,
-    tasks,
-    versions,
 )
-from trimast.master.registry.checkpoints import copies
 from trimast.master.registry.command import Command
-from trimast.master.registry.jobs import (
-    cron,
-    eviction,
-    handover,
-    lost_results,
-    progress,
-    reports,
-    retries,
-    starts,
-    submission,
-    surges,
-    survivors,
-    volume_commands,
-)
+from trimast.master.registry.frameworks import registration as frameworks
+from trimast.master.registry.frameworks import reservations, tasks
+from trimast.master.registry.jobs import cron, reports, retries, starts, submission, volume_commands
+from trimast.master.registry.results import eviction, lost_results
+from trimast.master.registry.services import progress, surges, survivors
 
 _SUBJECTS: Final = (
     *(epochs, agents, frameworks, tasks, reservations, roles, maintenance, pools, backups),

@@ -4,8 +4,8 @@ import hashlib
 from enum import StrEnum
 from typing import Final, NamedTuple
 
-from trimast.master.registry.agent_lifecycle import LIFECYCLE, AgentPhase, PhaseRules
 from trimast.master.registry.clock import ClusterMs
+from trimast.master.registry.cluster.agent_lifecycle import LIFECYCLE, AgentPhase, PhaseRules
 from trimast.model.agent import (
     NO_INCARNATION,
     AgentInfo,

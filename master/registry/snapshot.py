@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, fields
 from typing import Any, Final, NamedTuple
 
-from trimast.master.registry.auth_state import (
+from trimast.master.registry.access.auth_state import (
     BrowserSession,
     IdentityKey,
     LockoutRecord,
@@ -18,10 +18,10 @@ from trimast.master.registry.auth_state import (
 )
 from trimast.master.registry.checkpoints.table import Lineage
 from trimast.master.registry.clock import ClockReading
+from trimast.master.registry.cluster.pool_records import PoolMachine, PoolRecord
+from trimast.master.registry.cluster.usage import UsageKey
 from trimast.master.registry.jobs.attempts import JobAttempts
-from trimast.master.registry.jobs.manifests import PendingManifest
 from trimast.master.registry.jobs.records import Instance, JobRecord, Survivor
-from trimast.master.registry.pool_records import PoolMachine, PoolRecord
 from trimast.master.registry.records import (
     AgentRecord,
     AutopilotRecord,
@@ -39,8 +39,8 @@ from trimast.master.registry.records import (
     TaskRecord,
 )
 from trimast.master.registry.request_outcomes import RequestRecord
+from trimast.master.registry.results.manifests import PendingManifest
 from trimast.master.registry.state import RegistryState
-from trimast.master.registry.usage import UsageKey
 from trimast.model.access import AuthorityRecord, Grant, Handover, IdentityRecord, TokenRecord
 from trimast.model.accounts import UnixAccount
 from trimast.model.agent import VolumeRecord

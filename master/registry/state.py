@@ -7,8 +7,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from trimast.master.registry.auth_state import AccessState
+from trimast.master.registry.access.auth_state import AccessState
 from trimast.master.registry.clock import ClockReading, ClusterMs
+from trimast.master.registry.cluster.pool_records import PoolMachine, PoolRecord
+from trimast.master.registry.cluster.usage import Usage, UsageKey, record_usage
 from trimast.master.registry.collections import (
     UndoLog,
     add,
@@ -19,7 +21,6 @@ from trimast.master.registry.collections import (
     undoable,
 )
 from trimast.master.registry.jobs.state import JobsState
-from trimast.master.registry.pool_records import PoolMachine, PoolRecord
 from trimast.master.registry.records import (
     AgentExecutorKey,
     AgentRecord,
@@ -50,7 +51,6 @@ from trimast.master.registry.retention import (
     truncate_framework,
     truncate_task,
 )
-from trimast.master.registry.usage import Usage, UsageKey, record_usage
 from trimast.model.agent import VolumeRecord
 from trimast.model.identity import is_master_name
 from trimast.model.ids import AgentId, FrameworkId, JobName, MasterId, OperationId, TaskId, TaskKey

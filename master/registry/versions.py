@@ -12,8 +12,8 @@ A command must have the same result on every master, also when the log is replay
 from collections.abc import Mapping
 from typing import Final
 
+from trimast.master.registry.access.handover import unite_masters_work
 from trimast.master.registry.command import Command, Commit
-from trimast.master.registry.jobs.handover import unite_masters_work
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
 from trimast.master.registry.records import ClusterIdentity
 from trimast.master.registry.state import RegistryState

@@ -50,9 +50,9 @@ from trimast.model.status_update import (
     StatusUpdate,
 )
 from trimast.model.task_lifecycle import TaskState
-from trimast.net.grpc_server import MESSAGE_BYTES_MAX
-from trimast.net.large_input import read_input, size_of
-from trimast.net.messages import BATCH_BYTES_MAX, BadMessage, check_text, reads_a_message
+from trimast.net.grpc.messages import BATCH_BYTES_MAX, BadMessage, check_text, reads_a_message
+from trimast.net.grpc.server import MESSAGE_BYTES_MAX
+from trimast.net.server.large_input import read_input, size_of
 from trimast.process.clock import monotonic_ms, wall_ms
 from trimast.protos.trimast.v1 import agent_link_pb2, agent_link_pb2_grpc, cluster_pb2
 from trimast.protos.trimast.v1 import agent_link_pb2 as pb

@@ -17,7 +17,12 @@ from trimast.master.replica import Replica
 from trimast.master.server.replication_settings import is_reachable
 from trimast.model.backoff import exponential_delay_ms
 from trimast.model.identity import IdentityKind
-from trimast.net.enrollment import CannotEnroll, KeyRefused, UnknownAuthority, report_addresses
+from trimast.net.client.enrollment import (
+    CannotEnroll,
+    KeyRefused,
+    UnknownAuthority,
+    report_addresses,
+)
 
 log = structlog.get_logger()
 

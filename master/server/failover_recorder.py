@@ -8,13 +8,13 @@ import structlog
 
 from trimast.master.leader.effects import LeaderEffect
 from trimast.master.leader.events import CommandRequested
+from trimast.master.registry.cluster.failovers import Reconnections, RecordFailover
 from trimast.master.registry.command import Command
-from trimast.master.registry.failovers import Reconnections, RecordFailover
 from trimast.master.registry.outcome import Outcome
 from trimast.master.registry.state import RegistryState
 from trimast.master.server.election_causes import explain_election
 from trimast.master.server.leadership import Leadership
-from trimast.master.views.takeover import Takeover
+from trimast.master.views.cluster.takeover import Takeover
 from trimast.model.ids import MasterId
 from trimast.model.task_lifecycle import TaskState
 from trimast.process.clock import monotonic_ms, wall_ms

@@ -8,7 +8,7 @@ from typing import Final, NoReturn
 import structlog
 from prometheus_client import CollectorRegistry, Gauge
 
-from trimast.net.open_files import REMEDY, ConnectionShares
+from trimast.net.server.open_files import REMEDY, ConnectionShares
 
 log = structlog.get_logger()
 

@@ -34,7 +34,7 @@ _STATUS: Final = {
     RefusalReason.UNREADABLE: StatusCode.UNIMPLEMENTED,
 }
 """FAILED_PRECONDITION and UNAVAILABLE must not appear here, because clients retry such requests
-at the next leader (see `failure_of` in `trimast/net/failover.py`).
+at the next leader (see `failure_of` in `trimast/net/grpc/failover.py`).
 """
 _HTTP_STATUS: Final = {
     StatusCode.ABORTED: 409,

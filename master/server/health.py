@@ -12,7 +12,7 @@ from trimast.mesos.legacy_routes import add_endpoint
 from trimast.model.ids import MasterId
 from trimast.model.status import CANNOT_COMMIT, MemberHealth
 from trimast.model.strings import describe_lag
-from trimast.net.http_server import json_error
+from trimast.net.server.http_server import json_error
 from trimast.replication.health import ENTRIES_BEHIND_MAX, HealthReport
 from trimast.replication.replicated_log import LogStatus, PeerStatus
 

@@ -4,8 +4,8 @@ from typing import Final
 
 from prometheus_client import CollectorRegistry, Counter
 
+from trimast.master.registry.cluster.failovers import BeginDrill, RecordFailover
 from trimast.master.registry.command import Entry
-from trimast.master.registry.failovers import BeginDrill, RecordFailover
 
 DRILL_BEGINS_WITHIN_MS: Final = 30_000
 """A later failure of a leader that has announced a drill is not that drill."""

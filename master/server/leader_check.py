@@ -19,7 +19,7 @@ from trimast.master.server.grpc_status import abort
 from trimast.master.server.leadership import ActiveLeader, Leadership
 from trimast.master.server.peers import PeerDirectory
 from trimast.master.server.streams import IdleStreamError, SlowReader, Streams
-from trimast.net.messages import BadMessage
+from trimast.net.grpc.messages import BadMessage
 from trimast.replication.health import ElectionCause
 from trimast.replication.replicated_log import ReadReady, ReplicatedLog, TransferOutcome
 

@@ -25,16 +25,16 @@ from trimast.master.leader import events as ev
 from trimast.master.leader.dispatch import Leader
 from trimast.master.leader.effects import LeaderEffect, Propose, RespondToOperator
 from trimast.master.leader.events import DeadlinePassed, LeaderEvent
-from trimast.master.leader.jobs.memory.queue import QueuePolicy
 from trimast.master.leader.requests import request_digest, request_number
+from trimast.master.leader.scheduler.memory.queue import QueuePolicy
 from trimast.master.leader.settings import FIXED_PER_EPOCH, LeaderSettings
 from trimast.master.leader.state import LeaderState
 from trimast.master.leader.takeover import take_over
 from trimast.master.metrics.counters import MasterMetrics
+from trimast.master.registry.access.logins import AgeCredentials
 from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.command import OLDEST_VERSION, Command, Entry
 from trimast.master.registry.epochs import BeginEpoch, ConfirmQuorum, RecordInternalError
-from trimast.master.registry.logins import AgeCredentials
 from trimast.master.registry.outcome import Applied, Outcome, refused
 from trimast.master.registry.versions import COMMAND_VERSION, AdoptRules, validate_supported
 from trimast.master.server.election_causes import explain_election

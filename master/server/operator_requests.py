@@ -16,7 +16,7 @@ from trimast.master.leader.events import (
     LeaderEvent,
     PauseRequested,
 )
-from trimast.master.registry.auth import RecordAction
+from trimast.master.registry.access.auth import RecordAction
 from trimast.master.registry.request_outcomes import ClientRequest, RequestOutcome
 from trimast.master.registry.requests import RecordOutcome
 from trimast.master.server.leadership import ActiveLeader

@@ -18,7 +18,7 @@ from trimast.master.server.admission import Admission
 from trimast.master.server.leader_check import LeaderCheck, transfer_leadership
 from trimast.master.server.leadership import ActiveLeader
 from trimast.model.identity import IdentityKind
-from trimast.net.grpc_channel import open_channel
+from trimast.net.grpc.channel import open_channel
 from trimast.protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 from trimast.replication.health import ElectionCause
 

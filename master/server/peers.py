@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 from trimast.model.addresses import host_in, join_host_port, split_host_port
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import MasterId
-from trimast.net.http_peer import HttpPeer
+from trimast.net.client.http_peer import HttpPeer
 from trimast.replication.membership import Configuration, Member, NewMember
 
 if TYPE_CHECKING:  # See `master/auth/guard.py`.

@@ -14,7 +14,7 @@ from trimast.auth.policy_files import FIRST_POLICY_FILE
 from trimast.auth.principal import ANYBODY, acting_for
 from trimast.master.auth.secret_cipher import NoSecretsKey, SecretCipher
 from trimast.master.leader.events import CommandRequested
-from trimast.master.registry.policy import AdoptPolicy, merge_files, presume_lost_settings
+from trimast.master.registry.cluster.policy import AdoptPolicy, merge_files, presume_lost_settings
 from trimast.master.replica import Replica
 from trimast.master.server.operator_requests import LeadershipLost, OperatorRequests
 from trimast.model.identity import IdentityKind, audit_name
@@ -22,7 +22,7 @@ from trimast.model.passwords import SALT_BYTES
 from trimast.model.policy import BACKUP_CREDENTIALS, SettingValues
 from trimast.model.refusal import Refused
 from trimast.model.store_credentials import extract_credentials
-from trimast.net.grpc_channel import open_channel
+from trimast.net.grpc.channel import open_channel
 from trimast.process.fair_threads import FairThreads
 from trimast.protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 from trimast.replication.membership import Member, NewMember

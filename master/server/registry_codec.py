@@ -17,6 +17,7 @@ from msgspec.structs import astuple, force_setattr, replace
 from trimast.master.registry.checkpoints.table import Lineage
 from trimast.master.registry.command import Command, Entry
 from trimast.master.registry.commands import COMMANDS
+from trimast.master.registry.frameworks.tasks import LaunchGroup, LaunchTask, UpdateTaskStatus
 from trimast.master.registry.jobs.records import Instance, JobRecord
 from trimast.master.registry.jobs.reports import UpdateInstanceStatuses
 from trimast.master.registry.jobs.state import JobsState
@@ -24,7 +25,6 @@ from trimast.master.registry.jobs.submission import SubmitJob
 from trimast.master.registry.records import AutopilotRecord, ClusterIdentity, IdCounter, TaskRecord
 from trimast.master.registry.snapshot import SECTIONS, RegistrySnapshot
 from trimast.master.registry.state import RegistryState
-from trimast.master.registry.tasks import LaunchGroup, LaunchTask, UpdateTaskStatus
 from trimast.master.server.compat.stored_jobs import (
     FlatJobRecord,
     FlatSubmitJob,
@@ -39,7 +39,7 @@ from trimast.model.resources import Resources
 from trimast.model.status_update import StatusUpdate
 from trimast.model.task import TaskInfo
 from trimast.model.value import Value
-from trimast.net.messages import BadMessage
+from trimast.net.grpc.messages import BadMessage
 
 _RECORDS_PER_CHUNK: Final = 128
 _CHUNK_BYTES: Final = 64 * 1024

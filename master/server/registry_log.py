@@ -5,16 +5,16 @@ from dataclasses import dataclass
 
 import structlog
 
+from trimast.master.registry.access.logins import AgeCredentials
+from trimast.master.registry.access.ownership import owner_of_framework
 from trimast.master.registry.apply import apply
 from trimast.master.registry.command import OLDEST_VERSION, Entry
 from trimast.master.registry.epochs import RecordInternalError
-from trimast.master.registry.logins import AgeCredentials
+from trimast.master.registry.frameworks.reservations import ConvertResources
+from trimast.master.registry.frameworks.tasks import LaunchGroup, LaunchTask
 from trimast.master.registry.outcome import Outcome, refused
-from trimast.master.registry.ownership import owner_of_framework
-from trimast.master.registry.reservations import ConvertResources
 from trimast.master.registry.snapshot import RegistrySnapshot, capture, replace_all
 from trimast.master.registry.state import RegistryState
-from trimast.master.registry.tasks import LaunchGroup, LaunchTask
 from trimast.master.server.cluster_clock import ClusterClock
 from trimast.master.server.old_data import may_begin_log
 from trimast.master.server.registry_codec import (
@@ -24,7 +24,7 @@ from trimast.master.server.registry_codec import (
 )
 from trimast.master.views.history import ClusterHistory
 from trimast.model.refusal import RefusalReason, Refused
-from trimast.net.messages import BadMessage
+from trimast.net.grpc.messages import BadMessage
 from trimast.replication.membership import SealCheck
 from trimast.replication.state_machine import SnapshotUnreadable
 

@@ -26,7 +26,7 @@ from trimast.master.server.peers import MasterAddress, PeerDirectory, peers_from
 from trimast.model.addresses import host_in, is_wildcard, join_host_port, split_host_port
 from trimast.model.ids import MasterId
 from trimast.model.version import VERSION
-from trimast.net.listener import find_address_towards, is_foreign_address
+from trimast.net.server.listener import find_address_towards, is_foreign_address
 from trimast.process.clock import wall_ms
 from trimast.process.fair_threads import FairThreads
 from trimast.replication.config import PeerAddress, ReplicationConfig, TlsFiles

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from trimast.link.orders import CHECKPOINT_ID
 from trimast.master.leader.checkpoints.queries import find_need, find_readable_checkpoints
-from trimast.master.leader.jobs.inputs import find_readable_input
+from trimast.master.leader.results.inputs import find_readable_input
 from trimast.master.server.grpc_status import abort
 from trimast.master.server.leader_check import LeaderCheck
 from trimast.model.ids import AgentId, JobName

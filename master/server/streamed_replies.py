@@ -9,7 +9,7 @@ import structlog
 from google.protobuf.message import Message
 
 from trimast.auth.principal import current_principal
-from trimast.net.call_limits import ClientCalls, usable_limit
+from trimast.net.server.call_limits import ClientCalls, usable_limit
 from trimast.process.fair_slots import NoFreeSlot
 
 log = structlog.get_logger()

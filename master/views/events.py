@@ -10,7 +10,7 @@ from typing import Final, assert_never
 
 from msgspec.structs import replace
 
-from trimast.master.registry.agents import (
+from trimast.master.registry.cluster.agents import (
     AdmitAgent,
     DrainAgent,
     ForgetAgent,
@@ -23,33 +23,33 @@ from trimast.master.registry.agents import (
     TrustAgent,
     UpdateAgent,
 )
-from trimast.master.registry.autopilot import ConfigureAutopilot, RecordAutopilotDecision
+from trimast.master.registry.cluster.autopilot import ConfigureAutopilot, RecordAutopilotDecision
+from trimast.master.registry.cluster.pools import MoveMachine, RemovePool, RequestMachines, SetPool
 from trimast.master.registry.command import Entry
 from trimast.master.registry.epochs import BeginEpoch, RecordInternalError
-from trimast.master.registry.frameworks import (
+from trimast.master.registry.frameworks.registration import (
     AdmitFramework,
     MarkFrameworkDisconnected,
     RemoveFramework,
 )
-from trimast.master.registry.jobs.cron import RunCronJob, format_utc_time
-from trimast.master.registry.jobs.lost_results import MarkResultsLost
-from trimast.master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
-from trimast.master.registry.jobs.starts import PrefetchInstances, StartInstances
-from trimast.master.registry.jobs.stored_sentences import find_failed_machine
-from trimast.master.registry.jobs.submission import ControlJob, FinishUpdate, ScaleJob, SubmitJob
-from trimast.master.registry.jobs.surges import SurgeInstances
-from trimast.master.registry.outcome import Outcome
-from trimast.master.registry.pools import MoveMachine, RemovePool, RequestMachines, SetPool
-from trimast.master.registry.records import AgentRecord, TaskRecord
-from trimast.master.registry.reservations import ConvertResources
-from trimast.master.registry.state import RegistryState
-from trimast.master.registry.tasks import (
+from trimast.master.registry.frameworks.reservations import ConvertResources
+from trimast.master.registry.frameworks.tasks import (
     LaunchGroup,
     LaunchTask,
     MarkTaskGone,
     RequestKill,
     UpdateTaskStatus,
 )
+from trimast.master.registry.jobs.cron import RunCronJob, format_utc_time
+from trimast.master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
+from trimast.master.registry.jobs.starts import PrefetchInstances, StartInstances
+from trimast.master.registry.jobs.stored_sentences import find_failed_machine
+from trimast.master.registry.jobs.submission import ControlJob, FinishUpdate, ScaleJob, SubmitJob
+from trimast.master.registry.outcome import Outcome
+from trimast.master.registry.records import AgentRecord, TaskRecord
+from trimast.master.registry.results.lost_results import MarkResultsLost
+from trimast.master.registry.services.surges import SurgeInstances
+from trimast.master.registry.state import RegistryState
 from trimast.model.ids import AgentId, TaskKey
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.status_update import StatusReason, StatusUpdate

@@ -9,8 +9,8 @@ from collections.abc import Sequence
 from itertools import takewhile
 from typing import Final
 
+from trimast.master.registry.cluster.failovers import RecordFailover
 from trimast.master.registry.command import Entry
-from trimast.master.registry.failovers import RecordFailover
 from trimast.master.registry.outcome import Applied, Outcome
 from trimast.master.registry.state import RegistryState
 from trimast.master.views.events import LogEvent, Subject, log_events

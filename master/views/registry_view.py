@@ -19,7 +19,7 @@ from trimast.master.registry.records import (
     unreachable_since_ms,
     visible_state,
 )
-from trimast.master.views.finished_tasks import RecentJobs, copy_recent_jobs, list_recent_tasks
+from trimast.master.views.jobs.finished_tasks import RecentJobs, copy_recent_jobs, list_recent_tasks
 from trimast.model.framework import FrameworkInfo, Offer
 from trimast.model.ids import AgentId, FrameworkId, TaskId
 from trimast.model.jobs.info import JOBS

@@ -6,8 +6,8 @@ from dataclasses import dataclass
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.records import AgentRecord, FrameworkRecord, FrameworkState, TaskRecord
 from trimast.master.registry.state import RegistryState
-from trimast.master.views.agents.health import describe_health
-from trimast.master.views.failure_groups import item_of
+from trimast.master.views.cluster.agent_health import describe_health
+from trimast.master.views.jobs.failure_groups import item_of
 from trimast.model.agent import MachineUsage
 from trimast.model.agent_link import NO_MACHINE_REPORT, MachineReport
 from trimast.model.attributes import format_attributes

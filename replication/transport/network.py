@@ -20,7 +20,7 @@ from trimast.auth.principal import Unidentified
 from trimast.model.addresses import host_in
 from trimast.model.backoff import exponential_delay_ms
 from trimast.model.identity import IdentityKind
-from trimast.net.listener import open_listener
+from trimast.net.server.listener import open_listener
 from trimast.protos.trimast.v1 import raft_link_pb2 as pb
 from trimast.replication.config import PeerAddress, ReplicationConfig
 from trimast.replication.observer import LogObserver

@@ -27,9 +27,9 @@ from tests.bench.scale.simulators import Simulator
 from trimast.auth.known_clusters import IDENTITY_VARIABLE
 from trimast.auth.own_identity import OwnIdentity
 from trimast.local.lifecycle import HOST, free_ports
-from trimast.net.grpc_channel import open_channel
-from trimast.net.leader_finder import LeaderFinder
-from trimast.net.open_files import raise_open_files_limit
+from trimast.net.grpc.channel import open_channel
+from trimast.net.grpc.leader_finder import LeaderFinder
+from trimast.net.server.open_files import raise_open_files_limit
 from trimast.protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 
 CLUSTER: Final = "bench"

@@ -21,7 +21,7 @@ from trimast.jobs import Job
 from trimast.jobs.api import JobApi
 from trimast.local.cluster_file import load
 from trimast.local.lifecycle import bring_down, bring_up
-from trimast.net.api_client import ApiClient
+from trimast.net.client.api_client import ApiClient
 
 SAMPLES: Final = 10
 SUBMITTERS: Final = 16

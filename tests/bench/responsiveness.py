@@ -22,7 +22,7 @@ from trimast.local.cluster_file import ClusterFile
 from trimast.local.failover import leader_of
 from trimast.local.lifecycle import bring_down, bring_up, kill_member
 from trimast.local.processes import send
-from trimast.net.open_files import raise_open_files_limit
+from trimast.net.server.open_files import raise_open_files_limit
 
 ROUNDS: Final = 5
 TYPE: Final = """async ([letters, row]) => {

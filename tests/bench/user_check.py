@@ -23,7 +23,7 @@ import grpc.aio
 from tests.bench.http.calls import Caller
 from tests.bench.processes import cpu_s
 from tests.harness.cluster.lone_processes import LoneProcess, running_master
-from trimast.net.grpc_channel import CHANNEL_OPTIONS, open_channel
+from trimast.net.grpc.channel import CHANNEL_OPTIONS, open_channel
 from trimast.protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 
 CALLERS: Final = 8

@@ -13,7 +13,7 @@ from tests.conformance.strict_client import JSON, Client, Response, as_json
 from tests.harness.cluster.local_cluster import running_cluster
 from tests.harness.conditions import eventually
 from trimast.local.cluster_file import ClusterFile
-from trimast.net.api_client import ApiClient
+from trimast.net.client.api_client import ApiClient
 from trimast.net.errors import Denied
 
 

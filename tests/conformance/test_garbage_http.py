@@ -15,7 +15,7 @@ import pytest
 
 from tests.conformance.hostile import ask, connect, exchange, post, unharmed
 from tests.conformance.scenarios import OPERATOR, SCHEDULER, Served
-from trimast.net.open_files import raise_open_files_limit
+from trimast.net.server.open_files import raise_open_files_limit
 
 HEALTH = b'{"type":"GET_HEALTH"}'
 HOST = b"Host: 127.0.0.1\r\n"

@@ -5,7 +5,7 @@ from tests.conformance.strict_client import Client
 from trimast.cli.mesos.reservations import release_reservations
 from trimast.framework.operations import create_volume, reserve
 from trimast.mesos.codecs.resources import resources_to_proto
-from trimast.net.http_peer import HttpPeer
+from trimast.net.client.http_peer import HttpPeer
 from trimast.protos.mesos.v1.master import master_pb2
 
 _Call = master_pb2.Call

@@ -9,8 +9,8 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Any, Final
 
-from trimast.net.http_peer import HttpPeer
-from trimast.net.short_http import HttpResponse, ShortConnection
+from trimast.net.client.http_peer import HttpPeer
+from trimast.net.client.short_http import HttpResponse, ShortConnection
 
 PATIENCE_S: Final = 120.0
 """The time within which a cluster without faults must respond, even on a busy machine."""

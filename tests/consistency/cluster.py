@@ -23,7 +23,7 @@ from tests.upgrade.builds import TIMEOUT_S, Build, output_of
 from trimast.auth.own_identity import OwnIdentity
 from trimast.cli.machines import directories
 from trimast.model.identity import IdentityKind
-from trimast.net.http_peer import HttpPeer
+from trimast.net.client.http_peer import HttpPeer
 
 PROGRAMS: Final = ("cc", "ip", "iptables", "mkfs.ext4")
 SCRATCH: Final = Path("/run")

@@ -19,7 +19,7 @@ from trimast.agent.launcher.journal_format import (
 )
 from trimast.agent.launcher.json_codec import DecodeError as AgentDecodeError
 from trimast.master.api.jobs.parser import parse_job
-from trimast.master.api.log_routes import select_lines
+from trimast.master.api.results.log_routes import select_lines
 from trimast.master.discovery.catalog import AddressReader
 from trimast.master.discovery.dns_resolver import HostAddresses, QueryHandler
 from trimast.master.leader.presence import StreamId
@@ -44,7 +44,7 @@ from trimast.model.command import Uri, validate_uri
 from trimast.model.jobs.routes import parse_routes
 from trimast.model.resource_syntax import resources_from_text
 from trimast.model.resources import NOTHING
-from trimast.net.messages import BadMessage, check_text
+from trimast.net.grpc.messages import BadMessage, check_text
 from trimast.protos.mesos.v1 import mesos_pb2
 from trimast.protos.mesos.v1.agent import agent_pb2
 from trimast.protos.mesos.v1.executor import executor_pb2

@@ -13,7 +13,7 @@ from trimast.mesos.codecs.resources import resources_to_proto
 from trimast.mesos.codecs.tasks import task_info_to_proto
 from trimast.model.ids import TaskId
 from trimast.model.resources import SCALAR_MILLI_MAX, Resources
-from trimast.net.messages import BadMessage
+from trimast.net.grpc.messages import BadMessage
 from trimast.protos.mesos.v1 import mesos_pb2
 from trimast.protos.mesos.v1.scheduler.scheduler_pb2 import Call
 

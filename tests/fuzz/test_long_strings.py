@@ -17,7 +17,7 @@ from trimast.master.server.operator_requests import OperatorRequests
 from trimast.mesos.calls import Refusal
 from trimast.mesos.codecs.resources import resources_from_proto
 from trimast.model.operation import Operation
-from trimast.net.messages import BadMessage
+from trimast.net.grpc.messages import BadMessage
 from trimast.protos.mesos.v1 import mesos_pb2
 from trimast.protos.mesos.v1.master.master_pb2 import Call
 from trimast.protos.mesos.v1.scheduler import scheduler_pb2

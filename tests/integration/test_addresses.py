@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePrivateKey
 from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster
 from trimast.cli.machines import join
 from trimast.model.join_token import JoinToken
-from trimast.net.enrollment import LeaderUnknown, is_key_known
+from trimast.net.client.enrollment import LeaderUnknown, is_key_known
 
 pytestmark = pytest.mark.long
 

@@ -11,7 +11,7 @@ from tests.harness.cluster.joined_cluster import JoinedCluster
 from trimast.auth.own_identity import OwnIdentity
 from trimast.model.access import Grant, Level, Verb
 from trimast.model.identity import IdentityKind
-from trimast.net.http_peer import HttpPeer
+from trimast.net.client.http_peer import HttpPeer
 
 LEVELS = (Level.VIEWER, Level.DEVELOPER, Level.OPERATOR)
 

@@ -23,7 +23,7 @@ from trimast.cli.auth import lockout
 from trimast.cli.cluster.member_changes import change_membership
 from trimast.cli.errors import Failed
 from trimast.cli.machines import directories
-from trimast.net.responses import Membership
+from trimast.net.client.responses import Membership
 
 
 def show(cluster: JoinedCluster, *arguments: str) -> Any:

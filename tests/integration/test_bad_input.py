@@ -17,7 +17,7 @@ from tests.harness.conditions import eventually
 from trimast.jobs import submit
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.lifecycle import bring_down, cluster_in
-from trimast.net.grpc_channel import open_channel
+from trimast.net.grpc.channel import open_channel
 from trimast.protos.mesos.v1 import mesos_pb2
 from trimast.protos.mesos.v1.scheduler import scheduler_pb2
 from trimast.protos.trimast.v1 import agent_link_pb2, agent_link_pb2_grpc, scheduler_link_pb2_grpc

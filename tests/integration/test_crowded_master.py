@@ -15,9 +15,9 @@ from tests.harness.agent.link_only import LinkOnly
 from tests.harness.cluster.lone_processes import running_master
 from trimast.agent.server.link_codec import message_to_protos
 from trimast.model import agent_link
-from trimast.net import grpc_channel
-from trimast.net.grpc_channel import open_channel
-from trimast.net.leader_finder import LeaderFinder
+from trimast.net.grpc import channel as grpc_channel
+from trimast.net.grpc.channel import open_channel
+from trimast.net.grpc.leader_finder import LeaderFinder
 from trimast.protos.trimast.v1 import agent_link_pb2_grpc
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]

@@ -24,7 +24,7 @@ from trimast import jobs
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.failover import leader_of
 from trimast.local.lifecycle import cluster_in, kill_member, revive
-from trimast.net.short_http import open_socket
+from trimast.net.client.short_http import open_socket
 
 pytestmark = pytest.mark.long
 

@@ -13,7 +13,7 @@ from tests.harness.cluster.joined_cluster import JoinedCluster
 from tests.harness.cluster.local_cluster import StartCluster
 from tests.harness.conditions import eventually
 from trimast.local.lifecycle import cluster_in
-from trimast.net.api_client import ApiClient
+from trimast.net.client.api_client import ApiClient
 from trimast.net.drill import DRILL_PATH, TimedFault
 from trimast.net.errors import Conflict
 

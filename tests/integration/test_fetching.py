@@ -13,7 +13,7 @@ from tests.harness.cluster.launches import Launches
 from trimast.framework import SchedulerDriver, StatusReason, TaskId, TaskState
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.lifecycle import cluster_in, kill_member, revive
-from trimast.net.http_server import HttpServer
+from trimast.net.server.http_server import HttpServer
 
 
 @asynccontextmanager

@@ -10,7 +10,7 @@ from tests.harness.conditions import eventually
 from tests.harness.faults.loop_disk import LoopDisk, loop_disk, needs_file_system
 from trimast.auth.client_context import ClientCertificate
 from trimast.model.identity import IdentityKind
-from trimast.net.http_peer import HttpPeer
+from trimast.net.client.http_peer import HttpPeer
 
 pytestmark = [needs_file_system("ext4"), pytest.mark.long]
 

@@ -19,7 +19,7 @@ from trimast.framework import (
 )
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.failover import leader_of
-from trimast.net import grpc_channel
+from trimast.net.grpc import channel as grpc_channel
 
 pytestmark = pytest.mark.long
 

@@ -11,7 +11,7 @@ import pytest
 
 from tests.harness.cluster.firewall import behind_firewall
 from tests.harness.cluster.joined_cluster import RECOVERY_KEY, TOKEN, JoinedCluster, response_to
-from trimast.net.http_peer import HttpPeer
+from trimast.net.client.http_peer import HttpPeer
 
 pytestmark = [
     pytest.mark.long,

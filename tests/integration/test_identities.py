@@ -29,8 +29,8 @@ from trimast.auth.client_context import context_trusting
 from trimast.auth.identity_directory import read_authorities, write_private
 from trimast.auth.own_identity import OwnIdentity
 from trimast.model.identity import MASTER_HOST, IdentityKind
-from trimast.net.http_peer import HttpPeer
-from trimast.net.short_http import HttpResponse, ShortConnection
+from trimast.net.client.http_peer import HttpPeer
+from trimast.net.client.short_http import HttpResponse, ShortConnection
 
 pytestmark = pytest.mark.long
 TIMEOUT_S = 20

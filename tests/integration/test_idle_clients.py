@@ -14,9 +14,9 @@ import grpc.aio
 import pytest
 
 from tests.harness.cluster.lone_processes import LoneProcess, running_agent, running_master
-from trimast.net.api_client import ApiClient
-from trimast.net.grpc_channel import open_channel
-from trimast.net.leader_finder import LeaderFinder
+from trimast.net.client.api_client import ApiClient
+from trimast.net.grpc.channel import open_channel
+from trimast.net.grpc.leader_finder import LeaderFinder
 from trimast.protos.trimast.v1 import agent_link_pb2_grpc, cluster_pb2, cluster_pb2_grpc
 from trimast.protos.trimast.v1.scheduler_link_pb2_grpc import SchedulerLinkStub
 

@@ -19,7 +19,7 @@ from trimast.local.cluster_file import ClusterFile
 from trimast.local.failover import leader_of
 from trimast.local.lifecycle import cluster_in, kill_member
 from trimast.local.processes import send
-from trimast.net.api_client import ApiClient
+from trimast.net.client.api_client import ApiClient
 from trimast.net.errors import ClusterError
 
 OLD = ("m1", "m2", "m3")

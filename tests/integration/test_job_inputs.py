@@ -12,7 +12,7 @@ import pytest
 from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster
 from tests.harness.conditions import eventually
 from trimast.auth.own_identity import OwnIdentity
-from trimast.net.http_peer import HttpPeer
+from trimast.net.client.http_peer import HttpPeer
 from trimast.output.agent_client import AgentClient
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]

@@ -26,9 +26,9 @@ from trimast.auth.client_context import ClientCertificate
 from trimast.auth.identity_directory import MASTERS_FILE
 from trimast.auth.own_identity import OwnIdentity
 from trimast.local.processes import start_detached
-from trimast.net.enrollment import request_for
-from trimast.net.http_guard import CLIENT_CERTIFICATE, ON_BEHALF_OF
-from trimast.net.short_http import open_socket
+from trimast.net.client.enrollment import request_for
+from trimast.net.client.short_http import open_socket
+from trimast.net.server.http_guard import CLIENT_CERTIFICATE, ON_BEHALF_OF
 
 FROM_PYTHON = """
 import trimast.jobs

@@ -17,7 +17,7 @@ from trimast.jobs import Job, submit
 from trimast.local.cluster_file import ClusterFile, Master
 from trimast.local.failover import leader_of
 from trimast.local.processes import send
-from trimast.net.api_client import ApiClient
+from trimast.net.client.api_client import ApiClient
 from trimast.net.errors import REQUEST_ID_HEADER, Conflict
 
 

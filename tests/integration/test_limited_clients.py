@@ -15,7 +15,7 @@ from tests.harness.clients.url_opener import opener_for
 from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster
 from trimast.auth.own_identity import OwnIdentity
 from trimast.model.identity import IdentityKind
-from trimast.net.http_peer import HttpPeer
+from trimast.net.client.http_peer import HttpPeer
 
 
 def check(cluster: JoinedCluster) -> None:

@@ -20,8 +20,8 @@ from trimast.auth.paths import RENEW_PATH
 from trimast.cli.auth.permissions import NOTHING
 from trimast.cli.machines import directories, startup
 from trimast.model.identity import MASTER_HOST
-from trimast.net.enrollment import load_or_create_key, request_for
-from trimast.net.short_http import open_socket
+from trimast.net.client.enrollment import load_or_create_key, request_for
+from trimast.net.client.short_http import open_socket
 
 
 @pytest.fixture(scope="module")

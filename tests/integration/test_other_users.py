@@ -18,7 +18,7 @@ from trimast.local.cluster_file import ClusterFile, Master
 from trimast.local.failover import leader_of
 from trimast.local.lifecycle import kill_member
 from trimast.local.startup import log_of, master_arguments
-from trimast.net.grpc_channel import open_channel
+from trimast.net.grpc.channel import open_channel
 from trimast.protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 
 PAGES = ("state", "health", "metrics", "version", "api/v1/executor")

@@ -13,7 +13,7 @@ from trimast.jobs import submit
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.lifecycle import bring_down, bring_up
 from trimast.local.processes import send
-from trimast.net.api_client import ApiClient
+from trimast.net.client.api_client import ApiClient
 
 pytestmark = pytest.mark.long
 

@@ -16,7 +16,7 @@ from trimast.auth.own_identity import OwnIdentity
 from trimast.cli.machines import directories
 from trimast.cli.machines.startup import is_running
 from trimast.model.identity import IdentityKind
-from trimast.net.http_peer import HttpPeer
+from trimast.net.client.http_peer import HttpPeer
 
 COUNT = 6
 USERS = ("alice", "bob")

@@ -16,8 +16,8 @@ from trimast.auth.identity_directory import write_identity
 from trimast.auth.own_identity import OwnIdentity
 from trimast.master.server.admission import REGISTERING_MAX
 from trimast.model.join_token import parse_token
-from trimast.net.enrollment import join, load_or_create_key
-from trimast.net.leader_finder import LeaderFinder
+from trimast.net.client.enrollment import join, load_or_create_key
+from trimast.net.grpc.leader_finder import LeaderFinder
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 

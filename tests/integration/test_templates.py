@@ -30,9 +30,9 @@ from trimast.cli.machines.founder_election import Ballot
 from trimast.model.identity import IdentityKind
 from trimast.model.join_token import parse_token
 from trimast.model.token_limits import TOKEN_ID_CHARS
-from trimast.net.enrollment import load_or_create_key, request_for
-from trimast.net.http_peer import HttpPeer
-from trimast.net.leader_finder import LeaderFinder
+from trimast.net.client.enrollment import load_or_create_key, request_for
+from trimast.net.client.http_peer import HttpPeer
+from trimast.net.grpc.leader_finder import LeaderFinder
 
 Boot = Callable[[Path], Popen[str]]
 NAME = "masters.invalid"

@@ -31,8 +31,8 @@ from trimast.master.auth import permissions
 from trimast.master.recovery.backup import open_backup
 from trimast.model.identity import MASTER_HOST, Identity, IdentityKind
 from trimast.model.join_token import parse_token
-from trimast.net import enrollment
-from trimast.net.short_http import open_socket
+from trimast.net.client import enrollment
+from trimast.net.client.short_http import open_socket
 
 pytestmark = pytest.mark.timeout(400)
 

@@ -10,8 +10,8 @@ from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster
 from tests.harness.conditions import eventually
 from trimast.auth.identity_directory import write_identity
 from trimast.model.join_token import parse_token
-from trimast.net.enrollment import join as enroll
-from trimast.net.enrollment import load_or_create_key
+from trimast.net.client.enrollment import join as enroll
+from trimast.net.client.enrollment import load_or_create_key
 
 pytestmark = pytest.mark.long
 

@@ -13,7 +13,7 @@ from trimast.auth.identity_directory import FORMER_MASTERS_FILE, masters_in, wri
 
 FIND_LEADER = """
 import asyncio, random
-from trimast.net.leader_finder import LeaderFinder
+from trimast.net.grpc.leader_finder import LeaderFinder
 
 async def main():
     finder = LeaderFinder(["{host}:5052"], random=random.Random())

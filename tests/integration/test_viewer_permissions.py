@@ -31,7 +31,7 @@ from trimast.framework import (
 )
 from trimast.model.access import Verb
 from trimast.model.identity import IdentityKind
-from trimast.net.http_peer import HttpPeer
+from trimast.net.client.http_peer import HttpPeer
 from trimast.protos.mesos.v1.agent import agent_pb2
 from trimast.protos.mesos.v1.master import master_pb2
 

@@ -24,11 +24,16 @@ from trimast.master.leader import events as ev
 from trimast.master.leader.effects import RespondToOperator
 from trimast.master.leader.presence import StreamId
 from trimast.master.metrics.gauges import StateCollector
-from trimast.master.registry.auth import CreateToken, EnrollIdentity, GrantAccess, RevokeIdentity
-from trimast.master.registry.auth_state import LoginRecord
+from trimast.master.registry.access.auth import (
+    CreateToken,
+    EnrollIdentity,
+    GrantAccess,
+    RevokeIdentity,
+)
+from trimast.master.registry.access.auth_state import LoginRecord
+from trimast.master.registry.access.logins import CreateLink, ExpireLogins, ExpireSessions
 from trimast.master.registry.command import Command
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
-from trimast.master.registry.logins import CreateLink, ExpireLogins, ExpireSessions
 from trimast.master.registry.outcome import APPLIED
 from trimast.master.registry.request_outcomes import ClientRequest
 from trimast.master.registry.snapshot import capture

@@ -13,8 +13,8 @@ from msgspec import inspect
 from trimast.master.api.openapi.client_types import find_route_owners
 from trimast.master.api.pages import Listing
 from trimast.master.api.router import routes_of
-from trimast.master.registry.failovers import RecordFailover
-from trimast.master.views.cluster_counts import ClusterCounts
+from trimast.master.registry.cluster.failovers import RecordFailover
+from trimast.master.views.cluster.counts import ClusterCounts
 
 WATCH_RECORDS: Final = (ClusterCounts, RecordFailover)
 SIMPLE_TYPES: Final[dict[type, str]] = {

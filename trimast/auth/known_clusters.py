@@ -24,7 +24,7 @@ from trimast.auth.identity_directory import (
 )
 from trimast.model.addresses import host_in, join_host_port, local_host, split_host_port
 
-if TYPE_CHECKING:  # See `trimast/net/http_peer.py`.
+if TYPE_CHECKING:  # See `trimast/net/client/http_peer.py`.
     from trimast.auth.own_identity import OwnIdentity
 
 VARIABLE: Final = "TRIMAST_CLUSTERS"

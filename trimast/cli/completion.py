@@ -8,7 +8,7 @@ from typing import Any, Final
 import click
 
 from trimast.cli.connection import Target, open_api
-from trimast.net.responses import AgentRow, JobRow, Role, TaskRow
+from trimast.net.client.responses import AgentRow, JobRow, Role, TaskRow
 
 SHELLS: Final = ("bash", "zsh", "fish")
 VARIABLE: Final = "_TRIMAST_COMPLETE"

@@ -24,12 +24,12 @@ from trimast.jobs.masters import (
     parse_addresses,
 )
 from trimast.model.identity import IdentityKind
-from trimast.net.api_client import RESPONSE_MIN_S, ApiClient
-from trimast.net.http_peer import HttpPeer
-from trimast.net.listener import is_listening
-from trimast.net.time_budget import TimeBudget
+from trimast.net.client.api_client import RESPONSE_MIN_S, ApiClient
+from trimast.net.client.http_peer import HttpPeer
+from trimast.net.client.time_budget import TimeBudget
+from trimast.net.server.listener import is_listening
 
-if TYPE_CHECKING:  # See `trimast/net/http_peer.py`.
+if TYPE_CHECKING:  # See `trimast/net/client/http_peer.py`.
     from trimast.auth.own_identity import OwnIdentity
     from trimast.jobs.api import JobApi
 

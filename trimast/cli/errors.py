@@ -11,7 +11,7 @@ from trimast.jobs.description import BadDescription
 from trimast.jobs.errors import JobFailed
 from trimast.model.strings import printable_lines
 from trimast.net import errors
-from trimast.net.coroutine_thread import run_on_new_loop
+from trimast.net.client.coroutine_thread import run_on_new_loop
 
 INTERRUPTED: Final = 130
 TERMINATED: Final = 143

@@ -27,13 +27,18 @@ from trimast.mesos.proxy.v1_api import V1Api
 from trimast.mesos.zookeeper.server import ZooKeeperServer
 from trimast.model.addresses import address_in, is_loopback, is_wildcard, join_host_port, local_host
 from trimast.model.units import format_duration
+from trimast.net.client.http_peer import HttpPeer
+from trimast.net.client.responses import Link
 from trimast.net.errors import DO_NOT_FORWARD, REQUEST_ID_HEADER, CannotListen, NoLeader
-from trimast.net.http_guard import restrict_to_local_users
-from trimast.net.http_peer import HttpPeer
-from trimast.net.http_server import HttpServer, is_client_connected, json_error, new_application
-from trimast.net.origin_checks import CrossSiteGuard, HostNames, allow_cross_origin
 from trimast.net.relay import run_until_first_done, whole_chunks
-from trimast.net.responses import Link
+from trimast.net.server.http_guard import restrict_to_local_users
+from trimast.net.server.http_server import (
+    HttpServer,
+    is_client_connected,
+    json_error,
+    new_application,
+)
+from trimast.net.server.origin_checks import CrossSiteGuard, HostNames, allow_cross_origin
 from trimast.process.logs import set_up_logs
 
 LOOPBACK: Final = "127.0.0.1"

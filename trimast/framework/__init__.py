@@ -38,7 +38,7 @@ from trimast.model.resources import Resources
 from trimast.model.status_update import StatusReason, StatusSource, StatusUpdate
 from trimast.model.task import DiscoveryInfo, ExecutorInfo, NamedPort, TaskInfo, Visibility
 from trimast.model.task_lifecycle import TaskState
-from trimast.net.leader_finder import NoLeader
+from trimast.net.grpc.leader_finder import NoLeader
 
 __all__ = [
     "NEVER_RAN",

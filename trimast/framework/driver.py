@@ -36,8 +36,8 @@ from trimast.model.ids import AgentId, ExecutorId, FrameworkId, OperationId, Tas
 from trimast.model.operation import Operation, OperationUpdate
 from trimast.model.status_update import StatusUpdate
 from trimast.model.task import ExecutorInfo, ExecutorKind, TaskInfo
-from trimast.net.failover import next_leader
-from trimast.net.leader_finder import LeaderAddress, LeaderFinder
+from trimast.net.grpc.failover import next_leader
+from trimast.net.grpc.leader_finder import LeaderAddress, LeaderFinder
 from trimast.process.clock import monotonic_ms
 
 RECONNECT_FIRST_MS: Final = 20

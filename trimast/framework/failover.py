@@ -11,8 +11,8 @@ from trimast.framework.errors import FrameworkRefused
 from trimast.framework.settings import DriverSettings
 from trimast.framework.subscription import StreamEnd, Subscription
 from trimast.model.ids import FrameworkId
-from trimast.net.failover import submit_to_leader
-from trimast.net.leader_finder import LeaderAddress, LeaderFinder
+from trimast.net.grpc.failover import submit_to_leader
+from trimast.net.grpc.leader_finder import LeaderAddress, LeaderFinder
 from trimast.process.clock import monotonic_ms
 from trimast.protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 

@@ -9,8 +9,8 @@ from typing import Final
 import grpc.aio
 
 from trimast.framework.settings import DriverSettings
-from trimast.net.failover import Failure, Heartbeats, failure_of
-from trimast.net.messages import in_batches
+from trimast.net.grpc.failover import Failure, Heartbeats, failure_of
+from trimast.net.grpc.messages import in_batches
 from trimast.protos.mesos.v1.scheduler.scheduler_pb2 import Call, Event
 from trimast.protos.trimast.v1 import scheduler_link_pb2_grpc
 from trimast.protos.trimast.v1.scheduler_link_pb2 import Calls, Events, StateCheck

@@ -6,8 +6,8 @@ from collections.abc import Iterator, Sequence
 from trimast.jobs.connections import connect
 from trimast.jobs.fields import UriFields
 from trimast.model.addresses import split_host_port
+from trimast.net.client.responses import AgentRow
 from trimast.net.errors import ClusterError
-from trimast.net.responses import AgentRow
 
 
 def upload(data: bytes, path: str, *, masters: str | Sequence[str] = "") -> UriFields:

@@ -18,7 +18,7 @@ from trimast.jobs.script_files import find_copied_script, refuse_directives
 from trimast.model.identity import IdentityKind
 from trimast.model.jobs.items import JobItems
 from trimast.model.jobs.names import LAST
-from trimast.net.api_client import (
+from trimast.net.client.api_client import (
     ABSENT_AGENT_STATES,
     ELECTION_MAX_S,
     PAGE_ITEMS,
@@ -26,9 +26,8 @@ from trimast.net.api_client import (
     ApiClient,
     quote_name,
 )
-from trimast.net.errors import NoLeader, NotFound
-from trimast.net.http_peer import HttpPeer
-from trimast.net.responses import (
+from trimast.net.client.http_peer import HttpPeer
+from trimast.net.client.responses import (
     Address,
     Addresses,
     AgentRow,
@@ -50,6 +49,7 @@ from trimast.net.responses import (
     ServiceVersions,
     Submission,
 )
+from trimast.net.errors import NoLeader, NotFound
 
 ROLLOUT_POLL_MS: Final = 500
 """A rollout can become complete by the passing of time alone."""

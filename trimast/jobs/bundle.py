@@ -29,9 +29,9 @@ from trimast.jobs.project_files import (
 from trimast.jobs.selection import Cause, Omission, Selection
 from trimast.model.jobs.sandbox_paths import is_link_inside, is_output_name, is_within
 from trimast.model.units import format_mib
-from trimast.net.api_client import ApiClient
+from trimast.net.client.api_client import ApiClient
+from trimast.net.client.uploads import MISSING_PATH, ContentChanged
 from trimast.net.errors import InvalidRequest
-from trimast.net.uploads import MISSING_PATH, ContentChanged
 
 ENTRIES_MAX: Final = 100_000
 """The number of files that an agent extracts by default."""

@@ -29,8 +29,8 @@ from trimast.jobs.recipe import (
 )
 from trimast.jobs.script_files import is_batch_script, read_job_script
 from trimast.model.jobs.sandbox_paths import is_within
-from trimast.net.api_client import ApiClient
-from trimast.net.responses import RetryBase
+from trimast.net.client.api_client import ApiClient
+from trimast.net.client.responses import RetryBase
 
 _NAMES_SHOWN: Final = 5
 

@@ -16,9 +16,9 @@ from trimast.jobs.masters import (
     choose_cluster,
     parse_addresses,
 )
-from trimast.net.api_client import ApiClient
+from trimast.net.client.api_client import ApiClient
 from trimast.net.errors import ClusterError, NoLeader
-from trimast.net.listener import is_listening
+from trimast.net.server.listener import is_listening
 
 TIMEOUT_S: Final = 30.0
 CHOICE_TTL_S: Final = 1.0

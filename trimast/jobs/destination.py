@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Final, NamedTuple, Self
 
 from trimast.jobs.locations import JobLocations
-from trimast.net.responses import JobRow
+from trimast.net.client.responses import JobRow
 
 RECEIPT: Final = ".trimast-fetched"
 PATHS_SHOWN: Final = 3

@@ -3,7 +3,7 @@
 import warnings
 from collections.abc import Mapping
 
-from trimast.net.responses import JobRow, Submission
+from trimast.net.client.responses import JobRow, Submission
 
 
 class JobFailed(Exception):

@@ -4,7 +4,7 @@ from enum import Enum, auto
 from typing import Final
 
 from trimast.model.jobs.start_error import StartError
-from trimast.net.responses import AttemptRow, InstanceRow
+from trimast.net.client.responses import AttemptRow, InstanceRow
 
 _COMMAND_NOT_FOUND: Final = 127
 """The exit code of a shell that cannot find a command."""

@@ -6,7 +6,7 @@ from trimast.jobs.api import JobApi, has_finished
 from trimast.jobs.connections import as_addresses, connect
 from trimast.jobs.errors import warn_about_caveats
 from trimast.jobs.job import Job
-from trimast.net.responses import JobRow
+from trimast.net.client.responses import JobRow
 
 
 def states(jobs: Iterable[Job | str]) -> dict[str, str]:

@@ -34,8 +34,8 @@ from trimast.jobs.table import read_table
 from trimast.model.jobs.items import Parameter, label_instance
 from trimast.model.jobs.spec import ClientJobSpec
 from trimast.model.specs import fields_of
+from trimast.net.client.responses import AttemptRow, JobDetails, JobRow
 from trimast.net.errors import ClusterError, NotFound
-from trimast.net.responses import AttemptRow, JobDetails, JobRow
 
 _FAILURES_NAMED: Final = 3
 

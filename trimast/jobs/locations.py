@@ -11,8 +11,8 @@ from trimast.jobs.api import JobApi
 from trimast.jobs.errors import PartialResults, ResultsMissing
 from trimast.model.identity import IdentityKind
 from trimast.model.jobs.items import JobItems
-from trimast.net.http_peer import HttpPeer
-from trimast.net.responses import JobRow, OutputLocation
+from trimast.net.client.http_peer import HttpPeer
+from trimast.net.client.responses import JobRow, OutputLocation
 from trimast.output.errors import ReadError
 
 RANGES_SHOWN: Final = 10

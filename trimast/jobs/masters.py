@@ -22,9 +22,9 @@ from trimast.local.cluster_file import (
 )
 from trimast.model.addresses import split_host_port
 from trimast.model.identity import IdentityKind
-from trimast.net.grpc_addresses import GRPC_ADDRESS_DEFAULT
-from trimast.net.http_peer import HttpPeer
-from trimast.net.leader_search import QUERY_TIMEOUT_S
+from trimast.net.client.grpc_addresses import GRPC_ADDRESS_DEFAULT
+from trimast.net.client.http_peer import HttpPeer
+from trimast.net.client.leader_search import QUERY_TIMEOUT_S
 
 MASTERS_VARIABLE: Final = "TRIMAST_MASTERS"
 CLUSTER_VARIABLE: Final = "TRIMAST_CLUSTER"

@@ -18,8 +18,8 @@ from trimast.jobs.destination import Destination, Origin, find_origins
 from trimast.jobs.locations import Gaps, JobLocations, Location, locate, require_same_job
 from trimast.model.jobs.items import JobItems
 from trimast.model.jobs.patterns import escape_pattern
+from trimast.net.client.responses import JobRow
 from trimast.net.errors import ClusterError
-from trimast.net.responses import JobRow
 from trimast.output.agent_client import AgentClient, ConnectionPool
 from trimast.output.errors import HiddenByCache, ReadError
 from trimast.output.protocol import Attempts, Entry, FileQuery

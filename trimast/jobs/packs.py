@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from trimast.jobs.client_cache import locate_cache_entry
 from trimast.model.units import MIB
-from trimast.net.uploads import CHUNK_BYTES, ContentChanged, Upload
+from trimast.net.client.uploads import CHUNK_BYTES, ContentChanged, Upload
 
 if TYPE_CHECKING:  # It is slow to import, and packs that are recalled do not need it.
     import tarfile

@@ -7,7 +7,7 @@ from trimast.model.jobs.choices import EARLIER_MAX
 from trimast.model.jobs.items import label_instance
 from trimast.model.strings import pluralize
 from trimast.model.units import format_elapsed
-from trimast.net.responses import (
+from trimast.net.client.responses import (
     AgentCount,
     AttemptRow,
     FailureGroup,

@@ -9,7 +9,7 @@ from trimast.jobs.environments.summary_text import warn_about_differences
 from trimast.jobs.outputs import find_lost
 from trimast.model.jobs.choices import LOST_MAX
 from trimast.model.strings import pluralize
-from trimast.net.responses import RetryBase, RetryResult
+from trimast.net.client.responses import RetryBase, RetryResult
 
 
 class Retry(NamedTuple):

@@ -25,8 +25,8 @@ from trimast.model.jobs.manifest import (
     manifest_key,
 )
 from trimast.model.jobs.results import normalize_store, parse_job_directory
+from trimast.net.client.responses import JobRow
 from trimast.net.errors import Conflict, InvalidRequest, NotFound
-from trimast.net.responses import JobRow
 from trimast.stores.errors import StoreError
 from trimast.stores.mount_cache import describe_listing_delay
 from trimast.stores.result_store import open_store

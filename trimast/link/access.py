@@ -6,8 +6,8 @@ from typing import Final
 from trimast.model.access import AccessRules, Grant, Handover, KnownIdentity
 from trimast.model.accounts import UnixAccount
 from trimast.model.identity import IdentityKind
-from trimast.net.message_map import MessageMap
-from trimast.net.messages import BATCH_BYTES_MAX, in_batches
+from trimast.net.grpc.message_map import MessageMap
+from trimast.net.grpc.messages import BATCH_BYTES_MAX, in_batches
 from trimast.protos.trimast.v1 import access_pb2, agent_link_pb2
 
 _GRANT: Final = MessageMap(Grant, access_pb2.Grant)

@@ -22,8 +22,8 @@ from trimast.model.ids import validate_id
 from trimast.model.jobs.checkpoints import CopyOutcome
 from trimast.model.resources import Resources
 from trimast.model.strings import printable
-from trimast.net.message_map import Converter, Converters, MessageMap
-from trimast.net.messages import BadMessage, check_resource_count, check_text
+from trimast.net.grpc.message_map import Converter, Converters, MessageMap
+from trimast.net.grpc.messages import BadMessage, check_resource_count, check_text
 from trimast.protos.trimast.v1 import agent_link_pb2 as pb
 
 _PORT_MAX: Final = 65_535

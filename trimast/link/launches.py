@@ -19,8 +19,8 @@ from trimast.model.jobs.process_options import DEFAULT_OPTIONS, ProcessOptions
 from trimast.model.jobs.results import ResultPlan
 from trimast.model.resources import Resources
 from trimast.model.task import Limits, TaskInfo
-from trimast.net.message_map import Converter, MessageMap
-from trimast.net.messages import BadMessage
+from trimast.net.grpc.message_map import Converter, MessageMap
+from trimast.net.grpc.messages import BadMessage
 from trimast.protos.trimast.v1 import agent_link_pb2
 from trimast.protos.trimast.v1 import task_pb2 as pb
 

@@ -8,8 +8,8 @@ from trimast.model.agent import HeldVolume, VolumeRecord
 from trimast.model.framework import FrameworkInfo
 from trimast.model.ids import validate_id
 from trimast.model.jobs.checkpoints import CheckpointId
-from trimast.net.message_map import Converter, MessageMap
-from trimast.net.messages import BadMessage
+from trimast.net.grpc.message_map import Converter, MessageMap
+from trimast.net.grpc.messages import BadMessage
 from trimast.protos.trimast.v1 import agent_link_pb2 as pb
 
 LINK_VERSION: Final = 2

@@ -17,8 +17,8 @@ from trimast.model.status_update import (
     Upload,
 )
 from trimast.model.strings import printable
-from trimast.net.message_map import Converter, MessageMap
-from trimast.net.messages import BadMessage
+from trimast.net.grpc.message_map import Converter, MessageMap
+from trimast.net.grpc.messages import BadMessage
 from trimast.protos.trimast.v1 import status_pb2, task_pb2
 
 INCOMPLETE_REPORT: Final = "The report of the agent cannot be read completely"

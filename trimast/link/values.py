@@ -6,8 +6,8 @@ from typing import Any, Final
 
 from trimast.model.resource_kind import kind_of, names_in, validate_kind_text
 from trimast.model.resources import RANGE_END_MAX, SCALAR_MILLI_MAX, Resources
-from trimast.net.message_map import Converter, MessageMap
-from trimast.net.messages import BadMessage, check_resource_count
+from trimast.net.grpc.message_map import Converter, MessageMap
+from trimast.net.grpc.messages import BadMessage, check_resource_count
 from trimast.protos.trimast.v1 import task_pb2 as pb
 
 CACHE_SIZE: Final = 64

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from trimast.local.cluster_file import Agent, ClusterFile
-from trimast.net.http_peer import HttpPeer
+from trimast.net.client.http_peer import HttpPeer
 
 TIMEOUT_S: Final = 2.0
 

@@ -10,7 +10,7 @@ from trimast.local.cluster_file import ClusterFile, Master
 from trimast.local.lifecycle import kill_member
 from trimast.local.startup import StartFailed
 from trimast.net import errors
-from trimast.net.leader_finder import LeaderFinder, NoLeader
+from trimast.net.grpc.leader_finder import LeaderFinder, NoLeader
 from trimast.process.clock import wall_ms
 
 

@@ -37,7 +37,7 @@ from trimast.local.processes import (
 )
 from trimast.local.startup import StartFailed, start_member, wait_until_serving
 from trimast.model.jobs.choices import STOP_GRACE_S
-from trimast.net.listen_policy import REFUSED_BY_BROWSERS
+from trimast.net.server.listen_policy import REFUSED_BY_BROWSERS
 
 MASTERS_DEFAULT: Final = 3
 AGENTS_DEFAULT: Final = 1

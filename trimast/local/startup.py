@@ -13,11 +13,11 @@ import grpc.aio
 from trimast.local.cluster_file import Agent, ClusterFile, Master, Member, save
 from trimast.local.processes import ProcessIdentity, is_alive, start_detached
 from trimast.model.status import CLUSTER_STATUS_PATH
-from trimast.net.api_client import ApiClient
+from trimast.net.client.api_client import ApiClient
+from trimast.net.client.http_peer import HttpPeer
+from trimast.net.client.responses import AgentRow, ClusterSummary
 from trimast.net.errors import ClusterError, Denied
-from trimast.net.http_peer import HttpPeer
-from trimast.net.leader_finder import LeaderFinder
-from trimast.net.responses import AgentRow, ClusterSummary
+from trimast.net.grpc.leader_finder import LeaderFinder
 from trimast.process.gpus import detect_gpus
 from trimast.protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 

@@ -12,9 +12,9 @@ from trimast.mesos.json_parser import message_from_json
 from trimast.mesos.json_writer import json_pieces, message_to_json
 from trimast.model.access import Verb
 from trimast.model.strings import truncate_error
-from trimast.net.http_server import BODIES, BodyRefused
-from trimast.net.large_input import read_input
-from trimast.net.messages import BadMessage, check_text
+from trimast.net.grpc.messages import BadMessage, check_text
+from trimast.net.server.http_server import BODIES, BodyRefused
+from trimast.net.server.large_input import read_input
 
 JSON: Final = "application/json"
 PROTOBUF: Final = "application/x-protobuf"

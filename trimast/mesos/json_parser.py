@@ -17,7 +17,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 from google.protobuf.descriptor import Descriptor, EnumDescriptor, FieldDescriptor
 from google.protobuf.message import Message
 
-from trimast.net.messages import BadMessage
+from trimast.net.grpc.messages import BadMessage
 
 BYTES_MAX: Final = 4 * 1024 * 1024
 DEPTH_MAX: Final = 64

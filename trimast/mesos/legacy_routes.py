@@ -18,7 +18,7 @@ from trimast.mesos.logging_level import toggle
 from trimast.mesos.metrics import system_stats
 from trimast.mesos.record_stream import WRITE_TIMEOUT_S
 from trimast.mesos.renderer import Renderer
-from trimast.net.http_server import abort_connection
+from trimast.net.server.http_server import abort_connection
 
 log = structlog.get_logger()
 

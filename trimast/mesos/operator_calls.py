@@ -8,7 +8,7 @@ from google.protobuf.message import Message
 from trimast.mesos.calls import Refusal
 from trimast.mesos.facts import MESOS_VERSION
 from trimast.mesos.logging_level import LOGGING_LEVEL
-from trimast.net.messages import missing_fields
+from trimast.net.grpc.messages import missing_fields
 
 _OPTIONAL_BODIES: Final = frozenset({"GET_METRICS", "GET_CONTAINERS"})
 _ResponseT = TypeVar("_ResponseT", bound=Message)

@@ -10,8 +10,8 @@ from threading import Lock
 from typing import Any, Final, NamedTuple
 from urllib.parse import quote, urlencode
 
-from trimast.net.http_peer import HttpPeer, detail_in
-from trimast.net.short_http import HttpResponse, ShortConnection
+from trimast.net.client.http_peer import HttpPeer, detail_in
+from trimast.net.client.short_http import HttpResponse, ShortConnection
 from trimast.output.errors import AgentUnreachable, ReadError
 from trimast.output.protocol import DELETED_HEADER, WHOLE, Attempts, Entry, File, FileQuery, Launch
 

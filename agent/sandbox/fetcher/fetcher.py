@@ -35,8 +35,8 @@ from trimast.agent.sandbox.fetcher.unpacker import RunStep, Unpacker
 from trimast.agent.sandbox.file_set import FileSet
 from trimast.model.command import Uri, redact_uri
 from trimast.model.jobs.results import JobInput
-from trimast.net.content import ContentMissing
-from trimast.net.http_peer import HasContext
+from trimast.net.client.http_peer import HasContext
+from trimast.net.grpc.content import ContentMissing
 from trimast.process.fair_slots import FairSlots
 from trimast.process.user_paths import open_below_root
 from trimast.stores.errors import StoreError

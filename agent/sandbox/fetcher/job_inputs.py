@@ -19,7 +19,7 @@ from trimast.model.jobs.results import (
     owner_directory,
     owners_in,
 )
-from trimast.net.http_peer import HasContext, HttpPeer
+from trimast.net.client.http_peer import HasContext, HttpPeer
 from trimast.output.agent_client import AgentClient, StreamedResponse
 from trimast.output.errors import ReadError
 from trimast.output.protocol import PEER_PREFIX, Attempts, Entry, FileQuery

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from trimast.master.api.jobs.retry_routes import RetryRoutes
 from trimast.master.api.jobs.routes import JobRoutes
 from trimast.master.api.jobs.stored_files import HoldFiles
-from trimast.master.api.version_routes import VersionRoutes
+from trimast.master.api.services.version_routes import VersionRoutes
 from trimast.master.server.change_watch import ChangeWatch
 from trimast.model.policy import ClusterPolicy
 

@@ -7,13 +7,13 @@ from functools import partial
 from operator import attrgetter
 from typing import Final
 
+from trimast.master.api.access.redaction import redact_job
 from trimast.master.api.pages import Listing, PageRequest
-from trimast.master.api.redaction import redact_job
 from trimast.master.api.router import Call, has_labels
 from trimast.master.registry.jobs.records import JobRecord, JobState
 from trimast.master.registry.jobs.state import INDEXES_PER_BLOCK
 from trimast.master.registry.state import RegistryState
-from trimast.master.views.job_rows import JobRow, job_row
+from trimast.master.views.jobs.rows import JobRow, job_row
 
 _INDEX_DIGITS: Final = 16
 _ORDER: Final = attrgetter("index", "info.name")

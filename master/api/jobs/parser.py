@@ -16,7 +16,7 @@ from trimast.model.jobs.info import JobInfo, options_of, run_info, task_of
 from trimast.model.jobs.launch_rules import check_launch
 from trimast.model.jobs.parser import is_balanced_by_default, job_from_fields
 from trimast.model.jobs.validation import sample_ports
-from trimast.net.large_input import read_input
+from trimast.net.server.large_input import read_input
 
 ATTEMPT_MAX: Final = 10**9
 _GRACE_OF_1_0_MS: Final = 10_000

@@ -4,8 +4,8 @@ from dataclasses import dataclass
 
 from trimast.master.api.router import Call
 from trimast.master.registry.request_outcomes import JobRevision, RequestOutcome
-from trimast.master.views.failure_groups import item_of
-from trimast.master.views.job_explanations import warnings_about
+from trimast.master.views.jobs.explanations import warnings_about
+from trimast.master.views.jobs.failure_groups import item_of
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,19 +7,19 @@ import msgspec
 import structlog
 
 from trimast.auth.principal import current_principal
+from trimast.master.api.access.redaction import may_read_output
 from trimast.master.api.errors import ApiError
 from trimast.master.api.jobs.parser import check_launchable
 from trimast.master.api.jobs.routes import JobActionRequest, find_job, find_like, find_revision
 from trimast.master.api.jobs.stored_files import HoldFiles, require_files
-from trimast.master.api.redaction import may_read_output
 from trimast.master.api.router import Body, Call, Count, route
+from trimast.master.registry.access.ownership import bind_stored_files
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.retries import RetryWithVersion, validate_new_version
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, validate_index
-from trimast.master.registry.ownership import bind_stored_files
 from trimast.master.registry.request_outcomes import JobRevision, RequestOutcome
-from trimast.master.views.job_definition import define_job
-from trimast.master.views.job_explanations import warnings_about
+from trimast.master.views.jobs.definition import define_job
+from trimast.master.views.jobs.explanations import warnings_about
 from trimast.model.access import Verb
 from trimast.model.jobs import changes
 from trimast.model.jobs.choices import LOST_MAX

@@ -9,6 +9,12 @@ import msgspec
 import structlog
 
 from trimast.auth.principal import current_principal
+from trimast.master.api.access.redaction import (
+    may_read_output,
+    redact_details,
+    redact_job,
+    without_output,
+)
 from trimast.master.api.errors import ApiError
 from trimast.master.api.jobs.listing import select_jobs
 from trimast.master.api.jobs.parser import keep_grace_of_1_0, keep_strategy_of_1_1, parse_job
@@ -22,18 +28,18 @@ from trimast.master.api.jobs.responses import (
 from trimast.master.api.jobs.stored_files import HoldFiles, require_files
 from trimast.master.api.jobs.waiters import wait_for_jobs
 from trimast.master.api.pages import ITEMS_MAX, Listing, PageRequest
-from trimast.master.api.redaction import may_read_output, redact_details, redact_job, without_output
 from trimast.master.api.router import WAIT_MAX_MS, Body, Call, Count, route
 from trimast.master.discovery.catalog import read_addresses
-from trimast.master.leader.jobs.replacements import can_move
+from trimast.master.leader.services.replacements import can_move
+from trimast.master.registry.access.ownership import bind_stored_files
 from trimast.master.registry.jobs.dependencies import MissingDependency
 from trimast.master.registry.jobs.records import JobRecord, JobState, StopReason
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, ScaleJob, SubmitJob
-from trimast.master.registry.ownership import bind_stored_files
 from trimast.master.registry.request_outcomes import JobRevision
 from trimast.master.server.change_watch import ChangeWatch
-from trimast.master.views.attempts import (
+from trimast.master.views.cluster.restore_hold import validate_job_release
+from trimast.master.views.jobs.attempts import (
     LOCATED_MAX,
     AttemptRow,
     InstanceStates,
@@ -42,10 +48,10 @@ from trimast.master.views.attempts import (
     deciding_attempt,
     locate_outputs,
 )
-from trimast.master.views.failure_groups import item_of, select_like
-from trimast.master.views.job_definition import warn_about_kept_image, warn_about_unpinned_image
-from trimast.master.views.job_explanations import JobExplanation, explain_job, survey_agents
-from trimast.master.views.job_rows import (
+from trimast.master.views.jobs.definition import warn_about_kept_image, warn_about_unpinned_image
+from trimast.master.views.jobs.explanations import JobExplanation, explain_job, survey_agents
+from trimast.master.views.jobs.failure_groups import item_of, select_like
+from trimast.master.views.jobs.rows import (
     InstanceRow,
     JobDetails,
     JobRow,
@@ -54,7 +60,6 @@ from trimast.master.views.job_rows import (
     job_details,
     job_row,
 )
-from trimast.master.views.restore_hold import validate_job_release
 from trimast.model.access import Verb
 from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.ids import JobName
@@ -66,7 +71,7 @@ from trimast.model.jobs.validation import SERVICE_COUNT_MAX
 from trimast.model.policy import ClusterPolicy
 from trimast.model.refusal import Refused
 from trimast.net.errors import ErrorReason
-from trimast.net.large_input import read_input
+from trimast.net.server.large_input import read_input
 from trimast.process.event_loop import Slice, rest, run_in_slices
 
 log = structlog.get_logger()

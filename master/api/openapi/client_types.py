@@ -1,4 +1,4 @@
-"""Generates `trimast/net/responses.pyi` from the classes that the routes return.
+"""Generates `trimast/net/client/responses.pyi` from the classes that the routes return.
 
 Run `python -m trimast.master.api.openapi.client_types` after changing one of these classes.
 """
@@ -14,7 +14,7 @@ from msgspec import inspect
 import trimast.master.api
 from trimast.master.api.pages import Listing
 from trimast.master.api.router import routes_of
-from trimast.net import responses
+from trimast.net.client import responses
 
 STUB: Final = Path(responses.__file__).with_suffix(".pyi")
 

@@ -9,7 +9,7 @@ from aiohttp import web
 
 from trimast.master.server.peers import PeerDirectory
 from trimast.model.addresses import host_in, is_loopback
-from trimast.net.origin_checks import allow_cross_origin
+from trimast.net.server.origin_checks import allow_cross_origin
 
 CONTENT_TYPES: Final = {"css": "text/css", "html": "text/html", "js": "text/javascript"}
 INDEX_FILE: Final = "index.html"

@@ -14,8 +14,8 @@ from trimast.master.api.web.watch_hub import WatchHub, encode, fields_of
 from trimast.master.auth.http_credentials import SESSION_PROTOCOL
 from trimast.master.server.registry_log import RegistryLog
 from trimast.master.views.history import ClusterHistory
-from trimast.net.call_limits import usable_limit
-from trimast.net.http_server import json_error
+from trimast.net.server.call_limits import usable_limit
+from trimast.net.server.http_server import json_error
 from trimast.process.clock import monotonic_ms
 
 log = structlog.get_logger()

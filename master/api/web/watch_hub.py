@@ -15,7 +15,7 @@ from msgspec import Struct, structs
 
 from trimast.master.server.leader_check import LeaderCheck
 from trimast.master.server.registry_log import RegistryLog
-from trimast.master.views.cluster_counts import cluster_counts
+from trimast.master.views.cluster.counts import cluster_counts
 from trimast.process.clock import monotonic_ms
 
 TICK_S: Final = 0.1

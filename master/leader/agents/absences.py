@@ -18,7 +18,7 @@ from trimast.master.leader.liveness.states import Outage, OutageCause
 from trimast.master.leader.liveness.tracker import RESTART_GRACE_MS
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.state import LeaderState
-from trimast.master.registry.agents import RecordAbsences
+from trimast.master.registry.cluster.agents import RecordAbsences
 from trimast.master.registry.outcome import Outcome
 from trimast.master.registry.records import Absence
 from trimast.model.ids import AgentId

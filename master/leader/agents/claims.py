@@ -21,7 +21,7 @@ from trimast.master.leader.liveness.links import AgentLink
 from trimast.master.leader.liveness.states import Move
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.state import LeaderState
-from trimast.master.registry.agents import RecordAgentCopy
+from trimast.master.registry.cluster.agents import RecordAgentCopy
 from trimast.master.registry.records import AgentRecord
 from trimast.model.addresses import join_host_port
 from trimast.model.agent import AgentInfo

@@ -12,7 +12,7 @@ from trimast.master.leader.liveness.events import ConditionCleared, ConditionRai
 from trimast.master.leader.liveness.links import AgentLink
 from trimast.master.leader.liveness.states import Condition
 from trimast.master.leader.state import LeaderState
-from trimast.master.registry.agents import RecordBrokenGpus, UpdateAgent
+from trimast.master.registry.cluster.agents import RecordBrokenGpus, UpdateAgent
 from trimast.model.agent_link import BrokenGpus, DiskSpace, Stall, StopAnnounced
 
 

@@ -10,17 +10,17 @@ from typing import Final
 from trimast.master.leader.agents.missing_tasks import report_task_removed
 from trimast.master.leader.agents.successors import plan_replacements
 from trimast.master.leader.effects import LeaderEffect, propose
-from trimast.master.leader.jobs.memory.retention import AgentStep
 from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.results.memory import AgentStep
 from trimast.master.leader.state import LeaderState
-from trimast.master.registry.agents import (
+from trimast.master.registry.clock import ClusterMs
+from trimast.master.registry.cluster.agents import (
     ExpireAgent,
     ForgetAgent,
     is_agent_needed,
     is_dead,
     is_expired,
 )
-from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.command import Command
 from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.state import RegistryState

@@ -6,18 +6,18 @@ from typing import Final
 from trimast.master.leader.agent_changes import update_allocator
 from trimast.master.leader.effects import LeaderEffect, RespondToOperator, SendOrder, propose
 from trimast.master.leader.events import CommandDecided
-from trimast.master.leader.jobs.health import is_known_up
-from trimast.master.leader.jobs.prefetch import revoke_prefetched
-from trimast.master.leader.jobs.replacements import replace_instances
 from trimast.master.leader.jobs.stops import stop_attempts
 from trimast.master.leader.liveness.links import AgentLink
 from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.scheduler.prefetch import revoke_prefetched
+from trimast.master.leader.services.health import is_known_up
+from trimast.master.leader.services.replacements import replace_instances
 from trimast.master.leader.state import LeaderState
-from trimast.master.registry.agents import DrainAgent
+from trimast.master.registry.cluster.agents import DrainAgent
+from trimast.master.registry.frameworks.tasks import RequestKill
 from trimast.master.registry.jobs.records import JobRecord, StopReason
-from trimast.master.registry.jobs.targets import next_version
 from trimast.master.registry.records import AgentRecord, MachineId, TaskRecord
-from trimast.master.registry.tasks import RequestKill
+from trimast.master.registry.services.targets import next_version
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import JOBS, InstanceId
 from trimast.model.refusal import Refused

@@ -39,7 +39,7 @@ from trimast.master.leader.liveness.links import AgentLink
 from trimast.master.leader.liveness.states import Condition, OutageCause
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.state import LeaderState
-from trimast.master.registry.agents import MarkAgentUnreachable, RemoveAgent
+from trimast.master.registry.cluster.agents import MarkAgentUnreachable, RemoveAgent
 from trimast.master.registry.outcome import Outcome
 from trimast.model.agent import AgentInfo
 from trimast.model.agent_link import AgentRejected, Goodbye, Pong

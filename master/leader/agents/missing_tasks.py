@@ -7,9 +7,9 @@ from msgspec.structs import replace
 from trimast.master.leader.effects import Propose, propose
 from trimast.master.leader.frameworks.status_updates import state_known_to
 from trimast.master.leader.state import LeaderState
+from trimast.master.registry.frameworks.tasks import MarkTaskGone
 from trimast.master.registry.jobs.reports import UpdateInstanceStatuses
 from trimast.master.registry.records import TaskRecord
-from trimast.master.registry.tasks import MarkTaskGone
 from trimast.model.jobs.info import JOBS
 from trimast.model.status_update import StatusReason, StatusSource, StatusUpdate
 from trimast.model.task_lifecycle import TaskState

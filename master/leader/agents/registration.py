@@ -17,7 +17,7 @@ from trimast.master.leader.agents.missing_tasks import report_task_gone
 from trimast.master.leader.effects import CloseAgentLink, LeaderEffect, SendOrder, propose
 from trimast.master.leader.events import CommandDecided
 from trimast.master.leader.frameworks.offers import withdraw_offers_of_agent
-from trimast.master.leader.job_volumes import adopt_volumes, send_volumes
+from trimast.master.leader.jobs.volumes import adopt_volumes, send_volumes
 from trimast.master.leader.link_traffic import ResultAudit
 from trimast.master.leader.liveness.events import (
     AdmissionCommitted,
@@ -38,9 +38,9 @@ from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.restore_hold import must_postpone_loss, publish_survivors
 from trimast.master.leader.run_orders import run_task
 from trimast.master.leader.state import LeaderState
-from trimast.master.registry.agents import AdmitAgent, TrustAgent, validate_capacity
+from trimast.master.registry.cluster.agents import AdmitAgent, TrustAgent, validate_capacity
+from trimast.master.registry.cluster.pools import claimed_id
 from trimast.master.registry.outcome import Outcome
-from trimast.master.registry.pools import claimed_id
 from trimast.master.registry.records import AgentRecord, TaskRecord
 from trimast.model.addresses import address_in
 from trimast.model.agent import HeldTask, inventory_digest

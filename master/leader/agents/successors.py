@@ -9,11 +9,11 @@ from collections.abc import Generator, Iterator
 from operator import attrgetter
 from typing import Final
 
-from trimast.master.leader.jobs.eviction import has_only_copy
-from trimast.master.leader.jobs.memory.retention import AgentStep
+from trimast.master.leader.results.eviction import has_only_copy
+from trimast.master.leader.results.memory import AgentStep
 from trimast.master.leader.state import LeaderState
-from trimast.master.registry.agents import ReplaceAgent, is_agent_needed
 from trimast.master.registry.clock import ClusterMs
+from trimast.master.registry.cluster.agents import ReplaceAgent, is_agent_needed
 from trimast.master.registry.records import AgentRecord
 from trimast.master.registry.state import RegistryState
 from trimast.model.attributes import Attribute

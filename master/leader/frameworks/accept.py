@@ -19,7 +19,7 @@ from trimast.master.leader.requests import NOT_SUBSCRIBED, respond_to_request
 from trimast.master.leader.state import Accept, LeaderState
 from trimast.master.leader.steps import InvalidOperation, Step, TaskGroup
 from trimast.master.leader.usable_resources import usable_free
-from trimast.master.registry.ownership import owner_of_framework
+from trimast.master.registry.access.ownership import owner_of_framework
 from trimast.master.registry.records import Participant
 from trimast.master.registry.retention import RECORD_BYTES
 from trimast.model.framework import Offer

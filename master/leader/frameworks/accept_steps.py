@@ -25,13 +25,13 @@ from trimast.master.leader.frameworks.operation_feedback import (
     report_failed_operation,
     send_operation_update,
 )
-from trimast.master.leader.job_volumes import send_volumes
+from trimast.master.leader.jobs.volumes import send_volumes
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.presence import FrameworkStream
 from trimast.master.leader.requests import respond_to_request
 from trimast.master.leader.state import Accept, LeaderState
 from trimast.master.leader.steps import InvalidOperation, Step
-from trimast.master.registry.reservations import (
+from trimast.master.registry.frameworks.reservations import (
     ConvertResources,
     RemoveDestroyedVolumes,
     validate_operation_id,

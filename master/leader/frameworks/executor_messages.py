@@ -12,8 +12,8 @@ from trimast.master.leader.effects import (
 from trimast.master.leader.events import ExecutorShutdownRequested, FrameworkMessageReceived
 from trimast.master.leader.presence import StreamId
 from trimast.master.leader.state import LeaderState
+from trimast.master.registry.frameworks.tasks import RequestKill
 from trimast.master.registry.records import AgentExecutorKey, TaskRecord
-from trimast.master.registry.tasks import RequestKill
 from trimast.model.agent_link import (
     ExecutorExited,
     ExecutorMessage,

@@ -9,9 +9,9 @@ from trimast.master.leader.frameworks.decline import add_filter
 from trimast.master.leader.frameworks.status_updates import master_update
 from trimast.master.leader.run_orders import run_task
 from trimast.master.leader.state import LeaderState
+from trimast.master.registry.frameworks.tasks import LaunchGroup, LaunchTask
 from trimast.master.registry.outcome import Outcome
 from trimast.master.registry.records import Participant
-from trimast.master.registry.tasks import LaunchGroup, LaunchTask
 from trimast.model.ids import TaskKey
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.status_update import StatusReason

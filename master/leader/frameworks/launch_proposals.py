@@ -8,9 +8,9 @@ from trimast.master.leader.frameworks.unanswered_offers import reset_backoff
 from trimast.master.leader.presence import FrameworkStream
 from trimast.master.leader.state import Accept, LeaderState
 from trimast.master.leader.steps import InvalidGroup, InvalidTask, TaskGroup
+from trimast.master.registry.frameworks.reservations import validate_parts
+from trimast.master.registry.frameworks.tasks import LaunchGroup, LaunchTask
 from trimast.master.registry.records import AgentExecutorKey, Participant, executor_key
-from trimast.master.registry.reservations import validate_parts
-from trimast.master.registry.tasks import LaunchGroup, LaunchTask
 from trimast.model.ids import AgentId, FrameworkId, TaskId, TaskKey
 from trimast.model.resource_kind import volumes_in
 from trimast.model.resources import Resources, total_of

@@ -10,9 +10,9 @@ from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.presence import FrameworkStream
 from trimast.master.leader.state import LeaderState
 from trimast.master.leader.steps import InvalidOperation
+from trimast.master.registry.frameworks.reservations import AcknowledgeOperation
 from trimast.master.registry.outcome import Outcome
 from trimast.master.registry.records import OperationRecord
-from trimast.master.registry.reservations import AcknowledgeOperation
 from trimast.model.ids import AgentId, FrameworkId, OperationId
 from trimast.model.operation import Operation, OperationState, OperationUpdate
 from trimast.model.refusal import RefusalReason, Refused

@@ -26,9 +26,9 @@ from trimast.master.leader.presence import FrameworkStream
 from trimast.master.leader.requests import NOT_SUBSCRIBED, respond_to_request
 from trimast.master.leader.restore_hold import may_run_unknown
 from trimast.master.leader.state import LeaderState
+from trimast.master.registry.frameworks.tasks import RequestKill
 from trimast.master.registry.outcome import Outcome
 from trimast.master.registry.records import OperationRecord, TaskRecord
-from trimast.master.registry.tasks import RequestKill
 from trimast.model.ids import AgentId, ExecutorId, FrameworkId, OperationId, TaskId, TaskKey
 from trimast.model.operation import OperationState, OperationUpdate
 from trimast.model.refusal import Refused

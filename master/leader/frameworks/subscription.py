@@ -32,7 +32,7 @@ from trimast.master.leader.frameworks.unanswered_offers import clear_filters_of,
 from trimast.master.leader.presence import FrameworkStream, ProposedUpdate, StreamId
 from trimast.master.leader.requests import NOT_SUBSCRIBED, respond_to_request
 from trimast.master.leader.state import LeaderState
-from trimast.master.registry.frameworks import (
+from trimast.master.registry.frameworks.registration import (
     PRINCIPAL_CHANGED,
     AdmitFramework,
     MarkFrameworkDisconnected,

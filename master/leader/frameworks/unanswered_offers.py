@@ -125,7 +125,7 @@ def offers_for_others(state: LeaderState, now_ms: int) -> list[Offer]:
         participant
         for participant in islice(state.allocator.order.least_served(), EXAMINED_MAX)
         if state.ledger.held_by(participant) == NOTHING
-        # Jobs take what they need: see `master/leader/jobs/offer_reclaim.py`.
+        # Jobs take what they need: see `master/leader/scheduler/offer_reclaim.py`.
         and participant.framework_id != JOBS
     ]
     if not frameworks:

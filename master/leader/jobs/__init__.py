@@ -1,1 +1,1 @@
-"""The job scheduler. docs/scheduling.md explains its design."""
+"""The life of jobs on the leader: cron runs, reports, stops, volumes and handovers."""

@@ -3,9 +3,9 @@
 from typing import Final, NamedTuple
 
 from trimast.master.leader.effects import LeaderEffect, propose
-from trimast.master.leader.jobs.queue_updates import update_jobs
 from trimast.master.leader.jobs.stops import stop_if_cancelled
 from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.scheduler.queue_updates import update_jobs
 from trimast.master.leader.settings import LeaderSettings
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.clock import WallMs

@@ -3,10 +3,10 @@
 from trimast.master.leader.access_rules import announce_access_rules
 from trimast.master.leader.effects import LeaderEffect
 from trimast.master.leader.events import CommandDecided
-from trimast.master.leader.jobs.queue_updates import requeue_soon
 from trimast.master.leader.jobs.stops import restart_instances
+from trimast.master.leader.scheduler.queue_updates import requeue_soon
 from trimast.master.leader.state import LeaderState
-from trimast.master.registry.jobs.handover import list_handed_over
+from trimast.master.registry.access.handover import list_handed_over
 from trimast.model.refusal import Refused
 
 

@@ -8,14 +8,14 @@ from msgspec.structs import replace
 
 from trimast.master.leader.effects import LeaderEffect, SendOrder, propose
 from trimast.master.leader.events import CommandDecided
-from trimast.master.leader.jobs.memory.pace import Pace
-from trimast.master.leader.jobs.memory.rollouts import Rollouts
-from trimast.master.leader.jobs.prefetch import prefetch_behind
-from trimast.master.leader.jobs.probes import judge_failure
-from trimast.master.leader.jobs.queue_updates import on_services_changed, update_jobs
-from trimast.master.leader.jobs.replacements import keep_room_for_replacements
 from trimast.master.leader.jobs.stops import kill_tasks, stop_if_cancelled
 from trimast.master.leader.liveness.tracker import AgentTracker
+from trimast.master.leader.scheduler.memory.pace import Pace
+from trimast.master.leader.scheduler.prefetch import prefetch_behind
+from trimast.master.leader.scheduler.probes import judge_failure
+from trimast.master.leader.scheduler.queue_updates import on_services_changed, update_jobs
+from trimast.master.leader.services.memory.rollouts import Rollouts
+from trimast.master.leader.services.replacements import keep_room_for_replacements
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.attempts import TEXTS_MAX
 from trimast.master.registry.jobs.end_reasons import MESSAGE_CHARS_MAX

@@ -6,16 +6,16 @@ from typing import Final
 from trimast.master.leader.agent_changes import apply_agent_event
 from trimast.master.leader.effects import LeaderEffect, SendOrder, propose
 from trimast.master.leader.events import CommandDecided
-from trimast.master.leader.jobs.memory.rollouts import Rollouts
 from trimast.master.leader.jobs.memory.stops import LostAgents, StopBacklog
-from trimast.master.leader.jobs.prefetch import prefetched_tasks, revoke_prefetched
-from trimast.master.leader.jobs.queue_updates import requeue_soon, update_jobs
-from trimast.master.leader.jobs.replacements import keep_room_for_replacements
 from trimast.master.leader.liveness.backlog import OutageBacklog
 from trimast.master.leader.liveness.brake import Brake, Purpose
 from trimast.master.leader.liveness.events import AgentForgotten
 from trimast.master.leader.liveness.tracker import AgentTracker
 from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.scheduler.prefetch import prefetched_tasks, revoke_prefetched
+from trimast.master.leader.scheduler.queue_updates import requeue_soon, update_jobs
+from trimast.master.leader.services.memory.rollouts import Rollouts
+from trimast.master.leader.services.replacements import keep_room_for_replacements
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.command import Command
 from trimast.master.registry.jobs.dependencies import dependents_of
@@ -24,9 +24,9 @@ from trimast.master.registry.jobs.reports import StopInstances, is_awaited
 from trimast.master.registry.jobs.retries import RetryWithVersion
 from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, uses_rolling_restart
-from trimast.master.registry.jobs.surges import SurgeInstances, SurgeStep
-from trimast.master.registry.jobs.targets import needs_restart
 from trimast.master.registry.records import TaskRecord
+from trimast.master.registry.services.surges import SurgeInstances, SurgeStep
+from trimast.master.registry.services.targets import needs_restart
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import JOBS, InstanceId

@@ -12,22 +12,22 @@ from heapq import heappop, heappush
 from itertools import islice
 from typing import Final, NamedTuple
 
-from trimast.master.leader.jobs.feasibility import (
+from trimast.master.leader.liveness.states import Condition
+from trimast.master.leader.pools.memory import Demand
+from trimast.master.leader.scheduler.feasibility import (
     Room,
     Snapshot,
     assess_limits,
     candidate_agents,
     count_placeable,
 )
-from trimast.master.leader.jobs.ready_agents import update_agent_index
-from trimast.master.leader.liveness.states import Condition
-from trimast.master.leader.pools.memory import Demand
+from trimast.master.leader.scheduler.ready_agents import update_agent_index
 from trimast.master.leader.state import LeaderState
+from trimast.master.registry.cluster.pool_records import PoolMachine, PoolRecord, Stage
 from trimast.master.registry.jobs.images import awaits_digest
 from trimast.master.registry.jobs.records import JobRecord
-from trimast.master.registry.jobs.targets import split_by_version
-from trimast.master.registry.pool_records import PoolMachine, PoolRecord, Stage
 from trimast.master.registry.records import AgentRecord, AgentState
+from trimast.master.registry.services.targets import split_by_version
 from trimast.model.agent import AgentInfo, AgentTraits
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import JobInfo

@@ -10,23 +10,23 @@ from typing import Final
 
 from trimast.master.leader.agents.drain import follow_drain
 from trimast.master.leader.agents.loss import dismiss_agent
-from trimast.master.leader.agents.manifests import is_needed_for_manifest
 from trimast.master.leader.effects import LeaderEffect, RunHook, propose
 from trimast.master.leader.events import HookFinished
 from trimast.master.leader.failure_memory import Scope
-from trimast.master.leader.jobs.memory.agent_index import Capacity
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.pools.demand import measure_demand
 from trimast.master.leader.pools.memory import Demand, UnstoredResults
+from trimast.master.leader.results.manifests import is_needed_for_manifest
+from trimast.master.leader.scheduler.memory.agent_index import Capacity
 from trimast.master.leader.state import LeaderState
-from trimast.master.registry.agent_lifecycle import AgentPhase
-from trimast.master.registry.agents import RemoveAgent
 from trimast.master.registry.checkpoints.copies import count_only_on
-from trimast.master.registry.jobs.needs import keeps_machine
+from trimast.master.registry.cluster.agent_lifecycle import AgentPhase
+from trimast.master.registry.cluster.agents import RemoveAgent
+from trimast.master.registry.cluster.pool_records import PoolMachine, PoolRecord, Stage
+from trimast.master.registry.cluster.pools import MoveMachine, RequestMachines, has_data, is_in_use
 from trimast.master.registry.outcome import Outcome
-from trimast.master.registry.pool_records import PoolMachine, PoolRecord, Stage
-from trimast.master.registry.pools import MoveMachine, RequestMachines, has_data, is_in_use
 from trimast.master.registry.records import AgentRecord
+from trimast.master.registry.results.needs import keeps_machine
 from trimast.model.backoff import exponential_delay_ms
 from trimast.model.ids import AgentId, JobName
 from trimast.model.join_token import SECRET_BYTES

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from trimast.master.leader.jobs.memory.agent_index import Capacity
+from trimast.master.leader.scheduler.memory.agent_index import Capacity
 from trimast.model.ids import AgentId, JobName
 
 

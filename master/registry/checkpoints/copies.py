@@ -7,8 +7,8 @@ from msgspec.structs import replace
 
 from trimast.master.registry.checkpoints.table import Checkpoint, Group, Holders, Lineage
 from trimast.master.registry.command import Command, Commit
-from trimast.master.registry.jobs.needs import RETRY_WINDOW_MS
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
+from trimast.master.registry.results.needs import RETRY_WINDOW_MS
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.checkpoints import CheckpointId

@@ -13,7 +13,6 @@ from trimast.master.registry.command import Commit
 from trimast.master.registry.jobs.command import JobCommand, validate_start
 from trimast.master.registry.jobs.images import with_open_pin
 from trimast.master.registry.jobs.limits import validate_budget, validate_retention
-from trimast.master.registry.jobs.needs import is_needed
 from trimast.master.registry.jobs.records import (
     CronState,
     DueSpan,
@@ -23,6 +22,7 @@ from trimast.master.registry.jobs.records import (
 )
 from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
+from trimast.master.registry.results.needs import is_needed
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import JobName
 from trimast.model.jobs.choices import Overlap

@@ -7,8 +7,8 @@ settings into the log entry, so that all masters reach the same decision.
 from collections.abc import Collection, Iterable
 from typing import Final
 
-from trimast.master.registry.jobs.needs import awaits_retry, is_needed
 from trimast.master.registry.jobs.state import JobsState
+from trimast.master.registry.results.needs import awaits_retry, is_needed
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import JobName
 from trimast.model.jobs.info import JobInfo

@@ -25,11 +25,11 @@ from trimast.master.registry.jobs.lifecycle import (
     stop_task,
 )
 from trimast.master.registry.jobs.records import HoldCause, Instance, JobRecord, StopReason
-from trimast.master.registry.jobs.surges import abandon_outgoing
-from trimast.master.registry.jobs.targets import move_to_version
 from trimast.master.registry.jobs.volumes import note_written
 from trimast.master.registry.outcome import Applied, Outcome, refused
 from trimast.master.registry.records import Participant, TaskRecord
+from trimast.master.registry.services.surges import abandon_outgoing
+from trimast.master.registry.services.targets import move_to_version
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, task_id_of

@@ -14,10 +14,10 @@ from trimast.master.registry.jobs.history import version_of_attempt
 from trimast.master.registry.jobs.lifecycle import is_whole_gang
 from trimast.master.registry.jobs.records import Instance, JobRecord, ReservedRoom
 from trimast.master.registry.jobs.slurm_ids import assign_slurm_ids
-from trimast.master.registry.jobs.targets import next_version
 from trimast.master.registry.jobs.volumes import can_claim, claim_volumes
 from trimast.master.registry.outcome import APPLIED, Applied, Outcome, refused
 from trimast.master.registry.records import TaskRecord
+from trimast.master.registry.services.targets import next_version
 from trimast.master.registry.state import RegistryState
 from trimast.model.framework import DEFAULT_ROLE, ancestor_roles
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey

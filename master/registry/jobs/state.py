@@ -13,7 +13,6 @@ from trimast.master.registry.checkpoints.table import CheckpointTable
 from trimast.master.registry.collections import add, add_key, add_to, drop_key
 from trimast.master.registry.jobs.attempts import AttemptTable
 from trimast.master.registry.jobs.census import JobCensus
-from trimast.master.registry.jobs.manifests import ManifestQueue, describe_job
 from trimast.master.registry.jobs.records import (
     Instance,
     JobRecord,
@@ -24,13 +23,14 @@ from trimast.master.registry.jobs.records import (
     size_of_history,
     size_of_strings,
 )
+from trimast.master.registry.results.manifests import ManifestQueue, describe_job
 from trimast.model.command import CommandInfo
 from trimast.model.ids import AgentId, JobName, TaskKey
 from trimast.model.jobs.info import InstanceId, JobInfo
 from trimast.model.jobs.provenance import summarize_command
 
 FINISHED_JOBS_MAX: Final = 1_000
-"""How many finished jobs are listed, besides needed ones; see master/leader/jobs/eviction.py."""
+"""How many finished jobs are listed, besides needed ones; see master/leader/results/eviction.py."""
 PAST_JOBS_MAX: Final = 10_000
 """How many results of older finished jobs are kept."""
 INDEXES_PER_BLOCK: Final = 32

@@ -7,6 +7,7 @@ from typing import ClassVar
 
 from msgspec.structs import replace
 
+from trimast.master.registry.access.secrets import validate_secrets
 from trimast.master.registry.command import Commit
 from trimast.master.registry.jobs.attempt_numbers import choose_first_attempt
 from trimast.master.registry.jobs.command import JobCommand, validate_start
@@ -23,7 +24,6 @@ from trimast.master.registry.jobs.history import (
     without_stopped_rollout,
 )
 from trimast.master.registry.jobs.images import find_pin, pin_update, pinned_image_of, with_open_pin
-from trimast.master.registry.jobs.input_changes import note_if_reopened
 from trimast.master.registry.jobs.lifecycle import NEVER_AGAIN, reset_gang
 from trimast.master.registry.jobs.limits import (
     JobBudget,
@@ -31,7 +31,6 @@ from trimast.master.registry.jobs.limits import (
     validate_budget,
     validate_retention,
 )
-from trimast.master.registry.jobs.needs import find_reader, is_needed
 from trimast.master.registry.jobs.records import (
     CronState,
     HoldCause,
@@ -42,18 +41,19 @@ from trimast.master.registry.jobs.records import (
     size_of_info,
 )
 from trimast.master.registry.jobs.reports import FAILURES_MAX
-from trimast.master.registry.jobs.routes import validate_routes
 from trimast.master.registry.jobs.state import JobsState
-from trimast.master.registry.jobs.surges import revert_surges
-from trimast.master.registry.jobs.targets import (
+from trimast.master.registry.jobs.volumes import validate_claims
+from trimast.master.registry.outcome import APPLIED, Applied, Outcome, refused
+from trimast.master.registry.records import TaskRecord
+from trimast.master.registry.results.input_changes import note_if_reopened
+from trimast.master.registry.results.needs import find_reader, is_needed
+from trimast.master.registry.services.routes import validate_routes
+from trimast.master.registry.services.surges import revert_surges
+from trimast.master.registry.services.targets import (
     keep_versions_in_use,
     must_move_instances,
     next_version,
 )
-from trimast.master.registry.jobs.volumes import validate_claims
-from trimast.master.registry.outcome import APPLIED, Applied, Outcome, refused
-from trimast.master.registry.records import TaskRecord
-from trimast.master.registry.secrets import validate_secrets
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import JobName
 from trimast.model.jobs.additions import find_required_version

@@ -4,13 +4,13 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from trimast.master.registry.cluster.restore import ATTEMPT_MS
 from trimast.master.registry.command import Command, Commit
 from trimast.master.registry.jobs.records import StopReason
 from trimast.master.registry.jobs.reports import StopInstances, is_awaited
 from trimast.master.registry.jobs.volumes import add_volume, find_writer
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
 from trimast.master.registry.records import JobVolume
-from trimast.master.registry.restore import ATTEMPT_MS
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import AgentId
 from trimast.model.jobs.volumes import VolumeKey, parse_volume_id

@@ -46,8 +46,8 @@ from trimast.model.jobs.checkpoints import (
     checkpoint_prefix,
 )
 from trimast.model.jobs.results import InputRead, ResultPlan
-from trimast.net.http_guard import HttpAccess
-from trimast.net.http_server import HttpServer, new_application
+from trimast.net.server.http_guard import HttpAccess
+from trimast.net.server.http_server import HttpServer, new_application
 
 PLAN = CheckpointPlan("sub/ckpt", CheckpointId(JobName("j"), 5, 0, 0, 7))
 UNREACHABLE = CheckpointHolder("gone", "127.0.0.1:1")

@@ -10,7 +10,7 @@ from trimast.agent.mesos.content_types import (
     record_type_of_request,
 )
 from trimast.mesos.calls import Refusal
-from trimast.net.messages import BadMessage
+from trimast.net.grpc.messages import BadMessage
 from trimast.protos.mesos.v1.agent import agent_pb2
 
 JSON = "application/json"

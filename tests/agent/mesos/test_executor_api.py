@@ -20,7 +20,7 @@ from trimast.mesos.recordio import RecordReader
 from trimast.model.agent_link import StatusReports
 from trimast.model.resources import Resources
 from trimast.model.status_update import StatusUpdate
-from trimast.net.messages import BadMessage
+from trimast.net.grpc.messages import BadMessage
 from trimast.protos.mesos.v1 import mesos_pb2
 from trimast.protos.mesos.v1.executor import executor_pb2
 

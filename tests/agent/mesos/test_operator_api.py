@@ -53,7 +53,7 @@ from trimast.model.agent_link import ReportsTaken
 from trimast.model.command import CommandInfo
 from trimast.model.ids import FrameworkId, LaunchId, TaskId, TaskKey
 from trimast.model.task import DiscoveryInfo, Visibility
-from trimast.net.http_server import HttpServer, new_application
+from trimast.net.server.http_server import HttpServer, new_application
 from trimast.protos.mesos.v1 import mesos_pb2
 from trimast.protos.mesos.v1.agent import agent_pb2
 

@@ -25,7 +25,7 @@ from trimast.agent.runtime.uids import UidAllocator
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.model.checks import CheckResult, Probe, ProbeKind
 from trimast.model.command import CommandInfo
-from trimast.net.http_server import HttpServer
+from trimast.net.server.http_server import HttpServer
 
 
 def order(probe: Probe, timeout_ms: int = 10_000, user: str = "") -> RunProbe:

@@ -20,7 +20,7 @@ from trimast.agent.server.exec_routes import CONCURRENT_COMMANDS_MAX, ExecChecks
 from trimast.auth.principal import Principal, acting_for
 from trimast.model.access import Grant, Level
 from trimast.model.identity import IdentityKind
-from trimast.net.http_server import HttpServer, new_application
+from trimast.net.server.http_server import HttpServer, new_application
 
 NO_BESIDES = ExecProcesses(lambda message: None, Path(os.devnull))
 

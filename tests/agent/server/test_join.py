@@ -16,7 +16,7 @@ from trimast.auth.identity_directory import TlsFilesRefused, masters_in
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import AgentId
 from trimast.model.join_token import DIGEST_BYTES, JoinToken
-from trimast.net.enrollment import CannotEnroll, Enrolled
+from trimast.net.client.enrollment import CannotEnroll, Enrolled
 
 TOKEN = str(JoinToken(IdentityKind.AGENT, b"d" * DIGEST_BYTES, b"s" * 16, ("m1:5050",)))
 

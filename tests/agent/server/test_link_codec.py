@@ -35,8 +35,8 @@ from trimast.model.identity import IdentityKind
 from trimast.model.ids import ExecutorId, ExecutorKey, FrameworkId, TaskId, TaskKey
 from trimast.model.resources import Resources
 from trimast.model.task import ExecutorInfo, ExecutorKind, TaskInfo
-from trimast.net.grpc_server import MESSAGE_BYTES_MAX
-from trimast.net.messages import BadMessage
+from trimast.net.grpc.messages import BadMessage
+from trimast.net.grpc.server import MESSAGE_BYTES_MAX
 from trimast.protos.trimast.v1 import access_pb2, agent_link_pb2
 
 

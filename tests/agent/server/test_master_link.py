@@ -28,7 +28,7 @@ from trimast.model.agent_link import (
     StatusReports,
     Welcome,
 )
-from trimast.net.leader_finder import LeaderFinder
+from trimast.net.grpc.leader_finder import LeaderFinder
 from trimast.protos.trimast.v1 import agent_link_pb2
 
 

@@ -23,8 +23,8 @@ from trimast.agent.server.peer_routes import PeerRoute
 from trimast.auth.identification import Identifier
 from trimast.model.identity import IdentityKind
 from trimast.model.jobs.results import InputRead, InputSource, JobInput
-from trimast.net.http_guard import HttpAccess
-from trimast.net.http_server import HttpServer, new_application
+from trimast.net.server.http_guard import HttpAccess
+from trimast.net.server.http_server import HttpServer, new_application
 
 
 async def download(

@@ -11,7 +11,7 @@ from tests.bench.http.calls import Caller, request
 from trimast.mesos.calls import JSON, encoded
 from trimast.mesos.json_parser import message_from_json
 from trimast.mesos.recordio import RecordReader
-from trimast.net.grpc_channel import open_channel
+from trimast.net.grpc.channel import open_channel
 from trimast.protos.mesos.v1.scheduler import scheduler_pb2
 from trimast.protos.trimast.v1 import scheduler_link_pb2_grpc
 

@@ -28,7 +28,7 @@ from tests.bench.scale.stalls import Stalls
 from tests.bench.scale.submissions import jobs
 from tests.bench.scale.workload import decline, idle, launches, memory, mesos_launches
 from tests.harness.cluster.firewall import enter_new_network
-from trimast.net.open_files import raise_open_files_limit
+from trimast.net.server.open_files import raise_open_files_limit
 
 Results = AsyncIterator[dict[str, Any]]
 

@@ -36,8 +36,8 @@ from trimast.model.agent import HeldTask
 from trimast.model.ids import AgentId, FrameworkId, TaskId
 from trimast.model.status_update import StatusSource, StatusUpdate
 from trimast.model.task_lifecycle import TaskState
-from trimast.net.leader_finder import LeaderFinder
-from trimast.net.open_files import raise_open_files_limit
+from trimast.net.grpc.leader_finder import LeaderFinder
+from trimast.net.server.open_files import raise_open_files_limit
 from trimast.process.clock import wall_ms
 from trimast.process.garbage_collector import enable_incremental_gc
 

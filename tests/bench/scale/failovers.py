@@ -24,7 +24,7 @@ from tests.bench.scale.submitter import Job, Submitter, constrained_job
 from trimast.agent.server.master_link import SMALL_CLUSTER
 from trimast.local.cluster_file import Master
 from trimast.model.task_lifecycle import TaskState
-from trimast.net.leader_finder import LeaderAddress
+from trimast.net.grpc.leader_finder import LeaderAddress
 
 STAYS_WHOLE_S: Final = 5.0
 """Time for which the cluster must stay complete, in case a leader fails late."""

@@ -24,9 +24,9 @@ from trimast.local.lifecycle import bring_down, bring_up, cluster_in, kill_membe
 from trimast.local.processes import wait_gone
 from trimast.local.startup import log_of, start_member
 from trimast.model.identity import IdentityKind
-from trimast.net.api_client import ApiClient
-from trimast.net.http_peer import HttpPeer
-from trimast.net.leader_finder import LeaderAddress, LeaderFinder, NoLeader
+from trimast.net.client.api_client import ApiClient
+from trimast.net.client.http_peer import HttpPeer
+from trimast.net.grpc.leader_finder import LeaderAddress, LeaderFinder, NoLeader
 from trimast.process.modules import IMPORT_ROOT
 from trimast.protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 

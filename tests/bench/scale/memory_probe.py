@@ -42,7 +42,7 @@ def install(directory: str, grpc_options: dict[str, int], traces: bool, trim_s: 
     # Importing first keeps the code out of the traces.
     importlib.import_module("trimast.process.lean_imports")
     importlib.import_module("trimast.master.assembly")
-    server = vars(importlib.import_module("trimast.net.grpc_server"))
+    server = vars(importlib.import_module("trimast.net.grpc.server"))
     server["_OPTIONS"] = tuple((dict(server["_OPTIONS"]) | grpc_options).items())
     if traces:
         tracemalloc.start()

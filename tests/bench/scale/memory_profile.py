@@ -20,7 +20,7 @@ from tests.bench.scale import memory_probe
 from tests.bench.scale.masters import Masters, start_masters
 from tests.bench.scale.memory_probe import REPORT_SIGNAL, SITE_PREFIX
 from tests.bench.scale.simulators import Simulator
-from trimast.net.open_files import raise_open_files_limit
+from trimast.net.server.open_files import raise_open_files_limit
 
 TASKS_AN_AGENT: Final = 20
 _PATIENCE_S: Final = 120.0

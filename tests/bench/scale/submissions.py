@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from tests.bench.scale.workload import with_agents
 from trimast.jobs.api import JobApi
-from trimast.net.api_client import ApiClient
+from trimast.net.client.api_client import ApiClient
 
 SUBMISSIONS: Final = 20
 ACCEPTED_COUNT: Final = 100_000

@@ -8,8 +8,8 @@ from typing import Any, Final
 
 import aiohttp
 
+from trimast.net.client.http_peer import HttpPeer
 from trimast.net.errors import DO_NOT_FORWARD
-from trimast.net.http_peer import HttpPeer
 
 CONNECTIONS: Final = 20
 """For each master. This is far below the limit of concurrent calls of one user."""

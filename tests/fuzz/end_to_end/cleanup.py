@@ -8,7 +8,7 @@ import grpc.aio
 from aiohttp import ClientError
 
 from tests.fuzz.end_to_end.fuzzed_cluster import LASTING, FuzzedCluster
-from trimast.net.api_client import quote_name
+from trimast.net.client.api_client import quote_name
 
 TERMINATION_TIMEOUT_S: Final = 30.0
 PAUSE_S: Final = 0.02

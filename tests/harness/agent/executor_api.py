@@ -13,7 +13,7 @@ from trimast.agent.core.effects import CloseExecutorStream, SendToExecutor
 from trimast.agent.core.events import AgentEvent
 from trimast.agent.mesos.executor_api import ExecutorApi
 from trimast.agent.mesos.executor_streams import ExecutorStreams
-from trimast.net.http_server import HttpServer, new_application
+from trimast.net.server.http_server import HttpServer, new_application
 
 
 class Served:

@@ -27,7 +27,7 @@ from trimast.model.resources import Resources
 from trimast.model.status_update import StatusUpdate
 from trimast.model.task import TaskInfo
 from trimast.model.task_lifecycle import TaskState
-from trimast.net.grpc_server import new_grpc_server, start_grpc_server
+from trimast.net.grpc.server import new_grpc_server, start_grpc_server
 from trimast.protos.trimast.v1 import (
     agent_link_pb2,
     agent_link_pb2_grpc,

@@ -16,8 +16,8 @@ from trimast.agent.sandbox.fetcher.metrics import FetchMetrics
 from trimast.agent.sandbox.fetcher.settings import FetchRules
 from trimast.agent.sandbox.fetcher.unpacker import RunStep
 from trimast.model.command import Uri
-from trimast.net.content import ContentMissing
-from trimast.net.http_server import HttpServer
+from trimast.net.grpc.content import ContentMissing
+from trimast.net.server.http_server import HttpServer
 
 RULES = FetchRules(allow_loopback=True, bytes_max=3_000_000, stall_ms=20_000)
 

@@ -15,7 +15,7 @@ from trimast.agent.runtime.usage import TaskUsage
 from trimast.auth.principal import ANYBODY
 from trimast.mesos.json_pieces import json_pieces
 from trimast.mesos.renderer import Renderer
-from trimast.net.http_server import HttpServer, new_application
+from trimast.net.server.http_server import HttpServer, new_application
 
 Get = Callable[[str], "aiohttp.client._RequestContextManager"]
 

@@ -9,7 +9,7 @@ from trimast.agent.server.standby_notice import StandbyNotice
 from trimast.model import agent_link
 from trimast.model.agent import inventory_digest
 from trimast.model.agent_link import Hello, LinkId
-from trimast.net.leader_finder import LeaderFinder
+from trimast.net.grpc.leader_finder import LeaderFinder
 
 
 class LinkOnly:

@@ -17,7 +17,7 @@ from trimast.agent.sandbox.log_rotation import _record_dropped
 from trimast.agent.sandbox.output_routes import OutputRoutes
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.auth.principal import ANYBODY
-from trimast.net.http_peer import HttpPeer
+from trimast.net.client.http_peer import HttpPeer
 from trimast.output.agent_client import AgentClient, ConnectionPool
 from trimast.output.protocol import Launch
 from trimast.output.reader import Reader

@@ -8,7 +8,7 @@ from typing import Any
 import grpc
 import grpc.aio
 
-from trimast.net.grpc_server import new_grpc_server, start_grpc_server
+from trimast.net.grpc.server import new_grpc_server, start_grpc_server
 from trimast.protos.trimast.v1 import cluster_pb2, cluster_pb2_grpc
 
 EpochWaiter = Callable[[], Awaitable[int]]

@@ -8,7 +8,7 @@ from typing import Any
 from aiohttp import web
 
 from trimast.net.errors import INDEX_HEADER, ErrorCode
-from trimast.net.http_server import HttpServer, json_error, new_application
+from trimast.net.server.http_server import HttpServer, json_error, new_application
 
 LOCAL_PATHS = ("/v1/status/", "/v1/backups/local")
 

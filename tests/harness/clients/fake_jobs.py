@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from trimast.master.views.job_rows import InstanceRow, JobRow
+from trimast.master.views.jobs.rows import InstanceRow, JobRow
 
 
 def a_job(name: str = "web", state: str = "running", **fields: Any) -> dict[str, Any]:

@@ -5,7 +5,7 @@ import socket
 from collections.abc import Callable
 
 from tests.harness.clients.fake_master import FakeMaster, run
-from trimast.net.api_client import ApiClient
+from trimast.net.client.api_client import ApiClient
 
 Story = Callable[[ApiClient, FakeMaster], object]
 

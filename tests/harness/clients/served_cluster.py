@@ -20,22 +20,22 @@ from trimast.agent.sandbox.output_routes import OutputRoutes
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.auth.principal import ANYBODY, Principal, acting_for
 from trimast.jobs.api import JobApi
-from trimast.master.api.agent_routes import AgentRoutes
-from trimast.master.api.handover_routes import HandoverRoutes
+from trimast.master.api.access.handover_routes import HandoverRoutes
+from trimast.master.api.cluster.agent_routes import AgentRoutes
+from trimast.master.api.frameworks.task_routes import TaskRoutes
 from trimast.master.api.jobs.assembly import build_job_routes
-from trimast.master.api.jobs.result_routes import ResultRoutes
-from trimast.master.api.log_routes import LogRoutes
-from trimast.master.api.report_routes import ReportRoutes
+from trimast.master.api.jobs.report_routes import ReportRoutes
+from trimast.master.api.jobs.volume_routes import VolumeRoutes
+from trimast.master.api.results.log_routes import LogRoutes
+from trimast.master.api.results.result_routes import ResultRoutes
+from trimast.master.api.results.sandbox_routes import SandboxRoutes
 from trimast.master.api.router import Router
-from trimast.master.api.sandbox_routes import SandboxRoutes
-from trimast.master.api.task_routes import TaskRoutes
-from trimast.master.api.volume_routes import VolumeRoutes
 from trimast.master.views.history import ClusterHistory
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS
 from trimast.model.task_lifecycle import TaskState
-from trimast.net.api_client import ApiClient
-from trimast.net.http_server import HttpServer, new_application
+from trimast.net.client.api_client import ApiClient
+from trimast.net.server.http_server import HttpServer, new_application
 
 
 class ServedCluster:

@@ -7,9 +7,9 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from trimast.jobs.bundle import upload_files
-from trimast.net.api_client import ApiClient, Document
+from trimast.net.client.api_client import ApiClient, Document
+from trimast.net.client.uploads import ContentChanged, Upload
 from trimast.net.errors import InvalidRequest
-from trimast.net.uploads import ContentChanged, Upload
 
 
 class UploadSink(ApiClient):

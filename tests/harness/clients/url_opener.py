@@ -6,8 +6,8 @@ from http.client import HTTPResponse, HTTPSConnection
 from typing import Any
 from urllib.request import HTTPSHandler, OpenerDirector, ProxyHandler, Request, build_opener
 
-from trimast.net.http_peer import HttpPeer
-from trimast.net.short_http import open_socket
+from trimast.net.client.http_peer import HttpPeer
+from trimast.net.client.short_http import open_socket
 
 
 def opener_for(peer: HttpPeer) -> OpenerDirector:

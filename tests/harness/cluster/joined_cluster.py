@@ -35,7 +35,7 @@ from trimast.cli.machines.token_input import STANDARD_INPUT
 from trimast.local.processes import keepers_under, launchers_under, stop
 from trimast.model.identity import IdentityKind
 from trimast.model.join_token import parse_token
-from trimast.net.http_peer import HttpPeer
+from trimast.net.client.http_peer import HttpPeer
 
 TOKEN = re.compile(r"trimast1-\S+")
 RECOVERY_KEY = re.compile(KEY_PATTERN)

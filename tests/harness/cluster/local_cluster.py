@@ -17,7 +17,7 @@ from trimast.local.cluster_file import ClusterFile
 from trimast.local.lifecycle import bring_down, bring_up, cluster_in, revive
 from trimast.local.startup import SETTINGS_NAME
 from trimast.model.resources import NOTHING
-from trimast.net.api_client import ApiClient
+from trimast.net.client.api_client import ApiClient
 
 StartCluster = Callable[..., ClusterFile]
 

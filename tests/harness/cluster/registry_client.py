@@ -6,8 +6,8 @@ from random import Random
 import grpc.aio
 
 from trimast.local.cluster_file import ClusterFile, Master
-from trimast.net.api_client import ApiClient
-from trimast.net.leader_finder import LeaderFinder, NoLeader
+from trimast.net.client.api_client import ApiClient
+from trimast.net.grpc.leader_finder import LeaderFinder, NoLeader
 from trimast.protos.mesos.v1.scheduler import scheduler_pb2
 from trimast.protos.trimast.v1 import scheduler_link_pb2_grpc
 

@@ -8,7 +8,7 @@ from pathlib import Path
 from tests.harness.cluster.services import again_and_again
 from trimast.auth.known_clusters import list_master_addresses
 from trimast.cli.connection import TIMEOUT_DEFAULT_S
-from trimast.net.api_client import ApiClient
+from trimast.net.client.api_client import ApiClient
 from trimast.net.errors import ClusterError
 
 

@@ -3,9 +3,9 @@
 from typing import NamedTuple
 
 from tests.harness.leader.invariants import require
-from trimast.master.leader.jobs.feasibility import Snapshot
-from trimast.master.leader.jobs.forecast import AgentForecast, is_current
-from trimast.master.leader.jobs.memory.reservations import Purpose, Reservation
+from trimast.master.leader.scheduler.feasibility import Snapshot
+from trimast.master.leader.scheduler.forecast import AgentForecast, is_current
+from trimast.master.leader.scheduler.memory.reservations import Purpose, Reservation
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.starts import StartInstances
 from trimast.model.ids import AgentId, JobName

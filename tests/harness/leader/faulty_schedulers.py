@@ -7,7 +7,8 @@ import pytest
 from msgspec.structs import replace
 
 from tests.harness.leader.invariants import Violation
-from trimast.master.leader.jobs import feasibility, placement, replacements, rolling_updates
+from trimast.master.leader.scheduler import feasibility, placement
+from trimast.master.leader.services import replacements, rolling_updates
 from trimast.master.registry.jobs import lifecycle, reports
 from trimast.master.registry.jobs import starts as start_commands
 from trimast.master.registry.jobs.records import Instance

@@ -7,16 +7,16 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
-from trimast.master.leader.jobs import starts as scheduling
-from trimast.master.leader.jobs.memory.queue import QueuePolicy
+from trimast.master.leader.scheduler import starts as scheduling
+from trimast.master.leader.scheduler.memory.queue import QueuePolicy
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.command import Command
 from trimast.master.registry.jobs.records import Instance, JobRecord, JobState, StopReason
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.starts import StartInstances
-from trimast.master.registry.jobs.targets import next_version, split_by_version
 from trimast.master.registry.records import AgentState, JobVolume, TaskRecord
+from trimast.master.registry.services.targets import next_version, split_by_version
 from trimast.master.registry.state import RegistryState
 from trimast.model.container import Network
 from trimast.model.ids import AgentId, JobName, TaskKey

@@ -16,10 +16,10 @@ from trimast.master.leader.settings import LeaderSettings
 from trimast.master.leader.takeover import take_over
 from trimast.master.registry.apply import apply
 from trimast.master.registry.clock import ClusterMs
+from trimast.master.registry.cluster.roles import change_from_fields
 from trimast.master.registry.command import Entry
 from trimast.master.registry.epochs import BeginEpoch
 from trimast.master.registry.outcome import Outcome
-from trimast.master.registry.roles import change_from_fields
 from trimast.master.registry.state import RegistryState
 from trimast.master.registry.versions import COMMAND_VERSION
 from trimast.model import agent_link

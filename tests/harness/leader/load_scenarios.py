@@ -22,15 +22,16 @@ from tests.harness.leader.job_cluster import an_agent
 from tests.harness.leader.led_cluster import a_report, a_task
 from tests.harness.leader.metered_cluster import Meter, MeteredCluster
 from tests.harness.registry.access_commands import FOUND
-from trimast.master.api.pool_routes import PoolSettings, change_pool
+from trimast.master.api.cluster.pool_routes import PoolSettings, change_pool
 from trimast.master.leader import effects as fx
 from trimast.master.leader import events as ev
-from trimast.master.leader.jobs import eviction, reservations
 from trimast.master.leader.presence import StreamId
-from trimast.master.registry.agents import RETURN_WITHIN_MS, DrainAgent
-from trimast.master.registry.auth import GrantAccess
+from trimast.master.leader.results import eviction
+from trimast.master.leader.scheduler import reservations
+from trimast.master.registry.access.auth import GrantAccess
+from trimast.master.registry.cluster.agents import RETURN_WITHIN_MS, DrainAgent
+from trimast.master.registry.cluster.pools import SetPool
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
-from trimast.master.registry.pools import SetPool
 from trimast.master.registry.records import AgentState, Drain, TaskRecord
 from trimast.master.registry.state import RegistryState
 from trimast.master.server import admission

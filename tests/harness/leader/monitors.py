@@ -12,8 +12,8 @@ from trimast.master.leader import takeover
 from trimast.master.leader.dispatch import Leader
 from trimast.master.leader.effects import LeaderEffect, Propose
 from trimast.master.leader.events import CommandDecided, LeaderEvent
-from trimast.master.leader.jobs import preemption, reservations, starts
-from trimast.master.leader.jobs.memory.reservations import Purpose
+from trimast.master.leader.scheduler import preemption, reservations, starts
+from trimast.master.leader.scheduler.memory.reservations import Purpose
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.command import Command
 from trimast.master.registry.jobs.reports import StopInstances

@@ -21,7 +21,7 @@ from tests.harness.leader.random_jobs import (
     parse,
 )
 from trimast.master.leader import events as ev
-from trimast.master.registry.agents import DrainAgent
+from trimast.master.registry.cluster.agents import DrainAgent
 from trimast.master.registry.command import Command, Entry
 from trimast.master.registry.jobs.records import StopReason
 from trimast.master.registry.jobs.reports import StopInstances

@@ -9,9 +9,9 @@ from msgspec.structs import replace
 
 from tests.harness.leader.job_cluster import JobCluster, an_agent
 from trimast.master.leader.effects import LeaderEffect, Propose
-from trimast.master.leader.jobs.memory.reservations import Purpose, Reservation
-from trimast.master.leader.jobs.scheduler import JobScheduler
 from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.scheduler.memory.reservations import Purpose, Reservation
+from trimast.master.leader.scheduler.state import JobScheduler
 from trimast.master.leader.state import MORE_AFTER_MS, LeaderState
 from trimast.master.registry.command import Command
 from trimast.model.ids import AgentId, JobName

@@ -14,7 +14,7 @@ from tests.harness.leader.led_cluster import AGENT_INFO
 from trimast.agent.results.manifests import write_manifest
 from trimast.agent.results.transfer import Transfer
 from trimast.master.leader.effects import LeaderEffect, SendOrder
-from trimast.master.leader.jobs import eviction
+from trimast.master.leader.results import eviction
 from trimast.master.registry.snapshot import capture
 from trimast.master.server.registry_codec import SnapshotDecoder, snapshot_chunks
 from trimast.model.agent import AgentInfo

@@ -23,9 +23,9 @@ from tests.harness.machines.records import Records, recorded
 from trimast.auth.own_identity import OwnIdentity
 from trimast.jobs import Job, submit
 from trimast.model.identity import IdentityKind
+from trimast.net.client.http_peer import HttpPeer
+from trimast.net.client.master_locator import MASTER_STATUS_PATH
 from trimast.net.errors import ClusterError
-from trimast.net.http_peer import HttpPeer
-from trimast.net.master_locator import MASTER_STATUS_PATH
 
 ADMIN: Final = "alice"
 DEVELOPER: Final = "bob"

@@ -12,7 +12,7 @@ from trimast.master.leader.events import CommandRequested, LeaderEvent
 from trimast.master.registry.request_outcomes import ClientRequest, RequestOutcome
 from trimast.master.registry.requests import RecordOutcome
 from trimast.master.server.change_watch import ChangeWatch
-from trimast.net.http_peer import HttpPeer
+from trimast.net.client.http_peer import HttpPeer
 
 REQUEST = 7
 

@@ -9,14 +9,14 @@ from aiohttp.test_utils import TestClient, TestServer
 from tests.harness.callers import authenticate_as
 from tests.harness.master.job_api import JobEdge, hold_no_file
 from trimast.auth.principal import ANYBODY
-from trimast.master.api.agent_routes import AgentRoutes
+from trimast.master.api.cluster.agent_routes import AgentRoutes
+from trimast.master.api.cluster.role_routes import RoleRoutes
+from trimast.master.api.frameworks.task_routes import TaskRoutes
 from trimast.master.api.jobs.assembly import build_job_routes
-from trimast.master.api.role_routes import RoleRoutes
 from trimast.master.api.router import Router
-from trimast.master.api.task_routes import TaskRoutes
 from trimast.master.views.history import ClusterHistory
 from trimast.net.errors import DO_NOT_FORWARD
-from trimast.net.http_server import new_application
+from trimast.net.server.http_server import new_application
 
 Send = Callable[..., Awaitable[Any]]
 Story = Callable[[JobEdge, Send], Awaitable[None]]

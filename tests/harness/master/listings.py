@@ -6,10 +6,10 @@ from types import SimpleNamespace
 from typing import Any
 
 from trimast.auth.principal import ANYBODY, acting_for
-from trimast.master.api.agent_routes import AgentRoutes
-from trimast.master.api.framework_routes import FrameworkRoutes
+from trimast.master.api.cluster.agent_routes import AgentRoutes
+from trimast.master.api.frameworks.framework_routes import FrameworkRoutes
+from trimast.master.api.frameworks.task_routes import TaskRoutes
 from trimast.master.api.pages import PageRequest
-from trimast.master.api.task_routes import TaskRoutes
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.state import RegistryState
 from trimast.master.views.history import ClusterHistory

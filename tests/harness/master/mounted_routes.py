@@ -9,7 +9,7 @@ from trimast.master.api.router import Router
 from trimast.master.registry.state import RegistryState
 from trimast.master.server.change_watch import ChangeWatch
 from trimast.master.server.operator_requests import OperatorRequests
-from trimast.net.http_server import new_application
+from trimast.net.server.http_server import new_application
 
 
 def application(owner: object, registry: RegistryState, state: object = None) -> web.Application:

@@ -7,11 +7,11 @@ from click.testing import CliRunner
 from tests.harness.clients.command import CommandResult
 from tests.harness.leader.led_cluster import AGENT, AGENT_INFO, FRAMEWORK, FRAMEWORK_INFO, a_task
 from trimast.master.recovery.__main__ import cli
-from trimast.master.registry.agents import AdmitAgent
+from trimast.master.registry.cluster.agents import AdmitAgent
 from trimast.master.registry.command import OLDEST_VERSION, Command, Entry
 from trimast.master.registry.epochs import BeginEpoch
-from trimast.master.registry.frameworks import AdmitFramework
-from trimast.master.registry.tasks import LaunchTask
+from trimast.master.registry.frameworks.registration import AdmitFramework
+from trimast.master.registry.frameworks.tasks import LaunchTask
 from trimast.master.registry.versions import AdoptRules
 from trimast.master.server.registry_codec import command_to_bytes
 from trimast.model.ids import MasterId, TaskId

@@ -17,7 +17,7 @@ from tests.harness.conditions import eventually
 from trimast.local.cluster_file import ClusterFile, Master
 from trimast.local.lifecycle import free_ports
 from trimast.local.startup import log_of
-from trimast.net.listener import is_listening
+from trimast.net.server.listener import is_listening
 
 DEPLOY = Path(__file__).parents[3] / "deploy"
 TRAEFIK = shutil.which("traefik") or shutil.which(f"{sys.prefix}/traefik/bin/traefik")

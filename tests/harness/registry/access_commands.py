@@ -4,7 +4,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from trimast.master.registry.auth import (
+from trimast.master.registry.access.auth import (
     AccessCommand,
     CreateAuthority,
     CreateToken,

@@ -6,7 +6,7 @@ from trimast.master.registry.jobs.cohorts import find_cohort
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.state import RegistryState
-from trimast.master.views.job_health import count_unreachable
+from trimast.master.views.jobs.health import count_unreachable
 
 
 def check_census(registry: RegistryState) -> None:

@@ -17,7 +17,32 @@ from tests.harness.leader.led_cluster import (
 )
 from tests.harness.registry.access_commands import ACCESS_COMMANDS
 from trimast.framework.operations import reserve, tracked
-from trimast.master.registry.agents import (
+from trimast.master.registry.access.auth import (
+    ConfirmMaster,
+    ForgetMaster,
+    MapAccount,
+    ReplaceAuthority,
+)
+from trimast.master.registry.access.auth_state import LockoutRecord, PasswordHashes
+from trimast.master.registry.access.handover import HandOverJobs
+from trimast.master.registry.access.lockout import (
+    BeginLockout,
+    FinishLockout,
+    ResealSecret,
+    Suspects,
+)
+from trimast.master.registry.access.logins import (
+    AgeCredentials,
+    CreateLink,
+    EndLogin,
+    EndSession,
+    ExpireLogins,
+    ExpireSessions,
+    OpenSession,
+)
+from trimast.master.registry.access.secrets import DeleteSecret, SetSecret
+from trimast.master.registry.checkpoints.copies import UpdateCheckpointHolders
+from trimast.master.registry.cluster.agents import (
     AdmitAgent,
     DrainAgent,
     ExpireAgent,
@@ -32,19 +57,14 @@ from trimast.master.registry.agents import (
     TrustAgent,
     UpdateAgent,
 )
-from trimast.master.registry.auth import ConfirmMaster, ForgetMaster, MapAccount, ReplaceAuthority
-from trimast.master.registry.auth_state import LockoutRecord, PasswordHashes
-from trimast.master.registry.autopilot import ConfigureAutopilot, RecordAutopilotDecision
-from trimast.master.registry.backups import (
+from trimast.master.registry.cluster.autopilot import ConfigureAutopilot, RecordAutopilotDecision
+from trimast.master.registry.cluster.backups import (
     RecordBackup,
     RecordBackupFailure,
     ReleaseHold,
     SetRecoveryKey,
 )
-from trimast.master.registry.checkpoints.copies import UpdateCheckpointHolders
-from trimast.master.registry.command import Command
-from trimast.master.registry.epochs import BeginEpoch, ConfirmQuorum, RecordInternalError
-from trimast.master.registry.failovers import (
+from trimast.master.registry.cluster.failovers import (
     BeginDiskDrill,
     BeginDrill,
     BeginIsolationDrill,
@@ -52,17 +72,33 @@ from trimast.master.registry.failovers import (
     Reconnections,
     RecordFailover,
 )
-from trimast.master.registry.frameworks import (
+from trimast.master.registry.cluster.maintenance import ScheduleMaintenance, SetMachineMode
+from trimast.master.registry.cluster.policy import AdoptPolicy, SetPolicy
+from trimast.master.registry.cluster.pool_records import PoolInfo, Stage
+from trimast.master.registry.cluster.pools import MoveMachine, RemovePool, RequestMachines, SetPool
+from trimast.master.registry.cluster.roles import RoleChange, SetRoles
+from trimast.master.registry.command import Command
+from trimast.master.registry.epochs import BeginEpoch, ConfirmQuorum, RecordInternalError
+from trimast.master.registry.frameworks.registration import (
     AdmitFramework,
     MarkFrameworkDisconnected,
     RemoveFramework,
     RetireTasks,
 )
+from trimast.master.registry.frameworks.reservations import (
+    AcknowledgeOperation,
+    ConvertResources,
+    RemoveDestroyedVolumes,
+)
+from trimast.master.registry.frameworks.tasks import (
+    AcknowledgeStatusUpdate,
+    LaunchGroup,
+    LaunchTask,
+    MarkTaskGone,
+    RequestKill,
+    UpdateTaskStatus,
+)
 from trimast.master.registry.jobs.cron import RunCronJob
-from trimast.master.registry.jobs.eviction import EvictJobs, EvictTombstones, FinishManifests
-from trimast.master.registry.jobs.handover import HandOverJobs
-from trimast.master.registry.jobs.lost_results import FinishResultAudit, MarkResultsLost
-from trimast.master.registry.jobs.progress import FinishRestart, RecordProgress
 from trimast.master.registry.jobs.records import ReservedRoom, StopReason, Survivor
 from trimast.master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
 from trimast.master.registry.jobs.retries import RetryWithVersion
@@ -81,23 +117,7 @@ from trimast.master.registry.jobs.submission import (
     SetJobAside,
     SubmitJob,
 )
-from trimast.master.registry.jobs.surges import SurgeInstances, SurgeStep
-from trimast.master.registry.jobs.survivors import RecordSurvivors
 from trimast.master.registry.jobs.volume_commands import AdoptVolumes, DeleteVolume
-from trimast.master.registry.lockout import BeginLockout, FinishLockout, ResealSecret, Suspects
-from trimast.master.registry.logins import (
-    AgeCredentials,
-    CreateLink,
-    EndLogin,
-    EndSession,
-    ExpireLogins,
-    ExpireSessions,
-    OpenSession,
-)
-from trimast.master.registry.maintenance import ScheduleMaintenance, SetMachineMode
-from trimast.master.registry.policy import AdoptPolicy, SetPolicy
-from trimast.master.registry.pool_records import PoolInfo, Stage
-from trimast.master.registry.pools import MoveMachine, RemovePool, RequestMachines, SetPool
 from trimast.master.registry.records import (
     Absence,
     Drain,
@@ -108,21 +128,11 @@ from trimast.master.registry.records import (
 )
 from trimast.master.registry.request_outcomes import JobRevision, RequestOutcome
 from trimast.master.registry.requests import RecordOutcome
-from trimast.master.registry.reservations import (
-    AcknowledgeOperation,
-    ConvertResources,
-    RemoveDestroyedVolumes,
-)
-from trimast.master.registry.roles import RoleChange, SetRoles
-from trimast.master.registry.secrets import DeleteSecret, SetSecret
-from trimast.master.registry.tasks import (
-    AcknowledgeStatusUpdate,
-    LaunchGroup,
-    LaunchTask,
-    MarkTaskGone,
-    RequestKill,
-    UpdateTaskStatus,
-)
+from trimast.master.registry.results.eviction import EvictJobs, EvictTombstones, FinishManifests
+from trimast.master.registry.results.lost_results import FinishResultAudit, MarkResultsLost
+from trimast.master.registry.services.progress import FinishRestart, RecordProgress
+from trimast.master.registry.services.surges import SurgeInstances, SurgeStep
+from trimast.master.registry.services.survivors import RecordSurvivors
 from trimast.master.registry.versions import AdoptRules
 from trimast.model.access import AuthorityRecord
 from trimast.model.agent import BrokenGpu, HeldVolume, Incarnation

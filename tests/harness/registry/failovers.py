@@ -1,6 +1,6 @@
 """The report of a failover that has just begun."""
 
-from trimast.master.registry.failovers import Reconnections, RecordFailover
+from trimast.master.registry.cluster.failovers import Reconnections, RecordFailover
 from trimast.model.ids import MasterId
 
 BEGUN = RecordFailover(

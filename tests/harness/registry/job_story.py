@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from tests.harness.leader.job_cluster import an_agent
 from tests.harness.leader.led_cluster import a_report
 from tests.harness.registry.story import Story
-from trimast.master.registry.agents import AdmitAgent
+from trimast.master.registry.cluster.agents import AdmitAgent
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.reports import UpdateInstanceStatuses
 from trimast.master.registry.jobs.starts import AgentAssignment, StartInstances

@@ -5,10 +5,10 @@ from msgspec.structs import replace
 from tests.harness.leader.led_cluster import AGENT, AGENT_INFO, FRAMEWORK, FRAMEWORK_INFO
 from tests.harness.registry.story import Story
 from trimast.framework.operations import reserve, tracked
-from trimast.master.registry.agents import AdmitAgent
-from trimast.master.registry.frameworks import AdmitFramework
+from trimast.master.registry.cluster.agents import AdmitAgent
+from trimast.master.registry.frameworks.registration import AdmitFramework
+from trimast.master.registry.frameworks.reservations import ConvertResources
 from trimast.master.registry.outcome import APPLIED, Outcome
-from trimast.master.registry.reservations import ConvertResources
 from trimast.model.agent import AgentInfo
 from trimast.model.ids import OperationId
 from trimast.model.operation import Operation

@@ -4,15 +4,15 @@ from collections import Counter
 
 from tests.harness.leader.led_cluster import AGENT, AGENT_INFO, FRAMEWORK, FRAMEWORK_INFO, a_task
 from tests.harness.registry.census import check_census
-from trimast.master.registry.agents import AdmitAgent
 from trimast.master.registry.apply import apply
+from trimast.master.registry.cluster.agents import AdmitAgent
 from trimast.master.registry.command import Command, Entry
 from trimast.master.registry.epochs import BeginEpoch
-from trimast.master.registry.frameworks import AdmitFramework
+from trimast.master.registry.frameworks.registration import AdmitFramework
+from trimast.master.registry.frameworks.tasks import LaunchTask
 from trimast.master.registry.jobs.limits import JobBudget
 from trimast.master.registry.outcome import Outcome
 from trimast.master.registry.state import RegistryState
-from trimast.master.registry.tasks import LaunchTask
 from trimast.master.server.registry_codec import command_from_bytes, command_to_bytes
 from trimast.model.ids import MasterId
 from trimast.model.resource_kind import plain

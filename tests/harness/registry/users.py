@@ -5,8 +5,8 @@ from msgspec.structs import replace
 from tests.harness.leader.led_cluster import FRAMEWORK, FRAMEWORK_INFO
 from tests.harness.registry.access_commands import FOUND
 from tests.harness.registry.story import Story
-from trimast.master.registry.auth import GrantAccess
-from trimast.master.registry.frameworks import AdmitFramework
+from trimast.master.registry.access.auth import GrantAccess
+from trimast.master.registry.frameworks.registration import AdmitFramework
 from trimast.master.registry.jobs.submission import SubmitJob
 from trimast.model.access import Grant, Level
 from trimast.model.ids import JobName

@@ -10,12 +10,12 @@ from tests.harness.leader.led_cluster import FRAMEWORK, TASK, a_cluster_with_age
 from tests.harness.leader.recorded_attempts import ENDED_MS, a_job_with, an_attempt
 from tests.harness.steps import finish_steps
 from trimast.auth.principal import ANYBODY, acting_for
-from trimast.master.api.task_routes import TaskRoutes
+from trimast.master.api.frameworks.task_routes import TaskRoutes
 from trimast.master.registry.state import RegistryState
-from trimast.master.views.attempts import attempt_rows
 from trimast.master.views.history import ClusterHistory
-from trimast.master.views.job_report import report_job
-from trimast.master.views.job_rows import instance_row
+from trimast.master.views.jobs.attempts import attempt_rows
+from trimast.master.views.jobs.report import report_job
+from trimast.master.views.jobs.rows import instance_row
 
 ADDRESS = "10.0.0.7"
 NAME = "node7"

@@ -16,7 +16,7 @@ from trimast.master.api.jobs.listing import select_jobs
 from trimast.master.api.pages import PageRequest, encode_page
 from trimast.master.registry.jobs.records import JobRecord, JobState
 from trimast.master.registry.state import RegistryState
-from trimast.master.views import job_explanations
+from trimast.master.views.jobs import explanations as job_explanations
 from trimast.model.ids import JobName
 from trimast.model.jobs.parser import job_from_fields
 

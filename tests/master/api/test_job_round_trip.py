@@ -1,7 +1,7 @@
 """Jobs in the log and in snapshots come out as they went in."""
 
 from tests.harness.leader.job_cluster import JobCluster, an_agent
-from trimast.master.registry.agents import DrainAgent
+from trimast.master.registry.cluster.agents import DrainAgent
 from trimast.master.registry.records import Drain
 from trimast.master.registry.snapshot import capture
 from trimast.master.server.registry_codec import SnapshotDecoder, snapshot_chunks

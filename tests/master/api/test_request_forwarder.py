@@ -18,7 +18,7 @@ from trimast.master.api import forwarder
 from trimast.master.server.leader_check import LeaderCheck
 from trimast.master.server.peers import MasterAddress, PeerDirectory
 from trimast.net.errors import DO_NOT_FORWARD, FORWARD_HEADER
-from trimast.net.http_guard import CLIENT_CERTIFICATE, ON_BEHALF_OF
+from trimast.net.server.http_guard import CLIENT_CERTIFICATE, ON_BEHALF_OF
 from trimast.replication.membership import BLANK
 
 

@@ -19,7 +19,7 @@ from trimast.master.registry.state import RegistryState
 from trimast.master.server.change_watch import ChangeWatch
 from trimast.master.server.operator_requests import OperatorRequests
 from trimast.model.access import Verb
-from trimast.net.http_server import new_application
+from trimast.net.server.http_server import new_application
 
 
 @dataclass(frozen=True)

@@ -10,11 +10,11 @@ import pytest
 from tests.harness.leader.led_cluster import ONE_CORE, a_task
 from trimast.auth.hash_chain import BYTES_MAX
 from trimast.master.auth.audit import LAUNCHES, NAME, TEXT_MAX, AuditLog, LaunchLog
-from trimast.master.registry.auth import RecordAction
+from trimast.master.registry.access.auth import RecordAction
 from trimast.master.registry.command import Entry
+from trimast.master.registry.frameworks.reservations import ConvertResources
+from trimast.master.registry.frameworks.tasks import LaunchTask
 from trimast.master.registry.outcome import APPLIED, refused
-from trimast.master.registry.reservations import ConvertResources
-from trimast.master.registry.tasks import LaunchTask
 from trimast.model.ids import AgentId, FrameworkId, TaskId
 from trimast.model.operation import Operation, OperationKind
 from trimast.model.refusal import RefusalReason

@@ -10,7 +10,7 @@ from trimast.auth.certificates import facts_of, is_issued_by, key_digest
 from trimast.auth.identity_directory import TlsFilesRefused
 from trimast.master.auth.certificates import BadSigningRequest, Signer, SigningRequest
 from trimast.model.identity import IdentityKind
-from trimast.net.enrollment import request_for
+from trimast.net.client.enrollment import request_for
 
 SEAL = Seal(b"k" * KEY_BYTES)
 

@@ -10,8 +10,8 @@ from tests.harness.registry.access_commands import (
     NEXT_AUTHORITY,
     SMALL,
 )
-from trimast.master.registry.auth import RevokeIdentity, RotateAuthority
-from trimast.master.registry.auth_state import AccessState
+from trimast.master.registry.access.auth import RevokeIdentity, RotateAuthority
+from trimast.master.registry.access.auth_state import AccessState
 from trimast.master.registry.snapshot import capture
 from trimast.master.registry.state import RegistryState
 from trimast.master.server.registry_codec import SnapshotDecoder, snapshot_chunks

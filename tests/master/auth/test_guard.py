@@ -26,7 +26,7 @@ from trimast.master.auth import certificates
 from trimast.master.auth.guard import MasterAccess
 from trimast.master.auth.http_credentials import HttpCredentials
 from trimast.master.config import MasterConfig
-from trimast.master.registry.auth_state import AccessState, LockoutRecord
+from trimast.master.registry.access.auth_state import AccessState, LockoutRecord
 from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.state import RegistryState
 from trimast.master.server.policy import CurrentPolicy

@@ -19,10 +19,10 @@ from trimast.master.auth.interceptor import CallCounts, Caller, CallLimits, call
 from trimast.master.server.streams import IdleStreamError, IdleStreams
 from trimast.model.access import Grant, Level
 from trimast.model.identity import IdentityKind
-from trimast.net.call_limits import ClientCalls
-from trimast.net.coroutine_thread import run_on_new_loop
-from trimast.net.grpc_channel import open_channel
-from trimast.net.grpc_server import new_grpc_server, start_grpc_server
+from trimast.net.client.coroutine_thread import run_on_new_loop
+from trimast.net.grpc.channel import open_channel
+from trimast.net.grpc.server import new_grpc_server, start_grpc_server
+from trimast.net.server.call_limits import ClientCalls
 from trimast.protos.mesos.v1.scheduler import scheduler_pb2
 from trimast.protos.trimast.v1 import (
     agent_link_pb2,

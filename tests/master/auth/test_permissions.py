@@ -29,23 +29,23 @@ from trimast.master.leader.events import (
 )
 from trimast.master.leader.presence import StreamId
 from trimast.master.mesos.call_permissions import check_framework
-from trimast.master.registry.agents import DrainAgent, RemoveAgent
+from trimast.master.registry.access.auth import EnrollIdentity, FinishRotation
 from trimast.master.registry.apply import apply
-from trimast.master.registry.auth import EnrollIdentity, FinishRotation
+from trimast.master.registry.cluster.agents import DrainAgent, RemoveAgent
+from trimast.master.registry.cluster.roles import RoleChange, SetRoles
 from trimast.master.registry.command import Command, Entry
 from trimast.master.registry.epochs import ConfirmQuorum
-from trimast.master.registry.frameworks import AdmitFramework, RemoveFramework
+from trimast.master.registry.frameworks.registration import AdmitFramework, RemoveFramework
+from trimast.master.registry.frameworks.tasks import RequestKill
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
-from trimast.master.registry.roles import RoleChange, SetRoles
 from trimast.master.registry.state import RegistryState
-from trimast.master.registry.tasks import RequestKill
 from trimast.model.access import Grant, Level, Verb
 from trimast.model.framework import FrameworkInfo
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import JOBS, JobInfo
 from trimast.model.jobs.parser import job_from_fields
-from trimast.net.messages import BadMessage
+from trimast.net.grpc.messages import BadMessage
 from trimast.protos.mesos.v1 import mesos_pb2
 from trimast.protos.mesos.v1.scheduler import scheduler_pb2
 

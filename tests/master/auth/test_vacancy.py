@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from tests.harness.registry.access_commands import FOR_AGENTS, FOUND, M1
 from tests.harness.registry.story import Story
 from trimast.master.auth.vacancy import STARTUP_MS, MasterCensus
-from trimast.master.registry.auth import ConfirmMaster, CreateToken, EnrollIdentity
+from trimast.master.registry.access.auth import ConfirmMaster, CreateToken, EnrollIdentity
 from trimast.master.registry.versions import AdoptRules
 from trimast.master.server.peers import PeerDirectory, peers_from_text
 from trimast.model.identity import IdentityKind

@@ -4,7 +4,7 @@ from prometheus_client import CollectorRegistry
 
 from trimast.master.autopilot.policy import Change, Wait
 from trimast.master.autopilot.reporter import WAIT_MIN_S, AutopilotReporter
-from trimast.master.registry.autopilot import RecordAutopilotDecision
+from trimast.master.registry.cluster.autopilot import RecordAutopilotDecision
 from trimast.model.autopilot import Action, WaitReason
 from trimast.replication.membership import ChangeRefusalCause, ChangeRefused
 

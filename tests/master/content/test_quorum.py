@@ -15,8 +15,8 @@ from tests.harness.master.content_masters import ContentMasters, content_masters
 from trimast.master.content.quorum import FileLost, TooFewCopies
 from trimast.master.registry.jobs.submission import JobAction
 from trimast.model.command import Uri
-from trimast.net.content import ContentReader
-from trimast.net.leader_finder import LeaderFinder
+from trimast.net.grpc.content import ContentReader
+from trimast.net.grpc.leader_finder import LeaderFinder
 from trimast.replication.membership import Configuration
 
 UNKNOWN = "0" * 64

@@ -19,7 +19,7 @@ from tests.harness.leader.job_cluster import JobCluster
 from tests.harness.master.content_masters import lone_service
 from tests.harness.master.http_port import http_port
 from trimast.auth.principal import Principal, unrestricted
-from trimast.master.api.file_routes import FileRoutes
+from trimast.master.api.jobs.file_routes import FileRoutes
 from trimast.master.auth.interceptor import Caller, CallLimits
 from trimast.master.content.replicator import ContentReplicator
 from trimast.master.content.store import ContentStore
@@ -31,11 +31,11 @@ from trimast.model.addresses import split_host_port
 from trimast.model.command import content_name
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import MasterId
-from trimast.net.content import ContentMissing, ContentReader
+from trimast.net.client.master_locator import MasterLocator
+from trimast.net.client.uploads import ContentChanged, Destination, Upload, store_on_majority
 from trimast.net.errors import ClusterError
-from trimast.net.leader_finder import LeaderFinder
-from trimast.net.master_locator import MasterLocator
-from trimast.net.uploads import ContentChanged, Destination, Upload, store_on_majority
+from trimast.net.grpc.content import ContentMissing, ContentReader
+from trimast.net.grpc.leader_finder import LeaderFinder
 from trimast.protos.trimast.v1 import content_pb2_grpc
 from trimast.replication.membership import BLANK
 from trimast.replication.replicated_log import LogStatus
@@ -208,7 +208,7 @@ def test_each_file_needs_a_majority_of_its_own(tmp_path: Path) -> None:
 def test_a_slow_upload_repeats_what_was_evicted_meanwhile(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("trimast.net.uploads.RENEW_AFTER_S", 0)
+    monkeypatch.setattr("trimast.net.client.uploads.RENEW_AFTER_S", 0)
     first = Upload.from_bytes(b"first")
 
     def evict_and_read() -> list[bytes]:
@@ -227,7 +227,7 @@ def test_a_slow_upload_repeats_what_was_evicted_meanwhile(
 def test_a_slow_upload_fails_if_its_files_keep_evicting_each_other(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("trimast.net.uploads.RENEW_AFTER_S", 0)
+    monkeypatch.setattr("trimast.net.client.uploads.RENEW_AFTER_S", 0)
 
     def evict_and_read(data: bytes) -> list[bytes]:
         for path in tmp_path.glob("[!.]*"):
@@ -249,7 +249,7 @@ def test_a_slow_upload_fails_if_its_files_keep_evicting_each_other(
 def test_a_slow_upload_reaches_a_master_that_has_replaced_another(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("trimast.net.uploads.RENEW_AFTER_S", 0)
+    monkeypatch.setattr("trimast.net.client.uploads.RENEW_AFTER_S", 0)
 
     async def story() -> None:
         async with (
@@ -385,8 +385,8 @@ def test_a_new_master_copies_what_open_jobs_need(tmp_path: Path) -> None:
 def test_a_reader_waits_while_the_masters_are_away(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("trimast.net.content.ROUND_S", 0)
-    monkeypatch.setattr("trimast.net.content.DENIALS_MAX", 1)
+    monkeypatch.setattr("trimast.net.grpc.content.ROUND_S", 0)
+    monkeypatch.setattr("trimast.net.grpc.content.DENIALS_MAX", 1)
 
     async def story() -> None:
         async with masters(tmp_path, 1) as (addresses, _):
@@ -404,7 +404,7 @@ def test_a_reader_waits_while_the_masters_are_away(
 def test_a_download_leaves_a_master_whose_disk_hangs(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("trimast.net.content.PIECE_TIMEOUT_S", 0.1)
+    monkeypatch.setattr("trimast.net.grpc.content.PIECE_TIMEOUT_S", 0.1)
     name = hashlib.sha256(DATA).hexdigest()
 
     async def story() -> None:

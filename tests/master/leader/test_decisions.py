@@ -17,7 +17,7 @@ from tests.harness.leader.led_cluster import (
 )
 from trimast.master.leader import effects as fx
 from trimast.master.leader import events as ev
-from trimast.master.registry.agents import RecordAbsences
+from trimast.master.registry.cluster.agents import RecordAbsences
 from trimast.master.registry.epochs import ConfirmQuorum
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.task_lifecycle import TaskState

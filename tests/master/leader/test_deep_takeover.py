@@ -7,11 +7,12 @@ import pytest
 
 from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.registry.census import check_census
-from trimast.master.leader import job_turns, takeover
-from trimast.master.leader.jobs.reservations import RESERVE_AFTER_MS
+from trimast.master.leader import takeover
 from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.scheduler import turns as job_turns
+from trimast.master.leader.scheduler.reservations import RESERVE_AFTER_MS
 from trimast.master.registry.jobs.submission import ControlJob, JobAction
-from trimast.master.views.job_explanations import explanation
+from trimast.master.views.jobs.explanations import explanation
 from trimast.model.ids import JobName
 
 JOB_COUNT = 40

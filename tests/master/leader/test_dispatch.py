@@ -18,7 +18,7 @@ from trimast.master.leader.effects import (
     SendUpdate,
 )
 from trimast.master.leader.presence import StreamId
-from trimast.master.registry.agents import DrainAgent
+from trimast.master.registry.cluster.agents import DrainAgent
 from trimast.model import agent_link
 from trimast.model.agent_link import AgentRejected, LinkId
 from trimast.model.ids import TaskKey

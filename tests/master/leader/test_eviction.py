@@ -16,15 +16,15 @@ from tests.simulation.seeds import with_long
 from trimast.jobs import Job
 from trimast.master.leader.effects import RespondToOperator
 from trimast.master.leader.events import CommandRequested
-from trimast.master.leader.jobs import eviction
+from trimast.master.leader.results import eviction
+from trimast.master.registry.cluster.pool_records import Stage
 from trimast.master.registry.command import Command
 from trimast.master.registry.jobs import cron, limits
 from trimast.master.registry.jobs.dependencies import locate_input
-from trimast.master.registry.jobs.eviction import EvictJobs
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
-from trimast.master.registry.pool_records import Stage
-from trimast.master.views.attempts import locate_outputs
+from trimast.master.registry.results.eviction import EvictJobs
+from trimast.master.views.jobs.attempts import locate_outputs
 from trimast.model.ids import JobName
 from trimast.model.jobs.results import JobInput
 from trimast.model.refusal import Refused

@@ -7,15 +7,15 @@ from tests.harness.leader.service_addresses import WEB
 from trimast.master.leader.effects import propose
 from trimast.master.leader.events import CommandDecided
 from trimast.master.leader.failed_commands import note_outcome, refuse_repetitions
+from trimast.master.registry.cluster.pools import RequestMachines
 from trimast.master.registry.command import Command, Entry
 from trimast.master.registry.jobs.cron import RunCronJob
 from trimast.master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
 from trimast.master.registry.jobs.starts import StartInstances
 from trimast.master.registry.jobs.submission import ControlJob, FinishUpdate, JobAction, ScaleJob
 from trimast.master.registry.outcome import Outcome, refused
-from trimast.master.registry.pools import RequestMachines
-from trimast.master.views.job_explanations import explanation
-from trimast.master.views.job_health import summarize_jobs
+from trimast.master.views.jobs.explanations import explanation
+from trimast.master.views.jobs.health import summarize_jobs
 from trimast.model.ids import AgentId, TaskId
 from trimast.model.refusal import RefusalReason
 from trimast.model.task_lifecycle import TaskState

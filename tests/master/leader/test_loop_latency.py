@@ -8,10 +8,10 @@ The bound holds with 200,000 tasks and 100 frameworks. `KNOWN_GROWTH` and `KNOWN
 list the measured exceptions. A retry also walks over the dependents of its job. Four exceptions are
 by design, and their docstrings explain them:
 
-* `find_replaceable` in `master/leader/jobs/replacements.py`
-* `_service_usage` in `master/leader/jobs/reservations.py`
-* the first search in `master/leader/jobs/memory/agent_index.py`
-* `BeginLockout` in `master/registry/lockout.py`
+* `find_replaceable` in `master/leader/services/replacements.py`
+* `_service_usage` in `master/leader/scheduler/reservations.py`
+* the first search in `master/leader/scheduler/memory/agent_index.py`
+* `BeginLockout` in `master/registry/access/lockout.py`
 """
 
 import asyncio
@@ -45,7 +45,7 @@ from tests.harness.leader.load_scenarios import (
 )
 from tests.harness.line_counter import count_lines
 from tests.harness.master.content_masters import LEADING, uris_of
-from trimast.master.api.lockout_routes import filter_in_batches
+from trimast.master.api.access.lockout_routes import filter_in_batches
 from trimast.master.content.references import find_references_blocking
 from trimast.master.leader import events as ev
 from trimast.master.leader import link_traffic
@@ -54,9 +54,9 @@ from trimast.master.leader.liveness.links import MS_PER_AGENT
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.metrics.gauges import StateCollector
 from trimast.master.registry.snapshot import capture
-from trimast.master.views.cluster_counts import cluster_counts
-from trimast.master.views.roles import role_rows
-from trimast.master.views.service_addresses import services_of
+from trimast.master.views.cluster.counts import cluster_counts
+from trimast.master.views.cluster.roles import role_rows
+from trimast.master.views.services.addresses import services_of
 from trimast.model.ids import OfferId, TaskId
 
 pytestmark = pytest.mark.heavy
@@ -151,10 +151,8 @@ BATCH_SIZES: Final = {
     "leader.agents.loss.CONFIRMED_MAX": BatchSize(small=10, verified=100),
     "leader.agents.loss.EXAMINED_MAX": BatchSize(small=20, verified=1_000),
     "leader.agents.loss.MARKED_AGENTS_MAX": BatchSize(small=5, verified=50),
-    "leader.agents.manifests.COST_MAX": BatchSize(small=20, verified=2_000),
     "leader.agents.pings.EARLY_PINGS_MAX": BatchSize(small=1, verified=5),
     "leader.agents.pings.EXAMINED_MAX": BatchSize(small=10, verified=500),
-    "leader.agents.result_audit.EXAMINED_MAX": BatchSize(small=10, verified=200),
     "leader.allocation.CHECKS_MAX": BatchSize(small=50, verified=700),
     "leader.allocation.OFFERS_MAX": BatchSize(small=20, verified=300),
     "leader.allocator.allocator.RECONSIDERED_MAX": BatchSize(small=20, verified=250),
@@ -165,18 +163,20 @@ BATCH_SIZES: Final = {
     "leader.frameworks.paced_responses.BATCH_EFFECTS_MAX": BatchSize(small=10, verified=100),
     "leader.frameworks.paced_responses.BATCH_ITEMS_MAX": BatchSize(small=20, verified=1_000),
     "leader.frameworks.subscription.RETIRED_MAX": BatchSize(small=10, verified=100),
-    "leader.jobs.eviction.EVICTED_MAX": BatchSize(small=5, verified=50),
-    "leader.jobs.eviction.STEPS_MAX": BatchSize(small=5, verified=1_000),
-    "leader.jobs.queue_updates.REQUEUED_MAX": BatchSize(small=20, verified=50),
-    "leader.jobs.reservations.RESERVED_MAX": BatchSize(small=10, verified=200),
-    "leader.jobs.scheduler.WAITING_CHECKED": BatchSize(small=20, verified=1_000),
-    "leader.jobs.starts.SAMPLE": BatchSize(small=10, verified=64),
-    "leader.jobs.starts.STARTED_MAX": BatchSize(small=10, verified=50),
     "leader.jobs.stops.EXAMINED_MAX": BatchSize(small=20, verified=500),
     "leader.jobs.stops.EXAMINED_TASKS_MAX": BatchSize(small=40, verified=2_500),
     "leader.jobs.stops.STOPPED_MAX": BatchSize(small=20, verified=500),
     "leader.pools.machines.COST_MAX": BatchSize(small=50, verified=500),
     "leader.pools.machines.REQUESTED_MAX": BatchSize(small=50, verified=100),
+    "leader.results.eviction.EVICTED_MAX": BatchSize(small=5, verified=50),
+    "leader.results.eviction.STEPS_MAX": BatchSize(small=5, verified=1_000),
+    "leader.results.manifests.COST_MAX": BatchSize(small=20, verified=2_000),
+    "leader.results.result_audit.EXAMINED_MAX": BatchSize(small=10, verified=200),
+    "leader.scheduler.queue_updates.REQUEUED_MAX": BatchSize(small=20, verified=50),
+    "leader.scheduler.reservations.RESERVED_MAX": BatchSize(small=10, verified=200),
+    "leader.scheduler.starts.SAMPLE": BatchSize(small=10, verified=64),
+    "leader.scheduler.starts.STARTED_MAX": BatchSize(small=10, verified=50),
+    "leader.scheduler.state.WAITING_CHECKED": BatchSize(small=20, verified=1_000),
     "leader.takeover.RESUMED_MAX": BatchSize(small=10, verified=100),
     "server.admission.PRESENTED_MAX": BatchSize(small=10, verified=100),
 }
@@ -299,7 +299,7 @@ def test_neither_a_takeover_nor_a_summary_walks_over_the_waiting_jobs() -> None:
 INJECTION_POINTS: Final = {
     "AgentDisconnected": "trimast.master.leader.dispatch.on_agent_disconnected",
     "EXPIRE_FILTERS": "trimast.master.leader.allocator.allocator.OfferFilters.drop_expired",
-    "apply RecordAbsences": "trimast.master.registry.agents.RecordAbsences.apply",
+    "apply RecordAbsences": "trimast.master.registry.cluster.agents.RecordAbsences.apply",
 }
 """A handler, a periodic task and a command, each with a function that only it calls."""
 

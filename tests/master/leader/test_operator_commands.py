@@ -25,8 +25,8 @@ from trimast.master.leader.events import (
     KillRequested,
     PauseRequested,
 )
+from trimast.master.registry.cluster.roles import RoleChange, SetRoles
 from trimast.master.registry.outcome import APPLIED, Applied, refused
-from trimast.master.registry.roles import RoleChange, SetRoles
 from trimast.model.agent import AgentInfo
 from trimast.model.agent_link import KeepVolumes, LinkId, PauseTask
 from trimast.model.ids import TaskId, TaskKey

@@ -8,7 +8,7 @@ from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.leader.led_cluster import SETTINGS
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.roles import HALF_LIVES, RECOUNT_INTERVAL_MS
-from trimast.master.registry.usage import UsageKey, record_usage
+from trimast.master.registry.cluster.usage import UsageKey, record_usage
 from trimast.model.resources import Resources
 from trimast.model.units import DAY_MS
 

@@ -15,9 +15,9 @@ from tests.harness.leader.led_cluster import (
 from trimast.master.leader import events as ev
 from trimast.master.leader.presence import StreamId
 from trimast.master.leader.requests import request_digest, request_number
-from trimast.master.registry.agents import AdmitAgent, DrainAgent
+from trimast.master.registry.cluster.agents import AdmitAgent, DrainAgent
+from trimast.master.registry.frameworks.tasks import LaunchTask
 from trimast.master.registry.outcome import APPLIED
-from trimast.master.registry.tasks import LaunchTask
 from trimast.model.agent_link import LinkId
 from trimast.model.ids import AgentId, OfferId, TaskId
 

@@ -30,17 +30,21 @@ from trimast.master.leader.restore_hold import (
     resolve_differences,
 )
 from trimast.master.registry.apply import apply
-from trimast.master.registry.backups import ReleaseHold
+from trimast.master.registry.cluster.backups import ReleaseHold
+from trimast.master.registry.cluster.restore import begin_restored_cluster, hold_work
 from trimast.master.registry.jobs.records import JobState
 from trimast.master.registry.jobs.submission import JobAction
 from trimast.master.registry.records import TaskRecord
-from trimast.master.registry.restore import begin_restored_cluster, hold_work
 from trimast.master.registry.snapshot import capture
 from trimast.master.registry.state import RegistryState
 from trimast.master.server.registry_codec import SnapshotDecoder, snapshot_chunks
-from trimast.master.views.job_explanations import explanation
-from trimast.master.views.restore_hold import hold_rows, validate_job_release, validate_release
-from trimast.master.views.service_addresses import address_of
+from trimast.master.views.cluster.restore_hold import (
+    hold_rows,
+    validate_job_release,
+    validate_release,
+)
+from trimast.master.views.jobs.explanations import explanation
+from trimast.master.views.services.addresses import address_of
 from trimast.model.agent import HeldTask, ServiceTask
 from trimast.model.agent_link import Inventory, KillTask, LinkId
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey

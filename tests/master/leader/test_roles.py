@@ -11,13 +11,13 @@ from tests.harness.leader.operator_conversions import ask
 from trimast.master.leader.allocator.ledger import OfferLedger
 from trimast.master.leader.effects import RescindOffer, RespondToOperator
 from trimast.master.leader.events import OffersDeclined, OffersRevived, OffersSuppressed
-from trimast.master.leader.jobs.prefetch import WAIT_MAX_MS
 from trimast.master.leader.roles import validate_role_limits
+from trimast.master.leader.scheduler.prefetch import WAIT_MAX_MS
+from trimast.master.registry.cluster.roles import RoleChange, SetRoles
 from trimast.master.registry.jobs.records import JobState
 from trimast.master.registry.records import AgentState
-from trimast.master.registry.roles import RoleChange, SetRoles
-from trimast.master.views.job_explanations import explanation
-from trimast.master.views.offer_reasons import reasons
+from trimast.master.views.frameworks.offer_reasons import reasons
+from trimast.master.views.jobs.explanations import explanation
 from trimast.model.ids import AgentId, JobName, TaskId
 from trimast.model.operation import OperationKind
 from trimast.model.refusal import Refused

@@ -9,7 +9,7 @@ from tests.harness.leader.fleet_cluster import FleetCluster
 from tests.harness.leader.led_cluster import AGENT
 from tests.harness.leader.random_cluster import RandomRun
 from trimast.master.leader.jobs import cron
-from trimast.master.registry.agents import DrainAgent
+from trimast.master.registry.cluster.agents import DrainAgent
 from trimast.master.registry.command import Entry
 from trimast.master.registry.records import Drain
 from trimast.model.task_lifecycle import TaskState

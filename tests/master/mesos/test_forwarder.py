@@ -21,9 +21,9 @@ from trimast.mesos.facts import STREAM_ID
 from trimast.mesos.legacy_routes import with_refusal_responses
 from trimast.model.access import FULL_ACCESS
 from trimast.model.identity import IdentityKind
-from trimast.net.http_guard import ON_BEHALF_OF
-from trimast.net.http_server import HttpServer, new_application
-from trimast.net.large_input import LARGE_BYTES
+from trimast.net.server.http_guard import ON_BEHALF_OF
+from trimast.net.server.http_server import HttpServer, new_application
+from trimast.net.server.large_input import LARGE_BYTES
 from trimast.process.event_loop import Throttle
 from trimast.protos.mesos.v1.scheduler.scheduler_pb2 import Call
 from trimast.replication.membership import BLANK

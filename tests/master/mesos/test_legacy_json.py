@@ -31,8 +31,8 @@ from trimast.master.mesos.legacy_json import (
 )
 from trimast.master.mesos.legacy_listings import render_frameworks, render_roles
 from trimast.master.registry.records import Drain, TaskRecord
+from trimast.master.views.cluster.roles import role_rows
 from trimast.master.views.registry_view import RegistryView, take_view
-from trimast.master.views.roles import role_rows
 from trimast.model.attributes import attributes_from_text
 from trimast.model.checks import Check, HealthCheck, Probe, ProbeKind
 from trimast.model.command import CommandInfo

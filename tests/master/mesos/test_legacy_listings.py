@@ -21,7 +21,7 @@ from trimast.master.mesos.legacy_listings import (
 )
 from trimast.master.mesos.operator_queries import fill_state
 from trimast.master.registry.jobs.attempts import EndReason
-from trimast.master.views import finished_tasks
+from trimast.master.views.jobs import finished_tasks
 from trimast.master.views.registry_view import RegistryView, take_view
 from trimast.mesos.json_pieces import Pieces
 from trimast.model.ids import AgentId, FrameworkId, TaskId

@@ -13,7 +13,7 @@ from trimast.master.mesos.live_stream import LiveStream
 from trimast.master.server.streams import SlowReader
 from trimast.mesos import legacy_routes
 from trimast.mesos.calls import JSON
-from trimast.net.http_server import HttpServer, new_application
+from trimast.net.server.http_server import HttpServer, new_application
 from trimast.process.event_loop import Throttle
 from trimast.protos.mesos.v1.scheduler import scheduler_pb2
 

@@ -20,8 +20,8 @@ from trimast.master.metrics.counters import MasterMetrics
 from trimast.master.metrics.frameworks import FrameworkCounts
 from trimast.master.metrics.gauges import StateCollector
 from trimast.master.registry.clock import ClusterMs
+from trimast.master.registry.frameworks.tasks import UpdateTaskStatus
 from trimast.master.registry.outcome import Applied
-from trimast.master.registry.tasks import UpdateTaskStatus
 from trimast.model.ids import TaskKey
 from trimast.model.task_lifecycle import TaskState
 from trimast.replication.replicated_log import LogStatus

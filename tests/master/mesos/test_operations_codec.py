@@ -18,7 +18,7 @@ from trimast.mesos.codecs.offers import operation_to_proto, operation_update_fro
 from trimast.mesos.codecs.tasks import task_info_to_proto
 from trimast.model.ids import OperationId
 from trimast.model.operation import OperationState, OperationUpdate
-from trimast.net.messages import BadMessage
+from trimast.net.grpc.messages import BadMessage
 from trimast.protos.mesos.v1 import mesos_pb2
 from trimast.protos.mesos.v1.scheduler.scheduler_pb2 import Call, Event
 

@@ -25,12 +25,12 @@ from trimast.master.mesos.operator_commands import (
     maintenance_command,
     role_command,
 )
-from trimast.master.registry.agents import DrainAgent, RemoveAgent
-from trimast.master.registry.frameworks import RemoveFramework
-from trimast.master.registry.maintenance import ScheduleMaintenance, SetMachineMode
+from trimast.master.registry.cluster.agents import DrainAgent, RemoveAgent
+from trimast.master.registry.cluster.maintenance import ScheduleMaintenance, SetMachineMode
+from trimast.master.registry.cluster.roles import RoleChange, SetRoles
+from trimast.master.registry.frameworks.registration import RemoveFramework
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
 from trimast.master.registry.records import Drain, MachineId, MachineRecord
-from trimast.master.registry.roles import RoleChange, SetRoles
 from trimast.master.server.leadership import ActiveLeader
 from trimast.master.server.operator_requests import OperatorRequests
 from trimast.mesos.calls import Refusal

@@ -24,8 +24,8 @@ from trimast.master.leader.events import AgentDisconnected
 from trimast.master.leader.presence import StreamId
 from trimast.master.mesos import operator_events
 from trimast.master.mesos.operator_events import BACKLOG_MAX, ClusterWatch, Watcher
-from trimast.master.registry.agents import AdmitAgent, MarkAgentUnreachable
-from trimast.master.registry.frameworks import AdmitFramework, RemoveFramework
+from trimast.master.registry.cluster.agents import AdmitAgent, MarkAgentUnreachable
+from trimast.master.registry.frameworks.registration import AdmitFramework, RemoveFramework
 from trimast.master.registry.outcome import APPLIED
 from trimast.mesos.calls import JSON, PROTOBUF
 from trimast.model.access import Grant, Level

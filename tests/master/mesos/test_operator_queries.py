@@ -20,7 +20,7 @@ from trimast.master.leader.events import AgentDisconnected, TeardownRequested
 from trimast.master.mesos.legacy_json import executor_documents, task_document
 from trimast.master.mesos.operator_events import event_of
 from trimast.master.mesos.operator_queries import CLUSTER_QUERIES, ROLE_QUERIES
-from trimast.master.views.cluster_events import TaskAdded, TaskUpdated
+from trimast.master.views.frameworks.cluster_events import TaskAdded, TaskUpdated
 from trimast.master.views.registry_view import RegistryView, take_view
 from trimast.mesos.calls import JSON, PROTOBUF, in_slices
 from trimast.mesos.operator_calls import empty_response

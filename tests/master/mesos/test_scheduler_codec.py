@@ -41,7 +41,7 @@ from trimast.model.framework import REFUSE_DEFAULT_MS, REFUSE_MAX_MS, Offer
 from trimast.model.ids import OfferId, TaskId
 from trimast.model.task import ExecutorKind
 from trimast.model.task_lifecycle import TaskState
-from trimast.net.messages import BadMessage
+from trimast.net.grpc.messages import BadMessage
 from trimast.protos.mesos.v1 import mesos_pb2
 from trimast.protos.mesos.v1.scheduler import scheduler_pb2
 

@@ -24,12 +24,12 @@ from trimast.master.metrics.gauges import StateCollector
 from trimast.master.registry.apply import apply
 from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.command import Entry
+from trimast.master.registry.frameworks.tasks import UpdateTaskStatus
 from trimast.master.registry.jobs.records import size_of_info
 from trimast.master.registry.jobs.submission import SubmitJob
 from trimast.master.registry.outcome import Applied
 from trimast.master.registry.records import AgentRecord, AgentState, Drain, TaskRecord
 from trimast.master.registry.state import RegistryState
-from trimast.master.registry.tasks import UpdateTaskStatus
 from trimast.model.ids import AgentId, TaskKey
 from trimast.model.jobs.parser import job_from_fields
 from trimast.model.status_update import StatusReason

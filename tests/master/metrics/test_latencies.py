@@ -16,10 +16,10 @@ from trimast.master.leader.presence import StreamId
 from trimast.master.metrics.latencies import FailoverMetrics, TaskStartMetrics
 from trimast.master.registry.apply import apply
 from trimast.master.registry.command import Command, Entry
+from trimast.master.registry.frameworks.tasks import UpdateTaskStatus
 from trimast.master.registry.jobs.starts import AgentAssignment, StartInstances
 from trimast.master.registry.jobs.submission import SubmitJob
 from trimast.master.registry.outcome import Applied
-from trimast.master.registry.tasks import UpdateTaskStatus
 from trimast.model.agent_link import LinkId
 from trimast.model.ids import AgentId, FrameworkId, TaskKey
 from trimast.model.jobs.parser import job_from_fields

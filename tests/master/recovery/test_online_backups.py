@@ -23,7 +23,7 @@ from tests.harness.master.http_port import http_port
 from tests.harness.master.stored_cluster import THREE
 from trimast.auth.access_log import AccessLog
 from trimast.auth.recovery_key import new_recovery_key
-from trimast.master.api.backup_routes import BackupRoutes
+from trimast.master.api.cluster.backup_routes import BackupRoutes
 from trimast.master.config import MasterConfig
 from trimast.master.leader.events import CommandRequested
 from trimast.master.recovery import online_backups as backups
@@ -36,9 +36,13 @@ from trimast.master.recovery.online_backups import (
     BackupSource,
     LogPosition,
 )
-from trimast.master.registry.auth import RotateAuthority
-from trimast.master.registry.backups import RecordBackup, RecordBackupFailure, SetRecoveryKey
+from trimast.master.registry.access.auth import RotateAuthority
 from trimast.master.registry.clock import ClockReading
+from trimast.master.registry.cluster.backups import (
+    RecordBackup,
+    RecordBackupFailure,
+    SetRecoveryKey,
+)
 from trimast.master.registry.command import Commit, Entry
 from trimast.master.registry.records import RestoreRecord
 from trimast.master.registry.state import RegistryState

@@ -9,7 +9,7 @@ import pytest
 
 from tests.harness.leader.led_cluster import AGENT
 from tests.harness.master.stored_cluster import THREE, commands, contents, make_data_directory, run
-from trimast.master.registry.agents import TrustAgent
+from trimast.master.registry.cluster.agents import TrustAgent
 from trimast.model.agent import AgentTraits
 from trimast.model.attributes import Attribute
 from trimast.replication.config import PeerAddress

@@ -4,10 +4,13 @@ import pytest
 from msgspec.structs import replace
 
 from tests.harness.registry.access_commands import ALICE, FOR_AGENTS, FOR_ALICE, FOUND
-from trimast.master.registry.apply import apply
-from trimast.master.registry.auth import CreateToken, EnrollIdentity, GrantAccess, RevokeIdentity
-from trimast.master.registry.command import Command, Entry
-from trimast.master.registry.logins import (
+from trimast.master.registry.access.auth import (
+    CreateToken,
+    EnrollIdentity,
+    GrantAccess,
+    RevokeIdentity,
+)
+from trimast.master.registry.access.logins import (
     LINK_MS,
     SESSION_MS,
     SESSIONS_MAX,
@@ -16,9 +19,11 @@ from trimast.master.registry.logins import (
     ExpireSessions,
     OpenSession,
 )
+from trimast.master.registry.access.secrets import SetSecret
+from trimast.master.registry.apply import apply
+from trimast.master.registry.command import Command, Entry
 from trimast.master.registry.outcome import Applied
 from trimast.master.registry.records import SecretKey
-from trimast.master.registry.secrets import SetSecret
 from trimast.master.registry.state import RegistryState
 from trimast.model.access import Grant, Level, validate_granted_roles
 from trimast.model.identity import IdentityKind

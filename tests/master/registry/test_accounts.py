@@ -1,7 +1,7 @@
 """The masters assign each user a uid, once all of them support that."""
 
 from trimast.link.access import access_rules_from_proto, access_rules_to_proto
-from trimast.master.registry.auth import GrantAccess, MapAccount, RevokeIdentity
+from trimast.master.registry.access.auth import GrantAccess, MapAccount, RevokeIdentity
 from trimast.master.registry.command import Commit
 from trimast.master.registry.outcome import APPLIED
 from trimast.master.registry.state import RegistryState

@@ -16,24 +16,24 @@ from tests.harness.leader.led_cluster import (
 )
 from tests.harness.registry.every_command import EVERY_COMMAND
 from tests.harness.registry.story import Story, a_story_with_a_task
-from trimast.master.registry.agents import AdmitAgent, MarkAgentUnreachable
+from trimast.master.registry.cluster.agents import AdmitAgent, MarkAgentUnreachable
 from trimast.master.registry.command import Command
 from trimast.master.registry.epochs import BeginEpoch
-from trimast.master.registry.frameworks import (
+from trimast.master.registry.frameworks.registration import (
     AdmitFramework,
     MarkFrameworkDisconnected,
     RemoveFramework,
     RetireTasks,
 )
-from trimast.master.registry.outcome import APPLIED, Applied, Outcome
-from trimast.master.registry.records import FrameworkState, KillRequest
-from trimast.master.registry.state import COMPLETED_TASKS_MAX
-from trimast.master.registry.tasks import (
+from trimast.master.registry.frameworks.tasks import (
     AcknowledgeStatusUpdate,
     LaunchTask,
     MarkTaskGone,
     UpdateTaskStatus,
 )
+from trimast.master.registry.outcome import APPLIED, Applied, Outcome
+from trimast.master.registry.records import FrameworkState, KillRequest
+from trimast.master.registry.state import COMPLETED_TASKS_MAX
 from trimast.model.ids import AgentId, FrameworkId, MasterId, TaskId, TaskKey
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.task_lifecycle import TaskState

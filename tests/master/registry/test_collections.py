@@ -26,9 +26,9 @@ from trimast.master.registry.collections import (
     undoable,
 )
 from trimast.master.registry.command import Entry
+from trimast.master.registry.frameworks.tasks import LaunchGroup
 from trimast.master.registry.jobs.starts import AgentAssignment, StartInstances
 from trimast.master.registry.state import RegistryState
-from trimast.master.registry.tasks import LaunchGroup
 from trimast.model.ids import TaskId
 
 

@@ -4,8 +4,8 @@ import pytest
 
 from tests.harness.leader.led_cluster import AGENT
 from tests.harness.registry.access_commands import FOR_AGENTS, FOR_ALICE
-from trimast.master.registry.agents import DrainAgent, RecordBrokenGpus
-from trimast.master.registry.auth import CreateToken, MapAccount
+from trimast.master.registry.access.auth import CreateToken, MapAccount
+from trimast.master.registry.cluster.agents import DrainAgent, RecordBrokenGpus
 from trimast.master.registry.command import Command
 
 

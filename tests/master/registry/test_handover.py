@@ -7,21 +7,21 @@ import pytest
 from tests.harness.leader.led_cluster import AGENT
 from tests.harness.registry.story import Story
 from tests.harness.registry.users import a_story_with_users
-from trimast.master.registry.auth import GrantAccess
+from trimast.master.registry.access.auth import GrantAccess
+from trimast.master.registry.access.handover import HandOverJobs
+from trimast.master.registry.access.secrets import SetSecret
+from trimast.master.registry.frameworks.reservations import RemoveDestroyedVolumes
 from trimast.master.registry.jobs.cron import RunCronJob
-from trimast.master.registry.jobs.handover import HandOverJobs
 from trimast.master.registry.jobs.limits import JobBudget
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, ScaleJob, SubmitJob
 from trimast.master.registry.jobs.volume_commands import DeleteVolume
 from trimast.master.registry.jobs.volumes import add_volume
 from trimast.master.registry.outcome import APPLIED, Outcome
 from trimast.master.registry.records import JobVolume, SecretKey
-from trimast.master.registry.reservations import RemoveDestroyedVolumes
-from trimast.master.registry.secrets import SetSecret
 from trimast.master.registry.snapshot import capture
 from trimast.master.registry.versions import COMMAND_VERSION, AdoptRules
 from trimast.master.server.registry_codec import SnapshotDecoder, snapshot_chunks
-from trimast.master.views.possessions import list_possessions
+from trimast.master.views.access.possessions import list_possessions
 from trimast.model.access import Grant, Level, PossessionKind
 from trimast.model.ids import JobName
 from trimast.model.jobs.parser import job_from_fields

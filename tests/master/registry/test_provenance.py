@@ -14,7 +14,7 @@ from tests.harness.master.job_requests import Send, served
 from trimast.master.registry.jobs.submission import FinishUpdate
 from trimast.master.registry.snapshot import capture
 from trimast.master.server.registry_codec import snapshot_chunks
-from trimast.master.views.job_definition import define_job
+from trimast.master.views.jobs.definition import define_job
 from trimast.model.attributes import attributes_from_text
 from trimast.model.ids import JobName
 from trimast.model.jobs.manifest import decode_manifest

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.harness.leader.led_cluster import AGENT, AGENT_INFO, FRAMEWORK, a_task
-from trimast.master.registry.agent_lifecycle import AgentPhase
+from trimast.master.registry.cluster.agent_lifecycle import AgentPhase
 from trimast.master.registry.records import (
     AgentRecord,
     AgentState,

@@ -16,11 +16,20 @@ from tests.harness.leader.led_cluster import (
 )
 from tests.harness.registry.operations import OPERATION, registry_with_operation
 from tests.harness.registry.story import Story, a_story_with_a_task
-from trimast.master.registry.agents import AdmitAgent
-from trimast.master.registry.frameworks import AdmitFramework, RemoveFramework, RetireTasks
-from trimast.master.registry.ownership import owner_of_framework
+from trimast.master.registry.access.ownership import owner_of_framework
+from trimast.master.registry.cluster.agents import AdmitAgent
+from trimast.master.registry.frameworks.registration import (
+    AdmitFramework,
+    RemoveFramework,
+    RetireTasks,
+)
+from trimast.master.registry.frameworks.reservations import AcknowledgeOperation
+from trimast.master.registry.frameworks.tasks import (
+    AcknowledgeStatusUpdate,
+    LaunchTask,
+    UpdateTaskStatus,
+)
 from trimast.master.registry.records import TaskRecord
-from trimast.master.registry.reservations import AcknowledgeOperation
 from trimast.master.registry.retention import (
     RECORD_BYTES,
     RESOURCES_CHARS_MAX,
@@ -30,7 +39,6 @@ from trimast.master.registry.retention import (
     truncate_update,
 )
 from trimast.master.registry.snapshot import capture
-from trimast.master.registry.tasks import AcknowledgeStatusUpdate, LaunchTask, UpdateTaskStatus
 from trimast.master.server.registry_codec import SnapshotDecoder, snapshot_chunks
 from trimast.master.views.rows import task_row
 from trimast.model.checks import Check, HealthCheck, Probe, ProbeKind

@@ -5,7 +5,12 @@ from msgspec.structs import replace
 from tests.harness.registry.access_commands import ALICE, FOR_AGENTS
 from tests.harness.registry.story import Story
 from tests.harness.registry.users import a_story_with_users
-from trimast.master.registry.auth import CreateToken, EnrollIdentity, GrantAccess, RevokeIdentity
+from trimast.master.registry.access.auth import (
+    CreateToken,
+    EnrollIdentity,
+    GrantAccess,
+    RevokeIdentity,
+)
 from trimast.master.registry.outcome import Applied, Outcome
 from trimast.model.access import Grant, Level
 from trimast.model.identity import IdentityKind

@@ -5,20 +5,20 @@ from msgspec.structs import replace
 from tests.harness.leader.led_cluster import AGENT, AGENT_INFO
 from tests.harness.registry.access_commands import ALICE, FOR_AGENTS, FOUND, M1
 from tests.harness.registry.story import Story
-from trimast.master.registry.agents import AdmitAgent
-from trimast.master.registry.auth import (
+from trimast.master.registry.access.auth import (
     CreateToken,
     ForgetMaster,
     GrantAccess,
     RevokeIdentity,
     forget_master,
 )
-from trimast.master.registry.autopilot import ConfigureAutopilot
-from trimast.master.registry.jobs.handover import HandOverJobs
+from trimast.master.registry.access.handover import HandOverJobs
+from trimast.master.registry.access.secrets import SetSecret
+from trimast.master.registry.cluster.agents import AdmitAgent
+from trimast.master.registry.cluster.autopilot import ConfigureAutopilot
 from trimast.master.registry.jobs.submission import SubmitJob
 from trimast.master.registry.outcome import APPLIED, Outcome
 from trimast.master.registry.records import SecretKey
-from trimast.master.registry.secrets import SetSecret
 from trimast.master.registry.versions import AdoptRules
 from trimast.model.access import Grant, Level
 from trimast.model.identity import MASTERS_ROOT, IdentityKind, is_name

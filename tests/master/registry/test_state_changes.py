@@ -12,7 +12,7 @@ from tests.harness.registry.access_commands import (
     M1,
     NEXT_AUTHORITY,
 )
-from trimast.master.registry.auth import (
+from trimast.master.registry.access.auth import (
     AccessCommand,
     CreateToken,
     DeleteToken,
@@ -24,7 +24,7 @@ from trimast.master.registry.auth import (
     RotateAuthority,
     SwitchAuthority,
 )
-from trimast.master.registry.auth_state import AccessState
+from trimast.master.registry.access.auth_state import AccessState
 from trimast.model.access import FULL_ACCESS, Grant, IdentityRecord, Level
 from trimast.model.identity import IdentityKind
 from trimast.model.refusal import RefusalReason, Refused

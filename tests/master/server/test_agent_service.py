@@ -40,8 +40,8 @@ from trimast.model.agent_link import (
 from trimast.model.ids import AgentId
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
-from trimast.net.grpc_server import MESSAGE_BYTES_MAX
-from trimast.net.messages import BadMessage
+from trimast.net.grpc.messages import BadMessage
+from trimast.net.grpc.server import MESSAGE_BYTES_MAX
 from trimast.protos.trimast.v1 import agent_link_pb2
 
 PONG = agent_link_pb2.AgentMessage(pong=agent_link_pb2.Pong())

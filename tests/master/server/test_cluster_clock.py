@@ -7,9 +7,9 @@ from random import Random
 import pytest
 
 from tests.harness.virtual_time_loop import run_in_virtual_time
+from trimast.master.registry.cluster.restore import begin_restored_cluster
 from trimast.master.registry.command import Command, Entry
 from trimast.master.registry.epochs import BeginEpoch, ConfirmQuorum
-from trimast.master.registry.restore import begin_restored_cluster
 from trimast.master.registry.snapshot import capture
 from trimast.master.registry.versions import COMMAND_VERSION, AdoptRules
 from trimast.master.server import cluster_clock

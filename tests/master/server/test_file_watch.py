@@ -8,7 +8,7 @@ from prometheus_client import CollectorRegistry
 from structlog.testing import capture_logs
 
 from trimast.master.server.file_watch import FileWatch, count_open_files
-from trimast.net.open_files import share_open_files
+from trimast.net.server.open_files import share_open_files
 
 
 @pytest.mark.parametrize(

@@ -17,7 +17,7 @@ from trimast.master.server.grpc_status import (
     status_of,
 )
 from trimast.model.refusal import RefusalReason
-from trimast.net.failover import Failure, failure_of
+from trimast.net.grpc.failover import Failure, failure_of
 
 
 class AbortedCall:

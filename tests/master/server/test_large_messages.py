@@ -19,8 +19,8 @@ from trimast.model.agent import HeldTask
 from trimast.model.agent_link import Inventory, LinkId, Ping, Pong, StatusReports
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import TaskId
-from trimast.net.grpc_server import MESSAGE_BYTES_MAX
-from trimast.net.large_input import LARGE_BYTES
+from trimast.net.grpc.server import MESSAGE_BYTES_MAX
+from trimast.net.server.large_input import LARGE_BYTES
 from trimast.protos.trimast.v1.agent_link_pb2 import AgentMessage
 
 

@@ -22,11 +22,11 @@ from trimast.master.leader.events import (
     LeaderEvent,
     OffersRevived,
 )
-from trimast.master.leader.jobs.memory.queue import QueuePolicy
+from trimast.master.leader.scheduler.memory.queue import QueuePolicy
 from trimast.master.leader.settings import LeaderSettings
 from trimast.master.leader.timers import RULES_AGAIN_MS
 from trimast.master.metrics.counters import MasterMetrics
-from trimast.master.registry.agents import DrainAgent
+from trimast.master.registry.cluster.agents import DrainAgent
 from trimast.master.registry.command import OLDEST_VERSION, Command
 from trimast.master.registry.epochs import ConfirmQuorum, RecordInternalError
 from trimast.master.registry.outcome import APPLIED, Outcome, refused

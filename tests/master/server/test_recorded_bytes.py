@@ -22,19 +22,29 @@ from tests.harness.recorded_bytes import assert_as_recorded
 from tests.harness.registry.access_commands import FOUND, SMALL, TERMS
 from tests.harness.registry.every_command import EVERY_COMMAND
 from trimast.framework.operations import create_volume, reserve, tracked
-from trimast.master.registry.agents import AdmitAgent, DrainAgent, MarkAgentUnreachable
+from trimast.master.registry.access.auth_state import BrowserSession, LoginRecord, TemplateOrigin
+from trimast.master.registry.access.secrets import SetSecret
 from trimast.master.registry.apply import apply
-from trimast.master.registry.auth_state import BrowserSession, LoginRecord, TemplateOrigin
 from trimast.master.registry.checkpoints.table import Checkpoint, Lineage
 from trimast.master.registry.clock import ClusterMs
+from trimast.master.registry.cluster.agents import AdmitAgent, DrainAgent, MarkAgentUnreachable
+from trimast.master.registry.cluster.pool_records import PoolInfo
+from trimast.master.registry.cluster.pools import RequestMachines, SetPool
+from trimast.master.registry.cluster.usage import UsageKey, record_usage
 from trimast.master.registry.command import Command, Entry
 from trimast.master.registry.commands import COMMANDS
 from trimast.master.registry.epochs import BeginEpoch
-from trimast.master.registry.frameworks import AdmitFramework, RemoveFramework
+from trimast.master.registry.frameworks.registration import AdmitFramework, RemoveFramework
+from trimast.master.registry.frameworks.reservations import ConvertResources
+from trimast.master.registry.frameworks.tasks import (
+    LaunchGroup,
+    LaunchTask,
+    RequestKill,
+    UpdateTaskStatus,
+)
 from trimast.master.registry.jobs.attempts import Attempt, EndReason
 from trimast.master.registry.jobs.cron import RunCronJob
 from trimast.master.registry.jobs.limits import JobBudget
-from trimast.master.registry.jobs.manifests import describe_job
 from trimast.master.registry.jobs.records import (
     IdBlock,
     ImagePin,
@@ -49,11 +59,8 @@ from trimast.master.registry.jobs.records import (
 from trimast.master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
 from trimast.master.registry.jobs.starts import AgentAssignment, StartInstances
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
-from trimast.master.registry.jobs.surges import SurgeInstances, SurgeStep
 from trimast.master.registry.jobs.volumes import add_volume
 from trimast.master.registry.outcome import Applied
-from trimast.master.registry.pool_records import PoolInfo
-from trimast.master.registry.pools import RequestMachines, SetPool
 from trimast.master.registry.records import (
     AgentCopy,
     ClusterIdentity,
@@ -67,12 +74,10 @@ from trimast.master.registry.records import (
     TaskRecord,
 )
 from trimast.master.registry.request_outcomes import ClientRequest, RequestOutcome, RequestRecord
-from trimast.master.registry.reservations import ConvertResources
-from trimast.master.registry.secrets import SetSecret
+from trimast.master.registry.results.manifests import describe_job
+from trimast.master.registry.services.surges import SurgeInstances, SurgeStep
 from trimast.master.registry.snapshot import RegistrySnapshot, capture
 from trimast.master.registry.state import RegistryState
-from trimast.master.registry.tasks import LaunchGroup, LaunchTask, RequestKill, UpdateTaskStatus
-from trimast.master.registry.usage import UsageKey, record_usage
 from trimast.master.registry.versions import COMMAND_VERSION
 from trimast.master.server.agent_service import messages_from_orders
 from trimast.master.server.registry_codec import (

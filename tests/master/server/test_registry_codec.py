@@ -17,8 +17,12 @@ from tests.harness.registry.every_command import EVERY_COMMAND
 from trimast.link.reports import report_from_proto, report_to_proto
 from trimast.master.registry.command import Command, Entry
 from trimast.master.registry.epochs import BeginEpoch
-from trimast.master.registry.frameworks import AdmitFramework
-from trimast.master.registry.tasks import AcknowledgeStatusUpdate, LaunchTask, UpdateTaskStatus
+from trimast.master.registry.frameworks.registration import AdmitFramework
+from trimast.master.registry.frameworks.tasks import (
+    AcknowledgeStatusUpdate,
+    LaunchTask,
+    UpdateTaskStatus,
+)
 from trimast.master.server.registry_codec import command_from_bytes, command_to_bytes
 from trimast.master.server.registry_log import RegistryLog
 from trimast.mesos.codecs.tasks import task_info_from_proto, task_info_to_proto
@@ -30,7 +34,7 @@ from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.resources import Resources
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
-from trimast.net.messages import BadMessage, check_text
+from trimast.net.grpc.messages import BadMessage, check_text
 from trimast.protos.mesos.v1 import mesos_pb2
 
 _LABEL = strings(max_size=5)

@@ -3,11 +3,11 @@
 import pytest
 
 from tests.harness.leader.led_cluster import a_task
-from trimast.master.registry.agents import DrainAgent
+from trimast.master.registry.cluster.agents import DrainAgent
 from trimast.master.registry.command import Entry
 from trimast.master.registry.epochs import BeginEpoch, ConfirmQuorum
+from trimast.master.registry.frameworks.tasks import LaunchTask
 from trimast.master.registry.outcome import APPLIED
-from trimast.master.registry.tasks import LaunchTask
 from trimast.master.server.registry_codec import command_to_bytes
 from trimast.master.server.registry_log import RegistryLog
 from trimast.model.ids import AgentId, FrameworkId, MasterId, TaskId

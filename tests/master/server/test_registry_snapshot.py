@@ -9,19 +9,17 @@ from msgspec.structs import replace
 
 from tests.harness.leader.led_cluster import AGENT_INFO, FRAMEWORK_INFO, a_report, a_task
 from trimast.framework.operations import reserve, tracked
-from trimast.master.registry.agents import AdmitAgent, MarkAgentUnreachable
+from trimast.master.registry.cluster.agents import AdmitAgent, MarkAgentUnreachable
+from trimast.master.registry.cluster.usage import USED_MAX, UsageKey, record_usage
 from trimast.master.registry.command import Command, Entry
 from trimast.master.registry.epochs import BeginEpoch
-from trimast.master.registry.frameworks import (
+from trimast.master.registry.frameworks.registration import (
     AdmitFramework,
     MarkFrameworkDisconnected,
     RemoveFramework,
 )
-from trimast.master.registry.jobs.records import JobRecord
-from trimast.master.registry.records import OperationRecord
-from trimast.master.registry.reservations import AcknowledgeOperation, ConvertResources
-from trimast.master.registry.state import RegistryState
-from trimast.master.registry.tasks import (
+from trimast.master.registry.frameworks.reservations import AcknowledgeOperation, ConvertResources
+from trimast.master.registry.frameworks.tasks import (
     AcknowledgeStatusUpdate,
     LaunchGroup,
     LaunchTask,
@@ -29,7 +27,9 @@ from trimast.master.registry.tasks import (
     RequestKill,
     UpdateTaskStatus,
 )
-from trimast.master.registry.usage import USED_MAX, UsageKey, record_usage
+from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.records import OperationRecord
+from trimast.master.registry.state import RegistryState
 from trimast.master.registry.versions import AdoptRules
 from trimast.master.server.registry_codec import (
     SnapshotDecoder,
@@ -44,7 +44,7 @@ from trimast.model.resources import SCALAR_MILLI_MAX, Resources
 from trimast.model.task import NO_COMMAND, ExecutorInfo, ExecutorKind
 from trimast.model.task_lifecycle import TaskState
 from trimast.model.units import DAY_MS
-from trimast.net.messages import BadMessage
+from trimast.net.grpc.messages import BadMessage
 from trimast.replication.state_machine import SnapshotUnreadable
 
 AGENTS = [AgentId("a1"), AgentId("a2"), AgentId("a3")]

@@ -16,17 +16,17 @@ from trimast.agent.server.link_codec import message_to_protos
 from trimast.master.leader.events import FrameworkSubscribed, OffersAccepted
 from trimast.master.leader.presence import StreamId
 from trimast.master.mesos.scheduler_codec import event_from_call
-from trimast.master.registry.agents import AdmitAgent
+from trimast.master.registry.cluster.agents import AdmitAgent
 from trimast.master.registry.command import Command, Entry
-from trimast.master.registry.frameworks import AdmitFramework
-from trimast.master.registry.tasks import LaunchTask, UpdateTaskStatus
+from trimast.master.registry.frameworks.registration import AdmitFramework
+from trimast.master.registry.frameworks.tasks import LaunchTask, UpdateTaskStatus
 from trimast.master.server.agent_service import event_from_message
 from trimast.master.server.registry_codec import command_from_bytes, command_to_bytes
 from trimast.mesos.codecs.frameworks import framework_info_to_proto
 from trimast.mesos.codecs.tasks import task_info_to_proto
 from trimast.model.agent_link import Hello, LinkId, RunTask, StatusReports
 from trimast.model.task import TaskInfo
-from trimast.net.messages import BadMessage, check_text
+from trimast.net.grpc.messages import BadMessage, check_text
 from trimast.protos.mesos.v1 import mesos_pb2
 from trimast.protos.mesos.v1.scheduler import scheduler_pb2
 from trimast.protos.trimast.v1 import agent_link_pb2

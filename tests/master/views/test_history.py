@@ -4,7 +4,7 @@ from msgspec.structs import replace
 
 from tests.harness.leader.job_cluster import JobCluster
 from tests.harness.registry.failovers import BEGUN
-from trimast.master.registry.agents import DrainAgent
+from trimast.master.registry.cluster.agents import DrainAgent
 from trimast.master.registry.command import Entry
 from trimast.master.registry.outcome import APPLIED
 from trimast.master.registry.records import Drain

@@ -5,10 +5,10 @@ from msgspec.structs import replace
 from tests.harness.clients.job_output import EVE
 from tests.harness.leader.job_cluster import JobCluster
 from trimast.auth.principal import acting_for
-from trimast.master.api.redaction import redact_job
+from trimast.master.api.access.redaction import redact_job
 from trimast.master.registry.state import RegistryState
-from trimast.master.views.job_explanations import explanation
-from trimast.master.views.job_rows import job_row
+from trimast.master.views.jobs.explanations import explanation
+from trimast.master.views.jobs.rows import job_row
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
 

@@ -9,11 +9,11 @@ from tests.simulation.cluster.processes import TASK_MOST_MS
 from tests.simulation.cluster.story import TROUBLE_MS, Story
 from trimast.agent.core.effects import StartProcess
 from trimast.master.leader.events import CommandRequested
+from trimast.master.registry.cluster.roles import RoleChange, SetRoles
 from trimast.master.registry.command import Command
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
 from trimast.master.registry.records import AgentState
-from trimast.master.registry.roles import RoleChange, SetRoles
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import AgentId, FrameworkId, JobName
 from trimast.model.jobs.info import JOBS, InstanceId

@@ -15,10 +15,10 @@ from trimast.master.leader.frameworks import status_updates, subscription
 from trimast.master.registry.apply import apply
 from trimast.master.registry.command import Commit, Entry
 from trimast.master.registry.epochs import BeginEpoch
+from trimast.master.registry.frameworks.tasks import UpdateTaskStatus
 from trimast.master.registry.outcome import Outcome
 from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.state import RegistryState
-from trimast.master.registry.tasks import UpdateTaskStatus
 from trimast.master.server import registry_log
 from trimast.model.ids import TaskKey
 from trimast.model.task_lifecycle import TaskState

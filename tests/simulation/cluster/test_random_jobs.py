@@ -33,14 +33,14 @@ from tests.simulation.cluster.verdicts import SEED, SEEDS
 from tests.simulation.seeds import with_long
 from trimast.agent.core.effects import StartProcess
 from trimast.master.leader.events import CommandRequested
-from trimast.master.registry.agents import DrainAgent
+from trimast.master.registry.cluster.agents import DrainAgent
+from trimast.master.registry.cluster.roles import change_from_fields
 from trimast.master.registry.command import Command
 from trimast.master.registry.jobs.records import JobRecord, StopReason
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
-from trimast.master.registry.jobs.surges import SurgeInstances
 from trimast.master.registry.records import Drain
-from trimast.master.registry.roles import change_from_fields
+from trimast.master.registry.services.surges import SurgeInstances
 from trimast.master.server.registry_codec import command_from_bytes
 from trimast.model.attributes import Attribute
 from trimast.model.ids import FrameworkId, JobName

@@ -12,8 +12,8 @@ from tests.simulation.cluster.verdicts import seeds
 from tests.simulation.machines.cluster import FOREVER, SimulatedMachines
 from tests.simulation.machines.machine import Machine
 from tests.simulation.seeds import with_long
-from trimast.master.registry.agent_lifecycle import AgentPhase
-from trimast.master.registry.agents import RemoveAgent
+from trimast.master.registry.cluster.agent_lifecycle import AgentPhase
+from trimast.master.registry.cluster.agents import RemoveAgent
 from trimast.model.ids import JobName
 from trimast.model.resources import Resources
 

@@ -4,7 +4,7 @@ from tests.harness.clients.command import invoke
 from tests.harness.clients.fake_master import FakeMaster, a_row, run
 from trimast.cli.cluster import frameworks
 from trimast.master.views.rows import AgentRow, TaskRow
-from trimast.net.responses import MachineRow, Secret
+from trimast.net.client.responses import MachineRow, Secret
 
 
 def test_masters_that_do_not_respond_are_listed_too() -> None:

@@ -16,7 +16,7 @@ from trimast.cli.connection import Masters
 from trimast.cli.proxy import Forwarder
 from trimast.mesos.proxy import liveness
 from trimast.net.errors import REQUEST_ID_HEADER, NoLeader
-from trimast.net.http_server import HttpServer, new_application
+from trimast.net.server.http_server import HttpServer, new_application
 
 
 @pytest.mark.parametrize(("method", "left"), [("POST", 2), ("PUT", 2), ("GET", 0)])

@@ -9,7 +9,7 @@ import pytest
 
 from tests.harness.clients.command import invoke, trimast
 from tests.harness.clients.fake_master import FakeMaster, run
-from trimast.net.api_client import RESPONSE_MIN_S, ApiClient
+from trimast.net.client.api_client import RESPONSE_MIN_S, ApiClient
 from trimast.net.errors import NO_EFFECT
 
 NOWHERE = "127.0.0.1:1"
@@ -23,7 +23,7 @@ def out_of_reach() -> FakeMaster:
 
 
 def test_a_follower_serves_listings_from_its_replica(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("trimast.net.api_client.ELECTION_MAX_S", 0.1)
+    monkeypatch.setattr("trimast.net.client.api_client.ELECTION_MAX_S", 0.1)
 
     async def story() -> None:
         async with FakeMaster("m2", leads=False) as two:

@@ -15,7 +15,7 @@ from trimast.framework import (
     TaskState,
     command_task,
 )
-from trimast.net.leader_finder import NoLeader
+from trimast.net.grpc.leader_finder import NoLeader
 from trimast.protos.mesos.v1.scheduler.scheduler_pb2 import Call
 
 

@@ -8,7 +8,7 @@ from tests.harness.clients.recorder import Recorder, driver_of, subscribe
 from trimast.framework import DriverSettings, FrameworkRefused, Scheduler, SchedulerDriver
 from trimast.framework.failover import LEADER_CRASHES_MAX, LeaderCrashDetector, search_leader
 from trimast.model.ids import MasterId
-from trimast.net.leader_finder import LeaderAddress, LeaderFinder
+from trimast.net.grpc.leader_finder import LeaderAddress, LeaderFinder
 from trimast.process.clock import monotonic_ms
 
 SOON = DriverSettings(leader_missing_ms=500)

@@ -12,9 +12,9 @@ from tests.harness.clients.fake_quorum import told
 from trimast import jobs
 from trimast.jobs import connections
 from trimast.jobs.api import JobApi
-from trimast.net.api_client import ApiClient
+from trimast.net.client.api_client import ApiClient
 from trimast.net.errors import REQUEST_ID_HEADER
-from trimast.net.http_server import json_error
+from trimast.net.server.http_server import json_error
 
 WEB = {"name": "web", "command": "web"}
 CHANGED = {"name": "web", "index": 0, "version": 0, "is_changed": True, "warnings": []}

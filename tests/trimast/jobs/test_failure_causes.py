@@ -7,7 +7,7 @@ from tests.harness.leader.job_cluster import JobCluster
 from trimast.agent.launcher.launch import ExplainedError, StartFailure
 from trimast.jobs.failure_causes import FailureCause, classify_failure
 from trimast.link.reports import report_from_proto, report_to_proto
-from trimast.master.views.attempts import attempt_rows
+from trimast.master.views.jobs.attempts import attempt_rows
 from trimast.model.ids import TaskId
 from trimast.model.jobs.start_error import StartError
 from trimast.model.status_update import StatusReason

@@ -22,7 +22,7 @@ from trimast.master.registry.jobs.attempts import (
     AttemptTable,
     EndReason,
 )
-from trimast.master.views.job_rows import job_row
+from trimast.master.views.jobs.rows import job_row
 from trimast.model.ids import AgentId, TaskId
 from trimast.model.status_update import RunSummary, Upload
 from trimast.model.task_lifecycle import TaskState

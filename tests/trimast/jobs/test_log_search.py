@@ -6,8 +6,8 @@ import pytest
 
 from tests.harness.clients.job_output import EVE, get
 from tests.harness.clients.served_cluster import ServedCluster
-from trimast.master.api import log_routes
-from trimast.master.api.log_routes import LogLine, select_lines
+from trimast.master.api.results import log_routes
+from trimast.master.api.results.log_routes import LogLine, select_lines
 
 
 def test_a_search_ignores_case_and_colours_and_keeps_the_last_matches() -> None:

@@ -13,7 +13,7 @@ from tests.harness.leader.stored_jobs import StoreCluster
 from trimast.cli.job.progress import JobWatch
 from trimast.jobs import Job
 from trimast.master.registry.jobs.submission import ControlJob, JobAction
-from trimast.master.views.job_rows import job_row
+from trimast.master.views.jobs.rows import job_row
 from trimast.model.ids import AgentId, JobName
 from trimast.model.task_lifecycle import TaskState
 

@@ -25,7 +25,7 @@ from trimast.jobs import (
     ResultsMissing,
     submit,
 )
-from trimast.master.registry.agents import RemoveAgent
+from trimast.master.registry.cluster.agents import RemoveAgent
 from trimast.master.registry.jobs.submission import JobAction
 from trimast.model.access import Grant, Level
 from trimast.model.identity import IdentityKind

@@ -9,8 +9,9 @@ from tests.harness.clients.job_output import EVE, JOB, NAME, get, run
 from tests.harness.clients.served_cluster import ServedCluster
 from trimast.jobs import JobFailed, PartialResults, submit
 from trimast.master.registry.jobs import reports
-from trimast.master.registry.jobs.eviction import EvictJobs
-from trimast.master.views import failure_groups, job_rows
+from trimast.master.registry.results.eviction import EvictJobs
+from trimast.master.views.jobs import failure_groups
+from trimast.master.views.jobs import rows as job_rows
 from trimast.model.task_lifecycle import TaskState
 
 
@@ -86,7 +87,7 @@ def test_a_string_of_digits_is_listed_as_a_number(served: ServedCluster) -> None
 def test_an_instance_says_that_its_old_attempts_are_dropped(
     served: ServedCluster, monkeypatch: pytest.MonkeyPatch, is_evicted: bool
 ) -> None:
-    for package in ("registry.jobs", "views"):
+    for package in ("registry.jobs", "views.jobs"):
         monkeypatch.setattr(f"trimast.master.{package}.attempts.EARLIER_MAX", 2)
     served.core.submit(count=2, retries=3)
     served.finish("job.0.0")

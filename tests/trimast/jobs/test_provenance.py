@@ -14,7 +14,7 @@ from trimast.jobs.environments.wheels import write_wheel
 from trimast.jobs.environments.workers import prepare_workers
 from trimast.jobs.provenance import PATHS_MAX
 from trimast.master.registry.jobs.records import JobRecord
-from trimast.master.views.job_definition import define_job
+from trimast.master.views.jobs.definition import define_job
 from trimast.model.jobs.parser import job_from_fields
 from trimast.net.errors import InvalidRequest
 

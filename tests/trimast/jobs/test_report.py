@@ -61,5 +61,5 @@ def test_only_those_who_may_read_the_output_see_lines_of_stderr(
 
     assert count_lines() == len(paths)
     viewer = Principal(IdentityKind.USER, "viewer", Grant(Level.VIEWER))
-    monkeypatch.setattr("trimast.master.api.redaction.current_principal", lambda: viewer)
+    monkeypatch.setattr("trimast.master.api.access.redaction.current_principal", lambda: viewer)
     assert count_lines() == 0

@@ -27,7 +27,7 @@ from trimast.jobs.environments.wheels import write_wheel
 from trimast.model.access import Grant, Level
 from trimast.model.identity import IdentityKind
 from trimast.model.task_lifecycle import TaskState
-from trimast.net.api_client import ApiClient
+from trimast.net.client.api_client import ApiClient
 
 JOB = Job("job")
 SCRIPT = "#!/bin/sh\n#SBATCH --mem=100M -t 10 --signal=USR1@60 --array=0-1\necho old {} ${rate}\n"

@@ -21,7 +21,7 @@ from trimast.jobs.outputs import reader_for
 from trimast.master.registry.jobs.dependencies import locate_input, validate_inputs
 from trimast.model.jobs.parser import job_from_fields
 from trimast.model.task_lifecycle import TaskState
-from trimast.net.http_peer import HttpPeer
+from trimast.net.client.http_peer import HttpPeer
 from trimast.output.tail import Tail
 
 INSTANCE = "/v1/jobs/job/instances"
@@ -275,7 +275,7 @@ def test_a_follower_continues_in_the_store(
 def test_a_master_leaves_a_large_manifest_to_the_client(
     served: ServedCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("trimast.master.api.agent_reads.MANIFEST_BYTES_MAX", 100)
+    monkeypatch.setattr("trimast.master.api.results.agent_reads.MANIFEST_BYTES_MAX", 100)
     for agent_id in (A1, A2):
         served.lose(agent_id)
     error = get(served, f"{INSTANCE}/1/file")["error"]

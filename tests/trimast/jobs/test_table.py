@@ -22,7 +22,7 @@ from trimast.agent.sandbox.contents import (
     write_note,
 )
 from trimast.jobs import PartialResults, ResultsMissing
-from trimast.master.api.jobs import result_routes
+from trimast.master.api.results import result_routes
 from trimast.model.task_lifecycle import TaskState
 from trimast.output.result_table import FILE_BYTES_MAX
 

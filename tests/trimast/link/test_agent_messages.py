@@ -26,7 +26,7 @@ from trimast.model.status_update import (
     RunSummary,
     Upload,
 )
-from trimast.net.messages import RESOURCES_MAX, BadMessage
+from trimast.net.grpc.messages import RESOURCES_MAX, BadMessage
 from trimast.protos.trimast.v1.agent_link_pb2 import AgentMessage
 
 MESSAGES: Final[list[agent_link.AgentMessage]] = [

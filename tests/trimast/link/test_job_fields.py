@@ -29,7 +29,7 @@ from trimast.agent.runtime.secrets import TaskSecrets
 from trimast.agent.runtime.terminals import Terminals
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.master.registry.jobs.records import JobRecord
-from trimast.master.views.job_definition import define_job
+from trimast.master.views.jobs.definition import define_job
 from trimast.model.agent_link import RunTask
 from trimast.model.jobs.info import JobInfo
 from trimast.model.jobs.process_options import DEFAULT_OPTIONS, RESERVED_VARIABLES, ProcessOptions

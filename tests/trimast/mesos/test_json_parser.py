@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from tests.harness.random_strings import strings
 from trimast.mesos.json_parser import DROPPED, FieldError, message_from_json, reader_of
-from trimast.net.messages import BadMessage
+from trimast.net.grpc.messages import BadMessage
 from trimast.protos.mesos.v1 import mesos_pb2
 from trimast.protos.mesos.v1.scheduler import scheduler_pb2
 

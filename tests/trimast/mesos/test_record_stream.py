@@ -7,7 +7,7 @@ from aiohttp import web
 
 from trimast.mesos.calls import JSON
 from trimast.mesos.record_stream import NotRead, RecordStream
-from trimast.net.http_server import HttpServer, new_application
+from trimast.net.server.http_server import HttpServer, new_application
 from trimast.process.event_loop import Throttle
 from trimast.protos.mesos.v1.scheduler import scheduler_pb2
 

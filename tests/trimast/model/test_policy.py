@@ -4,7 +4,7 @@ from typing import get_args, get_type_hints
 
 import pytest
 
-from trimast.master.leader.jobs.memory.queue import QueuePolicy
+from trimast.master.leader.scheduler.memory.queue import QueuePolicy
 from trimast.model.policy import DEFAULTS, ClusterPolicy, format_setting, parse_setting
 from trimast.model.store_credentials import extract_credentials, parse_credentials, select_options
 

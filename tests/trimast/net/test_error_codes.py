@@ -10,7 +10,7 @@ import pytest
 
 from trimast.master.server.grpc_status import abort
 from trimast.net.errors import ErrorReason, NotFound, error_from_response
-from trimast.net.failover import Failure, failure_of
+from trimast.net.grpc.failover import Failure, failure_of
 
 
 @pytest.mark.parametrize(

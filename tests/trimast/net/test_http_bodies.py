@@ -9,7 +9,7 @@ import pytest
 from aiohttp import web
 
 from trimast.mesos.calls import Refusal, read_body
-from trimast.net.http_server import BODIES, BodyBudget, HttpServer, new_application
+from trimast.net.server.http_server import BODIES, BodyBudget, HttpServer, new_application
 
 KIB = 1024
 
@@ -17,7 +17,7 @@ KIB = 1024
 @pytest.fixture(autouse=True)
 def _short_stop_grace(monkeypatch: pytest.MonkeyPatch) -> None:
     """Stop servers without waiting for the requests that these tests leave unfinished."""
-    monkeypatch.setattr("trimast.net.http_server.STOP_GRACE_S", 0.05)
+    monkeypatch.setattr("trimast.net.server.http_server.STOP_GRACE_S", 0.05)
 
 
 @asynccontextmanager

@@ -8,9 +8,9 @@ import pytest
 from tests.harness.clients.cluster_of_fakes import FakeClusterService, master
 from tests.harness.conditions import WAIT_MAX_S, until
 from trimast.model.ids import MasterId
-from trimast.net import failover
-from trimast.net.failover import wait_for_later_epoch
-from trimast.net.leader_finder import LeaderAddress, LeaderFinder
+from trimast.net.grpc import failover
+from trimast.net.grpc.failover import wait_for_later_epoch
+from trimast.net.grpc.leader_finder import LeaderAddress, LeaderFinder
 from trimast.protos.trimast.v1 import cluster_pb2
 
 

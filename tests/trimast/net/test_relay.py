@@ -6,8 +6,8 @@ import aiohttp
 import pytest
 from aiohttp import web
 
-from trimast.net.http_server import HttpServer, new_application
 from trimast.net.relay import run_until_first_done, whole_chunks
+from trimast.net.server.http_server import HttpServer, new_application
 
 
 async def fail() -> None:

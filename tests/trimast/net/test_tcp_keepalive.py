@@ -6,8 +6,8 @@ import socket
 
 import psutil
 
-from trimast.net.grpc_channel import open_channel
-from trimast.net.grpc_server import new_grpc_server, start_grpc_server
+from trimast.net.grpc.channel import open_channel
+from trimast.net.grpc.server import new_grpc_server, start_grpc_server
 from trimast.net.tcp_keepalive import IDLE_S, UNACKNOWLEDGED_MAX_MS, keep_dialed_alive
 
 ENABLED = (1, IDLE_S, UNACKNOWLEDGED_MAX_MS)

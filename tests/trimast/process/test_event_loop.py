@@ -8,7 +8,7 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from tests.harness.virtual_time_loop import VirtualTimeLoop
-from trimast.net.large_input import LARGE_BYTES, read_input, size_of
+from trimast.net.server.large_input import LARGE_BYTES, read_input, size_of
 from trimast.process import event_loop
 from trimast.process.event_loop import LoopWatch, Slice, Throttle, rest
 from trimast.protos.mesos.v1 import mesos_pb2

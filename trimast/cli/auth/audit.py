@@ -15,8 +15,8 @@ from trimast.cli.connection import Masters, Target, masters_options, resolve_mas
 from trimast.cli.errors import Failed, InvalidUsage, cli_errors
 from trimast.cli.output import Row, json_option
 from trimast.model.strings import printable
+from trimast.net.client.responses import AgentRow, AuditCheck, Member
 from trimast.net.errors import error_from_response
-from trimast.net.responses import AgentRow, AuditCheck, Member
 from trimast.output.agent_client import AgentClient
 from trimast.output.errors import ReadError
 

@@ -5,8 +5,8 @@ import click
 from trimast.cli.auth.inventory import print_inventory, read_inventory
 from trimast.cli.connection import Target, masters_options, open_api, resolve_masters
 from trimast.model.strings import printable
+from trimast.net.client.responses import HandoverResult
 from trimast.net.errors import ClusterError
-from trimast.net.responses import HandoverResult
 
 
 @click.command()

@@ -7,8 +7,8 @@ import click
 
 from trimast.cli.connection import Masters
 from trimast.model.strings import printable
-from trimast.net.api_client import quote_name
-from trimast.net.responses import Possession
+from trimast.net.client.api_client import quote_name
+from trimast.net.client.responses import Possession
 
 POSSESSIONS_PATH: Final = "/v1/users/{user}/possessions"
 SHOWN_MAX: Final = 20

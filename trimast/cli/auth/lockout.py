@@ -30,10 +30,10 @@ from trimast.cli.connection import Masters, Target, masters_options, resolve_mas
 from trimast.cli.errors import Failed, InvalidUsage, cli_errors, run_async
 from trimast.model.identity import IdentityKind
 from trimast.model.strings import printable
-from trimast.net.api_client import Document
-from trimast.net.enrollment import CannotEnroll, KeyRefused, load_or_create_key, renew
+from trimast.net.client.api_client import Document
+from trimast.net.client.enrollment import CannotEnroll, KeyRefused, load_or_create_key, renew
+from trimast.net.client.responses import LockoutPlan, LockoutProgress
 from trimast.net.errors import ClusterError, NoLeader, OutcomeUnknown
-from trimast.net.responses import LockoutPlan, LockoutProgress
 
 AGENTS_WAIT_S: Final = 90.0
 """Agents renew their certificates within a minute. A thief must not gain more time from one."""

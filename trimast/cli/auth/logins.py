@@ -16,11 +16,11 @@ from trimast.cli.errors import Failed, InvalidUsage, run_async
 from trimast.cli.output import json_option, print_rows
 from trimast.model.identity import IdentityKind, format_login_id
 from trimast.model.units import format_timestamp
-from trimast.net.api_client import ApiClient
-from trimast.net.enrollment import CannotEnroll, KeyRefused
+from trimast.net.client.api_client import ApiClient
+from trimast.net.client.enrollment import CannotEnroll, KeyRefused
+from trimast.net.client.renewal import renew_certificate
+from trimast.net.client.responses import EndedLogin, LoginRow
 from trimast.net.errors import ClusterError, Denied, InvalidRequest, NotFound
-from trimast.net.renewal import renew_certificate
-from trimast.net.responses import EndedLogin, LoginRow
 
 COLUMNS: Final = ("id", "user", "kind", "host", "address", "created", "expires", "parent")
 

@@ -10,9 +10,9 @@ from trimast.cli.output import json_option, print_rows
 from trimast.model.access import Grant, Level
 from trimast.model.identity import IdentityKind
 from trimast.model.token_limits import TOKEN_ID_CHARS
-from trimast.net.api_client import quote_name
+from trimast.net.client.api_client import quote_name
+from trimast.net.client.responses import Access, KnownName, KnownToken, Permissions
 from trimast.net.errors import ClusterError
-from trimast.net.responses import Access, KnownName, KnownToken, Permissions
 from trimast.process.clock import wall_ms
 
 COLUMNS = (

@@ -16,8 +16,8 @@ from trimast.model.identity import IdentityKind
 from trimast.model.join_token import SECRET_BYTES, JoinToken
 from trimast.model.token_limits import TOKEN_LIMITS
 from trimast.model.units import DAY_MS
-from trimast.net.api_client import Document, quote_name
-from trimast.net.responses import Access
+from trimast.net.client.api_client import Document, quote_name
+from trimast.net.client.responses import Access
 
 FIRST_AGENTS = TOKEN_LIMITS[IdentityKind.AGENT].uses_default
 """How many agents can join with the token that `trimast init` prints."""

@@ -16,9 +16,9 @@ from trimast.cli.mesos.reservations import leading_master, release_reservations
 from trimast.model.access import PossessionKind
 from trimast.model.identity import MASTERS_ROOT, ROOT_USER, IdentityKind
 from trimast.model.token_limits import TOKEN_ID_CHARS
-from trimast.net.api_client import quote_name
+from trimast.net.client.api_client import quote_name
+from trimast.net.client.responses import JobVolumeRow
 from trimast.net.errors import NotFound
-from trimast.net.responses import JobVolumeRow
 
 RETRY_S: Final = 0.5
 

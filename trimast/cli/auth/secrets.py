@@ -13,7 +13,7 @@ from trimast.cli.connection import Target, masters_options, open_api
 from trimast.cli.errors import InvalidUsage
 from trimast.cli.output import Row, json_option, print_rows
 from trimast.model.jobs.secrets import VALUE_BYTES_MAX, validate_secret_name
-from trimast.net.responses import Secret, SecretChange
+from trimast.net.client.responses import Secret, SecretChange
 
 COLUMNS: Final = ("name", "user", "role", "version", "set_at", "set_by")
 _NO_ARGUMENT: Final = (

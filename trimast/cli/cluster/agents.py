@@ -11,9 +11,16 @@ from trimast.cli.connection import Target, masters_options, open_api
 from trimast.cli.errors import InvalidUsage, cli_errors
 from trimast.cli.output import json_option, print_rows
 from trimast.model.strings import pluralize, printable
-from trimast.net.api_client import ABSENT_AGENT_STATES, ApiClient, quote_name
+from trimast.net.client.api_client import ABSENT_AGENT_STATES, ApiClient, quote_name
+from trimast.net.client.responses import (
+    AgentDetails,
+    AgentRow,
+    Brake,
+    MachineUsage,
+    Trust,
+    VolumeRow,
+)
 from trimast.net.errors import NotFound
-from trimast.net.responses import AgentDetails, AgentRow, Brake, MachineUsage, Trust, VolumeRow
 
 OPTIONAL_COLUMNS = (
     "gpus",

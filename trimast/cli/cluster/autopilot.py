@@ -7,8 +7,8 @@ import click
 from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
 from trimast.cli.errors import cli_errors
 from trimast.cli.output import json_option
+from trimast.net.client.responses import AutopilotStatus
 from trimast.net.errors import ClusterError, ErrorCode
-from trimast.net.responses import AutopilotStatus
 
 
 @click.command()

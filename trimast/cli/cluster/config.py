@@ -23,9 +23,9 @@ from trimast.model.policy import (
     parse_setting,
 )
 from trimast.model.status import CONFIG_PATH
-from trimast.net.api_client import ApiClient
+from trimast.net.client.api_client import ApiClient
+from trimast.net.client.responses import PolicyListing, PolicySetting
 from trimast.net.errors import ClusterError, ErrorCode
-from trimast.net.responses import PolicyListing, PolicySetting
 
 COLUMNS: Final = ("name", "value", "default")
 

@@ -19,10 +19,10 @@ from trimast.cli.connection import Masters, Target, masters_options, resolve_mas
 from trimast.cli.errors import Failed, InvalidUsage, cli_errors
 from trimast.cli.machines.directories import machine
 from trimast.model.status import RECENT_LOG_PATH
-from trimast.net.api_client import ABSENT_AGENT_STATES
-from trimast.net.http_peer import HttpPeer
-from trimast.net.master_locator import MASTER_STATUS_PATH
-from trimast.net.responses import AgentRow, JobRow
+from trimast.net.client.api_client import ABSENT_AGENT_STATES
+from trimast.net.client.http_peer import HttpPeer
+from trimast.net.client.master_locator import MASTER_STATUS_PATH
+from trimast.net.client.responses import AgentRow, JobRow
 from trimast.process.build import build_version
 
 THREADS: Final = 16

@@ -12,7 +12,7 @@ import click
 from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, LeaderMissing, run_async
 from trimast.model.strings import printable
-from trimast.net.http_peer import HttpPeer
+from trimast.net.client.http_peer import HttpPeer
 
 RESPONSE_TIMEOUT_S: Final = 5.0
 """After this time without a response to a handshake or a ping, the next master is asked."""

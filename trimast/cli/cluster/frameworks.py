@@ -5,8 +5,8 @@ import click
 from trimast.cli.connection import Target, masters_options, open_api
 from trimast.cli.lazy_group import LazyGroup
 from trimast.cli.output import completed_option, format_empty_listing, json_option, print_rows
-from trimast.net.api_client import ApiClient, quote_name
-from trimast.net.responses import FrameworkRow, OfferRow
+from trimast.net.client.api_client import ApiClient, quote_name
+from trimast.net.client.responses import FrameworkRow, OfferRow
 
 COLUMNS = ("id", "state", "name", "user", "tasks", "used", "failover_timeout_ms")
 

@@ -17,7 +17,7 @@ from trimast.cli.errors import Failed, InvalidUsage, cli_errors
 from trimast.model.addresses import join_host_port, local_host
 from trimast.model.quorum import QUORUM_READY_PATH, QuorumVerdict
 from trimast.model.strings import pluralize
-from trimast.net.short_http import HttpResponse, ShortConnection
+from trimast.net.client.short_http import HttpResponse, ShortConnection
 
 MASTER: Final = "127.0.0.1:5050"
 RETRY_INTERVAL_S: Final = 0.2

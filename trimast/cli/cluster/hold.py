@@ -10,7 +10,7 @@ from trimast.cli.connection import Target, masters_options, open_api
 from trimast.cli.errors import InvalidUsage, cli_errors
 from trimast.cli.output import print_rows
 from trimast.model.units import format_duration
-from trimast.net.responses import Hold
+from trimast.net.client.responses import Hold
 
 _NOTHING_HELD = "nothing is held after a restore"
 

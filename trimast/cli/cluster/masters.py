@@ -15,8 +15,8 @@ from trimast.cli.errors import LeaderMissing, cli_errors
 from trimast.cli.output import Row, json_option, print_rows
 from trimast.model.impairment import Impairment
 from trimast.model.status import MasterStatus
-from trimast.net import responses
-from trimast.net.responses import MemberHealth
+from trimast.net.client import responses
+from trimast.net.client.responses import MemberHealth
 
 COLUMNS = (
     "id",

@@ -13,11 +13,11 @@ from trimast.cli.connection import Masters
 from trimast.cli.errors import Failed, LeaderMissing
 from trimast.model.quorum import COMPLETE_READY_PATH
 from trimast.model.strings import describe_lag
-from trimast.net import responses
-from trimast.net.api_client import ApiClient, Document
+from trimast.net.client import responses
+from trimast.net.client.api_client import ApiClient, Document
+from trimast.net.client.http_peer import detail_in
+from trimast.net.client.responses import Membership
 from trimast.net.errors import NO_EFFECT, ClusterError, NoLeader, OutcomeUnknown
-from trimast.net.http_peer import detail_in
-from trimast.net.responses import Membership
 
 PROGRESS_EVERY_S: Final = 0.5
 READY_POLL_S: Final = 0.05

@@ -13,7 +13,7 @@ from trimast.cli.connection import Masters, Target, masters_options, resolve_mas
 from trimast.cli.errors import cli_errors
 from trimast.cli.output import Row, json_option, print_rows
 from trimast.model.strings import is_countable_lag
-from trimast.net.responses import Membership
+from trimast.net.client.responses import Membership
 
 COLUMNS: Final = ("id", "state", "votes", "lacks", "raft", "grpc", "http", "disk_id")
 MEMBER_FORMAT: Final = "ID=RAFT/GRPC/HTTP"

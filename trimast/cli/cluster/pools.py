@@ -10,8 +10,8 @@ from trimast.cli.connection import Target, masters_options, open_api
 from trimast.cli.output import Row, json_option, print_rows
 from trimast.model.strings import printable
 from trimast.model.units import format_duration
-from trimast.net.api_client import quote_name
-from trimast.net.responses import PoolChange, PoolRow
+from trimast.net.client.api_client import quote_name
+from trimast.net.client.responses import PoolChange, PoolRow
 from trimast.process.clock import wall_ms
 
 COLUMNS: Final = ("name", "state", "min", "max", "machines", "resources", "hook", "error")

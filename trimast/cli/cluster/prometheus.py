@@ -28,7 +28,7 @@ from trimast.cli.errors import Failed, InvalidUsage, run_async
 from trimast.model.access import Level
 from trimast.model.identity import MEMBER_HOST, IdentityKind
 from trimast.model.status import TARGETS_PATH
-from trimast.net.enrollment import (
+from trimast.net.client.enrollment import (
     CannotEnroll,
     Enrolled,
     EnrollmentRefused,

@@ -9,10 +9,10 @@ from typing import Final
 
 from trimast.auth.identity_directory import balancer_in
 from trimast.cli.connection import Masters
+from trimast.net.client.http_peer import HttpPeer
+from trimast.net.client.master_locator import MASTER_STATUS_PATH, POLL_TIMEOUT_S
+from trimast.net.client.responses import MasterStatus
 from trimast.net.errors import ADDRESSEE_HEADER, ClusterError, error_from_response
-from trimast.net.http_peer import HttpPeer
-from trimast.net.master_locator import MASTER_STATUS_PATH, POLL_TIMEOUT_S
-from trimast.net.responses import MasterStatus
 
 RESPONSE_TIMEOUT_S: Final = 5.0
 

@@ -11,9 +11,9 @@ from trimast.cli.output import Row, json_option, print_rows
 from trimast.model.resource_syntax import NO_QUANTITIES
 from trimast.model.resources import NOTHING
 from trimast.model.units import duration_ms
-from trimast.net.api_client import ApiClient, quote_name
+from trimast.net.client.api_client import ApiClient, quote_name
+from trimast.net.client.responses import Access, Role, UsageRow
 from trimast.net.errors import ClusterError
-from trimast.net.responses import Access, Role, UsageRow
 
 COLUMNS: Final = (
     *("name", "weight", "limit", "guarantee", "used", "offered", "reserved", "frameworks"),

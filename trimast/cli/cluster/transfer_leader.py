@@ -3,7 +3,7 @@
 import click
 
 from trimast.cli.connection import Target, masters_options, open_api
-from trimast.net.responses import Leader
+from trimast.net.client.responses import Leader
 
 
 @click.command("transfer-leader")

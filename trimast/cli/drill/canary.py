@@ -13,9 +13,9 @@ import click
 from trimast.cli.errors import Failed
 from trimast.jobs import outputs
 from trimast.jobs.api import JobApi, has_finished
+from trimast.net.client.http_peer import HttpPeer
+from trimast.net.client.responses import AttemptRow, JobRow
 from trimast.net.errors import ClusterError, NotFound
-from trimast.net.http_peer import HttpPeer
-from trimast.net.responses import AttemptRow, JobRow
 from trimast.output.agent_client import AgentClient
 from trimast.output.errors import AgentUnreachable, ReadError
 from trimast.output.protocol import Attempts, FileQuery

@@ -19,10 +19,10 @@ from trimast.cli.errors import Failed, InvalidUsage, LeaderMissing
 from trimast.local.lifecycle import cluster_in, kill_member, start_one
 from trimast.local.processes import launchers_under, send
 from trimast.local.startup import wait_until_serving
+from trimast.net.client.http_peer import detail_in
+from trimast.net.client.responses import DrillState
 from trimast.net.drill import DRILL_PATH, RECOVERY_MAX_S, TimedFault
 from trimast.net.errors import UNKNOWN_EFFECT, NoLeader
-from trimast.net.http_peer import detail_in
-from trimast.net.responses import DrillState
 
 POLL_S: Final = 0.2
 SETTLE_S: Final = 3.0

@@ -11,7 +11,7 @@ from trimast.cli.job.commands import parse_instance
 from trimast.cli.output import Row, json_option, print_message, print_rows
 from trimast.jobs.report import validate_all_attempts
 from trimast.model.units import format_elapsed, format_mib
-from trimast.net.responses import AttemptRow
+from trimast.net.client.responses import AttemptRow
 
 COLUMNS: Final = (
     "task",

@@ -18,8 +18,8 @@ from trimast.jobs.api import JobApi
 from trimast.jobs.report import advise_retry, describe_instances, describe_report
 from trimast.model.strings import pluralize, printable
 from trimast.model.units import format_elapsed
+from trimast.net.client.responses import InstanceRow, JobDetails, JobReport, JobRow
 from trimast.net.errors import Conflict, Denied, InvalidRequest, NotFound
-from trimast.net.responses import InstanceRow, JobDetails, JobReport, JobRow
 from trimast.process.clock import wall_ms
 
 _NUMBER_DIGITS_MAX: Final = 15

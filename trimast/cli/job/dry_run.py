@@ -10,9 +10,9 @@ from trimast.jobs.api import JobApi, has_finished
 from trimast.jobs.environment import inherits_environment
 from trimast.jobs.environments.summary_text import describe_summary
 from trimast.model.strings import printable
-from trimast.net.api_client import ApiClient, Document
+from trimast.net.client.api_client import ApiClient, Document
+from trimast.net.client.uploads import Upload
 from trimast.net.errors import ClusterError, NotFound
-from trimast.net.uploads import Upload
 
 LOOKUP_TIMEOUT_S: Final = 2.0
 

@@ -6,8 +6,8 @@ from trimast.cli.completion import complete_job
 from trimast.cli.connection import Target, masters_options, open_jobs, resolve_masters
 from trimast.cli.errors import cli_errors
 from trimast.model.strings import printable
-from trimast.net.api_client import quote_name
-from trimast.net.responses import Explanation
+from trimast.net.client.api_client import quote_name
+from trimast.net.client.responses import Explanation
 
 
 class _ExplainGroup(click.Group):

@@ -21,9 +21,9 @@ from trimast.jobs.api import JobApi, has_finished
 from trimast.model.addresses import split_host_port
 from trimast.model.identity import IdentityKind
 from trimast.model.jobs.info import JOBS
+from trimast.net.client.http_peer import HttpPeer, detail_in
+from trimast.net.client.responses import JobDetails
 from trimast.net.errors import reason_of
-from trimast.net.http_peer import HttpPeer, detail_in
-from trimast.net.responses import JobDetails
 from trimast.net.tunnel import MESSAGE_BYTES_MAX, Streams, Tunnel
 from trimast.process.logs import set_up_logs
 

@@ -13,9 +13,9 @@ import click
 from trimast.cli.connection import Target, masters_options, open_api
 from trimast.cli.output import completed_option, format_empty_listing, json_option, print_rows
 from trimast.model.units import format_duration
-from trimast.net.api_client import PAGE_ITEMS, ApiClient, quote_name
+from trimast.net.client.api_client import PAGE_ITEMS, ApiClient, quote_name
+from trimast.net.client.responses import ClusterSummary, JobExplanation, JobRow
 from trimast.net.errors import ClusterError, NotFound
-from trimast.net.responses import ClusterSummary, JobExplanation, JobRow
 
 COUNTS: Final = ("count", "running", "unreachable", "waiting", "done", "failed", "cancelled")
 STATES: Final = ("waiting", "running", "done", "failed", "cancelled")

@@ -22,9 +22,9 @@ from trimast.jobs.locations import TRUNCATED, Gaps, JobLocations, Location, form
 from trimast.model.jobs.items import JobItems, label_instance
 from trimast.model.jobs.patterns import BOTH_STREAMS, escape_pattern
 from trimast.model.strings import pluralize, printable
-from trimast.net.api_client import ABSENT_AGENT_STATES
+from trimast.net.client.api_client import ABSENT_AGENT_STATES
+from trimast.net.client.responses import AgentRow, JobDetails, JobRow
 from trimast.net.errors import ErrorReason, NotFound
-from trimast.net.responses import AgentRow, JobDetails, JobRow
 from trimast.output.agent_client import ConnectionPool
 from trimast.output.errors import ReadError
 from trimast.output.protocol import Entry

@@ -18,7 +18,7 @@ from trimast.jobs.errors import JobFailed, ResultsMissing, list_caveats
 from trimast.jobs.failure_causes import REMEDIES, FailureCause, classify_row
 from trimast.jobs.report import advise_retry, describe_failures, describe_time_left
 from trimast.model.strings import printable
-from trimast.net.responses import Calls, JobDetails, JobRow
+from trimast.net.client.responses import Calls, JobDetails, JobRow
 
 EXPLAIN_AFTER_S: Final = 3.0
 """Time without a running instance after which the reason is printed."""

@@ -47,7 +47,7 @@ from trimast.jobs.environments.summary_text import describe_summary, join_names
 from trimast.model.jobs.arrays import parse_array
 from trimast.model.jobs.names import validate_job_name
 from trimast.model.strings import printable, printable_lines
-from trimast.net.responses import Submission
+from trimast.net.client.responses import Submission
 from trimast.slurm.request import Layout, Request, format_warning
 from trimast.slurm.terms import Untranslatable, read_keyword
 

@@ -11,7 +11,7 @@ from typing import Any, Final, Protocol
 
 from trimast.cli.errors import Failed
 from trimast.model.backoff import exponential_delay_ms
-from trimast.net.http_peer import detail_in
+from trimast.net.client.http_peer import detail_in
 from trimast.output.agent_client import AgentClient
 from trimast.output.errors import AgentUnreachable
 

@@ -14,7 +14,7 @@ from typing import Final
 from trimast.cli.errors import Failed
 from trimast.cli.job.task_input import TaskInput
 from trimast.model.ids import JOBS
-from trimast.net.http_peer import HttpPeer
+from trimast.net.client.http_peer import HttpPeer
 from trimast.output.agent_client import AgentClient, ConnectionPool
 from trimast.output.errors import AgentUnreachable, ReadError
 from trimast.output.protocol import Attempts, Launch

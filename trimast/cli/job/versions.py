@@ -13,7 +13,7 @@ from trimast.cli.job.provenance import describe_commit
 from trimast.cli.output import Row, json_option, print_rows
 from trimast.model.strings import printable
 from trimast.model.units import format_timestamp
-from trimast.net.responses import VersionRow
+from trimast.net.client.responses import VersionRow
 
 _wait_option = click.option("--wait", "waits", is_flag=True, help="Wait until the rollout is over.")
 

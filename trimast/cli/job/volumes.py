@@ -12,8 +12,8 @@ from trimast.cli.output import Row, json_option, print_rows
 from trimast.model.jobs.volumes import parse_volume_id
 from trimast.model.strings import pluralize
 from trimast.model.units import format_mib
-from trimast.net.api_client import ApiClient, quote_name
-from trimast.net.responses import AgentDetails, JobVolumeRow
+from trimast.net.client.api_client import ApiClient, quote_name
+from trimast.net.client.responses import AgentDetails, JobVolumeRow
 
 _FIRST_COLUMNS: Final = ("name", "instance", "user", "agent_id", "size_mib")
 TABLE_COLUMNS: Final = (*_FIRST_COLUMNS, "used", "files", "job", "state")

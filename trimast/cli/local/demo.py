@@ -25,8 +25,8 @@ from trimast.examples.count_words import words_in
 from trimast.jobs.api import JobApi, has_finished
 from trimast.local.failover import Failover, fail_over, leader_of
 from trimast.local.lifecycle import bring_up
-from trimast.net.api_client import ApiClient
-from trimast.net.responses import JobRow
+from trimast.net.client.api_client import ApiClient
+from trimast.net.client.responses import JobRow
 
 
 @click.command()

@@ -15,7 +15,7 @@ import msgspec
 
 from trimast.cli.machines.founder_election import Ballot
 from trimast.model.addresses import split_host_port
-from trimast.net.listener import open_listener
+from trimast.net.server.listener import open_listener
 
 TIMEOUT_S: Final = 2.0
 _GREETING: Final = b"trimast ballot 1"

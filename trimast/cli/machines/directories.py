@@ -30,7 +30,7 @@ from trimast.model.addresses import (
 )
 from trimast.model.identity import is_name
 from trimast.net.errors import CannotListen, reason_of
-from trimast.net.listener import (
+from trimast.net.server.listener import (
     find_address_towards,
     is_foreign_address,
     open_listener,

@@ -53,7 +53,7 @@ from trimast.cli.machines.token_input import read_token, token_argument
 from trimast.model.addresses import host_in
 from trimast.model.identity import Identity, IdentityKind
 from trimast.model.join_token import JoinToken
-from trimast.net.enrollment import (
+from trimast.net.client.enrollment import (
     CannotEnroll,
     EnrollmentRefused,
     LeaderUnknown,
@@ -65,8 +65,8 @@ from trimast.net.enrollment import (
     renew_with_token,
     report_addresses,
 )
-from trimast.net.enrollment import join as enroll
-from trimast.net.listener import is_foreign_address
+from trimast.net.client.enrollment import join as enroll
+from trimast.net.server.listener import is_foreign_address
 from trimast.process.service_account import acting_as
 
 

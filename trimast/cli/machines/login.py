@@ -24,14 +24,14 @@ from trimast.cli.errors import Failed, InvalidUsage, run_async
 from trimast.cli.machines.directories import master_option, parse_master_address
 from trimast.cli.machines.token_input import STANDARD_INPUT, read_token, token_argument
 from trimast.model.identity import IdentityKind
-from trimast.net.enrollment import (
+from trimast.net.client.enrollment import (
     CannotEnroll,
     Enrolled,
     EnrollmentRefused,
     load_or_create_key,
     renew,
 )
-from trimast.net.enrollment import join as enroll
+from trimast.net.client.enrollment import join as enroll
 
 
 def report_replaced_login(cluster: str, replaced: Path | None) -> None:

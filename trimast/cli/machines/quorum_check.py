@@ -14,8 +14,8 @@ from trimast.cli.errors import Failed
 from trimast.cli.machines.directories import Machine
 from trimast.model.addresses import local_host
 from trimast.model.status import majority_of
+from trimast.net.client.responses import MasterStatus
 from trimast.net.errors import ClusterError
-from trimast.net.responses import MasterStatus
 
 POLL_TIMEOUT_S: Final = 3.0
 COPY_WAIT_S: Final = 10.0

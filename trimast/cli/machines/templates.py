@@ -31,8 +31,13 @@ from trimast.cli.machines.startup import is_running, start
 from trimast.model.addresses import address_in, host_in, split_host_port
 from trimast.model.identity import IdentityKind
 from trimast.model.join_token import BadToken, JoinToken
-from trimast.net.enrollment import CannotEnroll, LeaderUnknown, UnknownAuthority, pin_authority
-from trimast.net.listener import resolve_host
+from trimast.net.client.enrollment import (
+    CannotEnroll,
+    LeaderUnknown,
+    UnknownAuthority,
+    pin_authority,
+)
+from trimast.net.server.listener import resolve_host
 from trimast.process.clock import wall_ms
 from trimast.process.service_account import acting_as
 

@@ -15,8 +15,8 @@ from trimast.mesos.codecs.resources import resources_from_proto, resources_to_pr
 from trimast.model.operation import Operation, OperationKind
 from trimast.model.resource_kind import only_volumes, selected, without_volumes
 from trimast.model.resources import Resources
-from trimast.net.api_client import RESPONSE_MIN_S
-from trimast.net.http_peer import HttpPeer
+from trimast.net.client.api_client import RESPONSE_MIN_S
+from trimast.net.client.http_peer import HttpPeer
 from trimast.protos.mesos.v1 import mesos_pb2
 from trimast.protos.mesos.v1.master import master_pb2
 

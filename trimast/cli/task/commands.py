@@ -25,8 +25,8 @@ from trimast.cli.task.lookup import (
 from trimast.cli.task.readers import find_reader
 from trimast.jobs.locations import TRUNCATED
 from trimast.model.task_lifecycle import TERMINAL_STATES
-from trimast.net.api_client import quote_name
-from trimast.net.responses import TaskRow
+from trimast.net.client.api_client import quote_name
+from trimast.net.client.responses import TaskRow
 from trimast.output.agent_client import ConnectionPool
 from trimast.output.errors import AgentUnreachable, ReadError
 from trimast.output.protocol import Launch

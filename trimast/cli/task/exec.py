@@ -21,7 +21,7 @@ from trimast.cli.connection import Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, InvalidUsage, cli_errors, run_async
 from trimast.cli.task.lookup import framework_option, locate_task
 from trimast.jobs.description import check_description
-from trimast.net.http_peer import HttpPeer
+from trimast.net.client.http_peer import HttpPeer
 
 PIECE_BYTES: Final = 32 * 1024
 LINE_BYTES_MAX: Final = 256 * 1024

@@ -7,7 +7,7 @@ import click
 
 from trimast.cli.connection import Target, masters_options, open_api
 from trimast.cli.output import Row, completed_option, format_empty_listing, json_option, print_rows
-from trimast.net.responses import TaskRow
+from trimast.net.client.responses import TaskRow
 
 COLUMNS = (
     "id",

@@ -14,10 +14,10 @@ from trimast.model.jobs.choices import COUNT_MAX
 from trimast.model.jobs.info import JOBS, task_id_of
 from trimast.model.jobs.names import LAST, validate_job_name
 from trimast.model.task_lifecycle import TERMINAL_STATES
-from trimast.net.api_client import ABSENT_AGENT_STATES, WAIT_MS, ApiClient
+from trimast.net.client.api_client import ABSENT_AGENT_STATES, WAIT_MS, ApiClient
+from trimast.net.client.http_peer import HttpPeer
+from trimast.net.client.responses import AgentRow, JobRow, TaskRow
 from trimast.net.errors import Conflict, NotFound
-from trimast.net.http_peer import HttpPeer
-from trimast.net.responses import AgentRow, JobRow, TaskRow
 
 _INSTANCE: Final = re.compile(r"(.+?)\.(\d+)(?:\.(\d+))?", re.ASCII)
 """Matches a job name, an instance number and an optional attempt number."""

@@ -32,8 +32,8 @@ from trimast.jobs.job import Job, expand_signature
 from trimast.model.jobs.choices import BUILD_FAILED, CALLERS_MAX
 from trimast.model.jobs.spec import JobSpec, parse_duration
 from trimast.model.specs import load_spec
+from trimast.net.client.uploads import RENEW_AFTER_S
 from trimast.net.errors import ClusterError
-from trimast.net.uploads import RENEW_AFTER_S
 
 RETURNS_EXCEPTIONS: Final = "trimast.return_exceptions"
 """The label from which `results` learns how `map` was called."""

@@ -17,9 +17,9 @@ from trimast.jobs.job import Job
 from trimast.jobs.locations import Gaps, JobLocations, Location, format_instances, locate
 from trimast.jobs.outputs import collect, read_files
 from trimast.model.jobs.patterns import escape_pattern
-from trimast.net.api_client import ELECTION_MAX_S
+from trimast.net.client.api_client import ELECTION_MAX_S
+from trimast.net.client.responses import JobRow
 from trimast.net.errors import ClusterError, NoLeader, OutcomeUnknown
-from trimast.net.responses import JobRow
 from trimast.output.protocol import Entry
 
 POLL_FIRST_S: Final = 0.05

@@ -8,7 +8,7 @@ from trimast.model.jobs.parser import build_resources
 from trimast.model.jobs.spec import JobSpec
 from trimast.model.resource_syntax import resources_from_text
 from trimast.model.resources import NOTHING, Resources
-from trimast.net.responses import AgentRow
+from trimast.net.client.responses import AgentRow
 
 SIZE_FIELDS: Final = ("cpus", "memory", "gpus", "resources", "max_parallel", "max_per_agent")
 """The fields of the job that `choose_worker_count` reads."""

@@ -13,7 +13,7 @@ from typing import BinaryIO, Final, NamedTuple
 from trimast.jobs.client_cache import locate_cache_entry
 from trimast.jobs.environments.inputs import Fingerprint, Request, list_declarations
 from trimast.model.version import VERSION
-from trimast.net.uploads import CHUNK_BYTES, ContentChanged, Upload
+from trimast.net.client.uploads import CHUNK_BYTES, ContentChanged, Upload
 
 LIFETIME_S: Final = 24 * 3600
 """The time after which requirements without a lock file get newer versions."""

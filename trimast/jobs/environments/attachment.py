@@ -35,8 +35,8 @@ from trimast.jobs.environments.sources import Sources
 from trimast.jobs.environments.summary import Summary, summarize
 from trimast.jobs.selection import Selection
 from trimast.model.jobs.choices import ENVIRONMENT_ARCHIVE
-from trimast.net.api_client import ApiClient
-from trimast.net.uploads import ContentChanged
+from trimast.net.client.api_client import ApiClient
+from trimast.net.client.uploads import ContentChanged
 
 if TYPE_CHECKING:
     from trimast.jobs.environments.archives import Archive

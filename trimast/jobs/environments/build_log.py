@@ -8,8 +8,8 @@ from trimast.jobs.api import JobApi
 from trimast.jobs.failure_causes import FailureCause, classify_row
 from trimast.model.jobs.choices import BUILD_LOG
 from trimast.model.strings import printable_lines
+from trimast.net.client.responses import AttemptRow, InstanceRow
 from trimast.net.errors import ClusterError
-from trimast.net.responses import AttemptRow, InstanceRow
 
 AGENTS_ASKED_MAX: Final = 3
 

@@ -5,7 +5,7 @@ from typing import Final, assert_never
 
 from trimast.mesos.codecs.commands import command_from_proto, command_to_proto
 from trimast.model.checks import Check, CheckResult, HealthCheck, Probe, ProbeKind
-from trimast.net.messages import BadMessage
+from trimast.net.grpc.messages import BadMessage
 from trimast.protos.mesos.v1 import mesos_pb2
 
 _PORT_MAX: Final = 65_535

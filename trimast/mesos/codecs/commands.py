@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from sys import intern
 
 from trimast.model.command import URIS_MAX, CommandInfo, Uri, validate_command, validate_uri
-from trimast.net.messages import BadMessage
+from trimast.net.grpc.messages import BadMessage
 from trimast.protos.mesos.v1 import mesos_pb2
 
 

@@ -21,7 +21,7 @@ from trimast.model.container import (
     validate_volume,
 )
 from trimast.model.jobs.image_reference import parse_image_reference
-from trimast.net.messages import BadMessage, valid_text
+from trimast.net.grpc.messages import BadMessage, valid_text
 from trimast.protos.mesos.v1 import mesos_pb2
 
 _RLimit = mesos_pb2.RLimitInfo.RLimit

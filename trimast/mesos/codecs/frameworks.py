@@ -4,7 +4,7 @@ import math
 
 from trimast.mesos.codecs.labels import labels_from_proto, labels_to_proto
 from trimast.model.framework import DEFAULT_ROLE, FrameworkInfo, validate_role
-from trimast.net.messages import BadMessage
+from trimast.net.grpc.messages import BadMessage
 from trimast.protos.mesos.v1 import mesos_pb2
 
 _FAILOVER_TIMEOUT_S_MAX = 366 * 24 * 60 * 60

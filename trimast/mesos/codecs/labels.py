@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from trimast.model.task import DiscoveryInfo, NamedPort, Visibility
-from trimast.net.messages import valid_text
+from trimast.net.grpc.messages import valid_text
 from trimast.protos.mesos.v1 import mesos_pb2
 
 

@@ -21,7 +21,7 @@ from trimast.model.operation import (
     validate_operation,
 )
 from trimast.model.resources import Resources
-from trimast.net.messages import BadMessage
+from trimast.net.grpc.messages import BadMessage
 from trimast.protos.mesos.v1 import mesos_pb2
 
 AGENT_PATH = "/slave(1)"

@@ -20,7 +20,7 @@ from trimast.model.resource_kind import (
     validate_resource_name,
 )
 from trimast.model.resources import RANGE_END_MAX, SCALAR_MILLI_MAX, Resources, Span, milli_text
-from trimast.net.messages import BadMessage
+from trimast.net.grpc.messages import BadMessage
 from trimast.protos.mesos.v1 import mesos_pb2
 
 _CACHE_SIZE: Final = 1_024

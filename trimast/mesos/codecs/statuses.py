@@ -19,7 +19,7 @@ from trimast.model.status_update import (
     StatusUpdate,
 )
 from trimast.model.task_lifecycle import TaskState
-from trimast.net.messages import BadMessage, valid_text
+from trimast.net.grpc.messages import BadMessage, valid_text
 from trimast.protos.mesos.v1 import mesos_pb2
 
 _STATE_TO_PROTO = {s: mesos_pb2.TaskState.Value(f"TASK_{s.name}") for s in TaskState}

@@ -31,7 +31,7 @@ from trimast.model.task import (
     TaskInfo,
 )
 from trimast.model.units import NS_PER_MS
-from trimast.net.messages import BadMessage
+from trimast.net.grpc.messages import BadMessage
 from trimast.protos.mesos.v1 import mesos_pb2
 
 COMMAND_OR_EXECUTOR = (

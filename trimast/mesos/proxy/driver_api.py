@@ -20,7 +20,7 @@ from trimast.mesos.proxy.leader_stream import LeaderStream, subscribe
 from trimast.mesos.zookeeper.nodes import Nodes, nodes_for
 from trimast.mesos.zookeeper.server import ZooKeeperServer
 from trimast.model.addresses import join_host_port
-from trimast.net.http_peer import HttpPeer
+from trimast.net.client.http_peer import HttpPeer
 from trimast.process.clock import wall_ms
 from trimast.process.event_loop import Throttle
 from trimast.process.fatal import start_critical_task

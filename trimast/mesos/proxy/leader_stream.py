@@ -12,7 +12,7 @@ from trimast.mesos.facts import SCHEDULER_PATH, STREAM_ID
 from trimast.mesos.protocol_messages import is_stale_stream
 from trimast.mesos.proxy.liveness import await_while_responsive
 from trimast.mesos.recordio import BadRecord, RecordReader
-from trimast.net.http_peer import HttpPeer
+from trimast.net.client.http_peer import HttpPeer
 from trimast.protos.mesos.v1.scheduler.scheduler_pb2 import Call, Event
 
 NO_HEADERS: Final[Mapping[str, str]] = {}

@@ -10,7 +10,7 @@ from typing import Final, TypeVar
 
 import aiohttp
 
-from trimast.net.http_peer import HttpPeer
+from trimast.net.client.http_peer import HttpPeer
 
 PROBE_INTERVAL_S: Final = 1.0
 PROBE_TIMEOUT_S: Final = 2.0

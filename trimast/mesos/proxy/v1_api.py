@@ -15,7 +15,7 @@ from trimast.mesos.legacy_routes import with_refusal_responses
 from trimast.mesos.proxy.framework import ClientGone, Framework
 from trimast.mesos.proxy.leader_stream import CallRefused, LeaderStream, StreamLost, subscribe
 from trimast.mesos.recordio import to_record
-from trimast.net.http_peer import HttpPeer
+from trimast.net.client.http_peer import HttpPeer
 from trimast.protos.mesos.v1.scheduler.scheduler_pb2 import Call, Event
 
 CONNECT_MAX_S: Final = 2.0

@@ -12,7 +12,7 @@ from trimast.master.api.openapi.client_types import (
 )
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import AgentId
-from trimast.net import responses
+from trimast.net.client import responses
 
 
 @dataclass

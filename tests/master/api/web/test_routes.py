@@ -12,7 +12,7 @@ from trimast.master.api.web import routes
 from trimast.master.api.web.routes import CONTENT_TYPES, is_from_web_ui, web_ui_addresses
 from trimast.master.server.peers import MasterAddress, PeerDirectory
 from trimast.model.ids import MasterId
-from trimast.net.http_server import new_application
+from trimast.net.server.http_server import new_application
 from trimast.replication.membership import Configuration
 
 DIRECTORY = Path(routes.__file__).parent / "page"

@@ -19,7 +19,7 @@ from trimast.master.server.peers import MasterAddress, PeerDirectory
 from trimast.master.server.registry_log import RegistryLog
 from trimast.master.views.events import LogEvent, Subject
 from trimast.model.ids import MasterId
-from trimast.net.http_server import new_application
+from trimast.net.server.http_server import new_application
 from trimast.replication.membership import Configuration
 
 OWN = MasterId("m1")

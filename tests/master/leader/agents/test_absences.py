@@ -19,7 +19,7 @@ from tests.harness.leader.led_cluster import (
 from trimast.master.leader.agents.absences import RECORDED_MAX, TAKEOVER_GRACE_MS
 from trimast.master.leader.events import AgentDisconnected
 from trimast.master.leader.liveness.tracker import RESTART_GRACE_MS
-from trimast.master.registry.agents import RecordAbsences
+from trimast.master.registry.cluster.agents import RecordAbsences
 from trimast.master.registry.records import Absence
 from trimast.model.agent import HeldTask
 from trimast.model.agent_link import (

@@ -7,7 +7,7 @@ from tests.harness.registry.access_commands import FOUND
 from trimast.master.leader.access_rules import SHARED_MAX, put_rules_first
 from trimast.master.leader.effects import SendOrder
 from trimast.master.leader.events import AgentDisconnected, CommandRequested
-from trimast.master.registry.auth import GrantAccess
+from trimast.master.registry.access.auth import GrantAccess
 from trimast.model.access import AccessRules, Grant, Level
 from trimast.model.agent_link import LinkId, Ping
 from trimast.model.ids import AgentId

@@ -3,7 +3,7 @@
 from tests.harness.leader.fleet_cluster import with_job
 from tests.harness.leader.led_cluster import AGENT, SETTINGS
 from trimast.master.leader.liveness.states import Condition
-from trimast.master.registry.agent_lifecycle import AgentPhase
+from trimast.master.registry.cluster.agent_lifecycle import AgentPhase
 from trimast.model.agent_link import Pong, StopAnnounced
 
 

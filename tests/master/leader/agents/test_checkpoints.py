@@ -15,21 +15,21 @@ from trimast.master.leader.checkpoints.queries import find_need, find_readable_c
 from trimast.master.leader.effects import LeaderEffect, SendOrder
 from trimast.master.leader.events import BrakeReleased
 from trimast.master.leader.settings import LeaderSettings
-from trimast.master.registry.agents import DrainAgent, ForgetAgent, RemoveAgent
 from trimast.master.registry.checkpoints import resumption
 from trimast.master.registry.checkpoints.copies import count_only_on
 from trimast.master.registry.checkpoints.table import CheckpointTable
-from trimast.master.registry.jobs.needs import RETRY_WINDOW_MS
+from trimast.master.registry.cluster.agents import DrainAgent, ForgetAgent, RemoveAgent
+from trimast.master.registry.cluster.pool_records import Stage
+from trimast.master.registry.cluster.restore import begin_restored_cluster
 from trimast.master.registry.jobs.records import JobState, StopReason
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.retries import RetryWithVersion
 from trimast.master.registry.jobs.submission import JobAction
-from trimast.master.registry.pool_records import Stage
 from trimast.master.registry.records import Drain
-from trimast.master.registry.restore import begin_restored_cluster
+from trimast.master.registry.results.needs import RETRY_WINDOW_MS
 from trimast.master.registry.snapshot import capture
 from trimast.master.server.registry_codec import SnapshotDecoder, snapshot_chunks
-from trimast.master.views.attempts import attempt_rows
+from trimast.master.views.jobs.attempts import attempt_rows
 from trimast.model.agent_link import CheckpointCopied, CopyCheckpoint, LinkId, StopAnnounced
 from trimast.model.attributes import Attribute
 from trimast.model.ids import AgentId, JobName, TaskId
@@ -311,7 +311,7 @@ def test_the_first_attempt_after_a_restore_says_that_it_may_lack_work(has_run: b
 def test_an_agent_with_the_only_checkpoint_of_a_failed_job_is_not_forgotten(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("trimast.master.registry.agents.UNREACHABLE_MAX", 0)
+    monkeypatch.setattr("trimast.master.registry.cluster.agents.UNREACHABLE_MAX", 0)
     training = Training(A1)
     training.connect(A2)
     training.exit("job.0.0")

@@ -14,9 +14,9 @@ from trimast.master.leader.agents.claims import (
 )
 from trimast.master.leader.effects import CloseAgentLink, SendOrder
 from trimast.master.leader.events import AgentDisconnected
-from trimast.master.registry.agents import RecordAgentCopy
+from trimast.master.registry.cluster.agents import RecordAgentCopy
 from trimast.master.registry.records import AgentRecord, AgentState
-from trimast.master.views.volumes import explain_volumes
+from trimast.master.views.jobs.volumes import explain_volumes
 from trimast.model.agent import NO_INCARNATION, Incarnation
 from trimast.model.agent_link import (
     AgentRejected,

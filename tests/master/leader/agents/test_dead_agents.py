@@ -17,13 +17,13 @@ from tests.harness.leader.led_cluster import (
 )
 from tests.harness.registry.access_commands import AGENT as IDENTITY
 from tests.harness.registry.access_commands import FOR_AGENTS, FOUND
-from trimast.master.api.access_routes import NextAuthority
-from trimast.master.api.lockout_routes import Theft, find_suspects
+from trimast.master.api.access.access_routes import NextAuthority
+from trimast.master.api.access.lockout_routes import Theft, find_suspects
 from trimast.master.leader import events as ev
 from trimast.master.leader.agents.foreign_agents import list_foreign, on_agent_key_refused
-from trimast.master.registry import agents
-from trimast.master.registry.agents import DrainAgent, RemoveAgent
-from trimast.master.registry.auth import CreateToken, EnrollIdentity
+from trimast.master.registry.access.auth import CreateToken, EnrollIdentity
+from trimast.master.registry.cluster import agents
+from trimast.master.registry.cluster.agents import DrainAgent, RemoveAgent
 from trimast.master.registry.jobs.submission import JobAction
 from trimast.master.registry.records import Drain
 from trimast.model.agent import HeldTask, inventory_digest

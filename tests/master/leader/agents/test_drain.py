@@ -16,11 +16,11 @@ from tests.harness.leader.led_cluster import (
 from trimast.master.leader.agents import drain
 from trimast.master.leader.effects import Propose
 from trimast.master.leader.events import AgentDisconnected, CommandRequested
-from trimast.master.registry.agents import DrainAgent
+from trimast.master.registry.cluster.agents import DrainAgent
 from trimast.master.registry.command import Command
+from trimast.master.registry.frameworks.tasks import RequestKill
 from trimast.master.registry.jobs.submission import ControlJob, JobAction
 from trimast.master.registry.records import Drain, MachineId, MachineRecord
-from trimast.master.registry.tasks import RequestKill
 from trimast.model.agent_link import KillTask
 from trimast.model.ids import JobName
 from trimast.model.task_lifecycle import TaskState

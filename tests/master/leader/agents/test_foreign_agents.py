@@ -12,9 +12,9 @@ from trimast.master.leader.events import (
     AgentsStandingBy,
     CommandRequested,
 )
-from trimast.master.registry.agents import RemoveAgent
+from trimast.master.registry.cluster.agents import RemoveAgent
+from trimast.master.registry.cluster.restore import begin_restored_cluster, hold_work
 from trimast.master.registry.records import ClusterIdentity
-from trimast.master.registry.restore import begin_restored_cluster, hold_work
 from trimast.master.registry.snapshot import capture
 from trimast.master.server.registry_codec import SnapshotDecoder, snapshot_chunks
 from trimast.model.agent import Incarnation, inventory_digest

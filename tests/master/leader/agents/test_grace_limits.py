@@ -5,7 +5,7 @@ import pytest
 from tests.harness.leader.fleet_cluster import with_job
 from tests.harness.leader.led_cluster import AGENT, orders_in
 from trimast.master.leader.effects import LeaderEffect
-from trimast.master.registry.agents import DrainAgent
+from trimast.master.registry.cluster.agents import DrainAgent
 from trimast.master.registry.jobs.submission import ControlJob, JobAction
 from trimast.master.registry.records import Drain
 from trimast.model.agent_link import KillTask

@@ -7,9 +7,9 @@ from tests.harness.leader.fleet_cluster import FIRST, REBOOTED, FleetCluster, wi
 from tests.harness.leader.job_cluster import an_agent
 from tests.harness.leader.led_cluster import AGENT, AGENT_INFO, a_report, orders_in
 from trimast.master.leader.effects import CloseAgentLink
-from trimast.master.registry.agents import UpdateAgent
+from trimast.master.registry.cluster.agents import UpdateAgent
 from trimast.master.registry.jobs.attempts import EndReason
-from trimast.master.views.job_explanations import explanation
+from trimast.master.views.jobs.explanations import explanation
 from trimast.model.agent import NO_INCARNATION, Incarnation
 from trimast.model.agent_link import AgentRejected, Pong, RunTask, Welcome
 from trimast.model.status_update import StatusReason

@@ -28,10 +28,10 @@ from trimast.master.leader.agents.pings import ping_agents
 from trimast.master.leader.events import AgentDisconnected, CommandRequested
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.state import MORE_AFTER_MS
-from trimast.master.registry.agents import MarkAgentUnreachable, RemoveAgent
+from trimast.master.registry.cluster.agents import MarkAgentUnreachable, RemoveAgent
+from trimast.master.registry.frameworks.tasks import MarkTaskGone
 from trimast.master.registry.jobs.records import JobState
 from trimast.master.registry.records import AgentState
-from trimast.master.registry.tasks import MarkTaskGone
 from trimast.model.agent import HeldTask
 from trimast.model.agent_link import AgentRejected, LinkId, Ping, Pong
 from trimast.model.command import CommandInfo

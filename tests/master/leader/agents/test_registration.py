@@ -24,9 +24,9 @@ from trimast.master.leader.agents.loss import mark_lost_agents
 from trimast.master.leader.agents.registration import on_agent_trusted
 from trimast.master.leader.effects import CloseAgentLink, RescindOffer, SendOrder, SendUpdate
 from trimast.master.leader.events import AgentDisconnected, CommandRequested, KillRequested
-from trimast.master.registry.agents import RemoveAgent, TrustAgent
+from trimast.master.registry.cluster.agents import RemoveAgent, TrustAgent
+from trimast.master.registry.cluster.pool_records import MACHINE_ATTRIBUTE
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
-from trimast.master.registry.pool_records import MACHINE_ATTRIBUTE
 from trimast.master.registry.records import AgentState
 from trimast.model.access import IdentityRecord
 from trimast.model.agent import HeldTask

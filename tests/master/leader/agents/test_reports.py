@@ -20,10 +20,10 @@ from trimast.master.leader.agents.reports import on_acknowledgement_decided
 from trimast.master.leader.effects import CloseAgentLink, Propose, SendOrder, SendUpdate
 from trimast.master.leader.events import CommandRequested, FrameworkDisconnected, ReportAcknowledged
 from trimast.master.leader.presence import StreamId
-from trimast.master.registry.agents import DrainAgent
+from trimast.master.registry.cluster.agents import DrainAgent
+from trimast.master.registry.frameworks.tasks import AcknowledgeStatusUpdate
 from trimast.master.registry.outcome import refused
 from trimast.master.registry.records import Drain
-from trimast.master.registry.tasks import AcknowledgeStatusUpdate
 from trimast.model.agent_link import ReportsTaken, StatusReports
 from trimast.model.command import CommandInfo
 from trimast.model.ids import AgentId, ExecutorId, TaskId, TaskKey

@@ -12,7 +12,7 @@ from tests.harness.leader.led_cluster import (
 from tests.harness.master.listings import agent_rows
 from trimast.master.leader.effects import CloseAgentLink, LeaderEffect, RescindOffer
 from trimast.master.leader.events import AgentDisconnected
-from trimast.master.registry.agents import RemoveAgent
+from trimast.master.registry.cluster.agents import RemoveAgent
 from trimast.master.registry.records import AgentState
 from trimast.model.agent_link import DiskSpace, Stall
 from trimast.model.ids import AgentId

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.harness.leader.job_cluster import JobCluster, an_agent
-from trimast.master.views.agents.health import describe_health, metric_state
+from trimast.master.views.cluster.agent_health import describe_health, metric_state
 from trimast.model.agent import AgentInfo
 from trimast.model.attributes import Attribute
 from trimast.model.ids import AgentId

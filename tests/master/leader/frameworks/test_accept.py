@@ -36,9 +36,9 @@ from trimast.master.leader.frameworks.accept import validate_task_memory
 from trimast.master.leader.presence import StreamId
 from trimast.master.leader.settings import LeaderSettings
 from trimast.master.leader.steps import InvalidTask, TaskGroup
-from trimast.master.registry.auth import GrantAccess
+from trimast.master.registry.access.auth import GrantAccess
+from trimast.master.registry.frameworks.tasks import LaunchTask
 from trimast.master.registry.outcome import refused
-from trimast.master.registry.tasks import LaunchTask
 from trimast.model.access import Grant, Level
 from trimast.model.agent_link import LinkId, RunTask
 from trimast.model.command import CommandInfo

@@ -34,7 +34,7 @@ from trimast.master.leader.frameworks.accept_steps import KIND_CHARS_MAX, KINDS_
 from trimast.master.leader.presence import StreamId
 from trimast.master.leader.settings import LeaderSettings
 from trimast.master.leader.steps import InvalidOperation
-from trimast.master.registry.auth import GrantAccess
+from trimast.master.registry.access.auth import GrantAccess
 from trimast.master.registry.records import AgentState
 from trimast.model.access import Grant, Level
 from trimast.model.agent import HeldVolume, VolumeRecord

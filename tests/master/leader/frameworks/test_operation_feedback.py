@@ -32,8 +32,8 @@ from trimast.master.leader.frameworks.operation_feedback import (
 )
 from trimast.master.leader.presence import StreamId
 from trimast.master.leader.steps import InvalidOperation
+from trimast.master.registry.frameworks.reservations import AcknowledgeOperation
 from trimast.master.registry.outcome import refused
-from trimast.master.registry.reservations import AcknowledgeOperation
 from trimast.model.ids import AgentId, OfferId, OperationId
 from trimast.model.operation import OperationState, OperationUpdate
 from trimast.model.refusal import RefusalReason

@@ -24,8 +24,8 @@ from trimast.master.leader.events import (
 )
 from trimast.master.leader.presence import StreamId
 from trimast.master.leader.requests import NOT_SUBSCRIBED
+from trimast.master.registry.frameworks.tasks import RequestKill
 from trimast.master.registry.outcome import APPLIED, Applied
-from trimast.master.registry.tasks import RequestKill
 from trimast.model.agent_link import KillTask, RunTask
 from trimast.model.container import ContainerStatus
 from trimast.model.ids import AgentId, ExecutorId, TaskId

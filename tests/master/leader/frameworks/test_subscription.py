@@ -30,12 +30,12 @@ from trimast.master.leader.events import (
 from trimast.master.leader.frameworks.offers import rescind_unanswered
 from trimast.master.leader.presence import FrameworkPresence, StreamId
 from trimast.master.leader.settings import LeaderSettings
-from trimast.master.registry.auth import GrantAccess
-from trimast.master.registry.frameworks import AdmitFramework, RemoveFramework
+from trimast.master.registry.access.auth import GrantAccess
+from trimast.master.registry.frameworks.registration import AdmitFramework, RemoveFramework
 from trimast.master.registry.outcome import APPLIED, refused
 from trimast.master.registry.records import FrameworkState
 from trimast.master.registry.versions import AdoptRules
-from trimast.master.views.offer_reasons import Verdict, reasons, verdicts
+from trimast.master.views.frameworks.offer_reasons import Verdict, reasons, verdicts
 from trimast.model.access import Grant, Level
 from trimast.model.agent import HeldTask
 from trimast.model.agent_link import FrameworkChanged, KillTask, LinkId

@@ -10,10 +10,10 @@ import pytest
 from tests.harness.leader.invariants import list_rollouts
 from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.simulation.seeds import with_long
-from trimast.master.registry.agents import DrainAgent
+from trimast.master.registry.cluster.agents import DrainAgent
 from trimast.master.registry.jobs.submission import ControlJob, JobAction
 from trimast.master.registry.records import Drain
-from trimast.master.views.service_addresses import serving_task
+from trimast.master.views.services.addresses import serving_task
 from trimast.model.ids import AgentId, JobName
 
 WEB = JobName("web")

@@ -7,17 +7,17 @@ import pytest
 from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.leader.led_cluster import SETTINGS
 from tests.harness.leader.stored_jobs import await_eviction, keep_few_jobs
-from trimast.master.leader.jobs import eviction
-from trimast.master.leader.jobs.preemption import PREEMPT_AFTER_MS
-from trimast.master.leader.jobs.reservations import RESERVE_AFTER_MS
-from trimast.master.registry.agents import DrainAgent
+from trimast.master.leader.results import eviction
+from trimast.master.leader.scheduler.preemption import PREEMPT_AFTER_MS
+from trimast.master.leader.scheduler.reservations import RESERVE_AFTER_MS
+from trimast.master.registry.cluster.agents import DrainAgent
 from trimast.master.registry.command import Entry
 from trimast.master.registry.jobs.records import JobState
 from trimast.master.registry.jobs.submission import ControlJob, JobAction
 from trimast.master.registry.records import Drain
 from trimast.master.registry.snapshot import capture
 from trimast.master.server.registry_codec import SnapshotDecoder, snapshot_chunks
-from trimast.master.views.job_explanations import explanation
+from trimast.master.views.jobs.explanations import explanation
 from trimast.model.ids import AgentId, JobName
 from trimast.model.task_lifecycle import TaskState
 

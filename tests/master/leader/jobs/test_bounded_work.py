@@ -4,14 +4,14 @@ import pytest
 
 from tests.harness.leader.job_cluster import an_agent
 from tests.harness.leader.stepped_cluster import SteppedCluster, with_agents
-from trimast.master.leader.jobs import reservations
-from trimast.master.leader.jobs.backfill import COST_PER_AGENT, FORECAST_MAX
-from trimast.master.leader.jobs.deadlines import describe_stall
-from trimast.master.leader.jobs.feasibility import Room, Snapshot
-from trimast.master.leader.jobs.memory.reservations import Purpose
-from trimast.master.leader.jobs.preemption import OWED_AFTER_MS
-from trimast.master.leader.jobs.reservations import maintain_reservations
 from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.scheduler import reservations
+from trimast.master.leader.scheduler.backfill import COST_PER_AGENT, FORECAST_MAX
+from trimast.master.leader.scheduler.feasibility import Room, Snapshot
+from trimast.master.leader.scheduler.memory.reservations import Purpose
+from trimast.master.leader.scheduler.preemption import OWED_AFTER_MS
+from trimast.master.leader.scheduler.reservations import maintain_reservations
+from trimast.master.leader.services.deadlines import describe_stall
 from trimast.master.registry.jobs.submission import JobAction
 from trimast.model.ids import AgentId, JobName
 from trimast.model.task_lifecycle import TaskState

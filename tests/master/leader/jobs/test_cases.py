@@ -4,15 +4,15 @@ import pytest
 
 from tests.harness.leader.job_cluster import JobCluster, an_agent
 from trimast.master.leader.effects import propose
-from trimast.master.registry.agents import DrainAgent
+from trimast.master.registry.cluster.agents import DrainAgent
+from trimast.master.registry.cluster.restore import begin_restored_cluster
 from trimast.master.registry.jobs.records import JobState
 from trimast.master.registry.jobs.starts import AgentAssignment, StartInstances
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
 from trimast.master.registry.records import Drain
-from trimast.master.registry.restore import begin_restored_cluster
 from trimast.master.registry.snapshot import capture
 from trimast.master.server.registry_codec import SnapshotDecoder, snapshot_chunks
-from trimast.master.views.job_explanations import explanation
+from trimast.master.views.jobs.explanations import explanation
 from trimast.model.agent_link import Goodbye, StatusReports
 from trimast.model.ids import AgentId
 from trimast.model.jobs.parser import job_from_fields

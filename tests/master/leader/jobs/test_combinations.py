@@ -10,16 +10,16 @@ from msgspec.structs import replace
 from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.leader.led_cluster import SETTINGS
 from trimast.master.leader.effects import RespondToOperator
-from trimast.master.leader.jobs.preemption import OWED_AFTER_MS, PREEMPT_AFTER_MS
-from trimast.master.leader.jobs.replacements import can_move
-from trimast.master.leader.jobs.reservations import RESERVE_AFTER_MS
-from trimast.master.registry.agents import DrainAgent
+from trimast.master.leader.scheduler.preemption import OWED_AFTER_MS, PREEMPT_AFTER_MS
+from trimast.master.leader.scheduler.reservations import RESERVE_AFTER_MS
+from trimast.master.leader.services.replacements import can_move
+from trimast.master.registry.cluster.agents import DrainAgent
 from trimast.master.registry.command import Command
 from trimast.master.registry.jobs.records import JobState, StopReason
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.submission import ControlJob, JobAction
 from trimast.master.registry.records import Drain
-from trimast.master.views.job_explanations import explanation, warnings_about
+from trimast.master.views.jobs.explanations import explanation, warnings_about
 from trimast.model.ids import AgentId, JobName, TaskId
 from trimast.model.refusal import Refused
 from trimast.model.status_update import StatusReason

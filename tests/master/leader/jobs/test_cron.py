@@ -29,8 +29,8 @@ from trimast.master.registry.jobs.cron import RUNS_MAX, SPANS_MAX, RunCronJob, r
 from trimast.master.registry.jobs.limits import JobBudget
 from trimast.master.registry.jobs.records import CronState, JobState
 from trimast.master.registry.jobs.submission import JobAction, SubmitJob
-from trimast.master.views.job_explanations import explanation
-from trimast.master.views.job_rows import job_row
+from trimast.master.views.jobs.explanations import explanation
+from trimast.master.views.jobs.rows import job_row
 from trimast.model.access import FULL_ACCESS, Grant, Level
 from trimast.model.ids import JobName
 from trimast.model.jobs.cron import next_due_ms

@@ -5,8 +5,8 @@ import pytest
 from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.registry.access_commands import FOUND
 from trimast.master.leader.events import CommandRequested
-from trimast.master.registry.auth import GrantAccess
-from trimast.master.registry.jobs.handover import HandOverJobs
+from trimast.master.registry.access.auth import GrantAccess
+from trimast.master.registry.access.handover import HandOverJobs
 from trimast.master.registry.jobs.submission import SubmitJob
 from trimast.model.access import Grant, Level
 from trimast.model.ids import JobName

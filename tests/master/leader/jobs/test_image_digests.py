@@ -8,7 +8,7 @@ from trimast.master.registry.jobs.images import pinned_image_of
 from trimast.master.registry.jobs.records import ImagePin, StopReason
 from trimast.master.registry.jobs.retries import RetryWithVersion
 from trimast.master.registry.jobs.submission import FinishUpdate, JobAction, SubmitJob
-from trimast.master.views.job_definition import warn_about_kept_image, warn_about_unpinned_image
+from trimast.master.views.jobs.definition import warn_about_kept_image, warn_about_unpinned_image
 from trimast.model.ids import JOBS, AgentId, TaskId, TaskKey
 from trimast.model.status_update import IMAGE_DIGEST_LABEL
 from trimast.model.task_lifecycle import TaskState

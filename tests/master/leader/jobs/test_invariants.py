@@ -37,9 +37,10 @@ from tests.harness.leader.random_cluster import (
 from tests.harness.leader.random_jobs import CHOICES, DRAWN_SEPARATELY
 from tests.harness.leader.rollout_coverage import SITUATIONS, RolloutCoverage
 from tests.simulation.seeds import with_long
-from trimast.master.leader.jobs import feasibility, queue_updates, scheduler, starts
-from trimast.master.leader.jobs.forecast import AgentForecast
-from trimast.master.leader.jobs.memory.reservations import Reservation
+from trimast.master.leader.scheduler import feasibility, queue_updates, starts
+from trimast.master.leader.scheduler import state as scheduler
+from trimast.master.leader.scheduler.forecast import AgentForecast
+from trimast.master.leader.scheduler.memory.reservations import Reservation
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs import lifecycle, reports, volumes
 from trimast.master.registry.jobs.lifecycle import AttemptOutcome

@@ -5,10 +5,10 @@ from msgspec.structs import replace
 from tests.harness.leader.job_cluster import JobCluster
 from tests.harness.leader.stepped_cluster import with_agents
 from trimast.master.leader.jobs.samples import samples_of
+from trimast.master.registry.frameworks.tasks import RequestKill
 from trimast.master.registry.jobs.end_reasons import MESSAGE_CHARS_MAX
 from trimast.master.registry.jobs.records import JobState
-from trimast.master.registry.tasks import RequestKill
-from trimast.master.views.job_explanations import explanation
+from trimast.master.views.jobs.explanations import explanation
 from trimast.model.ids import AgentId, TaskId
 from trimast.model.jobs.info import JOBS
 from trimast.model.task_lifecycle import TaskState

@@ -8,24 +8,24 @@ from msgspec.structs import replace
 
 from tests.harness.leader.job_cluster import an_agent
 from tests.harness.leader.stepped_cluster import SteppedCluster, with_agents
-from trimast.master.leader.jobs.deadlines import (
+from trimast.master.leader.services.deadlines import (
     PROGRESS_DEADLINE_MS,
     UNAVAILABLE,
     fails_at_ms,
     progress_deadline_ms,
 )
-from trimast.master.registry.agents import DrainAgent
+from trimast.master.registry.cluster.agents import DrainAgent
 from trimast.master.registry.jobs.history import find_rollback_target
-from trimast.master.registry.jobs.progress import FinishRestart
 from trimast.master.registry.jobs.records import StopReason
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.submission import FinishUpdate, JobAction, ScaleJob
-from trimast.master.registry.jobs.targets import next_version
 from trimast.master.registry.records import Drain
+from trimast.master.registry.services.progress import FinishRestart
+from trimast.master.registry.services.targets import next_version
 from trimast.master.server.compat.stored_jobs import flatten_record, restore_record
-from trimast.master.views.job_explanations import explanation
-from trimast.master.views.job_rows import job_row
-from trimast.master.views.rollouts import describe_rollout
+from trimast.master.views.jobs.explanations import explanation
+from trimast.master.views.jobs.rows import job_row
+from trimast.master.views.services.rollouts import describe_rollout
 from trimast.model.ids import AgentId, JobName
 from trimast.model.task_lifecycle import TaskState
 from trimast.model.units import format_clock

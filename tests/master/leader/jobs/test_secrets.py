@@ -16,11 +16,11 @@ from trimast.auth.authority import Seal
 from trimast.master.auth.secret_cipher import NoSecretsKey, SecretCipher
 from trimast.master.leader.events import CommandRequested
 from trimast.master.leader.run_orders import run_task
-from trimast.master.registry.auth import GrantAccess
+from trimast.master.registry.access.auth import GrantAccess
+from trimast.master.registry.access.secrets import DeleteSecret, SetSecret
 from trimast.master.registry.command import Command
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
 from trimast.master.registry.records import SecretKey
-from trimast.master.registry.secrets import DeleteSecret, SetSecret
 from trimast.model.access import Grant, Level
 from trimast.model.agent_link import LinkId, RunTask, TaskSecret
 from trimast.model.ids import JobName

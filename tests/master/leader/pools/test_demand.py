@@ -8,7 +8,7 @@ from tests.harness.leader.job_cluster import an_agent
 from tests.harness.leader.led_cluster import AGENT
 from trimast.master.leader.pools.demand import find_pools, measure_demand
 from trimast.master.leader.pools.memory import Demand
-from trimast.master.registry.pool_records import Stage
+from trimast.master.registry.cluster.pool_records import Stage
 from trimast.model.ids import AgentId, JobName
 
 JOB = JobName("job")

@@ -23,8 +23,8 @@ from trimast.master.leader.pools.machines import (
     scale_pools,
 )
 from trimast.master.leader.pools.memory import UnstoredResults
-from trimast.master.registry.pool_records import Stage
-from trimast.master.registry.pools import MoveMachine
+from trimast.master.registry.cluster.pool_records import Stage
+from trimast.master.registry.cluster.pools import MoveMachine
 from trimast.master.registry.records import AgentState, Drain
 from trimast.model.ids import AgentId, JobName
 

@@ -10,13 +10,13 @@ from msgspec.structs import replace
 from tests.harness.leader.fleet_cluster import POOL, FleetCluster
 from tests.harness.leader.job_cluster import an_agent
 from tests.harness.leader.led_cluster import SETTINGS
-from trimast.master.api.pool_routes import PoolSettings, change_pool
+from trimast.master.api.cluster.pool_routes import PoolSettings, change_pool
+from trimast.master.registry.cluster.pool_records import Stage
+from trimast.master.registry.cluster.pools import RemovePool
 from trimast.master.registry.jobs.submission import JobAction
-from trimast.master.registry.pool_records import Stage
-from trimast.master.registry.pools import RemovePool
 from trimast.master.registry.snapshot import capture
 from trimast.master.server.registry_codec import SnapshotDecoder, snapshot_chunks
-from trimast.master.views.job_explanations import warnings_about
+from trimast.master.views.jobs.explanations import warnings_about
 from trimast.model.task_lifecycle import TaskState
 
 

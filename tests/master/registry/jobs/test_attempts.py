@@ -18,7 +18,7 @@ from trimast.master.registry.jobs.attempts import (
 from trimast.master.registry.jobs.records import StopReason
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.submission import ControlJob, JobAction
-from trimast.master.views.attempts import attempt_rows
+from trimast.master.views.jobs.attempts import attempt_rows
 from trimast.model.ids import AgentId, JobName, TaskId
 from trimast.model.jobs.choices import EARLIER_MAX
 from trimast.model.status_update import RunSummary, StatusReason, Upload

@@ -13,7 +13,7 @@ from tests.harness.registry.job_story import (
     story,
 )
 from tests.harness.registry.story import Story
-from trimast.master.registry.agents import DrainAgent
+from trimast.master.registry.cluster.agents import DrainAgent
 from trimast.master.registry.jobs.records import JobState, StopReason
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.starts import (

@@ -12,7 +12,7 @@ from tests.harness.registry.job_story import (
     started,
     story,
 )
-from trimast.master.registry.agents import MarkAgentUnreachable
+from trimast.master.registry.cluster.agents import MarkAgentUnreachable
 from trimast.master.registry.jobs.records import StopReason
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.starts import AgentAssignment, StartInstances

@@ -14,7 +14,7 @@ from trimast.master.registry.jobs.submission import (
     SetJobAside,
     SubmitJob,
 )
-from trimast.master.views.job_health import summarize_jobs
+from trimast.master.views.jobs.health import summarize_jobs
 from trimast.model.task_lifecycle import TaskState
 
 # Releases 1.0.0 and 1.1.0 have written these. Never change them.

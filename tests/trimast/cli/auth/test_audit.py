@@ -1,7 +1,7 @@
 """The verdict about the audit logs of all masters."""
 
 from trimast.cli.auth.audit import AgentReplies, Verdict, common_range, verdict, verdict_of_agents
-from trimast.net.responses import AuditCheck
+from trimast.net.client.responses import AuditCheck
 
 
 def reply(first: int = 1, last: int = 9, digest: bytes = b"d", *errors: str) -> AuditCheck:

@@ -10,7 +10,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from trimast.cli.cluster.health import health
-from trimast.net.api_client import ApiClient
+from trimast.net.client.api_client import ApiClient
 
 RESPONSES = {
     "/ready": (503, b'{"error": "this master knows no leader"}'),

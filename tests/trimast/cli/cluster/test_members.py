@@ -15,7 +15,7 @@ from tests.harness.clients.fake_api import Received
 from tests.harness.clients.fake_master import FakeMaster, run
 from trimast.cli.cluster import member_changes
 from trimast.net.errors import ErrorCode
-from trimast.net.http_server import json_error
+from trimast.net.server.http_server import json_error
 
 
 @asynccontextmanager

@@ -12,7 +12,7 @@ from trimast.cli.cluster import prometheus
 from trimast.cli.connection import Target, resolve_masters
 from trimast.model.access import Level
 from trimast.model.identity import IdentityKind
-from trimast.net.enrollment import EnrollmentRefused
+from trimast.net.client.enrollment import EnrollmentRefused
 
 
 def test_only_a_revoked_key_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -2,7 +2,7 @@
 
 from tests.harness.clients.command import invoke
 from tests.harness.clients.fake_master import FakeMaster, a_row, run
-from trimast.master.api.role_routes import Role
+from trimast.master.api.cluster.role_routes import Role
 
 
 def test_roles_are_listed_as_a_tree() -> None:

@@ -2,7 +2,7 @@
 
 from tests.harness.clients.command import invoke
 from tests.harness.clients.fake_master import FakeMaster, run
-from trimast.net.http_server import json_error
+from trimast.net.server.http_server import json_error
 
 TRANSFER = "POST /v1/leader/transfer"
 

@@ -8,7 +8,7 @@ from tests.harness.clients.fake_jobs import a_job, an_instance, details
 from tests.harness.clients.fake_master import FakeMaster
 from tests.harness.clients.fake_quorum import told
 from trimast.cli.__main__ import cli
-from trimast.net.api_client import ApiClient
+from trimast.net.client.api_client import ApiClient
 
 
 def call(leader: FakeMaster, command: str, responses: dict[str, Any]) -> Result:

@@ -33,9 +33,9 @@ from trimast.jobs.api import JobApi
 from trimast.local.lifecycle import free_ports
 from trimast.model.ids import LaunchId, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS
+from trimast.net.client.http_peer import HttpPeer
 from trimast.net.errors import NoLeader
-from trimast.net.http_peer import HttpPeer
-from trimast.net.http_server import HttpServer, json_error, new_application
+from trimast.net.server.http_server import HttpServer, json_error, new_application
 from trimast.net.tunnel import Streams
 
 Respond = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]

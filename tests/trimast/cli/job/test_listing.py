@@ -12,8 +12,8 @@ from tests.harness.clients.served_cluster import ServedCluster
 from trimast.cli import output
 from trimast.cli.job import listing
 from trimast.model.status import CLUSTER_STATUS_PATH
-from trimast.net import api_client
-from trimast.net.api_client import ApiClient
+from trimast.net.client import api_client
+from trimast.net.client.api_client import ApiClient
 
 NAMES = [f"job-{number}" for number in range(12)]
 SCREEN = {"LINES": "11", "COLUMNS": "80"}

@@ -13,7 +13,7 @@ from tests.harness.clients.fake_master import FakeMaster, run
 from trimast.cli.__main__ import cli
 from trimast.cli.job.item_files import read_lines
 from trimast.cli.job.submit import _from_file, add_job_options, build_job_fields
-from trimast.net.http_server import json_error
+from trimast.net.server.http_server import json_error
 
 
 def fields_of(*arguments: str) -> dict[str, Any]:

@@ -6,8 +6,8 @@ import pytest
 from aiohttp import web
 
 from trimast.cli.job import task_streams
-from trimast.net.http_peer import HttpPeer
-from trimast.net.http_server import HttpServer, json_error, new_application
+from trimast.net.client.http_peer import HttpPeer
+from trimast.net.server.http_server import HttpServer, json_error, new_application
 
 
 def test_output_that_the_agent_refuses_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -9,7 +9,7 @@ import pytest
 from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster
 from tests.harness.conditions import eventually
 from trimast.cli.machines.quorum_check import validate_stop
-from trimast.net.responses import MasterStatus
+from trimast.net.client.responses import MasterStatus
 
 
 @pytest.mark.parametrize(

@@ -12,14 +12,14 @@ from tests.harness.clients.command import ROOT
 from trimast.agent.launcher.terminal import set_size
 from trimast.cli.errors import Failed
 from trimast.cli.task.exec import _run
-from trimast.net.http_peer import HttpPeer
-from trimast.net.http_server import HttpServer, new_application
+from trimast.net.client.http_peer import HttpPeer
+from trimast.net.server.http_server import HttpServer, new_application
 
 CLIENT = (
     "import asyncio, fcntl, os, sys, termios; "
     "os.setsid(); fcntl.ioctl(0, termios.TIOCSCTTY, 0);"
     "from trimast.cli.task.exec import use_terminal;"
-    "from trimast.net.http_peer import HttpPeer;"
+    "from trimast.net.client.http_peer import HttpPeer;"
     "print(asyncio.run(use_terminal(HttpPeer(sys.argv[1]), '/')))"
 )
 

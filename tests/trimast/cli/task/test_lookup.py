@@ -15,7 +15,7 @@ from trimast.cli.connection import Masters
 from trimast.cli.task.lookup import NotStarted, has_ended, locate_task, wait_for_start
 from trimast.master.views.rows import AgentRow, TaskRow
 from trimast.model.task_lifecycle import TaskState
-from trimast.net.http_peer import HttpPeer
+from trimast.net.client.http_peer import HttpPeer
 
 
 @pytest.fixture(name="served")

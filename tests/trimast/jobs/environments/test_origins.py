@@ -34,7 +34,7 @@ from trimast.jobs.environments import archives, origins
 from trimast.jobs.environments.inputs import Request
 from trimast.jobs.environments.resolution import resolve
 from trimast.jobs.project_files import warn_once
-from trimast.net.uploads import ContentChanged, Upload
+from trimast.net.client.uploads import ContentChanged, Upload
 
 LOGIN = "ann:hidden"
 WHEEL = "beta/beta-1.0-py3-none-any.whl"

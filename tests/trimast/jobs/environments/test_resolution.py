@@ -28,7 +28,7 @@ from trimast.jobs.environments import archives
 from trimast.jobs.environments.archives import Archive, obtain_archive
 from trimast.jobs.environments.inputs import OWN_PYTHON, Request
 from trimast.jobs.environments.python_versions import intersect, list_lower_bounds
-from trimast.net.uploads import Upload
+from trimast.net.client.uploads import Upload
 
 OF_PROJECT = ["alpha==1.0", "beta==1.0", "wheels/lab"]
 

@@ -23,7 +23,7 @@ from trimast.model.jobs.launch_rules import check_launch
 from trimast.model.jobs.start_error import StartError
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
-from trimast.net.api_client import ApiClient
+from trimast.net.client.api_client import ApiClient
 
 
 class AcceptingApi(ApiClient):

@@ -13,7 +13,7 @@ from trimast.mesos.codecs.resources import attributes_from_proto, resources_from
 from trimast.model.agent import AgentInfo, HeldVolume, VolumeRecord
 from trimast.model.attributes import Attribute
 from trimast.model.resources import Resources
-from trimast.net.messages import BadMessage
+from trimast.net.grpc.messages import BadMessage
 
 INFO = AgentInfo(
     "host", 5051, Resources.of({"cpus": 1_000}), (Attribute("rack", "r1"),), "boot", "1.0"

@@ -12,7 +12,7 @@ from trimast.mesos.codecs.checks import (
 )
 from trimast.model.checks import Check, CheckResult, HealthCheck, Probe, ProbeKind
 from trimast.model.command import CommandInfo
-from trimast.net.messages import BadMessage
+from trimast.net.grpc.messages import BadMessage
 from trimast.protos.mesos.v1 import mesos_pb2
 
 PROBES = [

@@ -21,7 +21,7 @@ from trimast.model.container import (
     Rlimit,
     Volume,
 )
-from trimast.net.messages import BadMessage
+from trimast.net.grpc.messages import BadMessage
 from trimast.protos.mesos.v1 import mesos_pb2
 
 Container = mesos_pb2.ContainerInfo

@@ -9,7 +9,7 @@ from trimast.model.command import CommandInfo
 from trimast.model.ids import ExecutorId, FrameworkId
 from trimast.model.resources import Resources
 from trimast.model.task import ExecutorInfo, ExecutorKind
-from trimast.net.messages import BadMessage
+from trimast.net.grpc.messages import BadMessage
 from trimast.protos.mesos.v1 import mesos_pb2
 
 FULL = ExecutorInfo(

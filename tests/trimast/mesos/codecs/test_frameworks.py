@@ -4,7 +4,7 @@ import pytest
 
 from trimast.mesos.codecs.frameworks import framework_info_from_proto, framework_info_to_proto
 from trimast.model.framework import FrameworkInfo
-from trimast.net.messages import BadMessage
+from trimast.net.grpc.messages import BadMessage
 from trimast.protos.mesos.v1 import mesos_pb2
 
 ONE_ROLE = FrameworkInfo(

@@ -10,7 +10,7 @@ from trimast.mesos.codecs.offers import (
 )
 from trimast.model.ids import AgentId, FrameworkId, OperationId
 from trimast.model.operation import Operation, OperationState, OperationUpdate
-from trimast.net.messages import BadMessage
+from trimast.net.grpc.messages import BadMessage
 from trimast.protos.mesos.v1 import mesos_pb2
 
 VOLUME = create_volume("db", "files", "data", disk_mib=64, principal="me")

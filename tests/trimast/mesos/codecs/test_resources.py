@@ -18,7 +18,7 @@ from trimast.mesos.codecs.resources import (
 from trimast.model.attributes import Attribute
 from trimast.model.resource_kind import Kind, VolumeName
 from trimast.model.resources import Resources
-from trimast.net.messages import BadMessage
+from trimast.net.grpc.messages import BadMessage
 from trimast.protos.mesos.v1 import mesos_pb2
 
 

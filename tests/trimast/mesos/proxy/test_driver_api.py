@@ -13,7 +13,7 @@ from trimast.mesos.proxy import driver_api as subject
 from trimast.mesos.proxy.driver_api import Driver, DriverAddress, DriverApi, own_nodes
 from trimast.mesos.proxy.framework import ClientGone
 from trimast.mesos.zookeeper.nodes import GROUP
-from trimast.net.http_server import HttpServer, new_application
+from trimast.net.server.http_server import HttpServer, new_application
 from trimast.protos.mesos import driver_pb2
 from trimast.protos.mesos.v1.mesos_pb2 import AgentID, ExecutorID, FrameworkID
 from trimast.protos.mesos.v1.scheduler.scheduler_pb2 import Call, Event

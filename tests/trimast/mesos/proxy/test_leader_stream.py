@@ -11,8 +11,8 @@ from tests.harness.mesos.proxy_messages import subscribed
 from trimast.mesos.facts import STREAM_ID
 from trimast.mesos.proxy.leader_stream import CallRefused, LeaderStream, StreamLost, subscribe
 from trimast.mesos.recordio import to_record
-from trimast.net.http_peer import HttpPeer
-from trimast.net.http_server import HttpServer, new_application
+from trimast.net.client.http_peer import HttpPeer
+from trimast.net.server.http_server import HttpServer, new_application
 from trimast.protos.mesos.v1.scheduler.scheduler_pb2 import Call, Event
 
 SUBSCRIBE, KILL = Call(type=Call.SUBSCRIBE), Call(type=Call.KILL)

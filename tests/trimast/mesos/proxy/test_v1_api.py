@@ -14,7 +14,7 @@ from trimast.mesos.facts import STREAM_ID
 from trimast.mesos.proxy import framework, v1_api
 from trimast.mesos.proxy.leader_stream import CallRefused, StreamLost
 from trimast.mesos.proxy.v1_api import V1Api
-from trimast.net.http_server import HttpServer, new_application
+from trimast.net.server.http_server import HttpServer, new_application
 from trimast.protos.mesos.v1.scheduler.scheduler_pb2 import Call
 
 SUBSCRIBE = {"type": "SUBSCRIBE", "subscribe": {"framework_info": {"user": "u", "name": "n"}}}

@@ -1,0 +1,1 @@
+"""The routes for identities, permissions, secrets and the audit logs."""

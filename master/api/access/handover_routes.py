@@ -1,0 +1,105 @@
+"""The route that gives the jobs of one user to another."""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Annotated
+
+import msgspec
+
+from trimast.master.api.errors import ApiError
+from trimast.master.api.router import Body, Call, route
+from trimast.master.registry.access.handover import (
+    JOBS_MAX,
+    HandOverJobs,
+    list_handed_over,
+    list_outside_paths,
+)
+from trimast.master.registry.access.secrets import validate_use
+from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.request_outcomes import RequestOutcome
+from trimast.master.registry.state import RegistryState
+from trimast.model.access import Verb
+from trimast.model.ids import JobName
+
+_Name = Annotated[str, msgspec.Meta(max_length=256)]
+
+
+class HandoverRequest(Body, frozen=True):
+    """The jobs to hand over.
+
+    Attributes:
+        user: Their owner, who may have been revoked.
+        to: The new owner.
+        jobs: Their names. By default, these are all unfinished jobs of the user.
+        use_existing_secrets: If the new owner has a secret of the same name, the jobs use that one.
+    """
+
+    user: _Name
+    to: _Name
+    jobs: tuple[_Name, ...] = ()
+    use_existing_secrets: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class HandoverResult:
+    """The result of a handover.
+
+    Attributes:
+        jobs: The jobs that have changed their owner, including runs of cron jobs and inputs.
+        warnings: What people still have to do or to check.
+    """
+
+    jobs: list[str]
+    warnings: list[str]
+
+
+class HandoverRoutes:
+    """The routes for handovers."""
+
+    async def _replay(self, call: Call, _outcome: RequestOutcome) -> HandoverResult:
+        return _describe(call, call.outcome_index)
+
+    @route("POST", "/v1/handovers", Verb.ADMIN, replay=_replay)
+    async def hand_over_jobs(self, call: Call, body: HandoverRequest) -> HandoverResult:
+        """Give jobs to another user, with their secrets, files and volumes, in one atomic step."""
+        names = tuple(map(JobName, body.jobs))
+        if not names:
+            owned = (job for job in call.registry.jobs.records.values() if job.owner == body.user)
+            names = tuple(job.info.name for job in owned if job.ended_at_ms is None)
+        if not names:
+            raise ApiError(404, f"{body.user} has no unfinished jobs; see: trimast jobs")
+        if len(names) > JOBS_MAX:
+            raise ApiError(400, f"{len(names)} jobs are too many; name up to {JOBS_MAX} at a time")
+        command = HandOverJobs(body.user, body.to, names, body.use_existing_secrets)
+        response = await call.commit(command)
+        return _describe(call, response.index)
+
+
+def _describe(call: Call, index: int) -> HandoverResult:
+    registry = call.registry
+    jobs = sorted(list_handed_over(registry, index), key=lambda job: job.info.name)
+    unfinished = (job for job in jobs if job.ended_at_ms is None)
+    warnings = [warning for job in unfinished for warning in _list_warnings(registry, job, index)]
+    names = [job.info.name for job in jobs]
+    return HandoverResult(list(names), warnings)
+
+
+def _list_warnings(registry: RegistryState, job: JobRecord, index: int) -> Iterator[str]:
+    name = job.info.name
+    if registry.jobs.number_running(name) and job.restart_before < index:
+        yield (
+            f"{name} was not interrupted, so its running tasks keep the former owner's Unix user,"
+            f" and refuse exec; when it suits you, run: trimast job restart {name}"
+        )
+    if job.held:
+        yield f"{name} is still held ({job.held}); run: trimast job release {name}"
+    if paths := list_outside_paths(job):
+        yield f"{name} uses {', '.join(paths)}; make sure that {job.owner} has access"
+    if job.info.run.store and job.next:
+        what = "earlier results" if job.store_owner is None else "results"
+        if job.info.run.checkpoint and job.store_owner is not None:
+            what += " and all past and future checkpoints"
+        yield f"the {what} of {name} stay in the former owner's directory of {job.info.run.store}"
+    for use in job.info.run.secrets:
+        if error := validate_use(registry, job.owner, job.info.policy.role, use):
+            yield f"{name} cannot start tasks: {error}"

@@ -1,0 +1,1 @@
+"""The routes for operators: masters, agents, pools, roles, the policy and backups."""

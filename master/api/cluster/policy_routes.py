@@ -1,0 +1,156 @@
+"""The HTTP API for the policy of the cluster. No route returns a secret."""
+
+import secrets
+from dataclasses import dataclass, replace
+
+from trimast.master.api.errors import ApiError
+from trimast.master.api.router import Body, Call, route
+from trimast.master.auth.secret_cipher import NoSecretsKey, SecretCipher
+from trimast.master.config import MasterConfig
+from trimast.master.registry.cluster.policy import BACKUP_SECRET, SetPolicy
+from trimast.master.server.policy import NEEDS_CERTIFICATES, CurrentPolicy
+from trimast.master.server.policy_adoption import PolicyAdoption
+from trimast.model.access import Verb
+from trimast.model.passwords import SALT_BYTES, Passwords
+from trimast.model.policy import (
+    BACKUP_CREDENTIALS,
+    CREDENTIALS,
+    DEFAULTS,
+    SECRET_SETTINGS,
+    ClusterPolicy,
+    SettingValue,
+    check_setting_name,
+    format_setting,
+    parse_setting,
+)
+from trimast.model.status import CONFIG_PATH
+from trimast.process.fair_threads import FairThreads
+from trimast.process.settings import describe_fields
+
+
+class SettingText(Body, frozen=True):
+    """The new value of a setting.
+
+    Attributes:
+        value: A string such as `true`, `100`, `365d` or `2G`. For `credentials` and
+            `backup_credentials`, the content of their file.
+    """
+
+    value: str
+
+
+@dataclass(frozen=True, slots=True)
+class PolicySetting:
+    """One setting of the policy.
+
+    Attributes:
+        name: Its name.
+        value: Its value. That of a secret says only that it is set.
+        default: The value that it has unless it is set.
+        description: Its meaning and its bounds.
+    """
+
+    name: str
+    value: bool | int | str
+    default: bool | int | str
+    description: str
+
+
+@dataclass(frozen=True, slots=True)
+class PolicyListing:
+    """The policy of the cluster.
+
+    Attributes:
+        settings: All settings, ordered by name.
+        error: Why the policy is not in the log yet, or "". If it is not, `settings` are those of
+            the master that responds.
+    """
+
+    settings: list[PolicySetting]
+    error: str
+
+
+class PolicyRoutes:
+    """The routes for the policy."""
+
+    def __init__(
+        self,
+        policy: CurrentPolicy,
+        adoption: PolicyAdoption,
+        cipher: SecretCipher,
+        config: MasterConfig,
+    ) -> None:
+        self._policy = policy
+        self._adoption = adoption
+        self._cipher = cipher
+        self._config = config
+        self._disk = FairThreads("config")
+        self._descriptions = describe_fields(ClusterPolicy) | SECRET_SETTINGS
+
+    @route("GET", CONFIG_PATH, Verb.VIEW)
+    async def show_policy(self, call: Call) -> PolicyListing:
+        """Show the settings that apply to the whole cluster, with their defaults."""
+        error = None
+        if call.registry.policy is None:
+            _ = call.leader  # Only the leader can tell what is missing.
+            error = await self._adoption.adopt()
+        values = {name: getattr(self._policy.read(), name) for name in DEFAULTS}
+        if passwords := self._policy.find_passwords():
+            values[CREDENTIALS] = format_setting(CREDENTIALS, passwords)
+        if BACKUP_SECRET in call.registry.secrets:
+            values[BACKUP_CREDENTIALS] = format_setting(BACKUP_CREDENTIALS, "set")
+        settings = [
+            PolicySetting(name, values.get(name, ""), DEFAULTS.get(name, ""), description)
+            for name, description in sorted(self._descriptions.items())
+        ]
+        return PolicyListing(settings, error or "")
+
+    @route("PUT", CONFIG_PATH + "/{name}", Verb.ADMIN, has_secret=True)
+    async def set_policy(self, call: Call, name: str, body: SettingText) -> None:
+        """Change a setting on all masters, without a restart.
+
+        Args:
+            name: The name of the setting.
+        """
+        await self._require_policy()
+        try:
+            value = parse_setting(name, body.value, secrets.token_bytes(SALT_BYTES))
+            self._check_value(name, value)
+        except ValueError as error:
+            raise ApiError(400, str(error)) from None
+        if name != BACKUP_CREDENTIALS:
+            await call.commit(SetPolicy(name, value))
+            return
+        try:
+            sealed = await self._disk.run(self._cipher.encrypt, body.value.encode())
+        except NoSecretsKey as error:
+            raise ApiError(409, str(error)) from None
+        await call.commit(SetPolicy(name, sealed_credentials=sealed))
+
+    @route("DELETE", CONFIG_PATH + "/{name}", Verb.ADMIN)
+    async def reset_policy(self, call: Call, name: str) -> None:
+        """Give a setting its default again.
+
+        Args:
+            name: The name of the setting.
+        """
+        await self._require_policy()
+        try:
+            check_setting_name(name)
+            self._check_value(name, DEFAULTS.get(name, ""))
+        except ValueError as error:
+            raise ApiError(400, str(error)) from None
+        await call.commit(SetPolicy(name))
+
+    async def _require_policy(self) -> None:
+        if error := await self._adoption.adopt():
+            raise ApiError(409, error)
+
+    def _check_value(self, name: str, value: SettingValue) -> None:
+        """Raise ValueError unless the value fits the other settings, and this cluster."""
+        if name in DEFAULTS:
+            replace(self._policy.read(), **{name: value}).check()  # type: ignore[arg-type]
+        if isinstance(value, Passwords) and value.granted and self._config.identity is None:
+            raise ValueError(f"{name}: {NEEDS_CERTIFICATES}")
+        if name == "backup_store" and value and self._config.backup_dir is None:
+            raise ValueError("backup_store needs backup_dir; first add that to each master's file")

@@ -1,0 +1,140 @@
+"""The routes for the weights and quotas of roles, and for past resource usage."""
+
+from dataclasses import dataclass
+from typing import Annotated
+
+import msgspec
+
+from trimast.master.api.errors import ApiError
+from trimast.master.api.pages import Listing
+from trimast.master.api.router import SETTINGS_BYTES_MAX, Call, Count, route
+from trimast.master.registry.cluster.roles import RoleSpec, change_from_fields
+from trimast.master.views.cluster.role_warnings import validate_guarantees, validate_names
+from trimast.master.views.cluster.roles import RoleRow, role_rows
+from trimast.master.views.cluster.usage import UsageBy, UsageRow, usage_rows, validate_period
+from trimast.model.access import Verb
+from trimast.model.framework import ROLE_SETTINGS, is_within_role
+from trimast.model.units import DAY_MS
+from trimast.process.clock import wall_ms
+from trimast.process.event_loop import Slice, rest
+
+
+@dataclass(frozen=True, slots=True)
+class Role:
+    """A role. Its amounts include those of its descendants, and look like `cpus:8;mem:1024`.
+
+    Attributes:
+        name: The name. The names of its children start with this name and a slash.
+        weight: Its relative share: weight 2 gets twice as much as weight 1.
+        limit: The limit of its quota. Omitted resources are unlimited.
+        guarantee: The resources that its quota guarantees.
+        used: The resources of its tasks and executors.
+        offered: The resources that are offered to its frameworks, or null from a follower.
+        reserved: The resources that are reserved for it, whether used or not.
+        consumed: The resources that count toward its limit, because they are used or reserved.
+        frameworks: The number of its frameworks.
+        waiting_jobs: The number of its jobs with waiting instances.
+        set_by: The user who last changed its settings, or "".
+    """
+
+    name: str
+    weight: float
+    limit: str
+    guarantee: str
+    used: str
+    offered: str | None
+    reserved: str
+    consumed: str
+    frameworks: int
+    waiting_jobs: int
+    set_by: str
+
+
+class RoleRoutes:
+    @route("GET", "/v1/roles", Verb.VIEW)
+    async def list_roles(self, call: Call, *, name: str = "") -> Listing[Role]:
+        """List the roles that are configured or in use. Each role is followed by its descendants.
+
+        Args:
+            name: Only this role and its descendants.
+        """
+        return Listing(
+            role_rows(call.registry, call.state),
+            key=lambda row: row.settings.name.replace("/", " "),  # Names contain no spaces.
+            row=lambda row: _describe(row, knows_offers=call.state is not None),
+            matches=lambda row: not name or is_within_role(row.settings.name, name),
+        )
+
+    @route("PUT", "/v1/roles/{name:.+}", Verb.ADMIN, body_bytes_max=SETTINGS_BYTES_MAX)
+    async def set_role(self, call: Call, name: str, body: Annotated[str, RoleSpec]) -> None:
+        """Change the weight or quota of a role. Omitted settings stay unchanged.
+
+        Args:
+            name: The name of the role, such as eng/ml.
+        """
+        try:
+            settings = msgspec.json.decode(body, type=dict)
+        except (msgspec.DecodeError, RecursionError) as error:
+            raise ApiError(400, f"the body is invalid: {error}") from None
+        await _change(call, name, settings)
+
+    @route("DELETE", "/v1/roles/{name:.+}", Verb.ADMIN)
+    async def reset_role(self, call: Call, name: str) -> None:
+        """Remove all settings of a role. Its frameworks and jobs keep running.
+
+        Args:
+            name: The name of the role, such as eng/ml.
+        """
+        await _change(call, name, dict(ROLE_SETTINGS))
+
+    @route("GET", "/v1/usage", Verb.VIEW)
+    async def list_usage(
+        self, call: Call, *, period_ms: Count = 7 * DAY_MS, by: UsageBy = UsageBy.ROLE
+    ) -> Listing[UsageRow]:
+        """List the resources that tasks have requested in a period, ordered by name.
+
+        Args:
+            period_ms: The length of the period that ends now, at most 92 days. Its first day
+                counts in full.
+            by: What to sum the usage by.
+        """
+        if error := validate_period(period_ms):
+            raise ApiError(400, error)
+        now_ms = wall_ms()
+        rows = []
+        part = Slice()
+        for row in usage_rows(call.registry, max(0, now_ms - period_ms), now_ms, by):
+            if row is not None:
+                rows.append(row)
+            if part.is_over:
+                await rest()
+                part = Slice()
+        return Listing(rows, key=lambda row: f"/{row.name}", row=lambda row: row)
+
+
+async def _change(call: Call, name: str, settings: dict[str, object]) -> None:
+    try:
+        command = change_from_fields(name, settings)
+    except ValueError as error:
+        raise ApiError(400, str(error)) from None
+    problem = validate_names(call.registry, command) or validate_guarantees(call.registry, command)
+    if problem is not None:
+        raise ApiError(409, f"{problem}; `force` sets it anyway")
+    await call.commit(command)
+
+
+def _describe(row: RoleRow, *, knows_offers: bool) -> Role:
+    settings = row.settings
+    return Role(
+        name=settings.name,
+        weight=settings.weight_milli / 1000,
+        limit=str(settings.limit),
+        guarantee=str(settings.guarantee),
+        used=str(row.allocated),
+        offered=str(row.offered) if knows_offers else None,
+        reserved=str(row.reserved),
+        consumed=str(row.consumed),
+        frameworks=len(row.all_frameworks),
+        waiting_jobs=row.waiting_jobs,
+        set_by=settings.set_by,
+    )

@@ -1,0 +1,345 @@
+"""Serves the reports that `trimast status` combines, and the scrape targets of Prometheus.
+
+Every master responds from its own state, so these routes work without a leader.
+"""
+
+from collections import Counter
+from collections.abc import AsyncIterator, Callable, Mapping
+from dataclasses import dataclass
+from itertools import islice
+from typing import Final, Literal
+
+from trimast.auth.principal import current_principal
+from trimast.master.api.access.redaction import redact_summary
+from trimast.master.api.cluster.drill_routes import is_owner
+from trimast.master.api.errors import ApiError, NotLeader
+from trimast.master.api.router import Call, route
+from trimast.master.autopilot.driver import AutopilotDriver
+from trimast.master.config import MasterConfig
+from trimast.master.content.quorum import ContentQuorum
+from trimast.master.discovery.catalog import AddressReader, StaleRegistry
+from trimast.master.leader.agents.foreign_agents import list_foreign
+from trimast.master.leader.liveness.states import Condition
+from trimast.master.recovery.backup_credentials import BackupCredentials
+from trimast.master.recovery.online_backups import BackupSource, backup_error
+from trimast.master.registry.cluster.agent_lifecycle import AgentPhase
+from trimast.master.registry.cluster.autopilot import list_roster
+from trimast.master.registry.records import AgentRecord
+from trimast.master.server.admission import Admission
+from trimast.master.server.health import MasterHealth
+from trimast.master.server.leader_check import LeaderCheck
+from trimast.master.server.policy import CurrentPolicy
+from trimast.master.views.access.orphans import count_orphans
+from trimast.master.views.cluster.agent_addresses import AgentAddresses
+from trimast.master.views.cluster.agent_health import describe_health, is_rejected
+from trimast.master.views.jobs.health import summarize_jobs
+from trimast.master.views.rows import disk_use_of, machine_report_of
+from trimast.model.access import Verb
+from trimast.model.disk_use import UserDiskUse
+from trimast.model.identity import IdentityKind
+from trimast.model.policy import BACKUP_CREDENTIALS
+from trimast.model.status import (
+    CLUSTER_STATUS_PATH,
+    TARGETS_PATH,
+    AgentSummary,
+    AutopilotDecision,
+    BackupSummary,
+    ClusterSummary,
+    MasterStatus,
+    MasterToken,
+    MissingAgent,
+    count_omitted,
+)
+from trimast.model.token_limits import TOKEN_ID_CHARS
+from trimast.net.client.master_locator import MASTER_STATUS_PATH
+from trimast.process.build import build_version
+from trimast.process.clock import monotonic_ms, wall_ms
+from trimast.process.event_loop import Slice, rest
+
+AGENTS_NAMED_MAX: Final = 20
+
+
+@dataclass(frozen=True, slots=True)
+class TargetGroup:
+    """Targets in the format of Prometheus's `http_sd_configs`.
+
+    Attributes:
+        targets: HTTP addresses, as `host:port`.
+        labels: The labels of these targets.
+    """
+
+    targets: list[str]
+    labels: dict[str, str]
+
+
+@dataclass(frozen=True, slots=True)
+class CallerPermissions:
+    """What the caller may do.
+
+    Attributes:
+        user: The caller's name, or "" if the cluster does not authenticate.
+        all: The permissions that the caller has for everything, such as `operate`.
+        own: The permissions that the caller has only for their own jobs and frameworks.
+        may_kill_leader: Whether the caller may use `/v1/leader/kill`.
+    """
+
+    user: str
+    all: list[Verb]
+    own: list[Verb]
+    may_kill_leader: bool
+
+
+class StatusRoutes:
+    """The routes for the status of a master and of its cluster.
+
+    Args:
+        certificates: Returns the expiry time of each certificate, in seconds since the Unix epoch.
+    """
+
+    def __init__(
+        self,
+        config: MasterConfig,
+        leader_check: LeaderCheck,
+        health: MasterHealth,
+        reader: AddressReader,
+        content_quorum: ContentQuorum,
+        certificates: Callable[[], Mapping[str, float]],
+        admission: Admission,
+        autopilot: AutopilotDriver,
+        policy: CurrentPolicy,
+        backup_source: BackupSource,
+        backup_credentials: BackupCredentials,
+    ) -> None:
+        self._policy = policy
+        self._backup_source = backup_source
+        self._backup_credentials = backup_credentials
+        self._autopilot = autopilot
+        self._config = config
+        self._leader_check = leader_check
+        self._clock_ms = leader_check.leadership.registry_log.clock.read
+        self._health = health
+        self._reader = reader
+        self._content_quorum = content_quorum
+        self._certificates = certificates
+        self._admission = admission
+
+    @route("GET", "/v1/permissions", Verb.VIEW, is_local=True)
+    async def show_permissions(self, call: Call) -> CallerPermissions:
+        """Show what the caller may do."""
+        principal = current_principal()
+        granted = [verb for verb in Verb if principal.validate_any_permission(verb) is None]
+        limited = [verb for verb in granted if principal.validate_permission(verb) is not None]
+        is_local_operator = self._config.local_dir is not None and Verb.OPERATE in granted
+        return CallerPermissions(
+            call.user,
+            [verb for verb in granted if verb not in limited],
+            limited,
+            is_local_operator and is_owner(call.request.transport),
+        )
+
+    @route("GET", MASTER_STATUS_PATH, Verb.VIEW, is_local=True)
+    async def show_master_status(self, call: Call) -> MasterStatus:
+        """Show the state of this master, and of the quorum as it sees it."""
+        replicated_log = self._leader_check.replicated_log
+        status = replicated_log.status()
+        membership = replicated_log.membership()
+        return MasterStatus(
+            id=status.replica_id,
+            cluster=self._config.cluster,
+            version=build_version(),
+            is_leader=self._leader_check.leadership.leader is not None,
+            leader=status.leader_id,
+            term=status.term,
+            configuration=membership.configuration.number,
+            epoch=call.registry.epoch,
+            commit_index=status.commit_index,
+            applied_index=status.applied_index,
+            is_voter=membership.is_voter,
+            error=self._health.validate_ready() or "",
+            own_error=self._health.find_own_error() or "",
+            is_short_of_space=status.is_short_of_space,
+            clock_ms=wall_ms(),
+            certificates={n: round(1000 * at_s) for n, at_s in self._certificates().items()},
+            members=self._health.members(),
+            spares=self._health.spares(),
+            impairment=status.health.impairment,
+            can_commit=status.can_commit,
+            files_error=self._health.validate_files() or "",
+            ignored_settings=self._list_ignored_settings(),
+        )
+
+    def _list_ignored_settings(self) -> dict[str, str]:
+        ignored = self._policy.list_ignored()
+        if self._backup_credentials.overrides_environment(self._policy.read().backup_url):
+            ignored[BACKUP_CREDENTIALS] = "(secret)"
+        return ignored
+
+    @route("GET", CLUSTER_STATUS_PATH, Verb.VIEW, is_local=True)
+    async def show_cluster_summary(self, _call: Call) -> ClusterSummary:
+        """Summarize the agents, jobs and backups.
+
+        Only the leader knows the health of agents, so a follower forwards the request. A master
+        that knows no leader summarizes its own registry.
+        """
+        status = self._leader_check.replicated_log.status()
+        if status.leader_id not in (None, status.replica_id):
+            raise NotLeader
+        self._require_current()
+        agents = await self._summarize_agents()
+        registry = self._reader.registry
+        interval_ms = self._policy.read().backup_interval_ms
+        backups = BackupSummary(
+            made_at_ms=registry.backups.made_at_ms or None,
+            made_by=registry.backups.made_by,
+            path=registry.backups.path,
+            error=backup_error(self._backup_source),
+            interval_ms=interval_ms if self._config.backup_dir else None,
+            is_restore_held=registry.restore.is_held,
+        )
+        paused = {name: pool.error for name, pool in registry.pools.items() if pool.is_paused}
+        return ClusterSummary(
+            agents=agents,
+            jobs=redact_summary(summarize_jobs(registry, self._clock_ms())),
+            backup=backups,
+            paused_pools=paused,
+            master_tokens=self._list_master_tokens(),
+            master_identities=registry.access.master_ids,
+            lost_results=registry.jobs.list_lost(),
+            underreplicated_jobs=dict(self._content_quorum.scarce_jobs),
+            orphans=count_orphans(registry),
+            is_locking_out=registry.access.is_locking_out,
+            roster=[master.name for master in list_roster(registry)],
+            autopilot=self._autopilot.status(),
+            autopilot_decision=self._find_last_decision(),
+            spares_max=registry.access.count_allowed_spares(),
+            unstarted_masters=list(registry.access.unstarted_masters),
+            policy_conflicts={} if registry.policy is None else dict(registry.policy.conflicts),
+        )
+
+    def _find_last_decision(self) -> AutopilotDecision | None:
+        record = self._reader.registry.autopilot
+        if not record.last_decision:
+            return None
+        return AutopilotDecision(record.last_decision, record.decided_at_ms)
+
+    def _list_master_tokens(self) -> list[MasterToken]:
+        now_ms = self._clock_ms()
+        to_wall = self._reader.registry.clock.to_wall
+        return [
+            MasterToken(token.digest.hex()[:TOKEN_ID_CHARS], token.uses, to_wall(token.ends_at_ms))
+            for token in self._reader.registry.access.tokens.values()
+            if token.kind is IdentityKind.MASTER and token.uses and token.ends_at_ms > now_ms
+            if token.template is None  # A template admits a master only into a vacancy.
+        ]
+
+    async def _summarize_agents(self) -> AgentSummary:
+        states = Counter[str]()
+        versions = Counter[str]()
+        missing: list[MissingAgent] = []
+        distrusted: dict[str, str] = {}
+        over_disk_share: dict[str, list[UserDiskUse]] = {}
+        without_limits = 0
+        without_disk_quotas = 0
+        addresses = AgentAddresses()
+        leader = self._leader_check.leadership.leader
+        leader_state = None if leader is None else leader.state
+        async for agent in self._agents():
+            health = describe_health(agent, leader_state)
+            state = health.state
+            # A drained agent may be switched off, but one that is rejected was meant to run.
+            is_missed = agent.rules.is_missed or is_rejected(agent, leader_state)
+            if not is_missed:  # Nobody relies on it, whatever else is wrong with it.
+                state = agent.phase.value
+            is_serving = state in (AgentPhase.ACTIVE, AgentPhase.DRAINING)
+            addresses.add(agent, is_connected=is_serving)
+            states[state] += 1
+            if machine_report_of(leader_state, agent.agent_id).no_limits_reason:
+                without_limits += 1
+            disk = disk_use_of(leader_state, agent.agent_id)
+            if disk.needs_quotas:
+                without_disk_quotas += 1
+            excessive = [use for use in disk.users if use.is_over_share]
+            is_full = state == Condition.SHORT_OF_SPACE  # Its problem names the users.
+            if excessive and not is_full:
+                over_disk_share[agent.agent_id] = excessive
+            if is_serving:
+                versions[agent.info.version] += 1
+                if claims := agent.distrusted:
+                    distrusted[agent.agent_id] = claims
+            elif is_missed:
+                missing.append(
+                    MissingAgent(
+                        id=agent.agent_id,
+                        hostname=agent.info.hostname,
+                        state=state,
+                        stall=health.stall,
+                        name=agent.name,
+                        problem=health.problem,
+                        remedy=health.remedy,
+                    )
+                )
+        copies = addresses.list_copies(self._clock_ms())
+        omitted = count_omitted(
+            AGENTS_NAMED_MAX,
+            missing=missing,
+            distrusted=distrusted,
+            copies=copies,
+            over_disk_share=over_disk_share,
+        )
+        missing = missing[:AGENTS_NAMED_MAX]
+        return AgentSummary(
+            dict(states),
+            dict(versions),
+            missing,
+            backlog=self._admission.backlog,
+            unresponsive=0 if leader is None else leader.state.brake.unresponsive_count,
+            is_brake_engaged=leader is not None and leader.state.brake.is_reported,
+            distrusted=dict(islice(distrusted.items(), AGENTS_NAMED_MAX)),
+            copies=copies[:AGENTS_NAMED_MAX],
+            successors=addresses.find_successors(agent.id for agent in missing),
+            without_limits=without_limits,
+            foreign=list_foreign(leader_state, monotonic_ms()),
+            over_disk_share=dict(islice(over_disk_share.items(), AGENTS_NAMED_MAX)),
+            without_disk_quotas=without_disk_quotas,
+            omitted=omitted,
+        )
+
+    @route("GET", TARGETS_PATH, Verb.VIEW, is_local=True)
+    async def list_targets(
+        self, _call: Call, *, role: Literal["master", "agent"]
+    ) -> list[TargetGroup]:
+        """List the masters or the agents for the HTTP service discovery of Prometheus.
+
+        Args:
+            role: The kind of process to list.
+        """
+        if role == "master":
+            targets = [master.http for master in self._leader_check.directory.masters.values()]
+            targets += [spare.http for spare in self._health.spares()]
+        else:
+            self._require_current()
+            switched_off = (AgentPhase.RETIRED, AgentPhase.REPLACED)
+            targets = [
+                agent.info.http_address
+                async for agent in self._agents()
+                if agent.info.http_port and agent.phase not in switched_off
+            ]
+        # Prometheus keeps the last response of a master that has died, and merges equal targets of
+        # all masters. So the labels contain nothing that can change for an address, such as an id:
+        # the same process would be scraped twice.
+        return [TargetGroup(targets, {"cluster": self._config.cluster, "role": role})]
+
+    def _require_current(self) -> None:
+        try:
+            self._reader.check_current()
+        except StaleRegistry as error:
+            raise ApiError(503, str(error)) from None
+
+    async def _agents(self) -> AsyncIterator[AgentRecord]:
+        """Yield all agents, without blocking the event loop."""
+        part = Slice()
+        for agent in list(self._reader.registry.agents.values()):
+            yield agent
+            if part.is_over:
+                await rest()
+                part = Slice()

@@ -1,0 +1,1 @@
+"""The routes for frameworks, their offers, and tasks."""

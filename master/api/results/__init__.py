@@ -1,0 +1,1 @@
+"""The routes that read the output and the results of tasks."""

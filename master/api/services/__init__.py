@@ -1,0 +1,1 @@
+"""The routes for the versions and the addresses of services."""

@@ -1,0 +1,1 @@
+"""Locates, audits, describes and evicts the results of jobs."""

@@ -1,0 +1,1 @@
+"""The job scheduler. docs/scheduling.md explains its design."""

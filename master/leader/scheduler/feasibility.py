@@ -1,0 +1,530 @@
+"""Decides whether instances of a job can start, and why not.
+
+Every part of the scheduler takes a `Snapshot`, changes it to its hypothesis, and calls `assess`.
+No other module of the leader has a rule about where or when an instance may run.
+"""
+
+import copy
+from collections import Counter
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+from enum import StrEnum
+from typing import Final, NamedTuple
+
+from trimast.master.leader.allocator.scarcity import count_unneeded, scarce_names
+from trimast.master.leader.allocator.shares import times_within
+from trimast.master.leader.liveness.availability import Unavailability, find_unavailability
+from trimast.master.leader.liveness.states import AgentStatus, Connection
+from trimast.master.leader.scheduler.memory.agent_index import Capacity, EligibleAgents
+from trimast.master.leader.scheduler.memory.reservations import Purpose
+from trimast.master.leader.scheduler.ready_agents import update_agent_index
+from trimast.master.leader.scheduler.volume_pins import Pins, keep_room_on, list_next_starts
+from trimast.master.leader.state import LeaderState
+from trimast.master.leader.usable_resources import usable_free, usable_total
+from trimast.master.registry.jobs.starts import number_active
+from trimast.master.registry.records import AgentRecord, Participant, TaskRecord
+from trimast.model.attributes import Attribute
+from trimast.model.container import Network
+from trimast.model.framework import Offer
+from trimast.model.ids import AgentId
+from trimast.model.jobs.info import JOBS, JobInfo, host_volumes_of
+from trimast.model.ports import number_of_ports
+from trimast.model.resources import NOTHING, Resources
+
+_READY: Final = AgentStatus(Connection.READY)
+_UNLIMITED: Final = 1 << 30
+_ELIGIBLE_CACHED_MAX: Final = 1_000
+
+
+class Obstacle(StrEnum):
+    """The reason why a job cannot start an instance, or a gang all of them."""
+
+    QUOTA_TOO_SMALL = "quota_too_small"
+    """It exceeds a limit of its role even if nothing else runs there."""
+    NO_AGENT = "no_agent"
+    """The ready agents could not run it even if they were idle."""
+    MAX_PER_AGENT = "max_per_agent"
+    MAX_PARALLEL = "max_parallel"
+    QUOTA = "quota"
+    GUARANTEES = "guarantees"
+    """The free resources are set aside for the guarantees of other roles."""
+    BUSY = "busy"
+
+
+class UnschedulableReason(StrEnum):
+    """The reason why one agent cannot run an instance of a particular job."""
+
+    CONSTRAINT = "constraint"
+    """The agent's attributes do not match `constraints`."""
+    NO_BRIDGE = "no_bridge"
+    """The agent cannot give tasks their own IP address."""
+    NO_VOLUME = "no_volume"
+    """The agent does not allow a volume of the job."""
+    NO_DATA = "no_data"
+    """The agent neither has nor can create free volumes for a waiting instance."""
+    TOO_SMALL = "too_small"
+    """The agent could not run the instance even if it were idle."""
+    MAX_PER_AGENT = "max_per_agent"
+    """The agent already runs `max_per_agent` instances of the job."""
+    FAILING = "failing"
+    """Every instance of the job fails on the agent."""
+    RESERVED = "reserved"
+    """The free resources are reserved for another job."""
+    BUSY = "busy"
+    """The agent lacks free resources at the moment."""
+
+    @property
+    def is_permanent(self) -> bool:
+        return self in {
+            UnschedulableReason.CONSTRAINT,
+            UnschedulableReason.NO_BRIDGE,
+            UnschedulableReason.NO_VOLUME,
+            UnschedulableReason.TOO_SMALL,
+        }
+
+
+class Verdict(NamedTuple):
+    """How many instances can start, and the obstacle if that is none."""
+
+    instances: int
+    obstacle: Obstacle | None = None
+
+
+@dataclass(slots=True)
+class Room:
+    """An agent from the point of view of one job.
+
+    Attributes:
+        free: The resources that the job may take.
+        running: The number of instances of the job that run or are starting there.
+        is_failing: Whether every instance of the job fails there.
+        can_bridge: Whether tasks without an image can have their own address. True if unknown.
+        volume_roots: The directories that images may mount. All of them, if unknown.
+        withheld: The free resources that are reserved for other jobs.
+        owed: The reserved resources that are still in use.
+        ports: The ports that were picked for the job and are no longer free.
+        volume_slots: How many instances their volumes allow there.
+        has_environment: Whether the job's environment is probably built there.
+        is_releasable: Whether it is an idle machine of a pool.
+    """
+
+    agent: AgentRecord
+    total: Resources
+    free: Resources
+    running: int = 0
+    is_failing: bool = False
+    status: AgentStatus = _READY
+    can_bridge: bool = True
+    volume_roots: tuple[str, ...] = ("/",)
+    withheld: Resources = NOTHING
+    owed: Resources = NOTHING
+    ports: list[int] = field(default_factory=list)
+    volume_slots: int = _UNLIMITED
+    has_environment: bool = False
+    is_releasable: bool = False
+
+    @property
+    def agent_id(self) -> AgentId:
+        return self.agent.agent_id
+
+    def add_free(self, resources: Resources) -> None:
+        """Add free resources. Reservations of other jobs are served first."""
+        if self.owed is not NOTHING:
+            paid = resources.common(self.owed)
+            self.owed -= paid
+            self.withheld += paid
+            resources -= paid
+        self.free += resources
+
+
+class Snapshot:
+    """The committed state and the proposals in flight, as far as they concern one job.
+
+    Args:
+        may_backfill: Whether the instances would start at once, and so may use reserved room that
+            they leave in time.
+        is_barred: Returns whether the job must leave all free resources of an agent alone.
+
+    Attributes:
+        rooms: The agents that are under consideration.
+        released: The resources that are assumed to be freed, by holder.
+        stopped: The number of the job's own instances that are assumed to be stopped.
+        planned: The resources that each role is assumed to use in addition.
+        may_grow: Whether machines are assumed to be added, so that guarantees set nothing aside.
+        pins: Where the instances under consideration have their data; None without volumes.
+    """
+
+    def __init__(
+        self,
+        state: LeaderState,
+        job: JobInfo,
+        agent_ids: Iterable[AgentId] = (),
+        *,
+        may_backfill: bool = True,
+        is_barred: Callable[[AgentId], bool] | None = None,
+    ) -> None:
+        self.cluster: Final = state
+        self.job: Final = job
+        self.rooms: dict[AgentId, Room] = {}
+        self.released: dict[Participant, Resources] = {}
+        self.stopped = 0
+        self.planned: dict[str, Resources] = {}
+        self.may_grow = False
+        self.pins: Pins | None = None
+        if job.run.claims:
+            self.consider(list_next_starts(state, job))
+        self._may_backfill = may_backfill
+        self._is_barred = is_barred
+        self._running = state.registry.jobs.running_on(job.name)
+        self._starting = state.jobs.starts.on_agents.get(job.name) or Counter()
+        self._failing = state.jobs.failing.of(job.name)
+        self._warm: Container[AgentId] = ()
+        environment = job.run.options.environment
+        if environment is not None and (record := state.registry.jobs.records.get(job.name)):
+            self._warm = state.jobs.warm.of(record.owner, environment.digest)
+        for agent_id in agent_ids:
+            if agent_id in state.registry.agents:
+                self.add(agent_id)
+
+    def add(self, agent_id: AgentId) -> Room:
+        """Take a registered agent into consideration."""
+        cluster = self.cluster
+        link = cluster.agents.active_link(agent_id)
+        free = usable_free(cluster, agent_id)
+        if self._is_barred is not None and self._is_barred(agent_id):
+            free = NOTHING
+        room = Room(
+            cluster.registry.agents[agent_id],
+            usable_total(cluster, agent_id),
+            free,
+            running=self.running_on(agent_id),
+            is_failing=agent_id in self._failing,
+            has_environment=agent_id in self._warm,
+            is_releasable=agent_id in cluster.registry.pool_machines
+            and _is_idle(cluster, agent_id),
+            status=cluster.agents.status(agent_id),
+            can_bridge=link is None or link.can_bridge,
+            volume_roots=("/",) if link is None else link.volume_roots,
+        )
+        self.rooms[agent_id] = room
+        if self.pins is not None:
+            room.volume_slots = self.pins.count_on(agent_id)
+            # Avoiding an agent cannot help an instance that has no other.
+            room.is_failing &= agent_id not in self.pins.homes
+        kept = keep_room_on(cluster, agent_id, self.job)
+        reservations = cluster.jobs.reservations
+        if kept is not NOTHING or agent_id in reservations.by_agent:
+            room.free = NOTHING
+            room.owed = reservations.on(agent_id, self.job, may_backfill=self._may_backfill) + kept
+            room.add_free(free)
+        return room
+
+    def consider(self, numbers: Iterable[int]) -> Pins:
+        """Assume that these instances of a job with volumes are the ones to start."""
+        self.pins = Pins(self.cluster, self.job, numbers)
+        for agent_id, room in self.rooms.items():
+            room.volume_slots = self.pins.count_on(agent_id)
+        return self.pins
+
+    def count_left(self, agent_id: AgentId, placed: Mapping[AgentId, int], limit: int) -> int:
+        """Return how many instances, up to `limit`, are neither placed nor pinned elsewhere."""
+        if self.pins is None:
+            return limit
+        return min(limit, self.pins.count_left(agent_id, placed))
+
+    def copy(self, agent_id: AgentId) -> "Snapshot":
+        """Return a snapshot in which the tasks of one agent can be released on trial."""
+        other = copy.copy(self)
+        other.released = dict(self.released)
+        other.rooms = dict(self.rooms)
+        if agent_id in self.rooms:
+            other.rooms[agent_id] = copy.copy(self.rooms[agent_id])
+        return other
+
+    def running_on(self, agent_id: AgentId) -> int:
+        return self._running.get(agent_id, 0) + self._starting.get(agent_id, 0)
+
+    def release(self, task: TaskRecord) -> None:
+        """Assume that a task which holds resources has terminated."""
+        is_own = task.framework_id == JOBS and task.instance_id.job == self.job.name
+        if is_own:
+            self.stopped += 1
+        # The tasks of a lost agent no longer count against quotas.
+        if self.cluster.ledger.accounts[task.agent_id].lost is None:
+            self.release_quota(task.participant, task.info.resources)
+        if (room := self.rooms.get(task.agent_id)) is not None:
+            room.add_free(task.info.resources)
+            if is_own:
+                room.running -= 1
+
+    def rescind(self, offer: Offer) -> None:
+        """Assume that an offer is rescinded."""
+        self.release_quota(Participant(offer.framework_id, offer.role), offer.resources)
+        if (room := self.rooms.get(offer.agent_id)) is not None:
+            room.add_free(offer.resources)
+
+    def release_quota(self, holder: Participant, resources: Resources) -> None:
+        self.released[holder] = self.released.get(holder, NOTHING) + resources.amounts
+
+
+def jobs_of(role: str) -> Participant:
+    """Return the participant that stands for the jobs of a role in fair sharing."""
+    return Participant(JOBS, role)
+
+
+def assess(snapshot: Snapshot, wanted: int) -> Verdict:
+    """Return how many of `wanted` instances can start. A gang starts all of them or none."""
+    job = snapshot.job
+    allowed, obstacle = assess_limits(snapshot, wanted)
+    fitting = fill_agents(snapshot, allowed).total()
+    least = wanted if job.policy.is_gang else 1
+    if fitting >= least:
+        return Verdict(fitting)
+    # A lasting obstacle comes first, because removing any other would not help.
+    return Verdict(0, find_lasting_obstacle(snapshot) or obstacle or Obstacle.BUSY)
+
+
+def find_obstacle(snapshot: Snapshot) -> Obstacle | None:
+    """Return what keeps a job from starting now. This adds only as many agents as it takes."""
+    job = snapshot.job
+    if obstacle := assess_limits(snapshot, job.min_started).obstacle:
+        return obstacle
+    missing = job.min_started - fill_agents(snapshot, job.min_started).total()
+    agent_ids = candidate_agents(snapshot.cluster, job)
+    while missing:
+        agent_id = next(agent_ids, None)
+        if agent_id is None:
+            return Obstacle.BUSY
+        if agent_id not in snapshot.rooms:
+            missing -= count_placeable(job, snapshot.add(agent_id), missing)
+    return None
+
+
+def fill_agents(snapshot: Snapshot, count: int) -> Counter[AgentId]:
+    """Return how many of `count` instances each agent takes, if they are filled in order."""
+    agents = Counter[AgentId]()
+    for agent_id, room in snapshot.rooms.items():
+        if count <= 0:
+            break
+        fitting = count_placeable(snapshot.job, room, count)
+        if fitting and (taken := snapshot.count_left(agent_id, agents, fitting)):
+            agents[agent_id] = taken
+            count -= taken
+    return agents
+
+
+def assess_limits(snapshot: Snapshot, wanted: int) -> Verdict:
+    """Return the part of `assess` that needs no agents: `max_parallel` and quotas."""
+    cluster = snapshot.cluster
+    job = snapshot.job
+    needed = job.run.template.resources
+    least = wanted if job.policy.is_gang else 1
+    # Proposed starts count, or two turns before a commit could both use the last slot.
+    active = number_active(cluster.registry, job) + cluster.jobs.starts.count(job.name)
+    count = min(wanted, job.policy.max_parallel - active + snapshot.stopped)
+    if count < least:
+        return Verdict(0, Obstacle.MAX_PARALLEL)
+    order = cluster.allocator.order
+    if not order.has_quotas:
+        return Verdict(count)
+    cluster.update_shares()
+    with order.assuming(released=snapshot.released):
+        reserved = [*cluster.jobs.reservations.quota_against(job), *snapshot.planned.items()]
+        count = times_within(needed, order.headroom(job.policy.role, reserved), count)
+        if count < least:
+            return Verdict(0, Obstacle.QUOTA)
+        if snapshot.may_grow:
+            return Verdict(count)
+        unguaranteed = times_within(needed, order.unguaranteed(jobs_of(job.policy.role)), count)
+    reservation = cluster.jobs.reservations.by_job.get(job.name)
+    replacements = 0
+    if reservation is not None and reservation.purpose is Purpose.REPLACEMENT:
+        # These were stopped on the promise of a restart, which no guarantee of others may break.
+        replacements = reservation.instances
+    count = min(count, max(unguaranteed, replacements))
+    if count < least:
+        return Verdict(0, Obstacle.GUARANTEES)
+    return Verdict(count)
+
+
+def find_lasting_obstacle(snapshot: Snapshot) -> Obstacle | None:
+    """Return the part of `assess` that would hold even if all other jobs were gone."""
+    cluster = snapshot.cluster
+    job = snapshot.job
+    least = job.min_started
+    most = job.policy.max_per_agent or _UNLIMITED
+    limits = cluster.allocator.order.limits_of(job.policy.role)
+    if times_within(job.run.template.resources, limits, least) < least:
+        return Obstacle.QUOTA_TOO_SMALL
+    eligible = _eligible_agents(cluster, job)
+    if sum(min(per_agent, most) * len(agent_ids) for per_agent, agent_ids in eligible) < least:
+        return Obstacle.NO_AGENT
+    pins = snapshot.pins
+    if pins and not pins.has_new and pins.homes.isdisjoint(eligible_agents(cluster, job)):
+        return Obstacle.NO_AGENT
+    # Running instances are no obstacle if they stop first, as those of a gang always do.
+    if job.policy.max_per_agent is None or job.policy.is_gang or snapshot.stopped:
+        return None
+    is_below = (snapshot.running_on(agent_id) < most for agent_id in eligible_agents(cluster, job))
+    if any(is_below):
+        return None
+    return Obstacle.MAX_PER_AGENT
+
+
+def count_possible(state: LeaderState, job: JobInfo, without: Container[AgentId]) -> int:
+    """Return how many instances the ready agents, except for some, could run if they were idle."""
+    possible = 0
+    for per_agent, agent_ids in _eligible_agents(state, job):
+        remaining = sum(1 for agent_id in agent_ids if agent_id not in without)
+        possible += min(per_agent, job.policy.max_per_agent or per_agent) * remaining
+    return possible
+
+
+def eligible_agents(state: LeaderState, job: JobInfo) -> Iterator[AgentId]:
+    """Yield the ready agents that could run an instance if they were idle."""
+    return (agent_id for _, agent_ids in _eligible_agents(state, job) for agent_id in agent_ids)
+
+
+def _is_idle(state: LeaderState, agent_id: AgentId) -> bool:
+    account = state.ledger.accounts[agent_id]
+    return account.free == account.total
+
+
+def candidate_agents(
+    state: LeaderState, job: JobInfo, *, only_idle: bool = False
+) -> Iterator[AgentId]:
+    """Yield the ready agents that may have room now. `unschedulable_reason` has the last word.
+
+    Agents with scarce resources that the job does not need come last.
+    """
+    needed = job.run.template.resources
+    index = state.jobs.agents
+    accounts = state.ledger.accounts
+    agents = state.registry.agents
+
+    def fits(agent_id: AgentId) -> bool:
+        index.examined += 1
+        free = accounts[agent_id].free
+        if not free.scalar_milli("cpus"):  # Every job needs some.
+            index.mark_full(agent_id)
+        elif is_enough(job, free) and agent_id in agents:
+            return agents[agent_id].satisfies(job)
+        return False
+
+    def is_idle_and_fits(agent_id: AgentId) -> bool:
+        return _is_idle(state, agent_id) and fits(agent_id)
+
+    accepts = is_idle_and_fits if only_idle else fits
+    selected = index.select(job.policy.constraints)
+    if selected is not None:
+        ranked = sorted(selected, key=lambda agent: count_unneeded(needed, selected[agent].total))
+        return filter(accepts, ranked)
+    key = (needed, job.run.ports, job.policy.constraints, only_idle)
+    return index.search(key, accepts, scarce_names(needed))
+
+
+def _eligible_agents(state: LeaderState, job: JobInfo) -> list[tuple[int, list[AgentId]]]:
+    """Return groups of agents, each with the number of instances that one of them could run."""
+    update_agent_index(state)
+    index = state.jobs.agents
+    selected = index.select(job.policy.constraints)
+    if selected is not None:
+        index.scanned += len(selected)
+        return [
+            (count_fitting(job, capacity.total, _UNLIMITED), [agent_id])
+            for agent_id, capacity in selected.items()
+            if _validate_capacity(job, capacity) is None
+            and job.accepts(index.groups[capacity][agent_id])
+        ]
+    volumes = tuple(host_volumes_of(job.run.template))
+    # The key must have everything that the loop below reads from the job.
+    key = (
+        job.run.template.resources,
+        job.run.ports,
+        job.policy.constraints,
+        needs_bridge(job),
+        volumes,
+    )
+    found = index.eligible.get(key)
+    unseen: dict[Capacity, dict[AgentId, tuple[Attribute, ...]]] = {}
+    if found is None:
+        if len(index.eligible) >= _ELIGIBLE_CACHED_MAX:
+            index.clear_eligible()
+        found = EligibleAgents(len(index.added))
+        index.eligible[key] = found
+        unseen = index.groups
+    for agent_id, capacity in index.added[found.seen :]:
+        unseen.setdefault(capacity, {})[agent_id] = index.groups[capacity][agent_id]
+    found.seen = len(index.added)
+    index.scanned += len(unseen)
+    for capacity, agents in unseen.items():
+        if _validate_capacity(job, capacity) is None:
+            per_agent = count_fitting(job, capacity.total, _UNLIMITED)
+            index.scanned += len(agents)
+            _, agent_ids = found.groups.setdefault(capacity, (per_agent, []))
+            agent_ids += index.filter_matching(agents, job.policy.constraints)
+    return list(found.groups.values())
+
+
+def unschedulable_reason(job: JobInfo, room: Room) -> UnschedulableReason | Unavailability | None:
+    """Return the reason why the agent cannot run another instance, or None if it can."""
+    agent = room.agent
+    # Permanent reasons come first, so that a passing one never suggests that waiting helps.
+    if not agent.satisfies(job):
+        return UnschedulableReason.CONSTRAINT
+    if reason := _validate_capacity(job, Capacity(room.total, room.can_bridge, room.volume_roots)):
+        return reason
+    if unavailability := find_unavailability(agent, room.status):
+        return unavailability
+    if room.volume_slots <= 0:
+        return UnschedulableReason.NO_DATA
+    if job.policy.max_per_agent is not None and room.running >= job.policy.max_per_agent:
+        return UnschedulableReason.MAX_PER_AGENT
+    if room.is_failing:
+        return UnschedulableReason.FAILING
+    if is_enough(job, room.free):
+        return None
+    is_reserved = room.withheld is not NOTHING and is_enough(job, room.free + room.withheld)
+    if is_reserved:
+        return UnschedulableReason.RESERVED
+    return UnschedulableReason.BUSY
+
+
+def count_placeable(job: JobInfo, room: Room, limit: int) -> int:
+    """Return how many instances the agent can run now, up to `limit`."""
+    if unschedulable_reason(job, room) is not None:
+        return 0
+    if job.policy.max_per_agent is not None:
+        limit = min(limit, job.policy.max_per_agent - room.running)
+    return count_fitting(job, room.free, min(limit, room.volume_slots))
+
+
+def _validate_capacity(job: JobInfo, capacity: Capacity) -> UnschedulableReason | None:
+    if not capacity.can_bridge and needs_bridge(job):
+        return UnschedulableReason.NO_BRIDGE
+    for volume in host_volumes_of(job.run.template):
+        roots = (f"{root.rstrip('/')}/" for root in capacity.volume_roots)
+        if not f"{volume.host_path}/".startswith(tuple(roots)):
+            return UnschedulableReason.NO_VOLUME
+    if not is_enough(job, capacity.total):
+        return UnschedulableReason.TOO_SMALL
+    return None
+
+
+def needs_bridge(job: JobInfo) -> bool:
+    """Return whether the job needs the agent's bridge. Images use podman's own bridge."""
+    container = job.run.template.container
+    return container is not None and container.network is Network.BRIDGE
+
+
+def is_enough(job: JobInfo, resources: Resources) -> bool:
+    """Return whether the resources suffice for one instance."""
+    has_ports = not job.run.ports or number_of_ports(resources) >= job.port_count
+    return has_ports and resources.covers(job.run.template.resources)
+
+
+def count_fitting(job: JobInfo, resources: Resources, limit: int) -> int:
+    """Return how many instances fit into the resources, up to `limit`."""
+    if job.run.ports:
+        limit = min(limit, number_of_ports(resources) // job.run.ports)
+    return resources.times_covered(job.run.template.resources, limit)

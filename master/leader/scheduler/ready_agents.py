@@ -1,0 +1,57 @@
+"""Follows which agents are ready for tasks."""
+
+from trimast.master.leader.allocator.allocator import Allocator
+from trimast.master.leader.allocator.ledger import OfferLedger
+from trimast.master.leader.scheduler.memory.agent_index import Capacity
+from trimast.master.leader.state import LeaderState
+from trimast.master.leader.usable_resources import usable_total
+from trimast.model.ids import AgentId
+from trimast.model.resources import NOTHING
+
+
+def update_usage_outside(allocator: Allocator, ledger: OfferLedger, agent_id: AgentId) -> None:
+    """Keep tasks on an agent that takes no new ones from counting against free resources."""
+    if not allocator.order.has_guarantees:
+        return  # Only guarantees depend on this usage. `apply_role_changes` catches up.
+    account = ledger.accounts.get(agent_id)
+    if account is None or account.lost is not None or agent_id in allocator.agents:
+        allocator.order.set_outside(agent_id, NOTHING)
+    else:
+        allocator.order.set_outside(agent_id, account.used)
+
+
+def update_agent_index(state: LeaderState) -> None:
+    """Bring the scheduler's index up to date with the agents that are ready for tasks."""
+    for changed in (state.allocator.changed, state.ledger.resized):
+        for agent_id in changed:
+            _index_agent(state, agent_id)
+        changed.clear()
+
+
+def update_index_entry(state: LeaderState, agent_id: AgentId) -> None:
+    """Index the change of one agent now, since no allocation follows a loss.
+
+    Otherwise one later iteration would do this for all agents behind a failed switch.
+    """
+    for changed in (state.allocator.changed, state.ledger.resized):
+        if agent_id in changed:
+            del changed[agent_id]
+            _index_agent(state, agent_id)
+
+
+def _index_agent(state: LeaderState, agent_id: AgentId) -> None:
+    state.jobs.backlog.is_cluster_changed = True
+    state.jobs.reservations.needs_review = True
+    update_usage_outside(state.allocator, state.ledger, agent_id)
+    link = state.agents.link_of.get(agent_id)
+    agent = state.registry.agents.get(agent_id)
+    if link is None or agent is None or agent_id not in state.allocator.agents:
+        state.jobs.agents.remove(agent_id)
+        return
+    capacity = Capacity(
+        total=usable_total(state, agent_id),
+        can_bridge=link.can_bridge,
+        volume_roots=link.volume_roots,
+    )
+    state.jobs.agents.add(agent_id, capacity, agent.attributes)
+    state.jobs.backlog.reexamine([agent_id])

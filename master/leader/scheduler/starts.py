@@ -1,0 +1,312 @@
+"""Places the instances of one job on agents, and handles the outcome of their start."""
+
+from collections.abc import Collection, Mapping, Sequence
+from itertools import islice
+from typing import Final
+
+from trimast.master.leader.allocator.ledger import OfferLedger
+from trimast.master.leader.allocator.role_tree import RoleTree
+from trimast.master.leader.allocator.shares import WHOLE_CLUSTER, dominant_share
+from trimast.master.leader.effects import LeaderEffect
+from trimast.master.leader.events import CommandDecided
+from trimast.master.leader.run_orders import run_task
+from trimast.master.leader.scheduler.feasibility import (
+    Obstacle,
+    Room,
+    Snapshot,
+    assess,
+    assess_limits,
+    candidate_agents,
+    eligible_agents,
+    jobs_of,
+    unschedulable_reason,
+)
+from trimast.master.leader.scheduler.memory.pace import Pace
+from trimast.master.leader.scheduler.placement import Placer, find_home, place_with_volumes
+from trimast.master.leader.scheduler.probes import choose_probe
+from trimast.master.leader.scheduler.queue_updates import requeue, update_jobs, wake
+from trimast.master.leader.scheduler.state import JobScheduler
+from trimast.master.leader.scheduler.volume_pins import PINNED_MAX
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.jobs.records import Instance, JobRecord
+from trimast.master.registry.jobs.starts import AgentAssignment, StartInstances, limits_on
+from trimast.master.registry.records import TaskRecord
+from trimast.model.ids import AgentId
+from trimast.model.jobs.choices import Strategy
+from trimast.model.jobs.info import JobInfo
+from trimast.model.ports import PortPicker, as_resources, ports_in
+from trimast.model.refusal import Refused
+from trimast.model.resources import Resources
+
+STARTED_MAX: Final = 50
+"""The most instances in one command, except for a gang."""
+SAMPLE: Final = 64
+"""A search ends when it has found this many agents with room, or one for each instance."""
+TURNS_PER_CLUSTER: Final = 64
+"""While others wait, a role starts at most this fraction of the cluster in one turn."""
+AVOID_MS: Final = 60_000
+"""How long an instance waits for another agent before it returns to one that it avoids."""
+
+
+def find_quantum(order: RoleTree, job: JobInfo) -> int:
+    """Return how many instances a job may start before the order of roles is decided again."""
+    if len(order) == 1:
+        # No other participant competes, so a shorter turn would be no fairer.
+        return STARTED_MAX
+    share = max(1, dominant_share(job.run.template.resources.scalars, order.cluster))
+    return min(STARTED_MAX, max(1, WHOLE_CLUSTER // TURNS_PER_CLUSTER // share))
+
+
+def try_to_start(
+    state: LeaderState, snapshot: Snapshot, job: JobRecord, limit: int, now_ms: int
+) -> StartInstances | Obstacle:
+    """Place up to `limit` instances, or a whole gang, and promise them their resources."""
+    info = job.info
+    numbers = state.jobs.startable(job, STARTED_MAX, state.clock_ms(now_ms))
+    if not numbers:
+        return Obstacle.MAX_PARALLEL
+    wanted = len(numbers) if info.policy.is_gang else min(limit, len(numbers))
+    # Limits need no agents, so a job that they block costs no search.
+    allowed, obstacle = assess_limits(snapshot, wanted)
+    if obstacle is not None:
+        return obstacle
+    _search(snapshot, allowed)
+    # The sample may have missed the agents that hold the data of these instances.
+    for home in filter(None, (find_home(state.registry, info, number) for number in numbers)):
+        snapshot.add(home)
+    if snapshot.pins is not None:
+        for home in sorted(snapshot.pins.homes):
+            snapshot.add(home)
+    if not snapshot.rooms:
+        return Obstacle.BUSY
+    if info.policy.is_gang:
+        placed = _place_gang(snapshot, numbers, state.jobs.ports)
+    elif info.run.claims:
+        # Instances that wait for their data must not hold up the others.
+        numbers = state.jobs.next_numbers(job, PINNED_MAX, state.clock_ms(now_ms))
+        placed = place_with_volumes(snapshot, numbers, allowed, state.jobs.ports)
+    else:
+        if len(numbers) < STARTED_MAX and info.name in state.registry.jobs.waiting:
+            # A retry that waits for another agent must not take the slot of a new instance.
+            numbers = state.jobs.next_numbers(job, STARTED_MAX, state.clock_ms(now_ms))
+        placed = _place(state, snapshot, numbers, allowed, now_ms)
+    if not placed:
+        return Obstacle.BUSY
+    return _promise(state, snapshot, job, placed, now_ms)
+
+
+def _search(snapshot: Snapshot, count: int) -> None:
+    """Add the agents with free resources to the snapshot, or a sample if there are many."""
+    job = snapshot.job
+    # This is an approximation: the strategy picks the best agent of the sample, which need not be
+    # the best of the cluster.
+    missing = max(SAMPLE, count)
+    for agent_id in candidate_agents(snapshot.cluster, job):
+        room = snapshot.add(agent_id)
+        # A job that spreads keeps searching for agents that run none of its instances.
+        is_crowded = job.policy.strategy is Strategy.SPREAD and room.running > 0
+        if not is_crowded and unschedulable_reason(job, room) is None:
+            missing -= 1
+        if not missing:
+            break
+    if not missing and job.policy.strategy is Strategy.BALANCE:
+        for agent_id in islice(candidate_agents(snapshot.cluster, job, only_idle=True), count):
+            snapshot.add(agent_id)
+
+
+def _place(
+    state: LeaderState, snapshot: Snapshot, numbers: list[int], limit: int, now_ms: int
+) -> dict[AgentId, list[int]]:
+    job = snapshot.job
+    placed: dict[AgentId, list[int]] = {}
+    new: list[int] = []
+    placer = Placer(job, snapshot.rooms.values(), state.jobs.ports)
+    for number in numbers:
+        instance = state.registry.jobs.instance(job.name, number)
+        home = find_home(state.registry, job, number)
+        # The agent with the data goes first, even if the instance would otherwise avoid it.
+        if home is not None and limit > 0 and placer.place_on(home):
+            placed.setdefault(home, []).append(number)
+            limit -= 1
+        elif instance is None or not instance.avoid:
+            new.append(number)
+        elif limit > 0:
+            may_return = state.clock_ms(now_ms) >= avoids_until_ms(state, job, instance)
+            agent_id = placer.place_again(instance.avoid, may_return=may_return)
+            if agent_id is None:
+                state.jobs.waiting.back_off(job.name)
+            else:
+                placed.setdefault(agent_id, []).append(number)
+                limit -= 1
+    del new[limit:]
+    # Only a success clears a failing agent, so it must get an instance now and then.
+    is_probing = bool(new) or not placed
+    if is_probing and (agent_id := _probe_failing_agent(state.jobs, snapshot, now_ms)) is not None:
+        streak = state.jobs.failing.long_streaks[job.name][agent_id]
+        probe = _take_probe(state, job, new, len(streak.probes)) if new else numbers[0]
+        streak.probes.add(probe)
+        placed.setdefault(agent_id, []).append(probe)
+    for agent_id, count in placer.place(len(new)).items():
+        placed.setdefault(agent_id, []).extend(new[:count])
+        del new[:count]
+    return placed
+
+
+def avoids_until_ms(state: LeaderState, job: JobInfo, instance: Instance) -> int:
+    """Return the cluster time from which an instance may run on an agent that it avoids."""
+    has_others = any(agent_id not in instance.avoid for agent_id in eligible_agents(state, job))
+    # Waiting is pointless without another agent, and would cost a service its availability.
+    if not instance.avoid or not has_others or job.policy.is_service:
+        return 0
+    return instance.not_before_ms + AVOID_MS
+
+
+def _probe_failing_agent(
+    scheduler: JobScheduler, snapshot: Snapshot, now_ms: int
+) -> AgentId | None:
+    """Place one instance on a failing agent whose backoff has elapsed, and return that agent."""
+    job = snapshot.job
+    for agent_id, streak in scheduler.failing.of(job.name).items():
+        scheduler.waiting.back_off(job.name)
+        room = snapshot.rooms.get(agent_id)
+        if room is None or streak.next_try_ms > now_ms:
+            continue
+        room.is_failing = False
+        found = Placer(job, [room], scheduler.ports).place(1)
+        room.is_failing = True
+        if found:
+            streak.back_off(now_ms)
+            return agent_id
+    return None
+
+
+def _take_probe(state: LeaderState, job: JobInfo, new: list[int], earlier_probes: int) -> int:
+    """Return an instance for a failing agent, and shorten `new` by one to stay within limits."""
+    record = state.registry.jobs.records[job.name]
+    probe = choose_probe(state.registry, record, new[0], earlier_probes)
+    if state.jobs.is_proposed(job.name, probe) or find_home(state.registry, job, probe):
+        probe = new[0]
+    new.remove(probe if probe in new else new[-1])
+    return probe
+
+
+def _place_gang(
+    snapshot: Snapshot, numbers: list[int], ports: PortPicker
+) -> dict[AgentId, list[int]]:
+    """Place all instances. Agents on which some have failed are a last resort."""
+    job = snapshot.job
+    instances = snapshot.cluster.registry.jobs.instances.get(job.name, {})
+    avoided = {agent_id for instance in instances.values() for agent_id in instance.avoid}
+    rooms: list[Room] = list(snapshot.rooms.values())
+    for is_last_resort in (False, True):
+        for room in rooms:
+            room.is_failing = not is_last_resort and (room.is_failing or room.agent_id in avoided)
+        # The placer changes the rooms, so it runs only once the whole gang is known to fit.
+        if assess(snapshot, len(numbers)).instances:
+            counts = Placer(job, rooms, ports).place(len(numbers))
+            left = iter(numbers)
+            return {
+                agent_id: [next(left) for _ in range(count)] for agent_id, count in counts.items()
+            }
+    return {}
+
+
+def _promise(
+    state: LeaderState,
+    snapshot: Snapshot,
+    job: JobRecord,
+    placed: Mapping[AgentId, Sequence[int]],
+    now_ms: int,
+) -> StartInstances:
+    """Build the start command, and hold its resources until the log decides it."""
+    info = job.info
+    starts: list[AgentAssignment] = []
+    for agent_id, started in placed.items():
+        assignment = AgentAssignment(
+            agent_id, tuple(started), tuple(snapshot.rooms[agent_id].ports)
+        )
+        needed = _times(info.run.template.resources, len(started), assignment.ports)
+        state.ledger.promise(agent_id, jobs_of(info.policy.role), needed)
+        starts.append(assignment)
+        if info.policy.strategy is Strategy.BALANCE and len(snapshot.rooms) >= SAMPLE:
+            state.jobs.agents.mark_freed(agent_id)  # The next sample has other agents.
+    # The command carries the version and the limits that it was planned with, so that it is refused
+    # if they change before it is applied.
+    limits = limits_on(state.registry, info.policy.role)
+    start = StartInstances(info.name, tuple(starts), job.version, info.policy.role, limits)
+    state.jobs.begin_start(info, start)
+    # The next turn must see this start in the shares, although it is not committed yet.
+    state.update_shares()
+    requeue(state, info.name, now_ms)
+    if state.jobs.reservations.has_released:
+        state.offer_soon((), now_ms)
+    return start
+
+
+def on_instances_started(
+    state: LeaderState, command: StartInstances, event: CommandDecided, now_ms: int
+) -> list[LeaderEffect]:
+    needed = state.jobs.starts.end(command)
+    outcome = event.outcome
+    tasks = () if isinstance(outcome, Refused) else outcome.tasks
+    _settle_promises(state.ledger, command, needed, tasks)
+    for assignment in command.starts:
+        if tasks and assignment.agent_id in state.agents.outages:  # It was lost before the commit.
+            state.jobs.lost.reexamine(assignment.agent_id)
+            state.brake.assess(assignment.agent_id)
+    if len(tasks) < len(command.numbers):
+        state.offer_soon([assignment.agent_id for assignment in command.starts], now_ms)
+    state.jobs.paces.setdefault(command.job, Pace(now_ms))
+    update_jobs(state, (command.job,), now_ms)
+    for role in state.jobs.searches.behind_gang:
+        wake(state, role, now_ms)
+    state.jobs.searches.behind_gang.clear()
+    effects: list[LeaderEffect] = []
+    for task in tasks:
+        link = state.agents.active_link(task.agent_id)
+        if link is not None:  # Otherwise it is sent when the agent reconnects.
+            effects.append(run_task(state, link.link_id, task))
+    return effects
+
+
+def _settle_promises(
+    ledger: OfferLedger,
+    command: StartInstances,
+    needed: Resources,
+    tasks: Sequence[TaskRecord],
+) -> None:
+    started: dict[AgentId, list[TaskRecord]] = {}
+    for task in tasks:
+        started.setdefault(task.agent_id, []).append(task)
+    # The log may have started only some instances. Every promise is either committed or cancelled,
+    # or its resources would stay held forever.
+    for assignment in command.starts:
+        kept = started.get(assignment.agent_id, [])
+        _settle_promise(ledger, command.role, assignment, needed, kept)
+
+
+def _settle_promise(
+    ledger: OfferLedger,
+    role: str,
+    assignment: AgentAssignment,
+    needed: Resources,
+    started: list[TaskRecord],
+) -> None:
+    """Commit the resources of the tasks that started on an agent, and free the rest."""
+    used_ports: list[int] = []
+    if assignment.ports:
+        ports = (port for task in started for port in ports_in(task.info.resources))
+        used_ports = [port for port in ports if port in assignment.ports]
+    if started:
+        ledger.commit_promise(assignment.agent_id, _times(needed, len(started), used_ports))
+    unstarted = len(assignment.numbers) - len(started)
+    if unstarted > 0:
+        unused = _times(needed, unstarted, set(assignment.ports) - set(used_ports))
+        ledger.cancel_promise(assignment.agent_id, jobs_of(role), unused)
+
+
+def _times(needed: Resources, count: int, ports: Collection[int]) -> Resources:
+    """Return the resources of `count` instances with these ports."""
+    if ports:
+        return needed.times(count) + as_resources(ports)
+    return needed.times(count)

@@ -1,0 +1,234 @@
+"""Assembles the scheduler's memory from its parts, and has the operations that span several."""
+
+from dataclasses import dataclass, field
+from itertools import islice, takewhile
+from typing import Final
+
+from trimast.master.leader.jobs.memory.cron import CronTimes
+from trimast.master.leader.jobs.memory.stops import LostAgents, StopBacklog
+from trimast.master.leader.results.inputs import InputLocator
+from trimast.master.leader.scheduler.memory.agent_index import AgentIndex
+from trimast.master.leader.scheduler.memory.failing_agents import FailingAgents
+from trimast.master.leader.scheduler.memory.inheritance import Inheritance
+from trimast.master.leader.scheduler.memory.pace import Pace
+from trimast.master.leader.scheduler.memory.preemption import PreemptionSearch
+from trimast.master.leader.scheduler.memory.proposals import (
+    PendingPrefetches,
+    PendingReports,
+    PendingStarts,
+)
+from trimast.master.leader.scheduler.memory.queue import JobQueue
+from trimast.master.leader.scheduler.memory.reservations import Reservations
+from trimast.master.leader.scheduler.memory.searches import Searches
+from trimast.master.leader.scheduler.memory.waiting_jobs import RequeueBacklog, WaitingJobs
+from trimast.master.leader.scheduler.memory.warm_agents import WarmAgents
+from trimast.master.leader.services.memory.rollouts import Rollouts, SurgeClocks
+from trimast.master.leader.services.memory.scaling_history import ScalingHistory
+from trimast.master.registry.clock import ClusterMs
+from trimast.master.registry.jobs.images import awaits_digest
+from trimast.master.registry.jobs.lifecycle import LONGEST_DELAY_MS
+from trimast.master.registry.jobs.records import Instance, JobRecord
+from trimast.master.registry.jobs.starts import StartInstances
+from trimast.master.registry.jobs.state import JobsState
+from trimast.master.registry.services.targets import next_version
+from trimast.model.ids import JobName
+from trimast.model.jobs.info import JobInfo
+from trimast.model.ports import PortPicker
+
+WAITING_CHECKED: Final = 1_000
+"""The most pending retries that are examined.
+
+Retries go before new instances, so a job whose instances all fail does not consume all of them at
+once.
+"""
+
+
+@dataclass(slots=True)
+class JobScheduler:
+    """The scheduling state of all jobs. The classes in `memory/` state their own invariants.
+
+    Attributes:
+        jobs: The registry's jobs. Only `apply` changes them.
+        paces: The measured instance duration of each running job.
+        scaling: The services with `scale`, in the order of their next examination.
+        peers: The fence and the addresses of the most recently started gang.
+        inputs: The inputs of recently started jobs.
+    """
+
+    jobs: JobsState
+
+    # The queue.
+    queue: JobQueue = field(default_factory=JobQueue)
+    waiting: WaitingJobs = field(default_factory=WaitingJobs)
+    backlog: RequeueBacklog = field(default_factory=RequeueBacklog)
+    inheritance: Inheritance = field(default_factory=Inheritance)
+
+    # Placement.
+    searches: Searches = field(default_factory=Searches)
+    agents: AgentIndex = field(default_factory=AgentIndex)
+    failing: FailingAgents = field(default_factory=FailingAgents)
+    warm: WarmAgents = field(default_factory=WarmAgents)
+    ports: PortPicker = field(default_factory=PortPicker)
+    paces: dict[JobName, Pace] = field(default_factory=dict)
+
+    # Proposals in flight.
+    starts: PendingStarts = field(default_factory=PendingStarts)
+    prefetches: PendingPrefetches = field(default_factory=PendingPrefetches)
+    reports: PendingReports = field(default_factory=PendingReports)
+
+    # Room for jobs that find none.
+    reservations: Reservations = field(default_factory=Reservations)
+    preemption: PreemptionSearch = field(default_factory=PreemptionSearch)
+
+    # Stops and replacements.
+    stops: StopBacklog = field(default_factory=StopBacklog)
+    lost: LostAgents = field(default_factory=LostAgents)
+    rollouts: Rollouts = field(default_factory=Rollouts)
+    surges: SurgeClocks = field(default_factory=SurgeClocks)
+
+    # Timers.
+    scaling: dict[JobName, ScalingHistory] = field(default_factory=dict)
+    cron: CronTimes = field(default_factory=CronTimes)
+
+    # Caches for the orders that agents get.
+    peers: tuple[int, tuple[str, ...]] = (0, ())
+    inputs: InputLocator = field(default_factory=InputLocator)
+
+    @property
+    def has_waiting(self) -> bool:
+        return bool(self.queue or self.waiting.unschedulable)
+
+    @property
+    def is_order_known(self) -> bool:
+        """Whether every job that might be the next to start is at its place in the queue."""
+        return self.inheritance.is_order_known and not self.backlog.outdated
+
+    def number_running(self, name: JobName) -> int:
+        """Return the number of a job's instances that are running or proposed."""
+        return self.jobs.number_running(name) + self.starts.count(name)
+
+    def is_proposed(self, name: JobName, number: int) -> bool:
+        """Return whether a start or a prefetch of this instance is in flight."""
+        is_starting = number in self.starts.numbers.get(name, ())
+        return is_starting or number in self.prefetches.numbers.get(name, ())
+
+    def is_down_in_update(self, name: JobName) -> bool:
+        """Return whether an instance of a service waits during its rolling update or restart."""
+        return name in self.rollouts.by_job and name in self.jobs.waiting
+
+    def track(self, name: JobName) -> None:
+        """Begin or end the bookkeeping for a job that has changed."""
+        job = self.jobs.records.get(name)
+        if job is None or not job.cancelled:
+            self.stops.covered.discard(name)  # A later cancellation must list its instances anew.
+        if job is None or job.ended_at_ms is not None:
+            self._forget(name)
+            return
+        self.rollouts.track(job)
+        if job.info.policy.scale is None:
+            self.scaling.pop(name, None)
+        elif name not in self.scaling:
+            self.scaling[name] = ScalingHistory()
+        if job.schedule is not None:
+            self.cron.check_soon(name)
+
+    def _forget(self, name: JobName) -> None:
+        """Forget a finished job, so that a new job of the same name inherits nothing."""
+        self.queue.forget_use(name)
+        self.waiting.forget(name)
+        self.failing.forget(name)
+        self.stops.covered.discard(name)
+        self.paces.pop(name, None)
+        self.preemption.unfinished.discard(name)
+        self.rollouts.forget(name)
+        self.scaling.pop(name, None)
+        self.cron.forget(name)
+
+    def startable(self, job: JobRecord, limit: int, clock_ms: ClusterMs) -> list[int]:
+        """Return the numbers of up to `limit` instances that can start now, retries first.
+
+        For a gang, return all instances or none. Only instances that start `job.version` count; see
+        `split_by_version`.
+        """
+        if job.held or job.cancelled or job.ended_at_ms is not None:
+            return []
+        if job.info.policy.is_gang:
+            return self._startable_gang(job, clock_ms)
+        if awaits_digest(job):
+            limit = min(limit, 1 - self.number_running(job.info.name))
+        limit = min(limit, job.info.policy.max_parallel - self.number_running(job.info.name))
+        return self.next_numbers(job, limit, clock_ms)
+
+    def next_numbers(self, job: JobRecord, limit: int, clock_ms: ClusterMs) -> list[int]:
+        """Return the numbers of the next instances to run, ignoring `max_parallel`."""
+        if limit <= 0:
+            return []
+        name = job.info.name
+        starting = self.starts.numbers.get(name, set()) | self.prefetches.numbers.get(name, set())
+        waiting = list(islice(self.jobs.waiting.get(name, ()), WAITING_CHECKED))
+        due = (
+            number
+            for number in waiting
+            if number not in starting
+            and number < job.info.count
+            and not _is_backing_off(self.jobs.instances[name][number], clock_ms)
+            and self._has_version(job, number)
+        )
+        found = list(islice(due, limit))
+        if len(waiting) < WAITING_CHECKED:
+            new = (number for number in job.never_tried if number not in starting)
+            matching = takewhile(lambda number: self._has_version(job, number), new)
+            found += islice(matching, limit - len(found))
+        return found
+
+    def _has_version(self, job: JobRecord, number: int) -> bool:
+        if not job.has_mixed_versions:
+            return True
+        return next_version(self.jobs, job.info.name, number) == job.version
+
+    def _startable_gang(self, job: JobRecord, clock_ms: ClusterMs) -> list[int]:
+        name = job.info.name
+        waiting = self.jobs.waiting.get(name, {})
+        if name in self.starts.numbers or self.jobs.number_running(name):
+            return []
+        if not self._has_version(job, 0):
+            return []
+        if any(_is_backing_off(self.jobs.instances[name][number], clock_ms) for number in waiting):
+            return []
+        return [*waiting, *job.never_tried]
+
+    def begin_start(self, job: JobInfo, start: StartInstances) -> None:
+        """Record a proposed start. The caller must requeue the job, which begins its next wait."""
+        name = job.name
+        is_preempting = name in self.preemption.unfinished and name in self.reservations.by_job
+        if not is_preempting:
+            self.preemption.unfinished.discard(name)
+            self.waiting.end_wait(name)
+        self.reservations.needs_review = True
+        counts = self.starts.begin(start, job.run.template.resources)
+        reservation = self.reservations.by_job.get(name)
+        if reservation is None:
+            return
+        if self.jobs.records[name].at_version(reservation.version).version == start.version:
+            self.reservations.consume(name, counts)
+
+    def wake_for_retry(self, job: JobRecord, from_ms: int = 0) -> None:
+        """Note when a job has its next retry, at the cluster time `from_ms` or later."""
+        name = job.info.name
+        waiting = islice(self.jobs.waiting.get(name, ()), WAITING_CHECKED)
+        retries_ms = (self.jobs.instances[name][number].not_before_ms for number in waiting)
+        due = [retry_ms for retry_ms in retries_ms if retry_ms >= from_ms]
+        if not due or job.held or job.cancelled:
+            self.waiting.clear_retry(name)
+        elif job.info.policy.is_gang:
+            self.waiting.set_retry(name, max(due))  # A gang waits for its last instance.
+        else:
+            self.waiting.set_retry(name, min(due))
+
+
+def _is_backing_off(instance: Instance, clock_ms: ClusterMs) -> bool:
+    """Return whether the instance's retry delay has not elapsed.
+
+    No delay exceeds `LONGEST_DELAY_MS`; a later time comes from a wrong clock before 1.2.
+    """
+    return clock_ms < instance.not_before_ms <= clock_ms + LONGEST_DELAY_MS

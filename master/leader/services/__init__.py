@@ -1,0 +1,1 @@
+"""Keeps services available: rolling updates, surges, replacements and autoscaling."""

@@ -1,0 +1,1 @@
+"""The leader's memory of rollouts and of the load of services."""

@@ -1,0 +1,1 @@
+"""Identities, logins, permissions, secrets and the owners of work."""

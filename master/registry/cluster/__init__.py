@@ -1,0 +1,1 @@
+"""The machines and the rules of the cluster: agents, masters, pools, roles and backups."""

@@ -1,0 +1,1 @@
+"""Frameworks in the registry, with their tasks and reservations."""

@@ -1,0 +1,1 @@
+"""The results of jobs: who reads them, which are lost, and how long they are kept."""

@@ -1,0 +1,59 @@
+"""Decides whether the results of a job are still needed, so that it must not be evicted."""
+
+from typing import Final
+
+from trimast.master.registry.clock import ClusterMs
+from trimast.master.registry.cluster.pool_records import PoolMachine
+from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.state import RegistryState
+from trimast.model.ids import JobName
+
+RETRY_WINDOW_MS: Final = 7 * 24 * 3_600_000
+
+
+def awaits_retry(job: JobRecord, at_ms: ClusterMs) -> bool:
+    """Return whether a finished job and its files are kept for a retry, while there is room.
+
+    This includes the jobs that the retry of a dependency would revive, and the cancelled ones that
+    may have checkpoints.
+    """
+    has_failure = job.failed or job.is_cancelled_by_dependency
+    may_resume = job.info.run.checkpoint and job.next > 0 and (job.cancelled or job.withdrawn)
+    if job.info.policy.is_service or not (has_failure or may_resume):
+        return False
+    return at_ms < job.ended_clock_ms + RETRY_WINDOW_MS
+
+
+def keeps_machine(
+    state: RegistryState, job: JobRecord, machine: PoolMachine, at_ms: ClusterMs
+) -> bool:
+    """Return whether a pool must keep a machine that has the only copy of results of this job."""
+    if job.ended_at_ms is None or job.info.name in state.jobs.readers:
+        return True
+    return at_ms < job.ended_clock_ms + state.pools[machine.pool].info.keep_results_ms
+
+
+def is_needed(state: RegistryState, job: JobRecord, at_ms: ClusterMs) -> bool:
+    """Return whether an unfinished job reads this one, or a pool keeps a machine for it."""
+    name = job.info.name
+    if job.info.policy.is_service:
+        return False
+    if name in state.jobs.readers:
+        return True
+    if not state.pool_machines:
+        return False
+    agents = state.jobs.attempts.unstored.get(name, ())
+    machines = filter(None, map(state.pool_machines.get, agents))
+    present = (machine for machine in machines if not machine.stage.is_leaving)
+    return any(keeps_machine(state, job, machine, at_ms) for machine in present)
+
+
+def find_reader(state: RegistryState, job: JobRecord) -> JobName | None:
+    """Return an unfinished job that would fail if a user removed this one, or None.
+
+    A cron job does not count, because each run reads the job that has the name at that time.
+    """
+    readers = (state.jobs.records[name] for name in state.jobs.readers.get(job.info.name, ()))
+    dependents = (reader for reader in readers if reader.index >= job.index)
+    # A snapshot does not keep the order of the readers.
+    return min((reader.info.name for reader in dependents if reader.schedule is None), default=None)

@@ -1,0 +1,1 @@
+"""The rollouts, surges, readiness and routes of services."""

@@ -1,1 +1,0 @@
-"""Views of agents: whether they work, and which machines have their addresses."""

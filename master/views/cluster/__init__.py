@@ -1,0 +1,1 @@
+"""Views of agents, pools, roles, usage and failovers."""

@@ -1,0 +1,1 @@
+"""Views of services: their rollouts and addresses."""

@@ -1,0 +1,1 @@
+"""HTTP servers with their listeners, guards and limits."""
