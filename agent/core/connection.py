@@ -41,7 +41,7 @@ def describe_agent(state: AgentState) -> agent_link.Hello:
         info=state.info,
         digest=b"",
         epoch_seen=0,
-        is_short_of_space=bool(state.launch_obstacle),
+        is_short_of_space=bool(state.disk_shortage),
         can_bridge=state.rules.can_bridge,
         volume_roots=state.rules.volume_roots,
         moved_from=state.rules.moved_from,

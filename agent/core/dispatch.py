@@ -320,18 +320,14 @@ def on_disk_space_changed(state: AgentState, event: DiskSpaceChanged) -> list[Ag
     state.disk_shortage = event.shortage
     if state.link is None:
         return []  # The next hello contains it.
-    return [DiskSpace(state.link.link_id, is_short=bool(state.launch_obstacle))]
+    return [DiskSpace(state.link.link_id, is_short=bool(state.disk_shortage))]
 
 
 def on_stall_changed(state: AgentState, event: ev.StallChanged) -> list[AgentEffect]:
     state.stall = event.reason
     if state.link is None:
         return []  # The next hello contains it.
-    return [
-        agent_link.Stall(state.link.link_id, event.reason),
-        # A stall is a launch obstacle too, so an earlier message may have claimed a shortage.
-        DiskSpace(state.link.link_id, is_short=bool(state.launch_obstacle)),
-    ]
+    return [agent_link.Stall(state.link.link_id, event.reason)]
 
 
 def on_keep_volumes(state: AgentState, order: KeepVolumes) -> list[AgentEffect]:

@@ -26,9 +26,8 @@ _PASSWD: Final = Path("/etc/passwd")
 class ClusterAccounts:
     """The Unix users of cluster users. It is thread-safe.
 
-    The masters assign nothing to users whom they do not store, or while one of them runs 1.0. The
-    agent then takes the uid that they would try first. It records each uid that it uses, so that
-    two users never share one.
+    The masters assign nothing to users whom they do not store. The agent then takes the uid that
+    they would try first. It records each uid that it uses, so that two users never share one.
 
     Args:
         directory: The directory of the agent's metadata.

@@ -417,8 +417,6 @@ tests:
   - interval: 1m
     input_series:
       - {series: 'trimast_agent_disk_full{instance="a1"}', values: "0x4 1x85 0x10"}
-      - {series: 'trimast_agent_disk_free_bytes{instance="old"}', values: "1000000000x4 0x85 1000000000x10"}
-      - {series: 'trimast_agent_disk_free_bytes{instance="old-without-reserve"}', values: "0x100"}
       - {series: 'trimast_log_disk_free_inodes{instance="h1"}', values: "5000x4 7x95"}
       - {series: 'trimast_master_info{instance="h1", master="m1"}', values: "1x100"}
     alert_rule_test:
@@ -430,10 +428,6 @@ tests:
           - exp_labels: {severity: ticket, instance: a1}
             exp_annotations:
               summary: "The disk of agent a1 is out of space or inodes."
-              runbook_url: "docs/runbook.md#trimastagentdiskfull"
-          - exp_labels: {severity: ticket, instance: old}
-            exp_annotations:
-              summary: "The disk of agent old is out of space or inodes."
               runbook_url: "docs/runbook.md#trimastagentdiskfull"
       - eval_time: 90m
         alertname: TrimastMasterInodesShort

@@ -476,12 +476,7 @@ groups:
           runbook_url: "docs/runbook.md#trimastagentstalled"
       - record: trimast:problem
         labels: {alertname: TrimastAgentDiskFull}
-        # Agents before release 1.2 report only their free bytes, and always 0 if they have no reserve.
-        expr: >
-          trimast_agent_disk_full == 1
-          or (trimast_agent_disk_free_bytes < 64 * 1024 * 1024 unless trimast_agent_disk_full)
-          and on (cluster, instance)
-          (max_over_time(trimast_agent_disk_free_bytes[1h]) > 0 or ALERTS{alertname="TrimastAgentDiskFull"})
+        expr: trimast_agent_disk_full == 1
       - alert: TrimastAgentDiskFull
         expr: trimast:problem{alertname="TrimastAgentDiskFull"} or trimast:held{alertname="TrimastAgentDiskFull"}
         for: 1m

@@ -497,7 +497,7 @@ async def commit_job(call: Call, command: SubmitJob, hold_files: HoldFiles) -> S
 
 def find_revision(call: Call, name: JobName) -> JobRevision:
     """Return the job as this request has left it. A later command may be applied already."""
-    if call.outcome is None or call.outcome.job is None:  # A master runs release 1.0 or 1.1.
+    if call.outcome is None or call.outcome.job is None:  # The registry keeps no revision.
         job = find_job(call, name)
         return JobRevision(name, job.index, job.version, modify_index=0)
     return call.outcome.job

@@ -43,8 +43,8 @@ _CONDITION_ROWS: Final = (
     Unavailability(Condition.SHORT_OF_SPACE, "short of disk space", DISK_USE_REMEDY),
 )
 CONDITIONS: Final = {Condition(row.name): row for row in _CONDITION_ROWS}
-"""Every condition. The first that applies is shown, since agents that are stalled or stopping may
-also claim to be short of space."""
+"""Every condition. The first that applies is shown, since agents of release 1.2 that are stalled or
+stopping also claim to be short of space."""
 
 STOPPED: Final = Unavailability("stopped", "stopping or stopped")
 UNREACHABLE: Final = Unavailability("unreachable", "unreachable")

@@ -592,9 +592,7 @@ Global___AgentDescription: _TypeAlias = AgentDescription  # noqa: Y015
 
 @_typing.final
 class Stall(_message.Message):
-    """Sent after each change. A stalled agent answers pings, but cannot start tasks. It also claims to
-    be short of space.
-    """
+    """Sent after each change. A stalled agent answers pings, but cannot start tasks."""
 
     DESCRIPTOR: _descriptor.Descriptor
 

@@ -253,12 +253,10 @@ def test_too_many_waiting_orders_close_the_link() -> None:
     assert said(agent, KILL, epoch=4) == [fx.CloseLink(LINK, why), fx.OpenLink(4)]
 
 
-def test_a_stall_is_also_reported_as_a_launch_obstacle() -> None:
+def test_a_stall_is_reported_at_once_and_in_each_hello() -> None:
     agent = welcomed_agent()
-    closed = DiskSpace(LINK, is_short=True)
-    assert agent.handle(StallChanged("it hangs"), 0) == [agent_link.Stall(LINK, "it hangs"), closed]
-    assert agent.handle(ENOUGH, 0) == [closed]
+    assert agent.handle(StallChanged("it hangs"), 0) == [agent_link.Stall(LINK, "it hangs")]
     agent.handle(LinkClosed(LINK, "gone"), 0)
     [hello] = agent.handle(LinkOpened(LinkId(2)), 0)
     assert isinstance(hello, Hello)
-    assert (hello.stall, hello.is_short_of_space) == ("it hangs", True)
+    assert (hello.stall, hello.is_short_of_space) == ("it hangs", False)
