@@ -131,6 +131,11 @@ class Thresholds(NamedTuple):
     stop: int
     reserve: int
 
+    @property
+    def refuse(self) -> int:
+        """Refusals begin before stops, so that the running instances of a job can finish."""
+        return (self.delete + self.stop) // 2 if self.stop else 0
+
 
 def decide(free: Size, rows: Sequence[Row], limits: Limits) -> list[Action]:
     """Return the actions of one round. A refusal lasts until the next round."""
@@ -148,12 +153,11 @@ def decide(free: Size, rows: Sequence[Row], limits: Limits) -> list[Action]:
     for unit in (BYTES, INODES):
         # The trash does not count here, because a slow deletion must not let a task fill the disk.
         left = free[unit] + _sum_freed(deletions, unit)
-        if left >= thresholds[unit].stop:
-            continue
         left = max(left, thresholds[unit].reserve)  # Otherwise any byte would count on a full disk.
-        if not any(isinstance(action, Stop) for action in actions):
+        is_stopping = any(isinstance(action, Stop) for action in actions)
+        if left < thresholds[unit].stop and not is_stopping:
             actions += _choose_task(rows, unit, left)
-        if left + trash[unit] < thresholds[unit].stop:
+        if left + trash[unit] < thresholds[unit].refuse:
             actions += _choose_user(rows, unit, left)
     return [*actions, *deletions[:BATCH_MAX]]
 

@@ -76,7 +76,7 @@ def test_the_user_with_the_largest_total_loses_the_oldest_results() -> None:
 
 
 def test_nobody_pays_for_a_larger_user_without_results() -> None:
-    assert act(60, row("a", Kind.PINNED, 600), row("b", Kind.RESULT, 340)) == []
+    assert act(80, row("a", Kind.PINNED, 600), row("b", Kind.RESULT, 320)) == []
 
 
 def test_small_results_stay_if_a_large_one_frees_enough() -> None:
@@ -90,8 +90,14 @@ def test_a_deletion_in_progress_spares_results_but_not_a_writer() -> None:
 
 def test_only_the_fastest_task_is_stopped_and_only_the_largest_user_refused() -> None:
     rows = (row("a", Kind.TASK, 700, 0, 2), row("b", Kind.TASK, 250, 0, 3))
-    assert act(50, *rows) == []
+    assert act(50, *rows) == ["refuse a"]
     assert act(48, *rows) == ["stop b", "refuse a"]
+
+
+def test_a_sweep_that_fills_the_disk_waits_before_its_instances_are_stopped() -> None:
+    rows = (row("a1", Kind.RESULT, 920)._replace(is_needed=True), row("a2", Kind.TASK, 10, 0, 5))
+    assert act(80, *rows) == []
+    assert act(70, *rows) == ["refuse a"]
 
 
 def test_no_task_is_stopped_if_the_deletions_make_room() -> None:
