@@ -15,7 +15,7 @@ from trimast.agent.core.effects import StartProcess
 from trimast.agent.core.tasks.task import OverDisk, Phase
 from trimast.agent.disk import policy
 from trimast.agent.disk.finished import FinishedSandboxes
-from trimast.agent.disk.free_space import read_disk
+from trimast.agent.disk.free_space import UNLIMITED, read_disk
 from trimast.agent.disk.jobs import Job
 from trimast.agent.disk.policy import Action, Delete, Kind, Limits, Refuse, Row, Stop
 from trimast.agent.disk.quotas import can_limit_growth, limit_users
@@ -178,9 +178,11 @@ class DiskController:
         else:
             decision = await self._decide()
         deletions = await self._act(decision)
+        has_become_short = decision.is_short and not self._is_short
         self._is_short = decision.is_short
         pause_ms = ROUND_MS
-        if deletions and (decision.is_short or len(deletions) == policy.BATCH_MAX):
+        has_more = deletions and (decision.is_short or len(deletions) == policy.BATCH_MAX)
+        if has_become_short or has_more:
             pause_ms = int(POLL_S * 1000)
         elif not decision.is_short:
             pause_ms = max(pause_ms, decision.row_count // ROWS_PER_MS)
@@ -252,7 +254,9 @@ class DiskController:
         for action in decision.actions:
             match action:
                 case Stop():
-                    await self._stop(action, decision.free)
+                    # The first walk of a shortage also finds writes that are long over.
+                    if action.is_over_limit or self._is_short:
+                        await self._stop(action, decision.free)
                 case Refuse():
                     refusals[action.user] = _describe_refusal(action, decision.free)
                 case Delete():
@@ -321,18 +325,24 @@ def _pin(row: Row) -> Row:
     return row
 
 
+def _format_free(free: Size) -> str:
+    if free.files == UNLIMITED:
+        return format_mib(free.bytes)
+    return f"{format_mib(free.bytes)} and {free.files} inodes"
+
+
 def _describe_stop(row: Row, free: Size) -> str:
     return (
-        f"The agent's disk was nearly full ({format_mib(free.bytes)} were free), and this task grew"
-        f" fastest, by {format_mib(row.growth.bytes)} and {row.growth.files} files per second;"
-        " write less, or free space on the agent"
+        f"The agent's disk was nearly full ({_format_free(free)} were free), and this task grew"
+        f" fastest, by {format_mib(row.growth.bytes)} and {row.growth.files} files per second,"
+        " including its volumes and its user's cache; write less, or free space on the agent"
     )
 
 
 def _describe_refusal(refusal: Refuse, free: Size) -> str:
     holder = f"{refusal.user} has the most" if refusal.user else "its tasks have files"
     return (
-        f"the agent's disk is nearly full ({format_mib(free.bytes)} are free), and {holder} there:"
+        f"the agent's disk is nearly full ({_format_free(free)} are free), and {holder} there:"
         f" {format_mib(refusal.total.bytes)} in {refusal.total.files} files; delete a volume, stop"
         " a job, or give large jobs a result store with --results"
     )

@@ -2,13 +2,15 @@
 
 import asyncio
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from dataclasses import dataclass, field
+from itertools import pairwise
 from pathlib import Path
 from typing import Final
 
 import structlog
 
+from trimast.agent.disk.policy import BYTES, HORIZON_S, INODES
 from trimast.agent.sandbox.contents import Size
 from trimast.agent.sandbox.disk_usage import LOAD_MAX, measure_tree
 from trimast.auth.principal import current_user, working_for
@@ -23,6 +25,7 @@ GROWTH_WINDOW_MS: Final = 5_000
 """Growth is the average of at least this time, so that one small write does not look fast."""
 QUICK_WALK_MS: Final = 500
 """A round does not wait for a tree whose last walk has taken longer."""
+_SAMPLES_MIN: Final = 3
 _THREADS_PER_USER: Final = 2
 
 
@@ -59,16 +62,25 @@ class Tree:
     @property
     def growth(self) -> Size:
         """What the tree adds to that disk per second."""
-        if not self.samples or self.is_elsewhere:
+        if len(self.samples) < 2 or self.is_elsewhere:
             return Size()
-        first_ms, first = self.samples[0]
-        last_ms, last = self.samples[-1]
-        elapsed_ms = max(last_ms - first_ms, GROWTH_WINDOW_MS)
-        return Size(*(amount * 1000 // elapsed_ms for amount in last.minus(first)))
+        return Size(*map(self._measure_growth, (BYTES, INODES)))
+
+    def _measure_growth(self, unit: int) -> int:
+        amounts = [size[unit] for _, size in self.samples]
+        added = max(0, amounts[-1] - amounts[0])
+        *earlier, is_growing = (after > before for before, after in pairwise(amounts))
+        if not (is_growing and any(earlier)):
+            return added // HORIZON_S  # A single write is a danger only if another would not fit.
+        return added * 1000 // max(self.samples[-1][0] - self.samples[0][0], GROWTH_WINDOW_MS)
+
+    def forget_growth(self) -> None:
+        while len(self.samples) > 1:
+            self.samples.popleft()
 
     def add_sample(self, now_ms: int, size: Size) -> None:
         self.samples.append((now_ms, size))
-        while len(self.samples) > 1 and now_ms - self.samples[1][0] >= GROWTH_WINDOW_MS:
+        while len(self.samples) > _SAMPLES_MIN and now_ms - self.samples[1][0] >= GROWTH_WINDOW_MS:
             self.samples.popleft()
 
 
@@ -96,14 +108,20 @@ class Trees:
         """Whether all trees from before the agent's start have been walked."""
         return all(tree.samples for tree in self._trees.values())
 
-    def update(self, owners: Mapping[Path, str], *, is_urgent: bool) -> list[asyncio.Task[None]]:
-        """Keep only these trees, start the walks that are due, and return the quick ones."""
+    def update(
+        self, owners: Mapping[Path, str], *, is_urgent: bool, found_late: Container[Path] = ()
+    ) -> list[asyncio.Task[None]]:
+        """Keep only these trees, start the walks that are due, and return the quick ones.
+
+        Args:
+            found_late: The trees that may have had files for long when they are first listed.
+        """
         for path in self._trees.keys() - owners.keys():
             self._trees.pop(path).is_wanted = False
         now_ms = monotonic_ms()
         quick_walks: list[asyncio.Task[None]] = []
         for path, owner in owners.items():
-            tree = self._trees.get(path) or self._add(path, now_ms)
+            tree = self._trees.get(path) or self._add(path, now_ms, is_old=path in found_late)
             # Even then, a large tree leaves the thread to the other trees for half of the time.
             pause_ms = tree.took_ms
             if not is_urgent:
@@ -128,10 +146,10 @@ class Trees:
             if tree.walk is not None:
                 tree.walk.cancel()
 
-    def _add(self, path: Path, now_ms: int) -> Tree:
+    def _add(self, path: Path, now_ms: int, *, is_old: bool) -> Tree:
         tree = Tree(walked_ms=now_ms)
-        if self._has_started:  # All files of a tree that appears later are new, and so are growth.
-            tree.add_sample(now_ms, Size())
+        if self._has_started and not is_old:
+            tree.add_sample(now_ms, Size())  # All of its files are new, and so are growth.
         self._trees[path] = tree
         return tree
 

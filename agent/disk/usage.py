@@ -86,6 +86,7 @@ class Usage:
         self._device = work_dir.stat().st_dev
         self.trees: Final = Trees(self._device, every_ms)
         self._launches: dict[LaunchId, _Launch] = {}
+        self._writers: dict[Path, LaunchId] = {}
         self._volume_users: dict[Path, str] = {}
         self._layers: dict[LaunchId, tuple[Path, ...]] = {}
         self._images: Mapping[str, Size] = {}
@@ -97,6 +98,7 @@ class Usage:
         """List the trees, start the walks that are due, and return those worth waiting for."""
         volumes = await asyncio.to_thread(self._sources.volumes.list_users)
         self._launches = self._list_launches()
+        self._choose_writers()
         # The volume of a framework counts for the user who has last attached it.
         owners = {path: user or self._volume_users.get(path, "") for path, user in volumes.items()}
         for launch in self._launches.values():
@@ -108,7 +110,8 @@ class Usage:
             owners.update(dict.fromkeys(_list_trees(cache), cache.owner[0]))
         if self._podman_query is None or self._podman_query.done():
             self._podman_query = start_critical_task(self._ask_podman())
-        return self.trees.update(owners, is_urgent=is_urgent)
+        layers = set[Path]().union(*self._layers.values())
+        return self.trees.update(owners, is_urgent=is_urgent, found_late=layers)
 
     def list_rows(self) -> list[Row]:
         rows = list(self._list_task_rows())
@@ -120,6 +123,9 @@ class Usage:
             if any(cache.size):
                 rows.append(Row(key, cache.owner, self._classify_cache(key), cache.size))
         return rows
+
+    def list_running_users(self) -> set[str]:
+        return {launch.owner for launch in self._launches.values()}
 
     def list_volumes(self) -> list[VolumeDiskUse]:
         """Return the size of each named volume that could be measured."""
@@ -171,6 +177,15 @@ class Usage:
             )
         return launches
 
+    def _choose_writers(self) -> None:
+        """Charge each shared tree to its newest task, which is the likeliest and loses least."""
+        launches = sorted(self._launches, key=lambda launch: launch.fence)
+        writers = {path: launch for launch in launches for path in self._launches[launch].shared}
+        for path, launch in writers.items():
+            if self._writers.get(path) != launch:
+                self.trees[path].forget_growth()
+        self._writers = writers
+
     def _list_attached_volumes(self) -> dict[Path, list[Path]]:
         """Return the volumes that are linked into each sandbox."""
         sources = self._sources
@@ -190,9 +205,10 @@ class Usage:
         for launch, paths in self._launches.items():
             if launch not in live:
                 continue
+            shared = {path for path in paths.shared if self._writers[path] == launch}
             private = [self.trees[path] for path in paths.private]
             limited = private + [self.trees[path] for path in paths.excess]
-            writable = private + [self.trees[path] for path in set(paths.shared)]
+            writable = private + [self.trees[path] for path in shared]
             used_bytes = sum(tree.size.bytes for tree in limited)
             task = self._sources.state.tasks.get(launch.key)
             limit_bytes = None

@@ -25,7 +25,7 @@ from trimast.agent.sandbox.output_routes import OutputRoutes
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.auth.principal import ANYBODY, current_user
 from trimast.model.agent_link import RunTask
-from trimast.model.ids import JobName
+from trimast.model.ids import JobName, LaunchId
 from trimast.process import tree_walk
 
 __all__ = ["rig"]
@@ -258,7 +258,8 @@ def test_a_task_is_stopped_for_its_limit_or_its_growth(
     rig.foreign = foreign
     write(start_task(rig), data=units)
     rig.collect()
-    [stop] = rig.stops
+    rig.collect()
+    stop = rig.stops[0]
     assert reason in stop.over.reason
     assert bool(stop.over.limit_bytes) != bool(reason)
     assert rig.controller.report.users[0].is_over_share
@@ -271,6 +272,50 @@ def test_a_sandbox_that_cannot_be_measured_is_over_its_limit(
     make_deep(start_task(rig), 4)
     rig.collect()
     assert "cannot be measured" in rig.stops[0].over.reason
+
+
+def test_another_program_stops_no_task_whose_last_writes_were_not_measured(rig: Rig) -> None:
+    box = start_task(rig)
+    write(box, first=1)
+    rig.collect()
+    write(box, last=1)
+    rig.foreign = 95
+    rig.collect()
+    rig.collect()
+    assert rig.stops == []
+
+
+def share_a_cache(rig: Rig, *jobs: str) -> tuple[Path, list[Path]]:
+    """Return the cache of a user, and the sandboxes of the tasks that use it, oldest first."""
+    boxes = [rig.start(job) for job in jobs]
+    for key, fence in rig.boxes.live():
+        cache = rig.caches.acquire(LaunchId(key, fence), "ann", (os.getuid(), os.getgid()))
+    rig.collect()
+    return cache.home, boxes
+
+
+def test_a_growing_cache_costs_only_the_newest_task_that_uses_it(rig: Rig) -> None:
+    home, [_idle, writer] = share_a_cache(rig, "idle", "writer")
+    for name in ("first", "second"):
+        write(home, **{name: 48})
+        rig.collect()
+    rig.collect()
+    rig.end(writer)
+    rig.collect()
+    assert {stop.key.task_id for stop in rig.stops} == {"writer.1.0"}
+
+
+def test_a_refused_user_keeps_the_cache_of_a_running_task(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("trimast.agent.disk.usage.SHRINK_AGAIN_MS", 0)
+    home, [reader] = share_a_cache(rig, "reader")
+    write(home, model=1)
+    write(reader, data=93)
+    for _ in range(3):
+        asyncio.run(rig.controller.run_round())
+    assert rig.controller.report.users[0].is_over_share
+    assert not rig.has_evicted_urgently
 
 
 def test_a_stopped_attempt_does_not_block_its_retry_even_after_a_restart(rig: Rig) -> None:

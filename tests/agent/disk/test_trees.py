@@ -9,26 +9,44 @@ import pytest
 
 from tests.harness import conditions
 from trimast.agent.disk import trees as trees_module
+from trimast.agent.disk.policy import HORIZON_S
 from trimast.agent.disk.trees import GROWTH_WINDOW_MS, Tree, Trees
 from trimast.agent.sandbox.contents import Size
 
 
-def test_one_write_between_two_close_walks_is_slow_growth_that_passes() -> None:
+def measure_growth(*samples: tuple[int, int]) -> int:
     tree = Tree()
-    tree.add_sample(0, Size(0))
-    tree.add_sample(10, Size(500))
-    assert tree.growth == Size(100)
-    tree.add_sample(10 + GROWTH_WINDOW_MS, Size(500))
-    assert tree.growth == Size()
+    for at_ms, size_bytes in samples:
+        tree.add_sample(at_ms, Size(size_bytes))
+    return tree.growth.bytes
 
 
-def test_files_from_before_a_restart_are_no_growth(tmp_path: Path) -> None:
+def test_steady_growth_is_an_average() -> None:
+    assert measure_growth((0, 0), (10, 600), (20, 1_200)) == 1_200 * 1000 // GROWTH_WINDOW_MS
+    assert measure_growth((0, 0), (15_000, 600), (30_000, 1_200)) == 40
+
+
+def test_a_single_write_is_a_danger_only_if_another_would_not_fit() -> None:
+    assert measure_growth((0, 0), (10, 0), (20, 1_200)) * HORIZON_S == 1_200
+
+
+def test_a_task_that_has_stopped_writing_is_no_longer_fast() -> None:
+    writes = ((0, 0), (10, 600), (20, 1_200), (30, 1_200))
+    assert measure_growth(*writes) * HORIZON_S == 1_200
+    assert measure_growth(*writes, (30 + GROWTH_WINDOW_MS, 1_200)) == 0
+
+
+@pytest.mark.parametrize("is_layer", [False, True])
+def test_files_from_before_a_restart_are_no_growth(tmp_path: Path, is_layer: bool) -> None:
     (tmp_path / "data").write_bytes(bytes(100_000))
     device = tmp_path.stat().st_dev
 
     async def story() -> None:
         trees = Trees(device, every_ms=15_000)
-        await asyncio.wait(trees.update({tmp_path: "ann"}, is_urgent=False))
+        if is_layer:
+            trees.update({}, is_urgent=False)  # Podman names it only after the first round.
+        layers = [tmp_path] if is_layer else []
+        await asyncio.wait(trees.update({tmp_path: "ann"}, is_urgent=False, found_late=layers))
         assert trees[tmp_path].size.bytes >= 100_000
         assert trees[tmp_path].growth == Size()
 

@@ -2,7 +2,7 @@
 
 import asyncio
 import math
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from pathlib import Path
 
 import pytest
@@ -17,7 +17,7 @@ from trimast.agent.disk.finished import READ_GRACE_MS, FinishedSandboxes
 from trimast.agent.disk.free_space import UNLIMITED
 from trimast.agent.disk.policy import Limits
 from trimast.agent.disk.usage import Sources
-from trimast.agent.environments.caches import UserCaches
+from trimast.agent.environments.caches import UserCache, UserCaches
 from trimast.agent.runtime.input_room import InputRoom
 from trimast.agent.sandbox.contents import Size, record_input
 from trimast.agent.sandbox.disk_usage import DiskLimits
@@ -40,6 +40,10 @@ def create_controller(
     registry: CollectorRegistry | None = None,
     state: AgentState | None = None,
     cached: "Cache | None" = None,
+    caches: UserCaches | None = None,
+    shrink_cache: Callable[[UserCache, int, bool], Awaitable[bool]] = lambda *_: asyncio.sleep(
+        0, False
+    ),
     submit: Callable[[DiskExceeded], None] = lambda _event: None,
     disk: Callable[[Path], tuple[Size, Size]] = lambda _root: (ROOMY, ROOMY),
 ) -> DiskController:
@@ -50,8 +54,8 @@ def create_controller(
         state=state or welcomed_agent().state,
         sandboxes=boxes,
         volumes=Volumes(boxes.root / "volumes", lambda _event: None),
-        caches=UserCaches(boxes.root / "caches", "boot"),
-        shrink_cache=lambda *_: asyncio.sleep(0, False),
+        caches=UserCaches(boxes.root / "caches", "boot") if caches is None else caches,
+        shrink_cache=shrink_cache,
         find_layers=lambda _launch: asyncio.sleep(0, ()),
         measure_images=lambda _device: asyncio.sleep(0, {}),
         free_images=lambda: asyncio.sleep(0),
@@ -101,12 +105,15 @@ class Rig:
         self.cache = Cache()
         self.agent = welcomed_agent()
         self.stops: list[DiskExceeded] = []
+        self.has_evicted_urgently = False
         self._owners: list[str] = []
         self.restart(kept_max=100)
 
     def restart(self, kept_max: int) -> None:
         self.boxes = Sandboxes(self.root, owner_of=self._find_owner)
         self.registry = CollectorRegistry()
+        self.caches = UserCaches(self.root / "caches", "boot")
+        self.caches.open()
         self.controller = create_controller(
             self.boxes,
             Limits(kept_max, 10**9, 0.1, reserve=Size(2 * UNIT, 0), capacity=Size()),
@@ -114,6 +121,8 @@ class Rig:
             registry=self.registry,
             state=self.agent.state,
             cached=self.cache,
+            caches=self.caches,
+            shrink_cache=self._shrink_cache,
             submit=self.stops.append,
             disk=self._disk,
         )
@@ -153,6 +162,10 @@ class Rig:
 
     async def _find_running(self, launches: Sequence[tuple[JobName, int]]) -> list[bool] | None:
         return None if self.running is None else [job in self.running for job, _ in launches]
+
+    async def _shrink_cache(self, _cache: UserCache, _amount_bytes: int, is_urgent: bool) -> bool:
+        self.has_evicted_urgently |= is_urgent
+        return False
 
     def _disk(self, root: Path) -> tuple[Size, Size]:
         free = (100 - self.foreign - self.cache.units) * UNIT - measure(root).bytes
