@@ -265,8 +265,8 @@ class DiskController:
         deletions = [item for item in deletions if self._finished.is_justified(item, now_ms)]
         for user in refusals.keys() - self._refusals.keys():
             log.warning("disk_share_exceeded", user=user, reason=refusals[user])
-        # A user who was refused must not stay so for a cache that they have used recently.
-        urgent_users = set(self._refusals)
+        # A user who was refused must not stay so for a cache that no task uses anymore.
+        urgent_users = self._refusals.keys() - self._usage.list_running_users()
         self._refusals = refusals
         self.report = self._make_report(decision.totals)
         is_full = any(self._limits.reserve.minus(decision.free))

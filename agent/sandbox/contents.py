@@ -110,12 +110,6 @@ class Size(NamedTuple):
         """Return the difference, but at least 0 in each unit."""
         return Size(max(0, self.bytes - other.bytes), max(0, self.files - other.files))
 
-    def at_least(self, other: "Size") -> "Size":
-        return Size(max(self.bytes, other.bytes), max(self.files, other.files))
-
-    def at_most(self, other: "Size") -> "Size":
-        return Size(min(self.bytes, other.bytes), min(self.files, other.files))
-
 
 def sum_sizes(sizes: Iterable[Size]) -> Size:
     return reduce(Size.plus, sizes, Size())
