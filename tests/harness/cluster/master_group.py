@@ -14,6 +14,7 @@ from tests.harness.conditions import eventually
 from trimast.cli.machines import directories
 from trimast.cli.machines.startup import is_running
 from trimast.local.processes import ProcessIdentity, identify_process, send, stop
+from trimast.net.server.listener import is_listening
 
 JOIN_TIMEOUT_S = 180.0
 FREQUENT_COMPACTION = """
@@ -82,6 +83,9 @@ class MasterGroup(JoinedCluster):
         self._addresses[machine] = address or self.list_free_addresses()[0]
         if frozen := self._frozen.pop(self.address(machine), None):
             stop([frozen], grace_s=10, number=signal.SIGKILL)
+        # A process counts as gone before its last thread has closed its sockets.
+        ports = [f"{self.address(machine)}:{port}" for port in (5050, 5052, 5053)]
+        assert eventually(lambda: not any(map(is_listening, ports)))
         self.machines.append(machine)
         self.masters.append(machine)
         where = ("--dir", str(machine), "--address", self.address(machine))
