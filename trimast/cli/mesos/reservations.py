@@ -55,13 +55,6 @@ def _open_session(timeout_s: float) -> aiohttp.ClientSession:
     return aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(max(timeout_s, RESPONSE_MIN_S)))
 
 
-async def read_reservations(masters: Masters, user: str) -> list[AgentReservations]:
-    """Return the reservations of a user. Raises Failed or LeaderMissing."""
-    leader = await leading_master(masters)
-    async with _open_session(masters.timeout_s) as session:
-        return await _list_reservations(session, leader, user)
-
-
 async def release_reservations(
     leader: HttpPeer, client: str, *, destroys: bool, timeout_s: float
 ) -> list[AgentReservations]:
