@@ -332,9 +332,10 @@ def _format_free(free: Size) -> str:
 
 
 def _describe_stop(row: Row, free: Size) -> str:
+    growth = row.growth.plus(row.shared_growth)
     return (
         f"The agent's disk was nearly full ({_format_free(free)} were free), and this task grew"
-        f" fastest, by {format_mib(row.growth.bytes)} and {row.growth.files} files per second,"
+        f" fastest, by {format_mib(growth.bytes)} and {growth.files} files per second,"
         " including its volumes and its user's cache; write less, or free space on the agent"
     )
 

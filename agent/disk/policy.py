@@ -62,7 +62,8 @@ class Row(NamedTuple):
     Attributes:
         key: Identifies the files to the caller.
         size: What they take on the disk of the work directory.
-        growth: What a task adds per second, also to its volumes and its user's cache.
+        growth: What a task adds per second, also to the shared trees that are charged to it.
+        shared_growth: The growth of its volumes and its user's cache, if charged to another task.
         age_ms: The time since a sandbox was released.
         used_bytes: What counts toward the limit of a task, on any disk.
         is_needed: Whether the job of a sandbox, or one that reads its results, is unfinished.
@@ -79,6 +80,7 @@ class Row(NamedTuple):
     limit_bytes: int | None = None
     is_needed: bool = False
     is_recent: bool = False
+    shared_growth: Size = Size()
 
 
 @dataclass(frozen=True, slots=True)
@@ -156,7 +158,7 @@ def decide(free: Size, rows: Sequence[Row], limits: Limits) -> list[Action]:
         left = max(left, thresholds[unit].reserve)  # Otherwise any byte would count on a full disk.
         is_stopping = any(isinstance(action, Stop) for action in actions)
         if left < thresholds[unit].stop and not is_stopping:
-            actions += _choose_task(rows, unit, left)
+            actions += _choose_tasks(rows, unit, left, thresholds[unit])
         if left + trash[unit] < thresholds[unit].refuse:
             actions += _choose_user(rows, unit, left)
     return [*actions, *deletions[:BATCH_MAX]]
@@ -260,13 +262,23 @@ def _choose_results(
     return deletions
 
 
-def _choose_task(rows: Sequence[Row], unit: int, left: int) -> list[Stop]:
-    """Return the task that grows fastest, unless it is too slow to be the danger."""
-    tasks = (row for row in rows if row.kind is Kind.TASK)
+def _choose_tasks(rows: Sequence[Row], unit: int, left: int, thresholds: Thresholds) -> list[Stop]:
+    """Return the task that grows fastest, unless it is too slow to be the danger.
+
+    If half of the margin is gone, one at a time is too slow. Then all suspects of that user go.
+    """
+    tasks = [row for row in rows if row.kind is Kind.TASK]
     fastest = max(tasks, key=lambda row: row.growth[unit], default=None)
     if fastest is None or fastest.growth[unit] * HORIZON_S < left:
         return []
-    return [Stop(fastest, is_over_limit=False)]
+    if left > thresholds.stop // 2:
+        return [Stop(fastest, is_over_limit=False)]
+    return [
+        Stop(row, is_over_limit=False)
+        for row in tasks
+        if row.owner == fastest.owner
+        and (row.growth[unit] + row.shared_growth[unit]) * HORIZON_S >= left
+    ]
 
 
 def _choose_user(rows: Sequence[Row], unit: int, left: int) -> list[Refuse]:

@@ -222,6 +222,9 @@ class Usage:
                 kind=Kind.TASK,
                 size=sum_sizes(tree.local_size for tree in private),
                 growth=sum_sizes(tree.growth for tree in writable),
+                shared_growth=sum_sizes(
+                    self.trees[path].growth for path in {*paths.shared} - shared
+                ),
                 used_bytes=used_bytes,
                 limit_bytes=limit_bytes,
             )

@@ -1,6 +1,7 @@
 """A writer is stopped before the disk is full, and other programs do not stop the agent."""
 
 import sys
+from collections.abc import Callable
 from typing import Final
 
 import pytest
@@ -51,10 +52,13 @@ def to_command(scene: Scene, name: str, program: str, *arguments: object) -> str
     return " ".join(map(str, ["exec /usr/bin/python3", path, *arguments]))
 
 
-def check_writer_is_stopped(scene: Scene, user: str, writer: str, *options: str) -> None:
+def check_writer_is_stopped(
+    scene: Scene, user: str, writer: str, *options: str, then: Callable[[], None] = lambda: None
+) -> None:
     neighbor = scene.submit(MODEST, to_command(scene, "neighbor.py", NEIGHBOR, scene.markers))
     assert eventually((scene.markers / "ready").exists)
     name = scene.submit(user, writer, *options)
+    then()
     assert eventually(lambda: scene.has_finished(user, name), within_s=400)
     assert "out_of_disk" in scene.cluster.run("job", "attempts", name, "--json", user=user)
     (scene.markers / "stop").touch()
@@ -92,6 +96,19 @@ def test_a_growing_volume_costs_no_other_user_a_result(
         scene.check_results()
         scene.cluster.run("volume", "delete", "v", "--yes", user=GREEDY)
         scene.wait(GREEDY, waiting)
+
+
+def test_a_writer_in_a_cache_is_found_among_newer_tasks_of_its_user() -> None:
+    with start_scene("ext4", disk_mib=4096, has_default_limits=True) as scene:
+        writer = to_command(scene, "writer.py", WRITER, "$XDG_CACHE_HOME/model", 3200, 50)
+        sleepers = f"{scene.markers}/sleeper-*"
+        waiting = f"until [ $(ls {sleepers} | wc -l) = 24 ]; do sleep 0.1; done; {writer}"
+
+        def start_sleepers() -> None:
+            command = f"touch {scene.markers}/sleeper-$TRIMAST_TASK_NUMBER; exec sleep 600"
+            scene.submit(GREEDY, command, "--count", "24", "--cpus", "0.05", "--mem", "16")
+
+        check_writer_is_stopped(scene, GREEDY, waiting, then=start_sleepers)
 
 
 @pytest.mark.parametrize("disk_mib", [4096, pytest.param(40 * 1024, marks=pytest.mark.long)])

@@ -100,6 +100,14 @@ def test_a_sweep_that_fills_the_disk_waits_before_its_instances_are_stopped() ->
     assert act(70, *rows) == ["refuse a"]
 
 
+def test_all_users_of_a_growing_cache_are_stopped_if_one_at_a_time_is_too_slow() -> None:
+    older = row("a1", Kind.TASK, 0)._replace(shared_growth=Size(9))
+    others = (row("a3", Kind.TASK, 0), row("b", Kind.TASK, 0, 0, 1), row("a", Kind.PINNED, 980))
+    rows = (older, row("a2", Kind.TASK, 0, 0, 9), *others)
+    assert act(40, *rows) == ["stop a2", "refuse a"]
+    assert act(20, *rows) == ["stop a1", "stop a2", "refuse a"]
+
+
 def test_no_task_is_stopped_if_the_deletions_make_room() -> None:
     assert act(20, row("a1", Kind.RESULT, 900), row("a", Kind.TASK, 80, 0, 80)) == ["delete a1"]
 
@@ -150,12 +158,12 @@ ROWS = st.lists(
 
 
 @given(free=st.builds(Size, st.integers(0, 200), st.integers(0, 200)), rows=ROWS)
-def test_a_round_stops_one_task_at_most_and_deletes_nothing_that_must_stay(
+def test_a_round_stops_the_tasks_of_one_user_at_most_and_deletes_nothing_that_must_stay(
     free: Size, rows: list[Row]
 ) -> None:
     actions = decide(free, rows, LIMITS)
     deleted = [action.row for action in actions if isinstance(action, Delete)]
-    assert sum(isinstance(action, Stop) for action in actions) <= 1
+    assert len({action.row.owner for action in actions if isinstance(action, Stop)}) <= 1
     assert len(set(deleted)) == len(deleted)
     assert all(victim.kind <= Kind.RESULT for victim in deleted)
     if min(free) >= 10:
