@@ -288,10 +288,10 @@ def test_another_program_stops_no_task_whose_last_writes_were_not_measured(rig: 
 def share_a_cache(rig: Rig, *jobs: str) -> tuple[Path, list[Path]]:
     """Return the cache of a user, and the sandboxes of the tasks that use it, oldest first."""
     boxes = [rig.start(job) for job in jobs]
-    for key, fence in rig.boxes.live():
-        cache = rig.caches.acquire(LaunchId(key, fence), "ann", (os.getuid(), os.getgid()))
+    owner = (os.getuid(), os.getgid())
+    caches = [rig.caches.acquire(LaunchId(*launch), "ann", owner) for launch in rig.boxes.live()]
     rig.collect()
-    return cache.home, boxes
+    return caches[0].home, boxes
 
 
 def test_a_growing_cache_costs_only_the_newest_task_that_uses_it(rig: Rig) -> None:
