@@ -18,7 +18,7 @@ from trimast.net.grpc.leader_finder import LeaderFinder
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Context:
-    """What exists before the other parts are assembled.
+    """The shared components from which the other parts are assembled.
 
     Attributes:
         submit: Passes an event to the core.

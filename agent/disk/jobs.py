@@ -10,10 +10,10 @@ from trimast.process.clock import monotonic_ms
 from trimast.process.fatal import start_critical_task
 
 ASK_AGAIN_MS: Final = 2_000
-"""How long the leader's statement about a job is used."""
+"""The lifetime of a cached job state."""
 JOBS_PER_REQUEST: Final = 1_000
 RESPONSE_WAIT_S: Final = 1.0
-"""After this time, a round continues with the earlier statements."""
+"""After this time, a round continues with the cached states."""
 _NEVER_MS: Final = -(1 << 62)
 
 FindRunning = Callable[[Sequence[tuple[JobName, int]]], Awaitable[Sequence[bool] | None]]
@@ -44,7 +44,7 @@ class Job:
 
 
 class Jobs:
-    """The jobs. Without a leader, the last statement holds, and a job without one is unfinished."""
+    """The jobs. Without a leader, cached states apply, and unknown jobs are unfinished."""
 
     def __init__(self, find_running: FindRunning) -> None:
         self._find_running = find_running

@@ -78,7 +78,7 @@ class _Cache(NamedTuple):
 
 
 class Usage:
-    """What users keep on the disk, as of the last walks."""
+    """The disk usage of all users, as of the last walks."""
 
     def __init__(self, work_dir: Path, sources: Sources, limits: DiskLimits, every_ms: int) -> None:
         self._sources = sources

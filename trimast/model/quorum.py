@@ -10,7 +10,7 @@ QUORUM_READY_PATH: Final = "/ready/quorum"
 
 @dataclass(frozen=True, slots=True)
 class QuorumNeeds:
-    """What a quorum needs for its full failure tolerance.
+    """The requirements of a quorum for its full failure tolerance.
 
     Attributes:
         voters: The number of voters that it has, or is meant to get.
