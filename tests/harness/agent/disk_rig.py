@@ -11,7 +11,7 @@ from prometheus_client import CollectorRegistry
 from tests.harness.agent.one_agent import AGENT, welcomed_agent
 from trimast.agent.core.events import DiskExceeded
 from trimast.agent.core.state import AgentState
-from trimast.agent.disk import controller, jobs
+from trimast.agent.disk import controller, jobs, trees
 from trimast.agent.disk.controller import DiskController
 from trimast.agent.disk.finished import READ_GRACE_MS, FinishedSandboxes
 from trimast.agent.disk.free_space import UNLIMITED
@@ -194,7 +194,8 @@ def rig(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Rig]:
     monkeypatch.setattr(controller, "WORK_WAIT_S", 3_600)
     monkeypatch.setattr(jobs, "RESPONSE_WAIT_S", 3_600)
     # The clock stands still within a round, so that no statement of the leader expires there.
-    for module in (controller, jobs):
+    # Walks then take no time either, so each round walks all trees again.
+    for module in (controller, jobs, trees):
         monkeypatch.setattr(module, "monotonic_ms", lambda: rig.now_ms + rig.ahead_ms)
     yield rig
     rig.controller.close()
