@@ -13,6 +13,7 @@ from trimast.master.leader.liveness.events import AdmissionCommitted, AgentEvent
 from trimast.master.leader.liveness.states import UNKNOWN_AGENT
 from trimast.master.leader.liveness.tracker import StatusChange
 from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.scheduler.queue_updates import requeue_soon
 from trimast.master.leader.scheduler.ready_agents import update_index_entry
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.cluster.agents import RecordAbsences, RecordAgentStall
@@ -36,10 +37,10 @@ def apply_agent_event(
         record_outage_soon(state, agent_id, now_ms)  # A new agent had no record at its hello.
     if isinstance(event, AdmissionCommitted):
         state.outage_backlog.to_exclude.pop(agent_id, None)
-        state.ledger.mark_reachable(agent_id)
+        state.ledger.set_lost(agent_id, {})
     if after.outage is not before.outage:
         effects += _store_outage(state, agent_id, now_ms)
-        _on_outage_changed(state, agent_id, change)
+        _on_outage_changed(state, agent_id, change, now_ms)
     if after.last_stall != before.last_stall and after.is_connected:
         effects += _announce_stall(state, agent_id, after.last_stall, now_ms)
     if before.outage is not None and before.outage.was_marked and after.is_working:
@@ -65,17 +66,10 @@ def update_allocator(state: LeaderState, agent_id: AgentId, now_ms: int) -> list
 
 
 def exclude_from_shares(state: LeaderState, agent_id: AgentId) -> None:
-    """Exclude the tasks of a lost agent from their roles' shares and quotas.
-
-    Otherwise a role at its limit could not start replacements. Jobs may need those before the
-    agent is marked unreachable.
-    """
+    """Exclude the written-off tasks of an absent agent from their roles' shares and quotas."""
     state.outage_backlog.to_exclude.pop(agent_id, None)
-    agent = state.registry.agents.get(agent_id)
-    if agent is None or state.ledger.accounts[agent_id].lost is not None:
-        return
-    if not state.agents.status(agent_id).is_working:
-        state.ledger.mark_unreachable(agent_id, state.registry.held_on(agent_id))
+    if agent_id in state.registry.agents and not state.agents.status(agent_id).is_working:
+        state.ledger.set_lost(agent_id, state.registry.written_off_on(agent_id))
         update_index_entry(state, agent_id)
 
 
@@ -104,16 +98,19 @@ def _store_outage(state: LeaderState, agent_id: AgentId, now_ms: int) -> list[Le
     return [propose(state, RecordAbsences(((agent_id, None),)), now_ms)]
 
 
-def _on_outage_changed(state: LeaderState, agent_id: AgentId, change: StatusChange) -> None:
+def _on_outage_changed(
+    state: LeaderState, agent_id: AgentId, change: StatusChange, now_ms: int
+) -> None:
     state.jobs.lost.reexamine(agent_id)
     if change.after.outage is not None:
         if change.before is UNKNOWN_AGENT:  # Many new agents at once must not engage the brake.
             state.brake.assess(agent_id)
         return
     state.brake.on_outage_ended(agent_id)
-    account = state.ledger.accounts.get(agent_id)
-    if account is not None and account.lost is not None and change.after.is_working:
-        state.ledger.mark_reachable(agent_id)
+    continuing = state.jobs.lost.set_overdue(agent_id, {})
+    requeue_soon(state, state.jobs.backlog, continuing, now_ms)
+    if agent_id in state.ledger.accounts and change.after.is_working:
+        state.ledger.set_lost(agent_id, {})
 
 
 def _announce_stall(

@@ -165,6 +165,7 @@ class LeaderState:
         assert self.traffic.ping_queue.keys() == agents.links.keys()
         assert self.jobs.lost.given_up <= agents.outages.keys()
         assert self.jobs.lost.check_at_ms.keys() <= agents.outages.keys()
+        assert self.jobs.lost.overdue_on.keys() <= agents.outages.keys()
         for agent_id in self.allocator.agents:
             assert agents.status(agent_id).accepts_tasks, agent_id
         for link_id, link in agents.links.items():

@@ -88,12 +88,15 @@ class Absence(Value):
         is_confirmed: An operator has confirmed its loss by releasing the brake.
         held_until_ms: The end of the time to return that follows the brake, or 0 without one.
             It is None while the brake holds.
+        is_overdue: Whether it has exceeded the `lost_after` of a service, which withdraws the
+            addresses of its tasks.
     """
 
     since_ms: int
     unreachable_at_ms: int
     is_confirmed: bool = False
     held_until_ms: int | None = 0
+    is_overdue: bool = False
 
 
 class AgentCopy(Value):

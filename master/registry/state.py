@@ -265,12 +265,22 @@ class RegistryState:
         running = min(self.jobs.number_running(job), sum(tasks_by_agent.values()))
         return max(0, running - reachable)
 
-    def held_on(self, agent_id: AgentId) -> dict[Participant, Resources]:
-        """Return the scalar resources of an agent's tasks and executors, by participant."""
+    def is_written_off(self, task: TaskRecord) -> bool:
+        """Return whether a task counts against no share or quota while its agent is absent.
+
+        Its replacement might otherwise never start. An attempt of a job that would go on if the
+        agent returned keeps its quota instead, until its successor takes that over.
+        """
+        if task.framework_id == JOBS:
+            return task.kill is not None
+        return not self.agents[task.agent_id].is_reachable
+
+    def written_off_on(self, agent_id: AgentId) -> dict[Participant, Resources]:
+        """Return the scalar resources of the written-off tasks and executors of an absent agent."""
         held: dict[Participant, Resources] = {}
         executors: set[AgentExecutorKey] = set()
         for task in self.tasks_of_agent(agent_id):
-            if not task.holds_resources:
+            if not task.holds_resources or not self.is_written_off(task):
                 continue
             amounts = task.info.resources
             key = task.executor_key

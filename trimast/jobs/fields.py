@@ -227,7 +227,7 @@ class _CommonFields(TypedDict, total=False):
     """Time between `kill_signal` and SIGKILL. Default: `30s`."""
     lost_after: str | None
     """Time after which instances on an unresponsive agent are replaced, or `never`. Default: `28s`;
-    with `service`: `13s`; with `at_most_once`: `never`."""
+    with `service`: `13s`; with `checkpoint`: `15m`; with `at_most_once`: `never`."""
     at_most_once: bool | None
     """Never start an instance twice: it fails, whatever stops its process. Default: `false`."""
     health: HealthFields | None

@@ -40,7 +40,7 @@ class Doc(NamedTuple):
         metavar: placeholder of the option's value in `--help`.
         unit: unit of a plain number.
         unset: what an absent field means, if its default is None.
-        default_with: other defaults, by the name of the boolean field that selects them.
+        default_with: other defaults, by the name of the field that selects them if it is set.
     """
 
     option: str | None = ""

@@ -89,7 +89,22 @@ def _describe_absence(state: LeaderState, agent_id: AgentId) -> Absence | None:
             held_until_ms = None
         elif state.brake.recovered_by_ms is not None:
             held_until_ms = state.brake.recovered_by_ms + offset_ms
-    return Absence(since_ms + offset_ms, unreachable_at_ms + offset_ms, is_confirmed, held_until_ms)
+    return Absence(
+        since_ms + offset_ms,
+        unreachable_at_ms + offset_ms,
+        is_confirmed=is_confirmed,
+        held_until_ms=held_until_ms,
+        is_overdue=_has_overdue_service(state, agent_id),
+    )
+
+
+def _has_overdue_service(state: LeaderState, agent_id: AgentId) -> bool:
+    """Return whether the current outage of an agent has exceeded the `lost_after` of a service."""
+    agent = state.registry.agents.get(agent_id)
+    if agent is not None and agent.absence is not None and agent.absence.is_overdue:
+        return True
+    overdue = state.jobs.lost.overdue_on.get(agent_id, ())
+    return any(attempt.job in state.registry.jobs.census.services for attempt in overdue)
 
 
 def _is_alike(stored: Absence | None, current: Absence | None) -> bool:
@@ -98,7 +113,10 @@ def _is_alike(stored: Absence | None, current: Absence | None) -> bool:
     # Listening time drifts against the cluster clock, and that alone is not worth a write.
     is_same_absence = abs(stored.since_ms - current.since_ms) <= RECORD_AFTER_MS
     is_same_hold = (stored.held_until_ms is None) == (current.held_until_ms is None)
-    return is_same_absence and is_same_hold and stored.is_confirmed == current.is_confirmed
+    is_same_verdict = (
+        stored.is_confirmed == current.is_confirmed and stored.is_overdue == current.is_overdue
+    )
+    return is_same_absence and is_same_hold and is_same_verdict
 
 
 def resume_absences(state: LeaderState, waiting_agents: int, now_ms: int) -> None:

@@ -45,8 +45,8 @@ class AgentAccount:
         shrunk_to: The registered total if the agent has shrunk, otherwise None.
         passed_by: The participants that were offered these resources and used none of them. The
             next offer goes to others first.
-        lost: The resources of tasks on an unreachable agent, or None if it is reachable. They count
-            against no share, because their replacements might otherwise never start.
+        lost: The resources of the written-off tasks on an absent agent, which count against no
+            share. It is empty for an agent that works.
     """
 
     total: Resources
@@ -56,7 +56,7 @@ class AgentAccount:
     used: Resources = NOTHING
     shrunk_to: Resources | None = None
     passed_by: dict[Participant, Resources] = field(default_factory=dict)
-    lost: dict[Participant, Resources] | None = None
+    lost: dict[Participant, Resources] = field(default_factory=dict)
 
     def assert_balanced(self) -> None:
         assert self.free + self.offered + self.promised + self.used == self.total
@@ -242,8 +242,8 @@ class OfferLedger:
         account.used -= resources
         self._give_back(agent_id, resources)
         left = resources.amounts
-        # `mark_unreachable` has already taken the lost part out of the holder's share.
-        if account.lost and holder in account.lost:
+        # `set_lost` has already taken the lost part out of the holder's share.
+        if holder in account.lost:
             lost = account.lost[holder]
             account.lost[holder] = lost - lost.common(left)
             left -= lost.common(left)
@@ -252,28 +252,17 @@ class OfferLedger:
         if account.shrunk_to is not None:
             self.set_total(agent_id, account.shrunk_to)
 
-    def mark_unreachable(self, agent_id: AgentId, held: dict[Participant, Resources]) -> None:
-        """Stop counting the tasks of an unreachable agent against shares.
-
-        Args:
-            held: The scalar resources of those tasks, by participant.
-        """
+    def set_lost(self, agent_id: AgentId, lost: dict[Participant, Resources]) -> None:
+        """Count all that is used on an agent against shares, except for these scalar resources."""
         account = self.accounts[agent_id]
-        # A repeated call must not subtract the same tasks from the shares twice.
-        if account.lost is None:
-            account.lost = held
-            self.resized[agent_id] = None
-            for holder, amounts in held.items():
-                self._release(holder, amounts)
-
-    def mark_reachable(self, agent_id: AgentId) -> None:
-        """Count the tasks of an agent again, now that it is reachable."""
-        account = self.accounts[agent_id]
-        lost = account.lost
-        account.lost = None
-        self.resized[agent_id] = None
-        for holder, amounts in (lost or {}).items():
+        if lost == account.lost:
+            return
+        for holder, amounts in account.lost.items():
             self._hold(holder, amounts)
+        for holder, amounts in lost.items():
+            self._release(holder, amounts)
+        account.lost = lost
+        self.resized[agent_id] = None
 
     def renew(self, offer_id: OfferId, expires_ms: int) -> None:
         """Extend an offer, which must then expire after all others."""

@@ -7,8 +7,7 @@ from trimast.master.leader.agent_changes import apply_agent_event
 from trimast.master.leader.effects import LeaderEffect, SendOrder, propose
 from trimast.master.leader.events import CommandDecided
 from trimast.master.leader.jobs.memory.stops import LostAgents, StopBacklog
-from trimast.master.leader.liveness.backlog import OutageBacklog
-from trimast.master.leader.liveness.brake import Brake, Purpose
+from trimast.master.leader.liveness.brake import Purpose
 from trimast.master.leader.liveness.events import AgentForgotten
 from trimast.master.leader.liveness.tracker import AgentTracker
 from trimast.master.leader.periodic import PeriodicTask
@@ -19,8 +18,9 @@ from trimast.master.leader.services.replacements import keep_room_for_replacemen
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.command import Command
 from trimast.master.registry.jobs.dependencies import dependents_of
+from trimast.master.registry.jobs.lifecycle import HEALTHY_MS, loss_backoff_ms
 from trimast.master.registry.jobs.records import JobRecord, StopReason
-from trimast.master.registry.jobs.reports import StopInstances, is_awaited
+from trimast.master.registry.jobs.reports import StopInstances, can_await_successor, is_awaited
 from trimast.master.registry.jobs.retries import RetryWithVersion
 from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, uses_rolling_restart
@@ -154,7 +154,8 @@ def replace_lost_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect
     """Reschedule instances whose agents have been unresponsive for too long.
 
     This does not wait until an agent is marked unreachable. Unlike most frameworks, a job tolerates
-    two concurrent attempts for a while.
+    two concurrent attempts for a while. An overdue attempt usually just enters the queue, and the
+    start of its successor gives it up. So it goes on if its agent returns first.
     """
     registry = state.registry
     lost = state.jobs.lost
@@ -165,22 +166,22 @@ def replace_lost_instances(state: LeaderState, now_ms: int) -> list[LeaderEffect
     # This comes first, because agents that are given up no longer engage the brake.
     for agent_id in _take_lost_agents(registry, state.agents, lost):
         if agent_id in registry.agents:
-            _examine_tasks(registry, lost, state.outage_backlog, agent_id)
-            state.brake.assess(agent_id)
+            _examine_tasks(state, agent_id, now_ms)
         elif not state.agents.status(agent_id).is_connected:
             effects += apply_agent_event(state, agent_id, AgentForgotten(), now_ms)
     if not lost.batch:
-        listening_ms = state.listening_ms(now_ms)
-        overdue = _give_up_instances(registry, state.agents, state.brake, lost, listening_ms)
-        effects += stop_attempts(state, registry.jobs, overdue, StopReason.LOST, now_ms)
+        abandoned = _release_overdue(state, now_ms)
+        effects += stop_attempts(state, registry.jobs, abandoned, StopReason.LOST, now_ms)
     state.reschedule(PeriodicTask.REPLACE_LOST_INSTANCES, now_ms, is_more=lost.has_backlog)
     return effects
 
 
-def _give_up_instances(
-    registry: RegistryState, agents: AgentTracker, brake: Brake, lost: LostAgents, listening_ms: int
-) -> list[InstanceId]:
-    """Check a batch of agents, and return their overdue instances that the brake lets go."""
+def _release_overdue(state: LeaderState, now_ms: int) -> list[InstanceId]:
+    """Queue the overdue attempts on a batch of agents, and return those to give up at once."""
+    registry = state.registry
+    brake = state.brake
+    lost = state.jobs.lost
+    listening_ms = state.listening_ms(now_ms)
     if brake.holds_replacements(listening_ms):
         lost.to_check.clear()
         return []
@@ -188,7 +189,7 @@ def _give_up_instances(
     examined_tasks = 0
     for _ in range(min(len(lost.to_check), EXAMINED_MAX)):
         agent_id = lost.to_check.popleft()
-        outage = agents.outages.get(agent_id)
+        outage = state.agents.outages.get(agent_id)
         if outage is None or not lost.is_check_due(agent_id, listening_ms):
             continue
         if brake.holds_stalled(agent_id, listening_ms):
@@ -198,11 +199,27 @@ def _give_up_instances(
         if overdue and not brake.may_give_up(agent_id, Purpose.REPLACE_INSTANCES, listening_ms):
             lost.to_check.clear()  # The rate limit is reached.
             break
-        instances += overdue
+        awaiting = [attempt for attempt in overdue if can_await_successor(registry, attempt)]
+        _await_successors(state, agent_id, awaiting, now_ms)
+        instances += [old for old in overdue if old not in lost.overdue_on.get(agent_id, ())]
         examined_tasks += registry.number_holding_on(agent_id)
         if len(instances) >= STOPPED_MAX or examined_tasks >= EXAMINED_TASKS_MAX:
             break
     return instances
+
+
+def _await_successors(
+    state: LeaderState, agent_id: AgentId, attempts: Iterable[InstanceId], now_ms: int
+) -> None:
+    """Make these attempts the overdue ones of an agent. One with volumes can only wait for it."""
+    records = state.registry.jobs.records
+    overdue = {attempt: not records[attempt.job].info.run.claims for attempt in attempts}
+    if overdue.keys() - state.jobs.lost.overdue_on.get(agent_id, {}).keys():
+        # The stored absence withdraws the addresses of services.
+        state.outage_backlog.unrecorded[agent_id] = state.listening_ms(now_ms)
+        state.schedule_by(PeriodicTask.RECORD_ABSENCES, now_ms, now_ms)
+    changed = state.jobs.lost.set_overdue(agent_id, overdue)
+    requeue_soon(state, state.jobs.backlog, changed, now_ms)
 
 
 def stop_attempts(
@@ -239,23 +256,28 @@ def _take_lost_agents(
             yield agent_id
 
 
-def _examine_tasks(
-    registry: RegistryState, lost: LostAgents, backlog: OutageBacklog, agent_id: AgentId
-) -> None:
-    """Note whether a lost agent blocks a quota, and whether it has no wanted tasks left."""
+def _examine_tasks(state: LeaderState, agent_id: AgentId, now_ms: int) -> None:
+    """Follow the attempts on a lost agent that have ended or were given up since the last tick."""
+    registry = state.registry
+    lost = state.jobs.lost
+    overdue = lost.overdue_on.get(agent_id, ())
+    awaiting = [attempt for attempt in overdue if can_await_successor(registry, attempt)]
+    _await_successors(state, agent_id, awaiting, now_ms)
+    state.brake.assess(agent_id, released=lost.overdue_on.get(agent_id, ()))
     tasks = list(registry.tasks_of_agent(agent_id))
-    if any(_awaits_replacement(registry, task) for task in tasks):
-        backlog.to_exclude[agent_id] = None
+    if any(task.framework_id == JOBS and registry.is_written_off(task) for task in tasks):
+        state.outage_backlog.to_exclude[agent_id] = None
     if not any(is_awaited(registry, task) for task in tasks):
         lost.given_up.add(agent_id)
 
 
-def _awaits_replacement(registry: RegistryState, task: TaskRecord) -> bool:
-    """Return whether an attempt was given up, and its instance does not run elsewhere yet."""
-    if task.framework_id != JOBS or task.kill is None or not task.holds_resources:
-        return False
-    instance = registry.jobs.instance(task.instance_id.job, task.instance_id.number)
-    return instance is not None and not instance.is_running
+def has_waited_enough(state: LeaderState, agent_id: AgentId) -> bool:
+    """Return whether the wanted tasks of an absent agent have all exceeded their `lost_after`."""
+    registry = state.registry
+    if agent_id in state.jobs.lost.given_up:
+        return True
+    awaited = sum(is_awaited(registry, task) for task in registry.tasks_of_agent(agent_id))
+    return 0 < awaited <= len(state.jobs.lost.overdue_on.get(agent_id, ()))
 
 
 def _overdue(
@@ -269,12 +291,24 @@ def _overdue(
         patience_ms = registry.jobs.records[task.instance_id.job].info.policy.lost_after_ms
         if patience_ms is None or registry.restore.protects(task):
             continue
+        if can_await_successor(registry, task.instance_id):
+            patience_ms += _find_backoff_ms(registry, task, lost_for_ms)
         if lost_for_ms >= patience_ms:
             next_ms = now_ms  # Keep checking, since the stop may be held back or refused.
             yield task.instance_id
         else:
             next_ms = min(next_ms, now_ms + patience_ms - lost_for_ms)
     lost.check_at_ms[agent_id] = next_ms
+
+
+def _find_backoff_ms(registry: RegistryState, task: TaskRecord, lost_for_ms: int) -> int:
+    """Return the delay of a successor if its instance keeps losing agents, and may be the cause."""
+    name = task.instance_id.job
+    number = task.instance_id.number
+    losses = registry.jobs.instances[name][number].losses
+    if registry.clock_ms - lost_for_ms - task.launched_clock_ms >= HEALTHY_MS:
+        losses = 0
+    return loss_backoff_ms(f"{name}.{number}", losses + 1)
 
 
 def _should_stop(registry: RegistryState, job: JobRecord, number: int) -> bool:

@@ -6,6 +6,7 @@ masters, and their tasks still run. In a small cluster, however, losing most mac
 an ordinary event. Source: the node eviction limits of Kubernetes.
 """
 
+from collections.abc import Container
 from enum import Enum, auto
 from itertools import islice
 from typing import Final
@@ -14,6 +15,7 @@ from trimast.master.leader.liveness.tracker import AgentTracker
 from trimast.master.registry.jobs.reports import is_awaited
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import JOBS, AgentId
+from trimast.model.jobs.info import InstanceId
 
 MASS_LOSS_MIN: Final = 10
 """The fewest unresponsive agents that suggest a partition."""
@@ -161,11 +163,15 @@ class Brake:
             del self.to_confirm[agent_id]
         return batch
 
-    def assess(self, agent_id: AgentId) -> None:
-        """Decide from an agent's tasks whether its outage counts. Until then, it does."""
+    def assess(self, agent_id: AgentId, released: Container[InstanceId] = ()) -> None:
+        """Decide from an agent's tasks whether its outage counts. Until then, it does.
+
+        Args:
+            released: The attempts whose replacement the brake has allowed already.
+        """
         if agent_id not in self._agents.outages:
             return
-        if self.is_confirmed(agent_id) or not _has_work_at_risk(self._registry, agent_id):
+        if self.is_confirmed(agent_id) or not _has_work_at_risk(self._registry, agent_id, released):
             self._uncounted.add(agent_id)
         else:
             self._uncounted.discard(agent_id)
@@ -204,7 +210,9 @@ class Brake:
         return True
 
 
-def _has_work_at_risk(registry: RegistryState, agent_id: AgentId) -> bool:
+def _has_work_at_risk(
+    registry: RegistryState, agent_id: AgentId, released: Container[InstanceId]
+) -> bool:
     """Return whether an agent's silence is unexplained, and threatens work that could be given up.
 
     Any other agent may never return, and would keep the brake engaged forever.
@@ -218,6 +226,8 @@ def _has_work_at_risk(registry: RegistryState, agent_id: AgentId) -> bool:
         if task.framework_id != JOBS:
             if agent.is_reachable:
                 return True
+        elif task.instance_id in released:
+            continue
         elif registry.jobs.records[task.instance_id.job].info.policy.lost_after_ms is not None:
             return True
     return False

@@ -13,6 +13,7 @@ from trimast.master.leader.agents.loss import dismiss_agent
 from trimast.master.leader.effects import LeaderEffect, RunHook, propose
 from trimast.master.leader.events import HookFinished
 from trimast.master.leader.failure_memory import Scope
+from trimast.master.leader.jobs.stops import has_waited_enough
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.pools.demand import measure_demand
 from trimast.master.leader.pools.memory import Demand, UnstoredResults
@@ -272,8 +273,7 @@ def _explain_early_release(state: LeaderState, agent: AgentRecord, now_ms: int) 
         if jobs and not (waiting.since_ms or waiting.unschedulable):
             return None
         return f"its agent has stopped{_describe_loss(jobs)}"
-    # Its instances were given up, so they have waited for it as long as their jobs allow.
-    is_given_up = agent_id in state.jobs.lost.given_up and registry.number_holding_on(agent_id) > 0
+    is_given_up = has_waited_enough(state, agent_id) and registry.number_holding_on(agent_id) > 0
     if is_given_up and agent.absence is not None and not _find_losses(state, agent_id, now_ms):
         return "its agent is unreachable"
     return None

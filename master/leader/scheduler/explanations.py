@@ -34,6 +34,7 @@ class Queue:
         next_try_ms: The wall-clock time of the first retry, if all waiting instances back off.
         unreachable: The number of running instances on unreachable agents.
         replaced_at_ms: The wall-clock time at which the first of those is replaced, if ever.
+        overdue: The number of instances on absent agents that wait for room for a successor.
         is_braked: Whether the brake holds the replacement of instances on unresponsive agents.
         update_waits: Whether a rolling update is blocked because no new instance fits.
         fails_at_ms: The wall-clock time at which a rollout fails without progress, if ever.
@@ -57,6 +58,7 @@ class Queue:
     unreachable: int = 0
     replaced_at_ms: int | None = None
     limits: tuple[str, ...] = ()
+    overdue: int = 0
     to_restart: int = 0
     prefetched: int = 0
     has_postponed: bool = False
@@ -101,10 +103,17 @@ def explain(
         yield f"  {BRAKE_REMEDY}"
     elif queue.unreachable and info.run.claims:
         yield "  unreachable instances are not replaced elsewhere, because they have volumes"
+    elif queue.overdue:
+        yield (
+            f"  {pluralize(queue.overdue, 'instance')} on absent agents will be replaced when there"
+            " is room, or go on if the agents return first"
+        )
     elif queue.replaced_at_ms is not None:
         yield f"  unreachable instances will be replaced after {format_clock(queue.replaced_at_ms)}"
     elif queue.unreachable:
         yield "  unreachable instances are not replaced: see `lost_after`, and trimast agents"
+    waiting += queue.overdue
+    running -= queue.overdue
     yield from _explain_update(job, queue.to_restart, queue.fails_at_ms)
     if job.ended_at_ms is not None:
         yield (

@@ -149,6 +149,7 @@ class Snapshot:
         rooms: The agents that are under consideration.
         released: The resources that are assumed to be freed, by holder.
         stopped: The number of the job's own instances that are assumed to be stopped.
+        replaced: The number of its overdue attempts, whose successors take over their quota.
         planned: The resources that each role is assumed to use in addition.
         may_grow: Whether machines are assumed to be added, so that guarantees set nothing aside.
         pins: Where the instances under consideration have their data; None without volumes.
@@ -168,6 +169,7 @@ class Snapshot:
         self.rooms: dict[AgentId, Room] = {}
         self.released: dict[Participant, Resources] = {}
         self.stopped = 0
+        self.replaced = state.jobs.lost.count_replaceable(job.name)
         self.planned: dict[str, Resources] = {}
         self.may_grow = False
         self.pins: Pins | None = None
@@ -249,8 +251,8 @@ class Snapshot:
         is_own = task.framework_id == JOBS and task.instance_id.job == self.job.name
         if is_own:
             self.stopped += 1
-        # The tasks of a lost agent no longer count against quotas.
-        if self.cluster.ledger.accounts[task.agent_id].lost is None:
+        has_lost = bool(self.cluster.ledger.accounts[task.agent_id].lost)
+        if not (has_lost and self.cluster.registry.is_written_off(task)):
             self.release_quota(task.participant, task.info.resources)
         if (room := self.rooms.get(task.agent_id)) is not None:
             room.add_free(task.info.resources)
@@ -321,14 +323,18 @@ def assess_limits(snapshot: Snapshot, wanted: int) -> Verdict:
     least = wanted if job.policy.is_gang else 1
     # Proposed starts count, or two turns before a commit could both use the last slot.
     active = number_active(cluster.registry, job) + cluster.jobs.starts.count(job.name)
-    count = min(wanted, job.policy.max_parallel - active + snapshot.stopped)
+    count = min(wanted, job.policy.max_parallel - active + snapshot.stopped + snapshot.replaced)
     if count < least:
         return Verdict(0, Obstacle.MAX_PARALLEL)
     order = cluster.allocator.order
     if not order.has_quotas:
         return Verdict(count)
     cluster.update_shares()
-    with order.assuming(released=snapshot.released):
+    released = dict(snapshot.released)
+    if snapshot.replaced:
+        holder = jobs_of(job.policy.role)
+        released[holder] = released.get(holder, NOTHING) + needed.amounts.times(snapshot.replaced)
+    with order.assuming(released=released):
         reserved = [*cluster.jobs.reservations.quota_against(job), *snapshot.planned.items()]
         count = times_within(needed, order.headroom(job.policy.role, reserved), count)
         if count < least:

@@ -116,7 +116,7 @@ def _plan_prefetch(
     pace = state.jobs.paces.get(name)
     if job is None or pace is None or not can_prefetch(job.info) or name not in state.jobs.queue:
         return None
-    if not state.jobs.is_order_known:
+    if not state.jobs.is_order_known or name in state.jobs.lost.replaceable:
         return None
     left = job.unstarted + jobs.number_idle(name)
     length = pace.prefetch_depth(jobs.number_running(name), left)

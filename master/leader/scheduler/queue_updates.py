@@ -192,8 +192,10 @@ def _classify(state: LeaderState, job: JobRecord) -> Profile:
     """
     jobs = state.registry.jobs
     info = job.info
-    if job.has_mixed_versions or (info.run.claims and info.policy.is_service):
-        # It has several needs, or may use room that is kept from all other jobs.
+    has_own_room = bool(info.run.claims) and info.policy.is_service
+    has_own_quota = info.name in state.jobs.lost.replaceable
+    if job.has_mixed_versions or has_own_room or has_own_quota:
+        # It has several needs, or may use what is kept from all other jobs.
         return Profile(UNKNOWN_NEED, info.name)
     need = Need.of(info)
     if info.policy.is_gang:

@@ -14,10 +14,12 @@ def update_usage_outside(allocator: Allocator, ledger: OfferLedger, agent_id: Ag
     if not allocator.order.has_guarantees:
         return  # Only guarantees depend on this usage. `apply_role_changes` catches up.
     account = ledger.accounts.get(agent_id)
-    if account is None or account.lost is not None or agent_id in allocator.agents:
-        allocator.order.set_outside(agent_id, NOTHING)
-    else:
-        allocator.order.set_outside(agent_id, account.used)
+    counted = NOTHING
+    if account is not None and agent_id not in allocator.agents:
+        counted = account.used.amounts
+        for lost in account.lost.values():
+            counted -= counted.common(lost)
+    allocator.order.set_outside(agent_id, counted)
 
 
 def update_agent_index(state: LeaderState) -> None:

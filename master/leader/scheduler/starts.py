@@ -9,6 +9,7 @@ from trimast.master.leader.allocator.role_tree import RoleTree
 from trimast.master.leader.allocator.shares import WHOLE_CLUSTER, dominant_share
 from trimast.master.leader.effects import LeaderEffect
 from trimast.master.leader.events import CommandDecided
+from trimast.master.leader.jobs.stops import kill_tasks
 from trimast.master.leader.run_orders import run_task
 from trimast.master.leader.scheduler.feasibility import (
     Obstacle,
@@ -31,9 +32,9 @@ from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.records import Instance, JobRecord
 from trimast.master.registry.jobs.starts import AgentAssignment, StartInstances, limits_on
 from trimast.master.registry.records import TaskRecord
-from trimast.model.ids import AgentId
+from trimast.model.ids import JOBS, AgentId, TaskKey
 from trimast.model.jobs.choices import Strategy
-from trimast.model.jobs.info import JobInfo
+from trimast.model.jobs.info import JobInfo, task_id_of
 from trimast.model.ports import PortPicker, as_resources, ports_in
 from trimast.model.refusal import Refused
 from trimast.model.resources import Resources
@@ -89,10 +90,21 @@ def try_to_start(
         if len(numbers) < STARTED_MAX and info.name in state.registry.jobs.waiting:
             # A retry that waits for another agent must not take the slot of a new instance.
             numbers = state.jobs.next_numbers(job, STARTED_MAX, state.clock_ms(now_ms))
-        placed = _place(state, snapshot, numbers, allowed, now_ms)
+        if snapshot.replaced:
+            numbers = _keep_quota_for_successors(state, info, numbers)
+        placed = _place(state, snapshot, numbers, allowed, now_ms) if numbers else {}
     if not placed:
         return Obstacle.BUSY
     return _promise(state, snapshot, job, placed, now_ms)
+
+
+def _keep_quota_for_successors(state: LeaderState, job: JobInfo, numbers: list[int]) -> list[int]:
+    """Drop the instances that could start only on the quota of an overdue attempt of another."""
+    successors = [n for n in numbers if state.jobs.find_predecessor(job.name, n) is not None]
+    others = [n for n in numbers if n not in successors]
+    snapshot = Snapshot(state, job)
+    snapshot.replaced = 0
+    return successors + others[: assess_limits(snapshot, len(others)).instances]
 
 
 def _search(snapshot: Snapshot, count: int) -> None:
@@ -233,7 +245,16 @@ def _promise(
     # The command carries the version and the limits that it was planned with, so that it is refused
     # if they change before it is applied.
     limits = limits_on(state.registry, info.policy.role)
-    start = StartInstances(info.name, tuple(starts), job.version, info.policy.role, limits)
+    numbers = (number for assignment in starts for number in assignment.numbers)
+    predecessors = (state.jobs.find_predecessor(info.name, number) for number in numbers)
+    start = StartInstances(
+        info.name,
+        tuple(starts),
+        version=job.version,
+        role=info.policy.role,
+        limits=limits,
+        replaces=tuple(filter(None, predecessors)),
+    )
     state.jobs.begin_start(info, start)
     # The next turn must see this start in the shares, although it is not committed yet.
     state.update_shares()
@@ -257,16 +278,28 @@ def on_instances_started(
     if len(tasks) < len(command.numbers):
         state.offer_soon([assignment.agent_id for assignment in command.starts], now_ms)
     state.jobs.paces.setdefault(command.job, Pace(now_ms))
+    effects = _retire_predecessors(state, command)
     update_jobs(state, (command.job,), now_ms)
     for role in state.jobs.searches.behind_gang:
         wake(state, role, now_ms)
     state.jobs.searches.behind_gang.clear()
-    effects: list[LeaderEffect] = []
     for task in tasks:
         link = state.agents.active_link(task.agent_id)
         if link is not None:  # Otherwise it is sent when the agent reconnects.
             effects.append(run_task(state, link.link_id, task))
     return effects
+
+
+def _retire_predecessors(state: LeaderState, command: StartInstances) -> list[LeaderEffect]:
+    """Kill the attempts that a start has given up, if their agents have returned since its plan."""
+    given_up: list[TaskRecord] = []
+    for attempt in command.replaces:
+        state.jobs.lost.drop_replaceable(attempt)  # If it is still overdue, the next tick adds it.
+        task_id = task_id_of(attempt.job, attempt.number, attempt.attempt)
+        task = state.registry.tasks.get(TaskKey(JOBS, task_id))
+        if task is not None and task.kill is not None:
+            given_up.append(task)
+    return kill_tasks(state.agents, given_up)
 
 
 def _settle_promises(

@@ -1,7 +1,7 @@
 """Assembles the scheduler's memory from its parts, and has the operations that span several."""
 
 from dataclasses import dataclass, field
-from itertools import islice, takewhile
+from itertools import chain, islice, takewhile
 from typing import Final
 
 from trimast.master.leader.jobs.memory.cron import CronTimes
@@ -32,7 +32,7 @@ from trimast.master.registry.jobs.starts import StartInstances
 from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.services.targets import next_version
 from trimast.model.ids import JobName
-from trimast.model.jobs.info import JobInfo
+from trimast.model.jobs.info import InstanceId, JobInfo
 from trimast.model.ports import PortPicker
 
 WAITING_CHECKED: Final = 1_000
@@ -104,8 +104,17 @@ class JobScheduler:
         return self.inheritance.is_order_known and not self.backlog.outdated
 
     def number_running(self, name: JobName) -> int:
-        """Return the number of a job's instances that are running or proposed."""
-        return self.jobs.number_running(name) + self.starts.count(name)
+        """Return the number of a job's instances that are running or proposed, and not overdue."""
+        running = max(0, self.jobs.number_running(name) - self.lost.count_replaceable(name))
+        return running + self.starts.count(name)
+
+    def find_predecessor(self, name: JobName, number: int) -> InstanceId | None:
+        """Return the overdue attempt that a start of this instance would give up, or None."""
+        attempt = self.lost.replaceable.get(name, {}).get(number)
+        instance = self.jobs.instance(name, number)
+        if attempt is None or instance is None or instance.attempt != attempt.attempt:
+            return None
+        return attempt if instance.is_running else None
 
     def is_proposed(self, name: JobName, number: int) -> bool:
         """Return whether a start or a prefetch of this instance is in flight."""
@@ -174,7 +183,12 @@ class JobScheduler:
             and not _is_backing_off(self.jobs.instances[name][number], clock_ms)
             and self._has_version(job, number)
         )
-        found = list(islice(due, limit))
+        overdue = (
+            number
+            for number in self.lost.replaceable.get(name, ())
+            if number not in starting and self.find_predecessor(name, number) is not None
+        )
+        found = list(islice(chain(overdue, due), limit))
         if len(waiting) < WAITING_CHECKED:
             new = (number for number in job.never_tried if number not in starting)
             matching = takewhile(lambda number: self._has_version(job, number), new)

@@ -156,10 +156,14 @@ def _after_loss(name: str, waiting: Instance, losses: int, finished: FinishedAtt
         return replace(waiting, losses=losses)  # The instance cannot have caused that.
     losses += 1
     waiting = _avoid(replace(waiting, losses=losses), finished.agent_id)
+    return replace(waiting, not_before_ms=finished.at_ms + loss_backoff_ms(name, losses))
+
+
+def loss_backoff_ms(instance: str, losses: int) -> int:
+    """Return the delay before the next attempt after an instance has lost its agent repeatedly."""
     if losses < LOSSES_MAX:
-        return waiting
-    delay_ms = backoff_ms(name, losses - LOSSES_MAX + 1)
-    return replace(waiting, not_before_ms=finished.at_ms + delay_ms)
+        return 0
+    return backoff_ms(instance, losses - LOSSES_MAX + 1)
 
 
 def backoff_ms(instance: str, failures: int) -> int:

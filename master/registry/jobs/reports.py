@@ -32,7 +32,7 @@ from trimast.master.registry.services.surges import abandon_outgoing
 from trimast.master.registry.services.targets import move_to_version
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
-from trimast.model.jobs.info import JOBS, task_id_of
+from trimast.model.jobs.info import JOBS, InstanceId, task_id_of
 from trimast.model.refusal import RefusalReason
 from trimast.model.resources import Resources
 from trimast.model.status_update import NO_SUMMARY, StatusReason, StatusUpdate
@@ -360,7 +360,7 @@ class StopInstances(JobCommand):
             task = state.task_of_instance(self.job, number)
             stopped.append(stop_task(state, task.info.task_id))
             if self.reason is StopReason.LOST:
-                job = _replace_lost(state, job, number, instance, task=task, at_ms=commit.at_ms)
+                job = give_up_attempt(state, job, number, instance, task=task, at_ms=commit.at_ms)
             else:
                 stopping = replace(instance, stopping=self.reason)
                 state.jobs.set_instance(self.job, number, stopping)
@@ -393,7 +393,28 @@ def is_awaited(state: RegistryState, task: TaskRecord) -> bool:
     return instance is not None and instance.is_running and instance.attempt == attempt
 
 
-def _replace_lost(
+def can_await_successor(state: RegistryState, attempt: InstanceId) -> bool:
+    """Return whether an attempt on an absent agent stays wanted until its successor starts.
+
+    Any other attempt is given up after `lost_after`: it is stopping or replaced anyway, it has not
+    begun, or no successor could start beside it.
+    """
+    job = state.jobs.records.get(attempt.job)
+    instance = state.jobs.instance(attempt.job, attempt.number)
+    if job is None or instance is None or not state.has_rules_of_2_0:
+        return False
+    if job.info.policy.is_gang or job.info.policy.is_at_most_once or job.has_mixed_versions:
+        return False
+    if job.cancelled or attempt.number >= job.info.count or instance.attempt != attempt.attempt:
+        return False
+    if not instance.is_running or instance.is_prefetched or instance.outgoing is not None:
+        return False
+    task = state.task_of_instance(attempt.job, attempt.number)
+    # After a retry with more memory, the quota of the attempt is too small for its successor.
+    return task.kill is None and task.info.resources.covers(job.info.run.template.resources)
+
+
+def give_up_attempt(
     state: RegistryState,
     job: JobRecord,
     number: int,

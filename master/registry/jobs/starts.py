@@ -11,8 +11,9 @@ from trimast.master.registry.jobs.attempt_numbers import record_attempt
 from trimast.master.registry.jobs.command import JobCommand, format_numbers, weight_of
 from trimast.master.registry.jobs.dependencies import is_blocked
 from trimast.master.registry.jobs.history import version_of_attempt
-from trimast.master.registry.jobs.lifecycle import is_whole_gang
+from trimast.master.registry.jobs.lifecycle import is_whole_gang, stop_task
 from trimast.master.registry.jobs.records import Instance, JobRecord, ReservedRoom
+from trimast.master.registry.jobs.reports import can_await_successor, give_up_attempt
 from trimast.master.registry.jobs.slurm_ids import assign_slurm_ids
 from trimast.master.registry.jobs.volumes import can_claim, claim_volumes
 from trimast.master.registry.outcome import APPLIED, Applied, Outcome, refused
@@ -49,6 +50,7 @@ class StartInstances(JobCommand):
         version: The version to start. Instances that are to run another one keep waiting.
         role: See `LaunchTask`.
         limits: The limits under which the leader planned this; see `limits_on`.
+        replaces: Running attempts on absent agents. Each is given up if its instance starts.
     """
 
     job: JobName
@@ -56,6 +58,11 @@ class StartInstances(JobCommand):
     version: int = 1
     role: str = DEFAULT_ROLE
     limits: tuple[Quantities, ...] = ()
+    replaces: tuple[InstanceId, ...] = ()
+
+    @property
+    def since(self) -> int:
+        return 4 if self.replaces else self.SINCE
 
     @property
     def numbers(self) -> tuple[int, ...]:
@@ -79,9 +86,11 @@ class StartInstances(JobCommand):
             for number, instance in waiting.items()
             if next_version(state.jobs, self.job, number) == self.version
         }
-        slots = max(0, job.info.policy.max_parallel - number_active(state, job.info))
+        replaced = {old.number for old in self.replaces if can_await_successor(state, old)}
+        active = number_active(state, job.info) - len(replaced)
+        slots = max(0, job.info.policy.max_parallel - active)
         for assignment in self.starts:
-            due = [number for number in assignment.numbers if number in waiting]
+            due = [n for n in assignment.numbers if n in waiting or n in replaced]
             del due[slots - len(started) :]
             # `_ports_with_room` stops when the agent is full, so the other instances keep waiting.
             for number, ports in zip(
@@ -89,11 +98,15 @@ class StartInstances(JobCommand):
             ):
                 if not can_claim(state, planned.info, number, assignment.agent_id):
                     continue
+                instance = waiting.pop(number, None)
+                if instance is None:
+                    replaced.remove(number)
+                    job, instance = _give_up_predecessor(state, job, number, commit)
                 task = start_attempt(
                     state,
                     job,
                     number,
-                    instance=waiting.pop(number),
+                    instance=instance,
                     agent_id=assignment.agent_id,
                     commit=commit,
                     ports=ports,
@@ -112,6 +125,17 @@ class StartInstances(JobCommand):
     @property
     def weight(self) -> int:
         return weight_of(len(self.numbers))
+
+
+def _give_up_predecessor(
+    state: RegistryState, job: JobRecord, number: int, commit: Commit
+) -> tuple[JobRecord, Instance]:
+    """End the running attempt of an instance, and return the job and the waiting instance."""
+    running = state.jobs.instances[job.info.name][number]
+    task = state.task_of_instance(job.info.name, number)
+    stop_task(state, task.info.task_id)
+    job = give_up_attempt(state, job, number, running, task=task, at_ms=commit.at_ms)
+    return job, state.jobs.instances[job.info.name][number]
 
 
 def limits_on(state: RegistryState, role: str) -> tuple[Quantities, ...]:

@@ -10,6 +10,8 @@ def is_ready(registry: RegistryState, task: TaskRecord) -> bool:
     agent = registry.agents.get(task.agent_id)
     if agent is None or not agent.rules.is_discoverable or task.kill is not None:
         return False
+    if agent.absence is not None and agent.absence.is_overdue:
+        return False
     latest = task.latest
     if latest is not None and latest.exit_stage is not None:
         return False  # It is RUNNING only because it still holds its resources.

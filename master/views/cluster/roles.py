@@ -120,8 +120,6 @@ def _used(registry: RegistryState, leader: LeaderState | None) -> Mapping[Partic
     if leader is None:
         return used
     for account in leader.ledger.accounts.touched():
-        if not account.lost:
-            continue
         for holder, lost in account.lost.items():
             # The tasks may have terminated without the leader having handled it yet.
             before = used.get(holder, NOTHING)

@@ -13,6 +13,7 @@ from trimast.master.registry.command import Command
 from trimast.master.registry.frameworks.tasks import MarkTaskGone
 from trimast.master.registry.jobs.records import StopReason
 from trimast.master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
+from trimast.master.registry.jobs.starts import StartInstances
 from trimast.master.registry.outcome import Outcome
 from trimast.master.registry.records import FrameworkState
 from trimast.master.registry.state import RegistryState
@@ -114,4 +115,7 @@ class Takeover:
                 self._record = replace(self._record, lost=self._record.lost + lost)
         elif isinstance(command, StopInstances) and command.reason is StopReason.LOST:
             restarted = self._record.restarted + len(outcome.tasks)
+            self._record = replace(self._record, restarted=restarted)
+        elif isinstance(command, StartInstances) and command.replaces:
+            restarted = self._record.restarted + len(command.replaces)
             self._record = replace(self._record, restarted=restarted)

@@ -8,7 +8,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from trimast.master.leader.jobs.stops import number_to_restart
+from trimast.master.leader.jobs.stops import has_waited_enough, number_to_restart
 from trimast.master.leader.roles import limits_against
 from trimast.master.leader.scheduler.agent_survey import AgentSurvey
 from trimast.master.leader.scheduler.explanations import (
@@ -106,6 +106,8 @@ def _is_waiting(state: LeaderState, job: JobRecord) -> bool:
         return False
     name = job.info.name
     if job.unstarted or job.held or name in state.jobs.rollouts.without_room:
+        return True
+    if name in state.jobs.lost.replaceable:
         return True
     jobs = state.registry.jobs
     return bool(jobs.waiting.get(name) or jobs.prefetched.get(name) or name in jobs.postponed)
@@ -334,6 +336,7 @@ def _queue_before(state: LeaderState, job: JobRecord) -> Queue:
         fails_at_ms=_find_rollout_deadline(state, job),
         unreachable=state.registry.number_unreachable(job.info.name),
         replaced_at_ms=_replaced_at_ms(state, job),
+        overdue=state.jobs.lost.count_replaceable(job.info.name),
         limits=tuple(_explain_quotas(state, job.info)),
         to_restart=number_to_restart(state.registry, state.jobs.rollouts, job),
         prefetched=len(jobs.prefetched.get(job.info.name, ())),
@@ -386,7 +389,7 @@ def _is_braked(state: LeaderState, job: JobRecord) -> bool:
         return False
     hosts = state.registry.jobs.running_on(job.info.name)
     missing = (agent_id for agent_id in hosts if not state.agents.status(agent_id).is_working)
-    return any(agent_id not in state.jobs.lost.given_up for agent_id in missing)
+    return not all(has_waited_enough(state, agent_id) for agent_id in missing)
 
 
 def _replaced_at_ms(state: LeaderState, job: JobRecord) -> int | None:

@@ -8,7 +8,6 @@ from msgspec.structs import replace
 from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.leader.led_cluster import FRAMEWORK, FRAMEWORK_INFO, ONE_CORE, STREAM, a_task
 from tests.harness.leader.operator_conversions import ask
-from trimast.master.leader.allocator.ledger import OfferLedger
 from trimast.master.leader.effects import RescindOffer, RespondToOperator
 from trimast.master.leader.events import OffersDeclined, OffersRevived, OffersSuppressed
 from trimast.master.leader.roles import validate_role_limits
@@ -93,11 +92,6 @@ def test_lost_tasks_do_not_count_so_that_others_can_replace_them() -> None:
     cluster.wait(2_000)
     held = cluster.leader.state.ledger.held
     assert [*held.values()] == [{"eng": Resources.of({"cpus": 2_000, "mem": 200_000})}]
-
-
-def test_if_lost_tasks_counted_nothing_would_replace_them(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(OfferLedger, "mark_unreachable", lambda *_: None)
-    assert len(a_role_at_its_limit_loses_an_agent()[0].all_running) == 2
 
 
 def test_a_lower_limit_takes_back_the_newest_offers() -> None:

@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from tests.harness.leader.led_cluster import AGENT, FRAMEWORK, TASK, a_report, a_task
+from tests.harness.leader.led_cluster import FRAMEWORK, TASK, a_report, a_task
 from tests.harness.registry.story import a_story_with_a_task
 from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.snapshot import replace_all
@@ -37,7 +37,6 @@ def test_restored_tasks_hold_their_executor_once_and_only_while_they_run() -> No
     state.restore_tasks(tasks)
     held = Resources.of({"cpus": 2_100})
     assert state.held_by(FRAMEWORK) == held
-    assert list(state.held_on(AGENT).values()) == [held]
 
 
 def test_restoring_tasks_builds_the_same_indexes_as_adding_them() -> None:

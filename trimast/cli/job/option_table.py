@@ -271,7 +271,7 @@ JOB_OPTIONS: Final = (
         "--lost-after",
         "lost_after",
         "Time after which instances on an unresponsive agent are replaced, or never.  [default:"
-        " 28s; with service: 13s; with at_most_once: never]",
+        " 28s; with service: 13s; with checkpoint: 15m; with at_most_once: never]",
         metavar="DURATION",
     ),
     JobOption(

@@ -571,7 +571,7 @@ class JobSpec(Spec, frozen=True, kw_only=True):
         DurationOrNever,
         doc(
             "Time after which instances on an unresponsive agent are replaced, or `never`.",
-            default_with={"service": "13s", "at_most_once": "never"},
+            default_with={"service": "13s", "checkpoint": "15m", "at_most_once": "never"},
         ),
     ] = "28s"
     at_most_once: Annotated[

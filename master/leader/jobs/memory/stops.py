@@ -5,7 +5,9 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from trimast.master.leader.jobs.memory.batches import take_batch
+from trimast.master.registry.collections import drop_key
 from trimast.model.ids import AgentId, JobName
+from trimast.model.jobs.info import InstanceId
 
 
 @dataclass(slots=True)
@@ -34,17 +36,23 @@ class LostAgents:
     """The conclusions that the scheduler has drawn from the tasks of agents with an outage.
 
     Invariants:
-        - Every agent in `given_up` or `check_at_ms` has an outage.
+        - Every agent in `given_up`, `check_at_ms` or `overdue_on` has an outage.
+        - An overdue attempt may have ended since the last tick, so the registry has the last word.
 
     Attributes:
         check_at_ms: The listening time at which to check each agent for instances to replace.
         given_up: The agents that have no wanted tasks left.
+        overdue_on: The attempts on each agent that have exceeded `lost_after` and are still wanted,
+            with whether a successor can start elsewhere.
+        replaceable: Those for which one can, by job and instance number. They are in the queue.
         batch: The agents to examine in this tick. Some may have returned.
         to_check: The agents to check for overdue instances after that, oldest outage first.
     """
 
     check_at_ms: dict[AgentId, int] = field(default_factory=dict)
     given_up: set[AgentId] = field(default_factory=set)
+    overdue_on: dict[AgentId, dict[InstanceId, bool]] = field(default_factory=dict)
+    replaceable: dict[JobName, dict[int, InstanceId]] = field(default_factory=dict)
     batch: deque[AgentId] = field(default_factory=deque)
     to_check: deque[AgentId] = field(default_factory=deque)
     _unexamined: dict[AgentId, None] = field(default_factory=dict)
@@ -67,3 +75,31 @@ class LostAgents:
         """Forget what was concluded about an agent whose tasks or outage have changed."""
         self.check_at_ms.pop(agent_id, None)
         self.given_up.discard(agent_id)
+
+    def count_replaceable(self, name: JobName) -> int:
+        return len(self.replaceable.get(name, ()))
+
+    def set_overdue(self, agent_id: AgentId, attempts: dict[InstanceId, bool]) -> list[JobName]:
+        """Replace the overdue attempts of an agent, and return the jobs that must be requeued."""
+        before = self.overdue_on.pop(agent_id, {})
+        if attempts:
+            self.overdue_on[agent_id] = attempts
+        changed: dict[JobName, None] = {}
+        for attempt in before:
+            if attempt not in attempts and self.drop_replaceable(attempt):
+                changed[attempt.job] = None
+        for attempt, can_move in attempts.items():
+            if can_move and not self._is_replaceable(attempt):
+                self.replaceable.setdefault(attempt.job, {})[attempt.number] = attempt
+                changed[attempt.job] = None
+        return list(changed)
+
+    def drop_replaceable(self, attempt: InstanceId) -> bool:
+        """Take an attempt out of the queue, and return whether it was there."""
+        if not self._is_replaceable(attempt):
+            return False
+        drop_key(self.replaceable, attempt.job, attempt.number)
+        return True
+
+    def _is_replaceable(self, attempt: InstanceId) -> bool:
+        return self.replaceable.get(attempt.job, {}).get(attempt.number) == attempt

@@ -72,13 +72,13 @@ def find_stolen(cluster: JobCluster, since_ms: int) -> tuple[str, ...]:
 
 def test_a_dead_agent_is_forgotten_and_later_its_key_despite_failovers(cluster: JobCluster) -> None:
     cluster.submit()
-    cluster.connect("small", an_agent(cpus=0.1))  # Without any agent, nothing is replaced.
+    cluster.connect("other")
     lose_agent(cluster, days=13)
     assert AGENT in cluster.registry.agents
     cluster.elect()
     cluster.skip(DAY_MS)
     assert AGENT not in cluster.registry.agents
-    assert not cluster.registry.tasks
+    assert not list(cluster.registry.tasks_of_agent(AGENT))
 
     cluster.skip(89 * DAY_MS)
     assert cluster.registry.access.key_of_agent(AGENT)
@@ -106,7 +106,7 @@ def test_a_forgotten_agent_returns_without_help_and_with_its_limits(
 
 def test_the_replaced_task_of_a_returning_agent_is_killed(cluster: JobCluster) -> None:
     cluster.submit()
-    cluster.connect("small", an_agent(cpus=0.1))
+    cluster.connect("other")
     old_tasks = set(cluster.all_running)
     lose_agent(cluster, days=15)
     cluster.connect(AGENT, INFO)

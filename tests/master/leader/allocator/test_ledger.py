@@ -228,10 +228,10 @@ def test_what_a_shrunk_agent_has_lost_does_not_become_free() -> None:
 
 def test_lost_tasks_count_for_no_share_until_their_agent_returns() -> None:
     ledger = a_ledger_with_two_tasks()
-    ledger.mark_unreachable(AGENT, {HOLDER: PART})
+    ledger.set_lost(AGENT, {HOLDER: PART})
     ledger.release(AGENT, OTHER, PART)
     assert ledger.held == {}
-    ledger.mark_reachable(AGENT)
+    ledger.set_lost(AGENT, {})
     assert ledger.held_by(HOLDER) == PART
 
 

@@ -135,7 +135,7 @@ def test_lost_instances_are_replaced_on_time_and_in_batches(
 ) -> None:
     monkeypatch.setattr(stops, "STOPPED_MAX", 1)
     cluster = with_agents(*[1] * 10)
-    cluster.submit(count=2)
+    cluster.submit(count=2, gang=True)
     for number in range(2):
         cluster.disconnect(cluster.registry.task_of_instance(JOB, number).agent_id)
     patience_ms = cluster.job().info.policy.lost_after_ms

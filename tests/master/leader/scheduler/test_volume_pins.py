@@ -43,7 +43,7 @@ def deploy(fields: dict[str, Any]) -> JobCluster:
 
 def lose_home(cluster: JobCluster) -> None:
     cluster.disconnect(HOME)
-    while cluster.registry.agents[HOME].is_reachable or WEB not in cluster.registry.jobs.waiting:
+    while cluster.registry.agents[HOME].is_reachable:
         cluster.wait(10_000)
 
 
@@ -73,15 +73,14 @@ def test_an_update_gets_the_same_volume_after_the_old_attempt_has_ended() -> Non
 
 
 @pytest.mark.parametrize("fields", [NAMED, ON_HOST])
-def test_an_instance_waits_for_its_machine_and_for_its_lost_attempt(fields: dict[str, Any]) -> None:
+def test_an_instance_waits_for_its_machine_and_goes_on_there(fields: dict[str, Any]) -> None:
     cluster = deploy(fields)
     lose_home(cluster)
     assert "web.0 waits for a1, which has its data" in explain(cluster)
     cluster.connect(HOME, an_agent(cpus=2))
-    cluster.wait(5_000)
-    assert agents_of_starts(cluster) == [HOME]
     cluster.settle(5_000)
-    assert agents_of_starts(cluster) == [HOME, HOME]
+    assert agents_of_starts(cluster) == [HOME]
+    assert cluster.all_running == ["web.0.0"]
 
 
 @pytest.mark.parametrize("fields", [NAMED, ON_HOST])

@@ -73,7 +73,9 @@ def test_instances_on_unreachable_agents_do_not_count_as_running() -> None:
     [line, *_] = explanation(cluster.leader.state, cluster.job())
     assert line.startswith("job: 3 of 5 instances running, 2 unreachable, 0 waiting")
     cluster.wait(60_000)
-    assert shown() == (3, 0, 2)  # They are to be replaced, and wait for room.
+    assert shown() == (3, 2, 0)
+    lines = explanation(cluster.leader.state, cluster.job())
+    assert "2 instances on absent agents will be replaced when there is room" in lines[1]
 
 
 def test_an_instance_that_cannot_be_stopped_is_unreachable() -> None:
