@@ -439,6 +439,8 @@ def revoked_event(run: LaunchId) -> ev.StartFailed:
 
 def error_event(run: LaunchId, error: Exception) -> ev.StartFailed:
     """Return the failure of a start that has raised `error`, declined if the agent is at fault."""
+    if isinstance(error, CannotStart):
+        return start_failed(run, str(error), start_error=StartError.MACHINE)
     is_declined = isinstance(error, OSError) and error.errno in _AGENT_ERRNOS
     return start_failed(run, str(error), is_declined=is_declined)
 

@@ -47,6 +47,7 @@ from trimast.model.jobs.sandbox_paths import CWD_VARIABLE
 from trimast.model.resource_kind import volumes_in
 from trimast.model.task import has_image
 from trimast.model.value import Value
+from trimast.process.user_paths import access_as
 
 log = structlog.get_logger()
 
@@ -160,6 +161,8 @@ class LaunchPreparer:
             user = dataclasses.replace(
                 user, name=choose_name(client.removeprefix(CLIENT), user.uid)
             )
+        if order.key.framework_id == JOBS and not has_image(order.task):
+            _check_cwd(order, user)
         sandbox = self._sandboxes.create(order.agent_id, order.key, order.fence)
         for name in ("stdout", "stderr"):
             _create_file(f"{sandbox}/{name}", user)
@@ -363,6 +366,24 @@ def _ids_of(user: User | None) -> tuple[int, int]:
     if user is None:
         return os.geteuid(), os.getegid()
     return user.uid, user.gid
+
+
+def _check_cwd(order: StartProcess, user: User | None) -> None:
+    """Raise CannotStart if the machine lacks the task's directory. Raises OSError.
+
+    The command changes the directory itself, but its exit code would look like the program's.
+    """
+    cwd = dict(order.task.command.environment).get(CWD_VARIABLE, "")
+    if not os.path.isabs(cwd):
+        return
+    # With the agent's permissions, the result would reveal what is in private directories.
+    with access_as(*_ids_of(user), groups=() if user is None else user.groups):
+        try:
+            os.stat(f"{cwd}/")
+        except PermissionError:
+            return  # FUSE admits the user's own processes, but not this thread.
+        except OSError as error:
+            raise CannotStart(f"cannot enter its directory {cwd}: {error.strerror}") from None
 
 
 def _wants_cache(order: StartProcess) -> bool:

@@ -234,6 +234,8 @@ class AgentSummary:
         over_disk_share: The users whose tasks a nearly full disk refuses, by agent id, for up to 20
             agents that are not `short_of_space`.
         without_disk_quotas: The number of agents whose disk users share without kernel quotas.
+        failed_starts: Up to 20 agents that have lately failed to start an instance which another
+            agent could start, each with the job and the error.
         without_burst_detection: Always 0. It remains for the clients of release 1.2.
         omitted: The number of entries that each shortened attribute lacks, by its name.
     """
@@ -251,6 +253,7 @@ class AgentSummary:
     foreign: list[str] = field(default_factory=list)
     over_disk_share: dict[str, list[UserDiskUse]] = field(default_factory=dict)
     without_disk_quotas: int = 0
+    failed_starts: dict[str, str] = field(default_factory=dict)
     without_burst_detection: int = 0
     omitted: dict[str, int] = field(default_factory=dict)
 

@@ -9,6 +9,7 @@ from typing import TypeVar
 from msgspec import structs
 
 from trimast.auth.principal import current_principal
+from trimast.master.leader.scheduler.memory.failing_agents import FailedStart
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.state import RegistryState
 from trimast.master.views.jobs.attempts import AttemptRow
@@ -104,6 +105,12 @@ def redact_summary(summary: JobSummary) -> JobSummary:
         else:
             failing.append(job.without_message())
     return replace(summary, failing=failing)
+
+
+def describe_failed_start(start: FailedStart) -> str:
+    if may_read_output(start.owner):
+        return f"job {start.job}: {start.message}"
+    return f"job {start.job}"
 
 
 def _hide(message: str) -> str:

@@ -10,7 +10,7 @@ from itertools import islice
 from typing import Final, Literal
 
 from trimast.auth.principal import current_principal
-from trimast.master.api.access.redaction import redact_summary
+from trimast.master.api.access.redaction import describe_failed_start, redact_summary
 from trimast.master.api.cluster.drill_routes import is_owner
 from trimast.master.api.errors import ApiError, NotLeader
 from trimast.master.api.router import Call, route
@@ -20,6 +20,7 @@ from trimast.master.content.quorum import ContentQuorum
 from trimast.master.discovery.catalog import AddressReader, StaleRegistry
 from trimast.master.leader.agents.foreign_agents import list_foreign
 from trimast.master.leader.liveness.states import Condition
+from trimast.master.leader.scheduler.failed_starts import find_blamed_start
 from trimast.master.recovery.backup_credentials import BackupCredentials
 from trimast.master.recovery.online_backups import BackupSource, backup_error
 from trimast.master.registry.cluster.agent_lifecycle import AgentPhase
@@ -238,6 +239,7 @@ class StatusRoutes:
         missing: list[MissingAgent] = []
         distrusted: dict[str, str] = {}
         over_disk_share: dict[str, list[UserDiskUse]] = {}
+        failed_starts: dict[str, str] = {}
         without_limits = 0
         without_disk_quotas = 0
         addresses = AgentAddresses()
@@ -266,6 +268,10 @@ class StatusRoutes:
                 versions[agent.info.version] += 1
                 if claims := agent.distrusted:
                     distrusted[agent.agent_id] = claims
+                if leader_state is not None and state == AgentPhase.ACTIVE:
+                    start = find_blamed_start(leader_state, agent.agent_id, monotonic_ms())
+                    if start is not None:
+                        failed_starts[agent.agent_id] = describe_failed_start(start)
             elif is_missed:
                 missing.append(
                     MissingAgent(
@@ -285,6 +291,7 @@ class StatusRoutes:
             distrusted=distrusted,
             copies=copies,
             over_disk_share=over_disk_share,
+            failed_starts=failed_starts,
         )
         missing = missing[:AGENTS_NAMED_MAX]
         return AgentSummary(
@@ -301,6 +308,7 @@ class StatusRoutes:
             foreign=list_foreign(leader_state, monotonic_ms()),
             over_disk_share=dict(islice(over_disk_share.items(), AGENTS_NAMED_MAX)),
             without_disk_quotas=without_disk_quotas,
+            failed_starts=dict(islice(failed_starts.items(), AGENTS_NAMED_MAX)),
             omitted=omitted,
         )
 

@@ -10,6 +10,7 @@ from trimast.master.leader.effects import LeaderEffect, SendOrder, propose
 from trimast.master.leader.events import CommandDecided
 from trimast.master.leader.jobs.stops import kill_tasks, stop_if_cancelled
 from trimast.master.leader.liveness.tracker import AgentTracker
+from trimast.master.leader.scheduler.failed_starts import judge_failed_start, record_start
 from trimast.master.leader.scheduler.memory.pace import Pace
 from trimast.master.leader.scheduler.prefetch import prefetch_behind
 from trimast.master.leader.scheduler.probes import judge_failure
@@ -22,7 +23,6 @@ from trimast.master.registry.jobs.end_reasons import MESSAGE_CHARS_MAX
 from trimast.master.registry.jobs.reports import UpdateInstanceStatuses
 from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.outcome import Applied
-from trimast.master.registry.state import RegistryState
 from trimast.model.agent_link import LinkId, ReportsTaken
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
 from trimast.model.jobs.error_lines import mask_varying_parts
@@ -39,7 +39,7 @@ def on_instances_reported(
     state: LeaderState, link_id: LinkId, updates: list[StatusUpdate], now_ms: int
 ) -> list[LeaderEffect]:
     """Propose the newest state of each task. Reports about unknown tasks are only confirmed."""
-    newest, committed, outdated = _sort_reports(state.registry, updates)
+    newest, committed, outdated = _sort_reports(state, updates, now_ms)
     effects: list[LeaderEffect] = []
     if outdated:
         effects.append(SendOrder(link_id, ReportsTaken(outdated)))
@@ -50,20 +50,20 @@ def on_instances_reported(
 
 
 def _sort_reports(
-    registry: RegistryState, updates: list[StatusUpdate]
+    state: LeaderState, updates: list[StatusUpdate], now_ms: int
 ) -> tuple[tuple[StatusUpdate, ...], tuple[bytes, ...], tuple[bytes, ...]]:
     """Return the updates to propose, the ids to confirm after that, and those to confirm now."""
     newest: dict[tuple[TaskId, int], StatusUpdate] = {}
     committed: list[bytes] = []
     outdated: list[bytes] = []
     for update in updates:
-        task = registry.tasks.get(TaskKey(JOBS, update.task_id))
-        is_known = task is not None and task.fence == update.fence
-        if is_known:
+        task = state.registry.tasks.get(TaskKey(JOBS, update.task_id))
+        if task is not None and task.fence == update.fence:
+            update = judge_failed_start(state, task, update, now_ms)
             if len(update.message) > MESSAGE_CHARS_MAX:
                 update = replace(update, message=update.message[:MESSAGE_CHARS_MAX])
             if update.state is TaskState.FAILED:
-                update = _fit_texts(registry.jobs, update)
+                update = _fit_texts(state.registry.jobs, update)
             newest[update.task_id, update.fence] = update
             committed.append(update.uuid)
         else:
@@ -172,6 +172,9 @@ def _record_result(
 ) -> None:
     """Note agents on which all instances of a job fail."""
     name = instance_id.job
+    # A short task may have exited before its agent has reported that it runs.
+    if update.state in (TaskState.RUNNING, TaskState.FINISHED) or update.exit_code is not None:
+        record_start(state, instance_id, update.agent_id)
     if update.state is TaskState.FINISHED:
         state.jobs.failing.record_success(name, update.agent_id, instance_id.number)
         _record_work_done(state.registry.jobs, rollouts, instance_id, update)
@@ -180,6 +183,8 @@ def _record_result(
         return
     rollout = rollouts.by_job.get(name)
     instance = state.registry.jobs.instance(name, instance_id.number)
+    if instance is None:  # It has failed for good. After `job retry`, the count begins again.
+        state.jobs.failing.failed_starts.get(name, {}).pop(instance_id.number, None)
     is_current = instance is None or instance.version == job.version
     if rollout is not None and update.message and is_current:
         rollout.last_error = update.message

@@ -40,10 +40,10 @@ def judge_failure(
     lacks_program = attempt is not None and attempt.exit_code in _CANNOT_EXECUTE
     if is_proven and lacks_program:
         return  # The command was right, so the agent has lost something, such as a mount.
-    if _works_elsewhere(state, job):
+    if works_elsewhere(state, job):
         return
     streak = suspects[agent_id]
-    if _fails_on_most_agents(state, job):
+    if fails_on_most_agents(state, job):
         failing.faulty_jobs.add(job.name)
     elif is_proven:
         failing.end_streak(job.name, agent_id)
@@ -54,7 +54,7 @@ def judge_failure(
         failing.faulty_jobs.add(job.name)
 
 
-def _works_elsewhere(state: LeaderState, job: JobInfo) -> bool:
+def works_elsewhere(state: LeaderState, job: JobInfo) -> bool:
     """Return whether an agent that is not failing runs the job, or had its latest success."""
     failing = state.jobs.failing
     latest_success = islice(reversed(failing.proven.get(job.name, {})), 1)
@@ -62,7 +62,7 @@ def _works_elsewhere(state: LeaderState, job: JobInfo) -> bool:
     return any(agent_id not in failing.long_streaks[job.name] for agent_id in witnesses)
 
 
-def _fails_on_most_agents(state: LeaderState, job: JobInfo) -> bool:
+def fails_on_most_agents(state: LeaderState, job: JobInfo) -> bool:
     suspects = state.jobs.failing.long_streaks[job.name]
     # The suspects cannot be a majority of more agents than these.
     agent_ids = list(islice(eligible_agents(state, job), 2 * len(suspects)))

@@ -35,7 +35,7 @@ from trimast.master.registry.records import TaskRecord
 from trimast.model.ids import JOBS, AgentId, TaskKey
 from trimast.model.jobs.choices import Strategy
 from trimast.model.jobs.info import JobInfo, task_id_of
-from trimast.model.ports import PortPicker, as_resources, ports_in
+from trimast.model.ports import as_resources, ports_in
 from trimast.model.refusal import Refused
 from trimast.model.resources import Resources
 
@@ -81,7 +81,7 @@ def try_to_start(
     if not snapshot.rooms:
         return Obstacle.BUSY
     if info.policy.is_gang:
-        placed = _place_gang(snapshot, numbers, state.jobs.ports)
+        placed = _place_gang(snapshot, numbers, state.jobs, now_ms)
     elif info.run.claims:
         # Instances that wait for their data must not hold up the others.
         numbers = state.jobs.next_numbers(job, PINNED_MAX, state.clock_ms(now_ms))
@@ -203,7 +203,7 @@ def _take_probe(state: LeaderState, job: JobInfo, new: list[int], earlier_probes
 
 
 def _place_gang(
-    snapshot: Snapshot, numbers: list[int], ports: PortPicker
+    snapshot: Snapshot, numbers: list[int], scheduler: JobScheduler, now_ms: int
 ) -> dict[AgentId, list[int]]:
     """Place all instances. Agents on which some have failed are a last resort."""
     job = snapshot.job
@@ -213,9 +213,13 @@ def _place_gang(
     for is_last_resort in (False, True):
         for room in rooms:
             room.is_failing = not is_last_resort and (room.is_failing or room.agent_id in avoided)
+            # A start that fails there uses no retry, so no other backoff applies.
+            if scheduler.failing.is_start_deferred(job.name, room.agent_id, now_ms):
+                room.is_failing = True
+                scheduler.waiting.back_off(job.name)
         # The placer changes the rooms, so it runs only once the whole gang is known to fit.
         if assess(snapshot, len(numbers)).instances:
-            counts = Placer(job, rooms, ports).place(len(numbers))
+            counts = Placer(job, rooms, scheduler.ports).place(len(numbers))
             left = iter(numbers)
             return {
                 agent_id: [next(left) for _ in range(count)] for agent_id, count in counts.items()

@@ -19,8 +19,9 @@ from trimast.model.agent_link import KillTask, LinkId, ReportsTaken, RunTask
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS
 from trimast.model.jobs.parser import job_from_fields
+from trimast.model.jobs.start_error import StartError
 from trimast.model.resources import Resources
-from trimast.model.status_update import StatusUpdate
+from trimast.model.status_update import StatusReason, StatusUpdate
 from trimast.model.task_lifecycle import TaskState
 
 HEALTHY_MS = 10_000
@@ -150,6 +151,16 @@ class JobCluster(LedCluster):
             if updates:
                 self.report_from(agent_id, *updates)
         self.wait(wait_ms)
+
+    def fail_start(self, task_id: TaskId, agent_id: AgentId, message: str) -> None:
+        """Report that the agent lacks something which the task needs."""
+        update = replace(
+            self.ended(task_id, TaskState.FAILED, agent_id),
+            reason=StatusReason.CONTAINER_LAUNCH_FAILED,
+            start_error=StartError.MACHINE,
+            message=message,
+        )
+        self.report_from(agent_id, update, *self._revoke_line(task_id, agent_id))
 
     def _revoke_line(self, task_id: TaskId, agent_id: AgentId) -> Iterator[StatusUpdate]:
         """Revoke the tasks that were prefetched behind a failed one, as a real agent does."""

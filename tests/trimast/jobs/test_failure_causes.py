@@ -38,7 +38,7 @@ def test_the_code_of_a_failed_start_decides_whatever_its_message_says(code: Star
     cluster.report_from(agent_id, report_from_proto(report_to_proto(update)))
     [row] = attempt_rows(cluster.registry, cluster.job(), range(1))
     cause = classify_failure(row.reason, row.exit_code, row.start_error)
-    if code is StartError.CHECKPOINT_LOST:
+    if code in (StartError.CHECKPOINT_LOST, StartError.MACHINE):
         assert cause is FailureCause.OTHER  # The masters act on it, so clients need not.
     else:
         assert cause is FailureCause[code.name]

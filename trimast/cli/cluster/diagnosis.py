@@ -1,12 +1,14 @@
 """Combines the reports of all masters into a verdict, with a remedy for each problem."""
 
 from collections import Counter
-from collections.abc import Collection, Iterator, Mapping, Sized
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final
 
 from trimast.auth.certificate_errors import UNTRUSTED, UNTRUSTED_REMEDY
 from trimast.auth.expiry import EXPIRED_AUTHORITY_REMEDY, EXPIRING
+from trimast.cli.cluster.job_problems import find_job_problems
+from trimast.cli.cluster.problem import NAMED_MAX, Problem, mention_more
 from trimast.model.autopilot import AutopilotStatus, MasterCondition, WaitReason
 from trimast.model.disk_use import DISK_USE_REMEDY, format_disk_use
 from trimast.model.identity import IdentityKind
@@ -17,11 +19,9 @@ from trimast.model.status import (
     CANNOT_COMMIT,
     BackupSummary,
     ClusterSummary,
-    FailureKind,
     MasterStatus,
     MemberHealth,
     MissingAgent,
-    advise_on_set_aside,
     failure_tolerance,
     majority_of,
 )
@@ -32,14 +32,11 @@ from trimast.model.units import DAY_MS, format_duration
 # These limits are those of the alerts in alerts.yml.
 BACKUP_AGE_MAX_MS: Final = 2 * DAY_MS
 CLOCK_ERROR_MAX_MS: Final = 30_000
-JOB_WAIT_MAX_MS: Final = 3_600_000
 
 REVIVE: Final = "restart the stopped processes: trimast revive"
 STALL_BRAKE_REMEDY: Final = (
     "repair what the stalled agents share; to move their work anyway: trimast agent release-brake"
 )
-NAMED_MAX: Final = 3
-"""How many agents or jobs with the same problem are named, so that the output fits on a screen."""
 _EXPECTED_AGENT_STATES: Final = frozenset(
     {"active", "draining", "stopping", "replaced", "retired", "gone"}
 )
@@ -52,12 +49,6 @@ _IMPAIRMENT_REMEDIES: Final[Mapping[str, str]] = {
     Impairment.LINKS_SLOW: "check the network of its machine for congestion and packet loss",
     Impairment.LINK_DOWN: "check that these masters reach each other's Raft port",
 }
-
-
-@dataclass(frozen=True, slots=True)
-class Problem:
-    problem: str
-    remedy: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -183,7 +174,7 @@ def diagnose(
         problems += _lockout_problems(summary)
         problems += _backup_problems(summary.backup, now_ms)
         problems += _agent_problems(summary, is_local=is_local)
-        problems += _job_problems(summary)
+        problems += find_job_problems(summary)
         problems += _owner_problems(summary)
         problems += _pool_problems(summary)
     elif not problems:
@@ -561,14 +552,20 @@ def _agent_problems(summary: ClusterSummary, *, is_local: bool) -> Iterator[Prob
             f"users exceed their share of the disk of agent {agent_id}: {format_disk_use(users)}",
             DISK_USE_REMEDY.format(agent_id=agent_id),
         )
-    yield from _mention_more(agents.over_disk_share, "agents have users beyond their disk share")
+    yield from mention_more(agents.over_disk_share, "agents have users beyond their disk share")
+    for agent_id, start in list(agents.failed_starts.items())[:NAMED_MAX]:
+        yield Problem(
+            f"agent {agent_id} cannot start work that other agents can: {start}",
+            f"repair that on its machine; until then: trimast agent drain {agent_id}",
+        )
+    yield from mention_more(agents.failed_starts, "agents cannot start some work")
     for copied in agents.copies[:NAMED_MAX]:
         yield Problem(
             f"agent {copied.id} at {copied.address} has a copy at {copied.copy_address}, which was "
             "refused",
             "on the copy: trimast join",
         )
-    yield from _mention_more(agents.copies, "agents have copies")
+    yield from mention_more(agents.copies, "agents have copies")
     missing = sum(agents.states[state] for state in agents.states.keys() - _EXPECTED_AGENT_STATES)
     if missing > NAMED_MAX:
         yield Problem(f"{missing} agents in total accept no tasks", "trimast agents")
@@ -625,7 +622,7 @@ def _owner_problems(summary: ClusterSummary) -> Iterator[Problem]:
             f"allow that with trimast grant; then: trimast job release {name}; or give it to "
             f"another user with trimast handover; or: trimast job cancel {name}",
         )
-    yield from _mention_more(summary.jobs.forbidden, "cron jobs may not run")
+    yield from mention_more(summary.jobs.forbidden, "cron jobs may not run")
 
 
 def _pool_problems(summary: ClusterSummary) -> Iterator[Problem]:
@@ -633,61 +630,3 @@ def _pool_problems(summary: ClusterSummary) -> Iterator[Problem]:
         yield Problem(
             f"pool {name} is paused: {error}", f"fix the cause: trimast pool resume {name}"
         )
-
-
-def _file_problems(summary: ClusterSummary) -> Iterator[Problem]:
-    jobs = summary.underreplicated_jobs
-    for name in sorted(jobs, key=lambda name: (jobs[name], name))[:NAMED_MAX]:
-        if jobs[name]:
-            yield Problem(
-                f"a file of job {name} is on only {pluralize(jobs[name], 'master')}",
-                "start the masters that are down; look for content_copy_failed in the others' logs",
-            )
-        else:
-            yield Problem(
-                f"a file of job {name} is on no master that responds",
-                f"submit the job again with its files, or: trimast job cancel {name}",
-            )
-    if len(jobs) > NAMED_MAX:
-        yield Problem(
-            f"{len(jobs)} jobs in total have files with too few copies", "trimast status --json"
-        )
-
-
-def _job_problems(summary: ClusterSummary) -> Iterator[Problem]:
-    yield from _file_problems(summary)
-    jobs = summary.jobs
-    for name, count in list(summary.lost_results.items())[:NAMED_MAX]:
-        yield Problem(
-            f"job {name} has lost {pluralize(count, 'result')} in a restart of a machine",
-            f"trimast job retry --lost {name}; if it must not run again: trimast job forget {name}",
-        )
-    if len(summary.lost_results) > NAMED_MAX:
-        yield Problem(
-            f"{len(summary.lost_results)} jobs in total have lost results",
-            "trimast jobs --completed --json",
-        )
-    for name in jobs.set_aside[:NAMED_MAX]:
-        yield Problem(f"job {name} is set aside after an internal error", advise_on_set_aside(name))
-    yield from _mention_more(jobs.set_aside, "jobs are set aside")
-    for job in jobs.failing[:NAMED_MAX]:
-        kind = "cron job" if job.kind is FailureKind.CRON else "service"
-        yield Problem(
-            f"{kind} {job.name}: {job.reason}",
-            f"find the cause: trimast job logs --stderr {job.failed_job}; then submit the job "
-            f"again, or: trimast job cancel {job.name}",
-        )
-    if (total := sum(jobs.failing_counts.values())) > NAMED_MAX:
-        yield Problem(f"{total} jobs in total are failing", "trimast jobs")
-    if jobs.longest_waiting is not None and jobs.longest_waiting.waited_ms > JOB_WAIT_MAX_MS:
-        name = jobs.longest_waiting.name
-        waited_ms = jobs.longest_waiting.waited_ms
-        yield Problem(
-            f"job {name} has been waiting for {format_duration(waited_ms)}",
-            f"trimast explain job {name}",
-        )
-
-
-def _mention_more(cases: Sized, predicate: str) -> Iterator[Problem]:
-    if len(cases) > NAMED_MAX:
-        yield Problem(f"more {predicate}", "trimast status --json")

@@ -455,7 +455,7 @@ def _command_of(
     # The entrypoint of an image gets its directory from `ProcessOptions.workdir`.
     if command.value and job.run.cwd:
         command = _in_directory(job, command, cwd_of(job, number))
-    if job.run.outputs and job.run.cwd:
+    if job.run.cwd and (job.run.outputs or not has_image(job.run.template)):
         variables.append((CWD_VARIABLE, cwd_of(job, number)))
     variables += [(variable_of(position), str(port)) for position, port in enumerate(ports)]
     return replace(command, environment=(*command.environment, *variables))

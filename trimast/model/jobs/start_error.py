@@ -14,3 +14,10 @@ class StartError(StrEnum):
     OUTPUT_FILE = "output_file"
     PROGRAM_MISSING = "program_missing"
     CHECKPOINT_LOST = "checkpoint_lost"
+    MACHINE = "machine"
+    """The agent lacks something else, such as the account. The leader stores this as `OTHER`."""
+
+    @property
+    def may_depend_on_machine(self) -> bool:
+        """Whether another agent may be able to start the same task."""
+        return self in (StartError.MACHINE, StartError.OUTPUT_FILE, StartError.PROGRAM_MISSING)

@@ -82,6 +82,7 @@ class AgentSummary(TypedDict):
     foreign: list[str]
     over_disk_share: dict[str, list[UserDiskUse]]
     without_disk_quotas: int
+    failed_starts: NotRequired[dict[str, str]]
     without_burst_detection: int
     omitted: dict[str, int]
 

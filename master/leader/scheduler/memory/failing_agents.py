@@ -2,7 +2,7 @@
 
 from collections.abc import Container, Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Final, NamedTuple
 
 from trimast.model.ids import AgentId, JobName
 
@@ -21,6 +21,7 @@ class Streak:
         limit: The number of failures that make the streak long.
         probes: The instances that the agent has been given since then.
         quick_probes: How many failures were not followed by a backoff.
+        has_failed_start: Whether the agent has lacked something, and has started nothing since.
     """
 
     failures: int = 0
@@ -28,6 +29,7 @@ class Streak:
     limit: int = FAILURES_MAX
     probes: set[int] = field(default_factory=set)
     quick_probes: int = 0
+    has_failed_start: bool = False
 
     @property
     def is_long(self) -> bool:
@@ -40,6 +42,16 @@ class Streak:
     def skip_backoff(self, now_ms: int) -> None:
         self.quick_probes += 1
         self.next_try_ms = now_ms
+
+
+class FailedStart(NamedTuple):
+    """A start for which an agent has lacked something, such as the `cwd` or the owner's account."""
+
+    job: JobName
+    owner: str
+    cwd: str
+    message: str
+    at_ms: int
 
 
 @dataclass(slots=True)
@@ -57,12 +69,18 @@ class FailingAgents:
         faulty_jobs: The jobs that are to blame for their failures.
         proven: The agents on which each job has succeeded, the latest last, each with the limit of
             its next streak.
+        failed_starts: The agents that could not start each waiting instance, by job and number.
+        blamed: For each agent, its latest failed start that has then succeeded on another agent.
     """
 
     streaks: dict[JobName, dict[AgentId, Streak]] = field(default_factory=dict)
     long_streaks: dict[JobName, dict[AgentId, Streak]] = field(default_factory=dict)
     faulty_jobs: set[JobName] = field(default_factory=set)
     proven: dict[JobName, dict[AgentId, int]] = field(default_factory=dict)
+    failed_starts: dict[JobName, dict[int, dict[AgentId, FailedStart]]] = field(
+        default_factory=dict
+    )
+    blamed: dict[AgentId, FailedStart] = field(default_factory=dict)
 
     def record_success(self, job: JobName, agent_id: AgentId, number: int) -> None:
         proven = self.proven.setdefault(job, {})
@@ -94,7 +112,13 @@ class FailingAgents:
             return {}
         return dict(self.long_streaks[job])
 
+    def is_start_deferred(self, job: JobName, agent_id: AgentId, now_ms: int) -> bool:
+        """Return whether the agent could not start the job, and its backoff has not elapsed."""
+        streak = self.streaks.get(job, {}).get(agent_id)
+        return streak is not None and streak.has_failed_start and now_ms < streak.next_try_ms
+
     def forget(self, job: JobName) -> None:
+        self.failed_starts.pop(job, None)
         self.proven.pop(job, None)
         self.streaks.pop(job, None)
         self.long_streaks.pop(job, None)
@@ -102,6 +126,10 @@ class FailingAgents:
 
     def prune(self, agents: Container[AgentId]) -> Iterator[None]:
         """Forget all other agents, which a service outlives. Yield after each step."""
+        for agent_id in list(self.blamed):
+            if agent_id not in agents:
+                self.blamed.pop(agent_id, None)
+            yield
         for by_job in (self.streaks, self.proven):
             for job in list(by_job):
                 yield

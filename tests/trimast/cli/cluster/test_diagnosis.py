@@ -5,7 +5,8 @@ from typing import Any
 
 import pytest
 
-from trimast.cli.cluster.diagnosis import NAMED_MAX, Diagnosis, diagnose
+from trimast.cli.cluster.diagnosis import Diagnosis, diagnose
+from trimast.cli.cluster.problem import NAMED_MAX
 from trimast.cli.cluster.status import diagnosis_to_json, format_diagnosis
 from trimast.model.autopilot import AutopilotStatus, MasterCondition, PilotedMaster, WaitReason
 from trimast.model.disk_use import UserDiskUse

@@ -1,0 +1,65 @@
+"""The problems of jobs that `trimast status` reports."""
+
+from collections.abc import Iterator
+from typing import Final
+
+from trimast.cli.cluster.problem import NAMED_MAX, Problem, mention_more
+from trimast.model.status import ClusterSummary, FailureKind, advise_on_set_aside
+from trimast.model.strings import pluralize
+from trimast.model.units import format_duration
+
+JOB_WAIT_MAX_MS: Final = 3_600_000
+"""This is also the limit of the alert in alerts.yml."""
+
+
+def _file_problems(summary: ClusterSummary) -> Iterator[Problem]:
+    jobs = summary.underreplicated_jobs
+    for name in sorted(jobs, key=lambda name: (jobs[name], name))[:NAMED_MAX]:
+        if jobs[name]:
+            yield Problem(
+                f"a file of job {name} is on only {pluralize(jobs[name], 'master')}",
+                "start the masters that are down; look for content_copy_failed in the others' logs",
+            )
+        else:
+            yield Problem(
+                f"a file of job {name} is on no master that responds",
+                f"submit the job again with its files, or: trimast job cancel {name}",
+            )
+    if len(jobs) > NAMED_MAX:
+        yield Problem(
+            f"{len(jobs)} jobs in total have files with too few copies", "trimast status --json"
+        )
+
+
+def find_job_problems(summary: ClusterSummary) -> Iterator[Problem]:
+    yield from _file_problems(summary)
+    jobs = summary.jobs
+    for name, count in list(summary.lost_results.items())[:NAMED_MAX]:
+        yield Problem(
+            f"job {name} has lost {pluralize(count, 'result')} in a restart of a machine",
+            f"trimast job retry --lost {name}; if it must not run again: trimast job forget {name}",
+        )
+    if len(summary.lost_results) > NAMED_MAX:
+        yield Problem(
+            f"{len(summary.lost_results)} jobs in total have lost results",
+            "trimast jobs --completed --json",
+        )
+    for name in jobs.set_aside[:NAMED_MAX]:
+        yield Problem(f"job {name} is set aside after an internal error", advise_on_set_aside(name))
+    yield from mention_more(jobs.set_aside, "jobs are set aside")
+    for job in jobs.failing[:NAMED_MAX]:
+        kind = "cron job" if job.kind is FailureKind.CRON else "service"
+        yield Problem(
+            f"{kind} {job.name}: {job.reason}",
+            f"find the cause: trimast job logs --stderr {job.failed_job}; then submit the job "
+            f"again, or: trimast job cancel {job.name}",
+        )
+    if (total := sum(jobs.failing_counts.values())) > NAMED_MAX:
+        yield Problem(f"{total} jobs in total are failing", "trimast jobs")
+    if jobs.longest_waiting is not None and jobs.longest_waiting.waited_ms > JOB_WAIT_MAX_MS:
+        name = jobs.longest_waiting.name
+        waited_ms = jobs.longest_waiting.waited_ms
+        yield Problem(
+            f"job {name} has been waiting for {format_duration(waited_ms)}",
+            f"trimast explain job {name}",
+        )

@@ -1,0 +1,19 @@
+"""A problem that `trimast status` reports."""
+
+from collections.abc import Iterator, Sized
+from dataclasses import dataclass
+from typing import Final
+
+NAMED_MAX: Final = 3
+"""How many agents or jobs with the same problem are named, so that the output fits on a screen."""
+
+
+@dataclass(frozen=True, slots=True)
+class Problem:
+    problem: str
+    remedy: str
+
+
+def mention_more(cases: Sized, predicate: str) -> Iterator[Problem]:
+    if len(cases) > NAMED_MAX:
+        yield Problem(f"more {predicate}", "trimast status --json")
