@@ -45,7 +45,7 @@ OPTION_GROUPS: Final = {
     ),
     "Resources": (
         "--resources --attributes --agents-on-machine --ports --gpus --share-gpu-devices "
-        "--gpu-check-ms"
+        "--gpu-check-ms --health-check"
     ),
     "Stops and restarts": (
         "--on-sigterm --kill-grace-ms --stop-grace-ms --stop-flush-ms --recover --reconfiguration "
@@ -158,6 +158,12 @@ class AgentConfig:
     """Interval between GPU health checks, in milliseconds.
 
     GPUs that are missing or report errors get no new tasks. 0 disables the checks.
+    """
+    health_check: str = ""
+    """Shell command that checks this machine, like `mountpoint /home && id alice`.
+
+    It runs as the agent's user before the first task, and then every 10 seconds. While it fails, or
+    takes more than a minute, the agent gets no new tasks.
     """
     attributes: str = ""
     """Attributes of the machine that frameworks can select it by, like rack:r1;generation:3."""

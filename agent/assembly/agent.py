@@ -31,6 +31,7 @@ from trimast.agent.sandbox.disk_usage import DiskLimits
 from trimast.agent.server import machine
 from trimast.agent.server.core_failure import FailureHistory, restart_process
 from trimast.agent.server.effects import EffectPerformer
+from trimast.agent.server.health_check import HealthCheck
 from trimast.agent.server.journal import JournalUnusable, JournalWriter
 from trimast.agent.server.machine_usage import MachineMeter
 from trimast.agent.server.master_link import LinkEvent, MasterLink
@@ -159,6 +160,8 @@ class RunningAgent:
             on_rejected=self._on_rejected,
         )
         self._gpus = GpuWatch(self._state.rules.gpus, config.gpu_check_ms, self.submit)
+        self._health_check = HealthCheck(config.health_check, self.submit)
+        self._state.health_error = self._health_check.error
         self._meter = MachineMeter(work_dir.path, lambda: self._gpus.used)
         registry.register(self._meter)
         disk_limits = DiskLimits(config.enforce_container_disk_quota, config.sandbox_bytes_max)
@@ -257,6 +260,7 @@ class RunningAgent:
             self._performer.perform(effect)
         self._execution.containerizer.end_unknown()
         self._background_tasks = [
+            start_critical_task(self._health_check.keep_checking()),
             start_critical_task(self._storage.disk_space.run_checks()),
             start_critical_task(self._stall_monitor.run()),
             start_critical_task(self._gpus.keep_checking()),

@@ -48,6 +48,7 @@ def describe_agent(state: AgentState) -> agent_link.Hello:
         job_volumes=tuple(volume_id for volume_id, exists in volumes.items() if exists),
         broken_gpus=state.broken_gpus,
         stall=state.stall,
+        health_error=state.health_error,
         incarnation=state.incarnation,
         is_stopping=state.is_ending_tasks,
         cluster_uuid=state.cluster_uuid,

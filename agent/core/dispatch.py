@@ -221,6 +221,8 @@ class Agent:
                 return on_disk_was_full(state, event)
             case ev.DiskSpaceChanged():
                 return on_disk_space_changed(state, event)
+            case ev.HealthChanged():
+                return on_health_changed(state, event)
             case ev.StallChanged():
                 return on_stall_changed(state, event)
             case ev.VolumesGone():
@@ -328,6 +330,13 @@ def on_stall_changed(state: AgentState, event: ev.StallChanged) -> list[AgentEff
     if state.link is None:
         return []  # The next hello contains it.
     return [agent_link.Stall(state.link.link_id, event.reason)]
+
+
+def on_health_changed(state: AgentState, event: ev.HealthChanged) -> list[AgentEffect]:
+    state.health_error = event.error
+    if state.link is None:
+        return []  # The next hello contains it.
+    return [agent_link.Health(state.link.link_id, event.error)]
 
 
 def on_keep_volumes(state: AgentState, order: KeepVolumes) -> list[AgentEffect]:

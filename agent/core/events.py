@@ -273,6 +273,16 @@ class DiskSpaceChanged(Value):
     shortage: str
 
 
+class HealthChanged(Value):
+    """The site's health check has another result.
+
+    Attributes:
+        error: How it has failed, or "" if it has passed.
+    """
+
+    error: str
+
+
 class StallChanged(Value):
     """A component that launches need has stopped working, or all of them work again.
 
@@ -399,6 +409,7 @@ AgentEvent = (
     | DiskExceeded
     | DiskWasFull
     | DiskSpaceChanged
+    | HealthChanged
     | StallChanged
     | GpusChecked
     | VolumesGone

@@ -158,6 +158,7 @@ class AgentState:
         frameworks: The frameworks that sent tasks since the agent started, newest last.
         disk_shortage: Why new tasks are rejected, or "" if the disk has enough space.
         stall: Why tasks cannot start at all, or "" if they can.
+        health_error: How the site's health check has failed, or "".
         broken_gpus: The GPUs that get no new tasks.
         gpu_topology: The topology path of each GPU, where known.
         endpoint: The `ip:port` at which executors reach the agent, or "" until it listens.
@@ -190,6 +191,7 @@ class AgentState:
     frameworks: dict[FrameworkId, FrameworkInfo] = field(default_factory=dict, compare=False)
     disk_shortage: str = ""
     stall: str = ""
+    health_error: str = ""
     broken_gpus: tuple[BrokenGpu, ...] = ()
     job_volumes: dict[str, bool] = field(default_factory=dict)
     gpu_topology: dict[str, tuple[str, ...]] = field(default_factory=dict)
@@ -235,6 +237,8 @@ class AgentState:
         """Why the agent accepts no new tasks, or "" if it does."""
         if self.is_ending_tasks:
             return "it is stopping"
+        if self.health_error:
+            return f"it is unhealthy: {self.health_error}"
         return self.stall or self.disk_shortage
 
     def record_framework(self, framework_id: FrameworkId, info: FrameworkInfo) -> None:

@@ -127,6 +127,7 @@ class EffectPerformer:
                 agent_link.Inventory()
                 | agent_link.DiskSpace()
                 | agent_link.Stall()
+                | agent_link.Health()
                 | agent_link.BrokenGpus()
                 | agent_link.Pong()
                 | agent_link.Goodbye()

@@ -757,6 +757,18 @@ tests:
               runbook_url: "docs/runbook.md#trimastcronjobfails"
   - interval: 1m
     input_series:
+      - {series: 'trimast_master_agents_unavailable{cluster="c", instance="h1", reason="unhealthy"}', values: "2x10"}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: TrimastAgentUnhealthy}
+      - eval_time: 6m
+        alertname: TrimastAgentUnhealthy
+        exp_alerts:
+          - exp_labels: {severity: ticket, cluster: c}
+            exp_annotations:
+              summary: "The health check fails on 2 agents of c."
+              runbook_url: "docs/runbook.md#trimastagentunhealthy"
+  - interval: 1m
+    input_series:
       - {series: 'trimast_master_open_files_short{cluster="c", instance="h1"}', values: "0x2 1x5"}
       - {series: 'trimast_master_info{cluster="c", instance="h1", master="m1"}', values: "1x8"}
     alert_rule_test:

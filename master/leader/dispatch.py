@@ -9,6 +9,7 @@ from trimast.master.leader.agents.claims import on_hello, refuse_challenger, wit
 from trimast.master.leader.agents.conditions import (
     on_broken_gpus,
     on_disk_pressure_changed,
+    on_health_reported,
     on_stall_reported,
     on_stop_announced,
 )
@@ -155,6 +156,8 @@ class Leader:
                 return on_inventory_received(state, event, now_ms)
             case agent_link.DiskSpace():
                 return on_disk_pressure_changed(state, event, now_ms)
+            case agent_link.Health():
+                return on_health_reported(state, event, now_ms)
             case agent_link.Stall():
                 return on_stall_reported(state, event, now_ms)
             case agent_link.BrokenGpus():

@@ -31,6 +31,7 @@ _COLOURS: Final = {
     "unreachable": "red",
     "short_of_space": "red",
     "stalled": "red",
+    "unhealthy": "red",
     "failed": "red",
     "killed": "red",
     "lost": "red",

@@ -307,6 +307,7 @@ class Hello(Value):
         job_volumes: The persistence ids of its named volumes, which a restored registry may lack.
         moved_from: The incarnation whose disk this is according to an operator, or "".
         cluster_uuid: The id of the cluster that has registered it, or "" if it knows none.
+        health_error: See `Health`.
     """
 
     link_id: LinkId
@@ -325,6 +326,7 @@ class Hello(Value):
     job_volumes: tuple[str, ...] = ()
     moved_from: str = ""
     cluster_uuid: str = ""
+    health_error: str = ""
 
 
 class StopAnnounced(Value):
@@ -363,6 +365,13 @@ class CheckpointCopied(Value):
 
 class Stall(Value):
     """Reports why the agent cannot start tasks, or with "" that it has recovered."""
+
+    link_id: LinkId
+    reason: str
+
+
+class Health(Value):
+    """Reports how the site's health check has failed, or with "" that it has passed."""
 
     link_id: LinkId
     reason: str
@@ -499,6 +508,7 @@ AgentMessage = (
     Hello
     | DiskSpace
     | Stall
+    | Health
     | BrokenGpus
     | Inventory
     | StatusReports

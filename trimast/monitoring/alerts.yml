@@ -475,6 +475,16 @@ groups:
           summary: "{{ $value }} agents of {{ $labels.cluster }} are connected, but cannot start tasks."
           runbook_url: "docs/runbook.md#trimastagentstalled"
       - record: trimast:problem
+        labels: {alertname: TrimastAgentUnhealthy}
+        expr: max by (cluster) (trimast_master_agents_unavailable{reason="unhealthy"}) > 0
+      - alert: TrimastAgentUnhealthy
+        expr: trimast:problem{alertname="TrimastAgentUnhealthy"} or trimast:held{alertname="TrimastAgentUnhealthy"}
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "The health check fails on {{ $value }} agents of {{ $labels.cluster }}."
+          runbook_url: "docs/runbook.md#trimastagentunhealthy"
+      - record: trimast:problem
         labels: {alertname: TrimastAgentDiskFull}
         expr: trimast_agent_disk_full == 1
       - alert: TrimastAgentDiskFull

@@ -29,6 +29,7 @@ from trimast.model.agent_link import (
     AgentRejected,
     BrokenGpus,
     DiskSpace,
+    Health,
     Hello,
     LinkId,
     Ping,
@@ -118,7 +119,7 @@ def refuse_challenger(state: LeaderState, pong: Pong, now_ms: int) -> list[Leade
 
 
 def amend_challenge(
-    state: LeaderState, report: Stall | DiskSpace | StopAnnounced | BrokenGpus
+    state: LeaderState, report: Stall | Health | DiskSpace | StopAnnounced | BrokenGpus
 ) -> None:
     """Update the waiting hello of a link, if it has one. An agent reports each change only once."""
     for agent_id, challenge in state.traffic.challenges.items():
@@ -128,6 +129,8 @@ def amend_challenge(
         match report:
             case Stall():
                 hello = replace(hello, stall=report.reason)
+            case Health():
+                hello = replace(hello, health_error=report.reason)
             case DiskSpace():
                 hello = replace(hello, is_short_of_space=report.is_short)
             case StopAnnounced():

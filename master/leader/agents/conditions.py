@@ -1,4 +1,4 @@
-"""Handles an agent's reports of a stall, a stop, a full disk or broken GPUs.
+"""Handles an agent's reports of a stall, a stop, a full disk, broken GPUs or its health.
 
 An agent that cannot start tasks gets the deadlines of a lost agent, but stays connected while its
 work moves.
@@ -13,7 +13,7 @@ from trimast.master.leader.liveness.links import AgentLink
 from trimast.master.leader.liveness.states import Condition
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.cluster.agents import RecordBrokenGpus, UpdateAgent
-from trimast.model.agent_link import BrokenGpus, DiskSpace, Stall, StopAnnounced
+from trimast.model.agent_link import BrokenGpus, DiskSpace, Health, Stall, StopAnnounced
 
 
 def on_broken_gpus(state: LeaderState, event: BrokenGpus, now_ms: int) -> list[LeaderEffect]:
@@ -56,6 +56,19 @@ def on_disk_pressure_changed(
     condition = Condition.SHORT_OF_SPACE
     change = ConditionRaised(condition) if event.is_short else ConditionCleared(condition)
     return apply_agent_event(state, link.agent_id, change, now_ms)
+
+
+def on_health_reported(state: LeaderState, event: Health, now_ms: int) -> list[LeaderEffect]:
+    link = state.agents.links.get(event.link_id)
+    if link is None:
+        amend_challenge(state, event)
+        return []
+    link.last_message_ms = now_ms
+    condition = Condition.UNHEALTHY
+    if event.reason:
+        failure = ConditionRaised(condition, event.reason)
+        return apply_agent_event(state, link.agent_id, failure, now_ms)
+    return apply_agent_event(state, link.agent_id, ConditionCleared(condition), now_ms)
 
 
 def on_stall_reported(state: LeaderState, event: Stall, now_ms: int) -> list[LeaderEffect]:

@@ -41,6 +41,11 @@ _CONDITION_ROWS: Final = (
         "wait until it has reported the tasks from before its restart",
     ),
     Unavailability(Condition.SHORT_OF_SPACE, "short of disk space", DISK_USE_REMEDY),
+    Unavailability(
+        Condition.UNHEALTHY,
+        "unhealthy",
+        "repair that on its machine; the agent returns when its health_check passes",
+    ),
 )
 CONDITIONS: Final = {Condition(row.name): row for row in _CONDITION_ROWS}
 """Every condition. The first that applies is shown, since agents of release 1.2 that are stalled or

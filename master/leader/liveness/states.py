@@ -85,6 +85,8 @@ class Condition(StrEnum):
     """It has fewer resources than the tasks from before its restart have used."""
     SHORT_OF_SPACE = auto()
     """Its disk is nearly full."""
+    UNHEALTHY = auto()
+    """The site's health check fails on its machine."""
 
 
 NO_CONDITIONS: Final[Mapping[Condition, str]] = MappingProxyType({})
@@ -99,6 +101,8 @@ def conditions_from_hello(hello: Hello) -> Mapping[Condition, str]:
         conditions[Condition.STOPPING] = ""
     if hello.is_short_of_space:
         conditions[Condition.SHORT_OF_SPACE] = ""
+    if hello.health_error:
+        conditions[Condition.UNHEALTHY] = hello.health_error
     return conditions or NO_CONDITIONS
 
 

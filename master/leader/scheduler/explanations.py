@@ -3,7 +3,12 @@
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 
-from trimast.master.leader.liveness.availability import UNAVAILABILITY_NAMES, Unavailability
+from trimast.master.leader.liveness.availability import (
+    CONDITIONS,
+    UNAVAILABILITY_NAMES,
+    Unavailability,
+)
+from trimast.master.leader.liveness.states import Condition
 from trimast.master.leader.scheduler.agent_survey import NAMED_MAX, AgentSurvey
 from trimast.master.leader.scheduler.feasibility import Room, UnschedulableReason
 from trimast.master.registry.jobs.cron import EARLIER_RUN, format_utc_time
@@ -366,6 +371,8 @@ def _detail(
         if room.agent.broken_gpus:
             rest += f"; broken GPUs: {_listed([broken.gpu for broken in room.agent.broken_gpus])}"
         return f"{room.agent_id} ({_missing(job, room.total, 'total')}{rest})"
+    if reason is CONDITIONS[Condition.UNHEALTHY]:
+        return f"{room.agent_id} ({room.status.conditions[Condition.UNHEALTHY]})"
     return room.agent_id
 
 

@@ -221,6 +221,7 @@ class AgentMessage(_message.Message):
     STANDBY_FIELD_NUMBER: _builtins.int
     MANIFEST_WRITTEN_FIELD_NUMBER: _builtins.int
     CHECKPOINT_COPIED_FIELD_NUMBER: _builtins.int
+    HEALTH_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def hello(self) -> Global___Hello: ...
     @_builtins.property
@@ -253,6 +254,8 @@ class AgentMessage(_message.Message):
     def manifest_written(self) -> Global___ManifestWritten: ...
     @_builtins.property
     def checkpoint_copied(self) -> Global___CheckpointCopied: ...
+    @_builtins.property
+    def health(self) -> Global___Health: ...
     def __init__(
         self,
         *,
@@ -272,12 +275,13 @@ class AgentMessage(_message.Message):
         standby: Global___Standby | None = ...,
         manifest_written: Global___ManifestWritten | None = ...,
         checkpoint_copied: Global___CheckpointCopied | None = ...,
+        health: Global___Health | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["broken_gpus", b"broken_gpus", "checkpoint_copied", b"checkpoint_copied", "disk_space", b"disk_space", "executor_ended", b"executor_ended", "from_executor", b"from_executor", "goodbye", b"goodbye", "hello", b"hello", "inventory", b"inventory", "manifest_written", b"manifest_written", "pong", b"pong", "results_verified", b"results_verified", "stall", b"stall", "standby", b"standby", "stop_announced", b"stop_announced", "updates", b"updates", "volumes_destroyed", b"volumes_destroyed", "what", b"what"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["broken_gpus", b"broken_gpus", "checkpoint_copied", b"checkpoint_copied", "disk_space", b"disk_space", "executor_ended", b"executor_ended", "from_executor", b"from_executor", "goodbye", b"goodbye", "health", b"health", "hello", b"hello", "inventory", b"inventory", "manifest_written", b"manifest_written", "pong", b"pong", "results_verified", b"results_verified", "stall", b"stall", "standby", b"standby", "stop_announced", b"stop_announced", "updates", b"updates", "volumes_destroyed", b"volumes_destroyed", "what", b"what"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["broken_gpus", b"broken_gpus", "checkpoint_copied", b"checkpoint_copied", "disk_space", b"disk_space", "executor_ended", b"executor_ended", "from_executor", b"from_executor", "goodbye", b"goodbye", "hello", b"hello", "inventory", b"inventory", "manifest_written", b"manifest_written", "pong", b"pong", "results_verified", b"results_verified", "stall", b"stall", "standby", b"standby", "stop_announced", b"stop_announced", "updates", b"updates", "volumes_destroyed", b"volumes_destroyed", "what", b"what"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["broken_gpus", b"broken_gpus", "checkpoint_copied", b"checkpoint_copied", "disk_space", b"disk_space", "executor_ended", b"executor_ended", "from_executor", b"from_executor", "goodbye", b"goodbye", "health", b"health", "hello", b"hello", "inventory", b"inventory", "manifest_written", b"manifest_written", "pong", b"pong", "results_verified", b"results_verified", "stall", b"stall", "standby", b"standby", "stop_announced", b"stop_announced", "updates", b"updates", "volumes_destroyed", b"volumes_destroyed", "what", b"what"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["hello", "inventory", "updates", "pong", "from_executor", "executor_ended", "volumes_destroyed", "disk_space", "broken_gpus", "goodbye", "stall", "stop_announced", "results_verified", "standby", "manifest_written", "checkpoint_copied"]  # noqa: Y015
+    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["hello", "inventory", "updates", "pong", "from_executor", "executor_ended", "volumes_destroyed", "disk_space", "broken_gpus", "goodbye", "stall", "stop_announced", "results_verified", "standby", "manifest_written", "checkpoint_copied", "health"]  # noqa: Y015
     _WhichOneofArgType_what: _TypeAlias = _typing.Literal["what", b"what"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_what) -> _WhichOneofReturnType_what | None: ...
 
@@ -461,6 +465,7 @@ class Hello(_message.Message):
     IS_STOPPING_FIELD_NUMBER: _builtins.int
     CLUSTER_UUID_FIELD_NUMBER: _builtins.int
     KEEPS_CHECKPOINTS_FIELD_NUMBER: _builtins.int
+    HEALTH_ERROR_FIELD_NUMBER: _builtins.int
     agent_id: _builtins.str
     """Empty if the agent was never registered."""
     epoch_seen: _builtins.int
@@ -487,6 +492,8 @@ class Hello(_message.Message):
     """The id of the cluster that has registered the agent; empty if the agent knows none."""
     keeps_checkpoints: _builtins.bool
     """True since release 1.2. Masters refuse older agents."""
+    health_error: _builtins.str
+    """As in Health."""
     @_builtins.property
     def description(self) -> Global___AgentDescription: ...
     @_builtins.property
@@ -523,10 +530,11 @@ class Hello(_message.Message):
         is_stopping: _builtins.bool = ...,
         cluster_uuid: _builtins.str = ...,
         keeps_checkpoints: _builtins.bool = ...,
+        health_error: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["description", b"description", "incarnation", b"incarnation"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "broken_gpus", b"broken_gpus", "can_bridge", b"can_bridge", "cluster_uuid", b"cluster_uuid", "description", b"description", "epoch_seen", b"epoch_seen", "incarnation", b"incarnation", "inventory_digest", b"inventory_digest", "is_short_of_space", b"is_short_of_space", "is_stopping", b"is_stopping", "job_volumes", b"job_volumes", "keeps_checkpoints", b"keeps_checkpoints", "keeps_job_volumes", b"keeps_job_volumes", "link_version", b"link_version", "moved_from", b"moved_from", "stall", b"stall", "volume_roots", b"volume_roots"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "broken_gpus", b"broken_gpus", "can_bridge", b"can_bridge", "cluster_uuid", b"cluster_uuid", "description", b"description", "epoch_seen", b"epoch_seen", "health_error", b"health_error", "incarnation", b"incarnation", "inventory_digest", b"inventory_digest", "is_short_of_space", b"is_short_of_space", "is_stopping", b"is_stopping", "job_volumes", b"job_volumes", "keeps_checkpoints", b"keeps_checkpoints", "keeps_job_volumes", b"keeps_job_volumes", "link_version", b"link_version", "moved_from", b"moved_from", "stall", b"stall", "volume_roots", b"volume_roots"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -611,6 +619,28 @@ class Stall(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Stall: _TypeAlias = Stall  # noqa: Y015
+
+@_typing.final
+class Health(_message.Message):
+    """Sent after each change, and only by an agent with a health check."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    REASON_FIELD_NUMBER: _builtins.int
+    reason: _builtins.str
+    """How the check has failed; empty if it has passed."""
+    def __init__(
+        self,
+        *,
+        reason: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["reason", b"reason"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Health: _TypeAlias = Health  # noqa: Y015
 
 @_typing.final
 class BrokenGpus(_message.Message):

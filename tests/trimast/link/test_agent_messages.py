@@ -34,6 +34,7 @@ MESSAGES: Final[list[agent_link.AgentMessage]] = [
     replace(FULL_HELLO, agent_id=None),
     agent_link.StatusReports(LINK, (RUNNING, FULL_REPORT)),
     agent_link.DiskSpace(LINK, is_short=False),
+    agent_link.Health(LINK, "no mount"),
     agent_link.Stall(LINK, ""),
     agent_link.BrokenGpus(LINK, FULL_HELLO.broken_gpus),
     agent_link.Inventory(LINK, (HeldTask(*KEY, 7),)),

@@ -21,6 +21,7 @@ from trimast.model.agent import NO_INCARNATION, Incarnation
 from trimast.model.agent_link import (
     AgentRejected,
     DiskSpace,
+    Health,
     Hello,
     LinkId,
     Ping,
@@ -183,11 +184,13 @@ def test_another_machine_gets_the_volumes_of_an_absent_agent_only_after_a_confir
         ({"is_short_of_space": True}, DiskSpace(LinkId(2), is_short=False), True),
         ({}, Stall(LinkId(2), "it hangs"), False),
         ({}, DiskSpace(LinkId(2), is_short=True), False),
+        ({"health_error": "no mount"}, Health(LinkId(2), ""), True),
+        ({}, Health(LinkId(2), "no mount"), False),
         ({}, StopAnnounced(LinkId(2)), False),
     ],
 )
 def test_a_report_counts_although_its_hello_still_waits(
-    claimed: dict[str, object], report: Stall | DiskSpace | StopAnnounced, gets_work: bool
+    claimed: dict[str, object], report: Stall | Health | DiskSpace | StopAnnounced, gets_work: bool
 ) -> None:
     cluster = FleetCluster()
     cluster.hello()

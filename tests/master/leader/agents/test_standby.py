@@ -74,6 +74,7 @@ def test_a_wrong_presumption_drops_the_orders(cluster: LedCluster, change: dict[
         {"stall": "its disk hangs"},
         {"is_stopping": True},
         {"is_short_of_space": True},
+        {"health_error": "no mount"},
         {"info": replace(AGENT_INFO, hostname="other")},
     ],
 )

@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.harness.leader.fleet_cluster import CLONE, FleetCluster, with_job
-from tests.harness.leader.job_cluster import an_agent
+from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.leader.led_cluster import AGENT, AGENT_INFO, LINK
 from tests.harness.master.gauges import export_gauges
 from trimast.master.leader.agent_changes import apply_agent_event
@@ -13,7 +13,7 @@ from trimast.master.leader.liveness.events import ConditionRaised
 from trimast.master.leader.liveness.states import AgentStatus, Condition, Connection, Rejection
 from trimast.master.views.cluster.agent_health import LISTED_STATES, AgentHealth, describe_health
 from trimast.master.views.jobs.explanations import explanation
-from trimast.model.agent_link import Hello, Inventory, StopAnnounced
+from trimast.model.agent_link import Health, Hello, Inventory, StopAnnounced
 from trimast.model.refusal import RefusalReason
 
 
@@ -47,6 +47,19 @@ def test_every_condition_stops_placement_and_is_shown_everywhere(condition: Cond
     assert health.problem.startswith(description)
     assert health.remedy
     assert read_gauge(cluster, "agents_unavailable", reason=condition) == 1
+
+
+def test_a_failed_health_check_closes_an_agent_until_it_passes() -> None:
+    cluster = JobCluster()
+    agent_id = cluster.connect("a1")
+    link_id = cluster.leader.state.agents.link_of[agent_id].link_id
+    cluster.feed(Health(link_id, "no mount"))
+    cluster.submit()
+    lines = explanation(cluster.leader.state, cluster.job())
+    assert (cluster.all_running, lines[1]) == ([], "  1 agent is unhealthy: a1 (no mount)")
+    cluster.feed(Health(link_id, ""))
+    cluster.wait(1_000)
+    assert cluster.all_running == ["job.0.0"]
 
 
 def test_the_released_states_remain() -> None:
