@@ -731,6 +731,7 @@ tests:
       - {series: 'trimast_master_job_failing{cluster="c", instance="h1", name="web", owner="ann", kind="crash_loop"}', values: "1x20"}
       - {series: 'trimast_master_job_failing{cluster="c", instance="h1", name="api", owner="ann", kind="update"}', values: "1x20"}
       - {series: 'trimast_master_job_failing{cluster="c", instance="h1", name="report", owner="ann", kind="cron"}', values: "1x20"}
+      - {series: 'trimast_master_job_failing{cluster="c", instance="h1", name="sync", owner="ann", kind="cron_skipped"}', values: "1x20"}
       - {series: 'trimast_log_has_leader{cluster="c", instance="h1"}', values: "1x20"}
     alert_rule_test:
       - {eval_time: 5m, alertname: TrimastServiceCrashLoops}
@@ -755,6 +756,13 @@ tests:
             exp_annotations:
               summary: "The last run of cron job report of c has failed."
               runbook_url: "docs/runbook.md#trimastcronjobfails"
+      - eval_time: 2m
+        alertname: TrimastCronJobSkipsRuns
+        exp_alerts:
+          - exp_labels: {severity: ticket, cluster: c, name: sync, owner: ann}
+            exp_annotations:
+              summary: "Cron job sync of c has skipped several runs in a row."
+              runbook_url: "docs/runbook.md#trimastcronjobskipsruns"
   - interval: 1m
     input_series:
       - {series: 'trimast_master_agents_unavailable{cluster="c", instance="h1", reason="unhealthy"}', values: "2x10"}

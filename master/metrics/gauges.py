@@ -19,6 +19,7 @@ from trimast.master.metrics.leader_gauge import restrict_to_leader
 from trimast.master.registry.access.ownership import owner_of_job
 from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.cluster.pool_records import Stage
+from trimast.master.registry.jobs.cron import find_last_success
 from trimast.master.registry.records import FrameworkState
 from trimast.master.registry.state import RegistryState
 from trimast.master.server.health import MasterHealth
@@ -39,6 +40,8 @@ from trimast.model.units import MIB
 from trimast.process.clock import monotonic_ms
 from trimast.replication.replicated_log import LogStatus, PeerStatus
 
+CRON_JOBS_MAX: Final = 500
+"""How many cron jobs have a series of their own."""
 _RESOURCES: Final = (
     ("cpus", "trimast_master_cpus", "CPU cores", 1),
     ("mem", "trimast_master_memory_bytes", "Memory", MIB),
@@ -85,6 +88,7 @@ class StateCollector:
         yield from self._link_metrics()
         yield from self._registry_metrics()
         yield from _job_metrics(self._registry, self._clock_ms())
+        yield _cron_successes(self._registry)
         yield from self._resources(leader)
         yield from _role_metrics(self._registry, leader)
         yield from _pool_metrics(self._registry, leader)
@@ -352,8 +356,8 @@ def _job_metrics(registry: RegistryState, clock_ms: ClusterMs) -> Iterator[Metri
         yield _gauge(f"trimast_master_job_instances_{state}", description, number)
     counts = GaugeMetricFamily(
         "trimast_master_jobs_failing",
-        "Services in a crash loop, cron jobs whose last run failed, and services whose last "
-        "rolling update failed.",
+        "Services in a crash loop, cron jobs whose runs fail or are skipped, and services whose "
+        "last rolling update failed.",
         labels=["kind"],
     )
     for kind, number in summary.failing_counts.items():
@@ -364,11 +368,27 @@ def _job_metrics(registry: RegistryState, clock_ms: ClusterMs) -> Iterator[Metri
         labels=["name", "owner", "kind"],
     )
     for job in summary.failing:
-        named.add_metric([job.name, job.owner, job.kind], 1)
+        label = "cron_skipped" if job.skipped_runs else job.kind
+        named.add_metric([job.name, job.owner, label], 1)
     for name in summary.set_aside:
         owner = owner_of_job(registry, JobName(name))
         named.add_metric([name, owner, "set_aside"], 1)
     yield from (counts, named)
+
+
+def _cron_successes(registry: RegistryState) -> Metric:
+    family = GaugeMetricFamily(
+        "trimast_master_cron_job_last_success_timestamp_seconds",
+        "When a run of each cron job last succeeded, or when the job was submitted if none has. "
+        f"Alert if its age exceeds the job's period. The {CRON_JOBS_MAX} oldest jobs are named.",
+        labels=["name", "owner"],
+    )
+    jobs = registry.jobs
+    for job in jobs.select(jobs.census.cron_jobs.keys() - jobs.finished.keys())[:CRON_JOBS_MAX]:
+        assert job.schedule is not None
+        at_ms = find_last_success(jobs, job.schedule) or job.submitted_at_ms
+        family.add_metric([job.info.name, job.owner], at_ms / 1000)
+    return family
 
 
 def _role_metrics(registry: RegistryState, leader: LeaderState | None) -> Iterator[Metric]:

@@ -105,9 +105,11 @@ class FailingJob:
     Attributes:
         name: The name of the job.
         owner: The user who submitted it, or "".
-        kind: A service that keeps crashing, a failed run of a cron job, or a failed rolling update.
+        kind: A service that keeps crashing, a cron job whose runs fail or are skipped, or a failed
+            rolling update.
         reason: A description of the last failure.
         failed_job: The job whose output shows the failure: the same job, or a run of a cron job.
+        skipped_runs: How many runs in a row a cron job has skipped, if that is its problem; else 0.
     """
 
     name: str
@@ -115,9 +117,12 @@ class FailingJob:
     kind: FailureKind
     reason: str
     failed_job: str
+    skipped_runs: int = 0
 
     def without_message(self) -> "FailingJob":
         """Return the failure without the message of a task, which may quote its input."""
+        if self.skipped_runs:
+            return self  # It quotes no task.
         return replace(self, reason=f"it is failing ({self.kind})")
 
 

@@ -607,6 +607,18 @@ groups:
           summary: "The last run of cron job {{ $labels.name }} of {{ $labels.cluster }} has failed."
           runbook_url: "docs/runbook.md#trimastcronjobfails"
       - record: trimast:problem
+        labels: {alertname: TrimastCronJobSkipsRuns}
+        expr: >
+          max by (cluster, name, owner) (trimast_master_job_failing{kind="cron_skipped"}
+          and on (cluster, instance) trimast_log_has_leader == 1)
+      - alert: TrimastCronJobSkipsRuns
+        expr: trimast:problem{alertname="TrimastCronJobSkipsRuns"} or trimast:held{alertname="TrimastCronJobSkipsRuns"}
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: "Cron job {{ $labels.name }} of {{ $labels.cluster }} has skipped several runs in a row."
+          runbook_url: "docs/runbook.md#trimastcronjobskipsruns"
+      - record: trimast:problem
         labels: {alertname: TrimastCertificateExpires}
         expr: >
           (trimast_certificate_expiry_timestamp_seconds{certificate="own"} - time() < 14 * 86400)

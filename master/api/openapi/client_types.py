@@ -23,6 +23,7 @@ ADDED_KEYS: Final[Mapping[str, set[str]]] = {
     "AgentSummary": {"failed_starts"},
     "AuditCheck": {"copy_error", "is_partial"},
     "ClusterSummary": {"policy_conflicts", "spares_max", "unstarted_masters"},
+    "FailingJob": {"skipped_runs"},
     "KnownName": {"template"},
     "MasterStatus": {"ignored_settings"},
 }

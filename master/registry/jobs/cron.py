@@ -18,6 +18,7 @@ from trimast.master.registry.jobs.records import (
     DueSpan,
     HoldCause,
     JobRecord,
+    JobState,
     size_of_info,
 )
 from trimast.master.registry.jobs.state import JobsState
@@ -26,6 +27,7 @@ from trimast.master.registry.results.needs import is_needed
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import JobName
 from trimast.model.jobs.choices import Overlap
+from trimast.model.jobs.names import cron_job_of
 from trimast.model.refusal import RefusalReason
 
 RUNS_MAX: Final = 10
@@ -69,6 +71,8 @@ class RunCronJob(JobCommand):
                 return APPLIED
         latest = DueSpan(self.due_ms, self.due_ms, commit.skew_ms)
         schedule = replace(schedule, handled=_add_span(schedule.handled, latest))
+        if state.has_rules_of_2_0:
+            schedule = replace(schedule, succeeded_at_ms=find_last_success(state.jobs, schedule))
         runs = [name for name in schedule.runs if name in state.jobs.records]
         active = [name for name in runs if state.jobs.records[name].ended_at_ms is None]
         name = run_name(self.job, self.due_ms)
@@ -83,6 +87,8 @@ class RunCronJob(JobCommand):
             schedule = replace(
                 schedule, last_due_ms=self.due_ms, skipped_ms=self.due_ms, skip_reason=error
             )
+            if state.has_rules_of_2_0:
+                schedule = replace(schedule, skips=schedule.skips + 1)
             _put(state.jobs, job, schedule, commit.at_ms)
             return APPLIED
         if overlap is Overlap.REPLACE:
@@ -98,12 +104,21 @@ class RunCronJob(JobCommand):
             state.jobs.put(replace(run, is_run=True, submit_skew_ms=commit.skew_ms), commit.at_ms)
             runs.append(name)
         runs_kept = _prune_runs(state, runs)
-        schedule = replace(schedule, last_due_ms=self.due_ms, runs=runs_kept)
+        schedule = replace(schedule, last_due_ms=self.due_ms, runs=runs_kept, skips=0)
         _put(state.jobs, job, schedule, commit.at_ms)
         return APPLIED
 
     def __str__(self) -> str:
         return f"run job {run_name(self.job, self.due_ms)}"
+
+
+def find_last_success(jobs: JobsState, schedule: CronState) -> int:
+    """Return the wall-clock time at which a run last succeeded, or 0 if none is known."""
+    if schedule.succeeded_at_ms is not None:
+        return schedule.succeeded_at_ms
+    runs = filter(None, map(jobs.find, schedule.runs))  # Release 1.2 has kept only these.
+    ends_ms = (run.ended_at_ms or 0 for run in runs if jobs.state_of(run) is JobState.DONE)
+    return max(ends_ms, default=0)
 
 
 def is_past(schedule: CronState, due_ms: int, now_ms: int) -> bool:
@@ -140,7 +155,7 @@ def is_pruned(jobs: JobsState, job: JobRecord) -> bool:
     if not job.is_run:
         return False
     name = job.info.name
-    cron_job = jobs.records.get(JobName(name.rpartition("@")[0]))
+    cron_job = jobs.records.get(cron_job_of(name))
     if cron_job is None or cron_job.schedule is None:
         return False
     return name not in cron_job.schedule.runs

@@ -178,6 +178,8 @@ class CronState(Value):
         skipped_ms: When the last skipped run was due, or 0 if none was skipped.
         skip_reason: Why that run was skipped.
         handled: The due times that have run or were skipped. The span of the latest is last.
+        skips: How many runs in a row were skipped. It is 0 before the rules of release 2.0.
+        succeeded_at_ms: When a run last succeeded, or 0. It is None until a run under these rules.
     """
 
     last_due_ms: int
@@ -185,6 +187,8 @@ class CronState(Value):
     skipped_ms: int = 0
     skip_reason: str = ""
     handled: tuple[DueSpan, ...] = ()
+    skips: int = 0
+    succeeded_at_ms: int | None = None
 
     def find_handled(self, due_ms: int) -> DueSpan | None:
         spans = (span for span in self.handled if span.first_ms <= due_ms <= span.last_ms)

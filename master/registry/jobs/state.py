@@ -27,6 +27,7 @@ from trimast.master.registry.results.manifests import ManifestQueue, describe_jo
 from trimast.model.command import CommandInfo
 from trimast.model.ids import AgentId, JobName, TaskKey
 from trimast.model.jobs.info import InstanceId, JobInfo
+from trimast.model.jobs.names import cron_job_of
 from trimast.model.jobs.provenance import summarize_command
 
 FINISHED_JOBS_MAX: Final = 1_000
@@ -216,10 +217,19 @@ class JobsState:
         self.records[name] = record
         if has_finished != (name in self.finished):
             self.queue_manifest(record, at_ms)
+            if record.is_run and self.state_of(record) is JobState.DONE:
+                self._record_successful_run(name, at_ms)
         if has_finished:
             self.finished.setdefault(name)
         else:
             self.finished.pop(name, None)
+
+    def _record_successful_run(self, run: JobName, at_ms: int) -> None:
+        """Store the time in the cron job, since the run may be evicted before the next is due."""
+        job = self.records.get(cron_job_of(run))
+        if job is None or job.schedule is None or job.schedule.succeeded_at_ms is None:
+            return
+        self.put(replace(job, schedule=replace(job.schedule, succeeded_at_ms=at_ms)), at_ms)
 
     def _with_modify_index(self, record: JobRecord) -> JobRecord:
         known = self.records.get(record.info.name)

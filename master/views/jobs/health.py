@@ -25,6 +25,8 @@ from trimast.model.task_lifecycle import TaskState
 
 CRASH_LOOP_FAILURES: Final = 3
 """A service instance is in a crash loop after this many consecutive failures."""
+SKIPS_MIN: Final = 2
+"""A cron job is failing after this many consecutive skips. One is an ordinary overlap."""
 FAILING_JOBS_MAX: Final = 20
 """How many failing jobs of each kind are named. This bounds the number of Prometheus series."""
 _EXAMINED_MAX: Final = 20
@@ -134,7 +136,8 @@ def find_failure(registry: RegistryState, job: JobRecord, now_ms: int | None) ->
     if job.cancelled or job.held:
         return None
     if job.schedule is not None:
-        return _find_failed_runs(registry, job, job.schedule)
+        skipping = _find_skipped_runs(registry, job, job.schedule)
+        return skipping or _find_failed_runs(registry, job, job.schedule)
     for number in registry.jobs.failing.get(job.info.name, ()):
         instance = registry.jobs.instances[job.info.name][number]
         failures = instance.failures - instance.forgiven
@@ -159,6 +162,35 @@ def _is_stable(
     if task is None or not instance.is_running:
         return False
     return now_ms is None or now_ms - task.launched_clock_ms >= HEALTHY_MS
+
+
+def describe_skips(schedule: CronState) -> str:
+    """Return why the latest runs of a cron job were skipped, or "" if the last one has started."""
+    if not schedule.skips:
+        return ""
+    if schedule.skips == 1:
+        return f"the last run was skipped: {schedule.skip_reason}"
+    return f"the last {schedule.skips} runs were skipped: {schedule.skip_reason}"
+
+
+def _find_skipped_runs(
+    registry: RegistryState, job: JobRecord, schedule: CronState
+) -> FailingJob | None:
+    if schedule.skips < SKIPS_MIN:
+        return None
+    runs = list(filter(None, map(registry.jobs.find, schedule.runs)))
+    active = next((run.info.name for run in runs if run.ended_at_ms is None), None)
+    last_end_ms = max((run.ended_at_ms or 0 for run in runs), default=0)
+    if active is None and last_end_ms >= schedule.skipped_ms:
+        return None  # The run that was in the way has finished.
+    return FailingJob(
+        name=job.info.name,
+        owner=job.owner,
+        kind=FailureKind.CRON,
+        reason=describe_skips(schedule),
+        failed_job=active or job.info.name,
+        skipped_runs=schedule.skips,
+    )
 
 
 def _find_failed_runs(

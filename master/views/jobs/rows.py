@@ -25,7 +25,7 @@ from trimast.master.views.jobs.attempts import (
     first_successes,
 )
 from trimast.master.views.jobs.failure_groups import item_of
-from trimast.master.views.jobs.health import describe_wait, find_failure
+from trimast.master.views.jobs.health import describe_skips, describe_wait, find_failure
 from trimast.master.views.jobs.report import started_at_ms
 from trimast.master.views.services.addresses import InstanceAddress, address_of, serving_task
 from trimast.master.views.services.rollouts import Rollout, describe_rollout
@@ -303,7 +303,9 @@ def _describe_progress(registry: RegistryState, job: JobRecord, *, with_messages
     reasons: list[str] = []
     if cron is not None:
         reasons.append(f"runs at {cron.schedule} ({cron.time_zone})")
-    if failure is not None:
+    if job.schedule is not None:
+        reasons.append(describe_skips(job.schedule))
+    if failure is not None and not failure.skipped_runs:
         failure_reason = failure.reason if with_messages else HIDDEN_FAILURES
         reasons.append(failure_reason)
     reasons.append(describe_wait(registry, job, with_messages=with_messages))

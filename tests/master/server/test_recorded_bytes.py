@@ -404,7 +404,18 @@ def test_records_from_before_the_rules_of_release_1_2_are_written_as_they_were_r
     for section, record in records:
         decoder.take(msgpack.encode((section, [Raw(record)])))
     decoder.take(msgpack.encode(("end", [])))
-    assert list(records_in(list(snapshot_chunks(capture(decoder.state))))) == records
+    written = records_in(list(snapshot_chunks(capture(decoder.state))))
+    for (section, record), (written_section, written_record) in zip(records, written, strict=True):
+        read = msgpack.decode(record)
+        kept = without_later_fields(msgpack.decode(written_record), read)
+        assert (written_section, kept) == (section, read)
+
+
+def without_later_fields(written: Any, read: Any) -> Any:
+    """Return a decoded record without the empty fields that were appended to its classes."""
+    if not isinstance(written, list) or not isinstance(read, list) or any(written[len(read) :]):
+        return written
+    return list(map(without_later_fields, written, read))
 
 
 def records_in(chunks: list[bytes]) -> Iterator[tuple[str, bytes]]:

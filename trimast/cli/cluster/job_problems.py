@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from trimast.cli.cluster.problem import NAMED_MAX, Problem, mention_more
-from trimast.model.status import ClusterSummary, FailureKind, advise_on_set_aside
+from trimast.model.status import ClusterSummary, FailingJob, FailureKind, advise_on_set_aside
 from trimast.model.strings import pluralize
 from trimast.model.units import format_duration
 
@@ -31,6 +31,18 @@ def _file_problems(summary: ClusterSummary) -> Iterator[Problem]:
         )
 
 
+def _advise_on_failure(job: FailingJob) -> str:
+    if not job.skipped_runs:
+        return (
+            f"find the cause: trimast job logs --stderr {job.failed_job}; then submit the job "
+            f"again, or: trimast job cancel {job.name}"
+        )
+    remedy = f"trimast explain job {job.failed_job}"
+    if job.failed_job != job.name:
+        remedy += f"; if it hangs: trimast job cancel {job.failed_job}, and set a time limit"
+    return remedy
+
+
 def find_job_problems(summary: ClusterSummary) -> Iterator[Problem]:
     yield from _file_problems(summary)
     jobs = summary.jobs
@@ -49,11 +61,7 @@ def find_job_problems(summary: ClusterSummary) -> Iterator[Problem]:
     yield from mention_more(jobs.set_aside, "jobs are set aside")
     for job in jobs.failing[:NAMED_MAX]:
         kind = "cron job" if job.kind is FailureKind.CRON else "service"
-        yield Problem(
-            f"{kind} {job.name}: {job.reason}",
-            f"find the cause: trimast job logs --stderr {job.failed_job}; then submit the job "
-            f"again, or: trimast job cancel {job.name}",
-        )
+        yield Problem(f"{kind} {job.name}: {job.reason}", _advise_on_failure(job))
     if (total := sum(jobs.failing_counts.values())) > NAMED_MAX:
         yield Problem(f"{total} jobs in total are failing", "trimast jobs")
     if jobs.longest_waiting is not None and jobs.longest_waiting.waited_ms > JOB_WAIT_MAX_MS:

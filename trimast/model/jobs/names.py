@@ -3,7 +3,7 @@
 import re
 from typing import Final
 
-from trimast.model.ids import validate_id
+from trimast.model.ids import JobName, validate_id
 
 NAME_CHARS_MAX: Final = 200
 TIME_CHARS: Final = 18
@@ -31,3 +31,8 @@ def validate_job_name(name: str) -> str | None:
     if _RUN.fullmatch(name):
         return "must not look like the name of a run of a cron job"
     return validate_id(name)
+
+
+def cron_job_of(run: JobName) -> JobName:
+    """Return the name of the cron job that has submitted a run."""
+    return JobName(run.rpartition("@")[0])

@@ -284,6 +284,7 @@ class FailingJob(TypedDict):
     kind: str
     reason: str
     failed_job: str
+    skipped_runs: NotRequired[int]
 
 # trimast.master.views.jobs.failure_groups.FailureGroup
 class FailureGroup(TypedDict):

@@ -5,6 +5,7 @@ from msgspec.structs import replace
 from tests.harness.leader.cron_job import NIGHTLY, pass_time, scheduled
 from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.leader.led_cluster import WALL_OFFSET_MS
+from tests.harness.master.gauges import export_gauges
 from trimast.master.registry.jobs.lifecycle import HEALTHY_MS, LONGEST_DELAY_MS
 from trimast.master.registry.jobs.submission import JobAction
 from trimast.master.views.jobs.explanations import explanation
@@ -17,6 +18,11 @@ from trimast.model.task_lifecycle import TaskState
 
 def summary(cluster: JobCluster) -> JobSummary:
     return summarize_jobs(cluster.registry, cluster.now_ms + WALL_OFFSET_MS)
+
+
+def read_gauge(cluster: JobCluster, metric: str, **labels: str) -> float | None:
+    metrics = export_gauges(cluster.registry, cluster.leader.state)
+    return metrics.get_sample_value(f"trimast_master_{metric}", labels)
 
 
 def crash(cluster: JobCluster, times: int) -> None:
@@ -81,6 +87,44 @@ def test_the_number_of_named_jobs_is_bounded() -> None:
     assert len(summary(cluster).failing) == FAILING_JOBS_MAX
     assert summary(cluster).failing_counts[FailureKind.CRASH_LOOP] == FAILING_JOBS_MAX + 5
     assert summary(cluster).omitted == {"failing": 5}
+
+
+def test_a_cron_job_that_hangs_fails_from_its_second_skipped_run() -> None:
+    cluster = scheduled("* * * * *")
+    pass_time(cluster, 2, ends=False)
+    row = job_row(cluster.registry, cluster.job(NIGHTLY))
+    assert row.reason.endswith("; the last run was skipped: an earlier run had not finished")
+    assert summary(cluster).failing == []
+
+    pass_time(cluster, 1, ends=False)
+    reason = "the last 2 runs were skipped: an earlier run had not finished"
+    run = "nightly@1970-01-01T01:01Z"
+    assert summary(cluster).failing == [FailingJob(NIGHTLY, "", FailureKind.CRON, reason, run, 2)]
+    row = job_row(cluster.registry, cluster.job(NIGHTLY))
+    assert row.reason == f"runs at * * * * * (UTC); {reason}"
+    assert read_gauge(cluster, "job_failing", name=NIGHTLY, owner="", kind="cron_skipped") == 1
+
+    cluster.end(*cluster.all_running)
+    assert summary(cluster).failing == []
+    pass_time(cluster, 1)
+    assert job_row(cluster.registry, cluster.job(NIGHTLY)).reason == "runs at * * * * * (UTC)"
+
+
+def test_the_last_success_of_a_cron_job_outlasts_its_runs() -> None:
+    def read_last_success_s() -> float | None:
+        metric = "cron_job_last_success_timestamp_seconds"
+        return read_gauge(cluster, metric, name=NIGHTLY, owner="")
+
+    cluster = scheduled("* * * * *")
+    assert read_last_success_s() == cluster.job(NIGHTLY).submitted_at_ms / 1000
+    pass_time(cluster, 1)
+    run = cluster.job("nightly@1970-01-01T01:01Z")
+    assert run.ended_at_ms is not None
+    cluster.registry.jobs.forget(run.info.name)
+    assert read_last_success_s() == run.ended_at_ms / 1000
+    pass_time(cluster, 1, ends=False)
+    cluster.end(*cluster.all_running, state=TaskState.FAILED)
+    assert read_last_success_s() == run.ended_at_ms / 1000
 
 
 def test_a_cron_job_fails_until_a_run_succeeds() -> None:
