@@ -4,9 +4,9 @@ import asyncio
 import errno
 import os
 import shutil
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Callable, Collection, Generator, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -14,7 +14,14 @@ from urllib.parse import quote
 
 from msgspec.structs import replace
 
-from trimast.agent.checkpoints.archive import OBJECT_NAME, CheckpointLost, unpack, verify
+from trimast.agent.checkpoints.archive import (
+    OBJECT_NAME,
+    CheckpointLost,
+    Unpacker,
+    read_changes,
+    record_baseline,
+    verify,
+)
 from trimast.agent.checkpoints.storage import CheckpointStorage, HeldCheckpoint
 from trimast.agent.sandbox.contents import delete_directory
 from trimast.agent.sandbox.fetcher.job_inputs import AGENT_TIMEOUT_S, validate_mounted
@@ -29,16 +36,20 @@ from trimast.model.jobs.checkpoints import (
     CheckpointPlan,
     CheckpointSource,
 )
+from trimast.model.strings import pluralize, printable
 from trimast.net.client.http_peer import HasContext, HttpPeer
 from trimast.output.agent_client import AgentClient
 from trimast.output.errors import ReadError
 from trimast.output.protocol import PEER_CHECKPOINT_PATH
 from trimast.process.fair_slots import FairSlots
+from trimast.process.user_paths import open_task_file
 from trimast.stores.confined_store import open_confined
 from trimast.stores.errors import ObjectLost, StoreError
 from trimast.stores.mount_cache import allow_for_cache
 
 THREADS_MAX: Final = 16
+CONFLICTS_SHOWN: Final = 5
+_APPEND: Final = os.O_WRONLY | os.O_APPEND
 
 _Chunks = Generator[bytes, None, None]
 _Consume = Callable[[Iterator[bytes]], None]
@@ -63,22 +74,28 @@ class CheckpointDownloader:
         self, plan: CheckpointPlan, sandbox: Path, owner: Owner | None, wait: StartWait
     ) -> None:
         """Give a task its checkpoint directory. After an error, the task must not start."""
+        unpacker = Unpacker(sandbox, owner, plan.directory)
         source = plan.resume
         if source is None:
             create = partial(_create_directory, sandbox, owner, plan.directory)
             await run_stoppable(None, StopFlag(), create)
-            return
+        else:
+            changes = {member.id: member for member in plan.changes}
+            own_changes = changes.pop(source.id, None)
 
-        def replace_directory(chunks: Iterator[bytes]) -> None:
-            delete_directory(sandbox, plan.directory)
-            if shutil.disk_usage(sandbox).free < source.size_bytes:
-                raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
-            _create_directory(sandbox, owner, plan.directory)
-            with closing(SandboxTree(sandbox, owner)) as tree:
-                unpack(chunks, tree, plan.directory)
+            def replace_directory(chunks: Iterator[bytes]) -> None:
+                delete_directory(sandbox, plan.directory)
+                if shutil.disk_usage(sandbox).free < source.size_bytes:
+                    raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+                _create_directory(sandbox, owner, plan.directory)
+                unpacker.unpack(chunks, 0 if own_changes is None else own_changes.size_bytes)
 
-        with wait.report_if_slow(f"{_name_of(source)} is being copied"):
-            await wait.retry(partial(self._download, source, replace_directory))
+            with wait.report_if_slow(f"{_name_of(source)} is being copied"):
+                await wait.retry(partial(self._download, source, replace_directory))
+                for member in changes.values():
+                    await wait.retry(partial(self._download, member, unpacker.merge, is_part=True))
+        finish = partial(_finish_restore, sandbox, plan.directory, unpacker.conflicts)
+        await run_stoppable(None, StopFlag(), finish)
 
     async def copy(self, source: CheckpointSource, owner: str, wait: StartWait) -> None:
         """Make this agent a holder of a checkpoint."""
@@ -100,9 +117,12 @@ class CheckpointDownloader:
             except OSError as error:
                 raise classify_os_error(error).within(_name_of(source)) from None
 
-    async def _download(self, source: CheckpointSource, consume: _Consume) -> None:
+    async def _download(
+        self, source: CheckpointSource, consume: _Consume, *, is_part: bool = False
+    ) -> None:
+        """Pass an archive to `consume`, or with `is_part` only its changes."""
         stop = StopFlag()
-        work = partial(self._try_sources, source, consume, stop)
+        work = partial(self._try_sources, source, consume, stop, is_part=is_part)
         try:
             async with self._slots.hold(current_user()):
                 await run_stoppable(self._pool, stop, work)
@@ -111,12 +131,15 @@ class CheckpointDownloader:
         except OSError as error:
             raise classify_os_error(error).within(_name_of(source)) from None
 
-    def _try_sources(self, source: CheckpointSource, consume: _Consume, stop: StopFlag) -> None:
+    def _try_sources(
+        self, source: CheckpointSource, consume: _Consume, stop: StopFlag, *, is_part: bool
+    ) -> None:
         errors: list[FetchFailed] = []
         for place, chunks in self._list_sources(source):
             try:
                 with closing(chunks):
-                    consume(verify(chunks, source, stop))
+                    wanted = read_changes(chunks, source.size_bytes) if is_part else chunks
+                    consume(verify(wanted, source, stop))
             except (CheckpointLost, Unavailable) as error:
                 errors.append(error.within(place))
             else:
@@ -188,6 +211,20 @@ def _create_directory(sandbox: Path, owner: Owner | None, directory: str) -> Non
             tree.set_task_mode(descriptor, 0o755)
         finally:
             os.close(descriptor)
+
+
+def _finish_restore(sandbox: Path, directory: str, conflicts: Collection[str]) -> None:
+    """Record what a task starts with, and tell it about conflicts in its stderr."""
+    record_baseline(sandbox, directory, had_conflicts=bool(conflicts))
+    if not conflicts:
+        return
+    paths = printable(", ".join(sorted(conflicts)[:CONFLICTS_SHOWN]))
+    note = (
+        f"trimast: instances of the gang have changed {pluralize(len(conflicts), 'file')}"
+        f" in different ways, so each keeps its own: {paths}\n"
+    )
+    with suppress(OSError), open(open_task_file(sandbox / "stderr", _APPEND), "wb") as stderr:
+        stderr.write(note.encode())
 
 
 def _name_of(source: CheckpointSource) -> str:

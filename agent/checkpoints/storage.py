@@ -17,9 +17,10 @@ from typing import Final
 import structlog
 from msgspec import DecodeError, json
 
-from trimast.agent.checkpoints.archive import check_unchanged, pack
+from trimast.agent.checkpoints.archive import Baseline, check_unchanged, pack
 from trimast.agent.checkpoints.segments import SegmentWriter, read_segments
 from trimast.agent.core.tasks.task import FullDisk
+from trimast.agent.sandbox.contents import Note, read_note
 from trimast.agent.sandbox.fetcher.transfer import StopFlag
 from trimast.agent.sandbox.sandboxes import PRIVATE, owner_of
 from trimast.agent.sandbox.trash import TRASH, empty_trash, remove_trees
@@ -39,6 +40,7 @@ class HeldCheckpoint(Value):
     Attributes:
         digest, size_bytes: The SHA-256 and the size of its archive.
         directory: Its path in the sandbox from which it was taken, or "" for a copy.
+        changes_digest, changes_bytes, had_conflicts: As in `TakenCheckpoint`; unset for a copy.
     """
 
     id: CheckpointId
@@ -47,6 +49,9 @@ class HeldCheckpoint(Value):
     size_bytes: int
     segment_count: int
     directory: str = ""
+    changes_digest: bytes = b""
+    changes_bytes: int = 0
+    had_conflicts: bool = False
 
 
 class CheckpointStorage:
@@ -113,15 +118,24 @@ class CheckpointStorage:
             check_unchanged(sandbox, plan.directory, full_disk)
         if bytes_max is None:
             bytes_max = shutil.disk_usage(sandbox).total  # A sparse file can have any size.
+        # A task that an agent of release 1.2 has started has none, so its changes are unknown.
+        recorded = read_note(sandbox, Note.CHECKPOINT, Baseline)
+        baseline = recorded or Baseline({})
         with self._begin() as archive:
-            pack(sandbox, plan.directory, archive, stop, bytes_max=bytes_max)
+            changes_bytes = pack(
+                sandbox, plan.directory, baseline, archive, stop, bytes_max=bytes_max
+            )
+            digest, changes_digest = _sync_and_hash(archive, changes_bytes, stop)
             held = HeldCheckpoint(
                 id=plan.id,
                 owner=owner_of(sandbox),
-                digest=_sync_and_hash(archive, stop),
+                digest=digest,
                 size_bytes=archive.size_bytes,
                 segment_count=archive.count,
                 directory=plan.directory,
+                changes_digest=b"" if recorded is None else changes_digest,
+                changes_bytes=changes_bytes,
+                had_conflicts=baseline.had_conflicts,
             )
             self._commit(archive.directory, held)
         return held
@@ -169,13 +183,22 @@ class CheckpointStorage:
         return self._root / TRASH / os.urandom(8).hex()
 
 
-def _sync_and_hash(archive: SegmentWriter, stop: StopFlag) -> bytes:
-    """Return the digest of an archive, which is computed while the disk writes the archive."""
+def _sync_and_hash(
+    archive: SegmentWriter, changes_bytes: int, stop: StopFlag
+) -> tuple[bytes, bytes]:
+    """Return the digests of an archive and of its first part, while the disk writes the archive."""
     digest = hashlib.sha256()
     with ThreadPoolExecutor(1, thread_name_prefix="checkpoint-sync") as pool:
         synced = pool.submit(archive.sync)
+        changes_digest = digest.digest()
+        left_bytes = changes_bytes
         for chunk in read_segments(archive.directory, archive.count, archive.size_bytes):
             stop.check()
-            digest.update(chunk)
+            changes = chunk[:left_bytes]
+            digest.update(changes)
+            if changes:
+                changes_digest = digest.digest()
+                left_bytes -= len(changes)
+            digest.update(chunk[len(changes) :])
         synced.result()
-    return digest.digest()
+    return digest.digest(), changes_digest

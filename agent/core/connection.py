@@ -49,6 +49,7 @@ def describe_agent(state: AgentState) -> agent_link.Hello:
         broken_gpus=state.broken_gpus,
         stall=state.stall,
         health_error=state.health_error,
+        merges_checkpoints=True,
         incarnation=state.incarnation,
         is_stopping=state.is_ending_tasks,
         cluster_uuid=state.cluster_uuid,

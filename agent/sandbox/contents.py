@@ -77,6 +77,8 @@ class Note(StrEnum):
     """The patterns of the job's `outputs`."""
     INPUT = ".input"
     """The stamp of each copy of input, or a `FileSet` of many, until those are deleted."""
+    CHECKPOINT = ".checkpoint"
+    """The contents of the checkpoint directory at the start of the task."""
     DELETED_INPUT = ".deleted"
     """The paths of some deleted copies, for error messages."""
     PRUNED = ".pruned"

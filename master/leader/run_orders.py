@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from trimast.master.leader.checkpoints.queries import plan_checkpoint
+from trimast.master.leader.checkpoints.queries import list_changes, plan_checkpoint
 from trimast.master.leader.effects import SendOrder
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.access.secrets import find_secret, validate_use
@@ -19,6 +19,7 @@ from trimast.model.addresses import address_in, join_host_port
 from trimast.model.agent_link import LinkId, RunTask, TaskSecret
 from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.ids import TaskKey
+from trimast.model.jobs.checkpoints import CheckpointPlan
 from trimast.model.jobs.info import (
     JOBS,
     JobInfo,
@@ -35,7 +36,7 @@ from trimast.model.task import TaskInfo, has_image
 
 def run_task(state: LeaderState, link_id: LinkId, task: TaskRecord) -> SendOrder:
     if task.framework_id == JOBS:
-        return SendOrder(link_id, _order_for_job(state, task))
+        return SendOrder(link_id, _order_for_job(state, link_id, task))
     return SendOrder(link_id, _order_for_framework(state, task))
 
 
@@ -84,7 +85,7 @@ def _host_of(state: LeaderState, agent: AgentRecord) -> str:
     return agent.info.hostname
 
 
-def _order_for_job(state: LeaderState, task: TaskRecord) -> RunTask:
+def _order_for_job(state: LeaderState, link_id: LinkId, task: TaskRecord) -> RunTask:
     instance_id = task.instance_id
     number = instance_id.number
     job = state.registry.jobs.records.get(instance_id.job)
@@ -115,8 +116,22 @@ def _order_for_job(state: LeaderState, task: TaskRecord) -> RunTask:
         ),
         secrets=_select_secrets(state.registry, job, version, task.info),
         options=_with_volumes(state.registry, task, options),
-        checkpoint=plan_checkpoint(state.registry, job, task),
+        checkpoint=_plan_checkpoint(state, link_id, job, task),
     )
+
+
+def _plan_checkpoint(
+    state: LeaderState, link_id: LinkId, job: JobRecord, task: TaskRecord
+) -> CheckpointPlan | None:
+    """Return the plan of a task's checkpoint. A gang's changes are cached like its peers."""
+    plan = plan_checkpoint(state.registry, job, task)
+    if plan is None or plan.resume is None or not job.info.policy.is_gang:
+        return plan
+    if not state.agents.links[link_id].merges_checkpoints:
+        return plan
+    if state.jobs.changes[0] != task.fence:
+        state.jobs.changes = task.fence, list_changes(state.registry, plan.resume.id)
+    return replace(plan, changes=state.jobs.changes[1])
 
 
 def _version_of(registry: RegistryState, job: JobRecord, task: TaskRecord) -> JobInfo:

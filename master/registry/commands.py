@@ -4,7 +4,7 @@ from typing import Any, Final, TypeGuard
 
 from trimast.master.registry import epochs, requests, versions
 from trimast.master.registry.access import auth, handover, lockout, logins, secrets
-from trimast.master.registry.checkpoints import copies
+from trimast.master.registry.checkpoints import copies, rewinds
 from trimast.master.registry.cluster import (
     agents,
     autopilot,
@@ -37,6 +37,7 @@ _SUBJECTS: Final = (
     retries,
     copies,
     policy,
+    rewinds,
 )
 
 

@@ -6,6 +6,7 @@ import signal
 import subprocess
 import sys
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -168,3 +169,49 @@ def test_a_disturbed_training_run_repeats_no_step_and_ends_with_the_same_weights
     assert (tmp_path / "results/0/ckpt/embedding").stat().st_size == EMBEDDING_BYTES
     assert eventually(lambda: len(training.list_copies()) == 1)
     assert eventually(lambda: not any(tmp_path.glob("*/agent/*/checkpoints/[0-9]*")))
+
+
+RANK = """
+import os, pathlib, time
+checkpoint = pathlib.Path("ckpt")
+rank, attempt = os.environ["TRIMAST_INDEX"], int(os.environ["TRIMAST_ATTEMPT"])
+print(sorted(f"{path.name}={path.read_text()}" for path in checkpoint.iterdir()), flush=True)
+if (checkpoint / "torn").exists():
+    raise SystemExit("the checkpoint is torn")
+if attempt < 2:
+    (checkpoint / f"shard{rank}").write_text(str(attempt))
+    (checkpoint / "log").write_text(rank)
+    if (rank, attempt) == ("0", 1):
+        (checkpoint / "torn").touch()
+    print("saved", attempt, flush=True)
+    time.sleep(300)
+"""
+
+
+def test_a_gang_resumes_with_all_shards_and_goes_back_behind_a_torn_save(
+    cluster: JoinedCluster,
+) -> None:
+    options = ("--name", "gang", "--count", "2", "--gang", "--cpus", "1", "--checkpoint", "ckpt")
+    cluster.run("submit", *options, "--", "python3", "-c", RANK)
+
+    def read_logs(attempt: int) -> list[str]:
+        return [
+            cluster.run("task", "logs", "--no-follow", f"gang.{rank}.{attempt}")
+            for rank in range(2)
+        ]
+
+    def have_saved(attempt: int) -> bool:
+        return all(f"saved {attempt}" in output for output in read_logs(attempt))
+
+    for attempt in range(2):
+        assert eventually(partial(have_saved, attempt), retry_on=(AssertionError,))
+        cluster.run("job", "restart", "gang")
+    assert eventually(lambda: 'ended_at_ms": null' not in cluster.run("jobs", "--all", "--json"))
+    cluster.run("job", "retry", "gang", "--from-attempt", "0")
+    cluster.run("job", "wait", "gang")
+    for attempt in (1, 3):
+        for rank, output in enumerate(read_logs(attempt)):
+            assert f"['log={rank}', 'shard0=0', 'shard1=0']" in output
+    attempts = json.loads(cluster.run("job", "attempts", "gang.1", "--json"))
+    notes = {attempt["attempt"]: attempt["resume_note"] for attempt in attempts}
+    assert "each kept its own" in notes[1]

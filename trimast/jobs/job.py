@@ -361,6 +361,8 @@ class Job:
         update: bool = False,
         memory: float | str | None = None,
         time_limit: str | None = None,
+        from_attempt: int | None = None,
+        fresh: bool = False,
     ) -> bool:
         """Start the failed and cancelled instances again, and return whether anything changed.
 
@@ -374,6 +376,8 @@ class Job:
                 none has changed. The function of a `map` cannot be updated.
             memory: The memory of each instance, in MiB or as a string such as "2G".
             time_limit: The time limit of each attempt, such as "1h30m".
+            from_attempt: Resume from the checkpoint of this attempt, and delete the later ones.
+            fresh: Start without a checkpoint, and delete all.
 
         Raises:
             ValueError: An argument is invalid, or the job was submitted from another directory.
@@ -387,6 +391,8 @@ class Job:
             update=update,
             memory=memory,
             time_limit=time_limit,
+            from_attempt=from_attempt,
+            fresh=fresh,
         )
         if outcome.is_same_version:
             warnings.warn(outcome.changes[0], stacklevel=2)

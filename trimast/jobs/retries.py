@@ -36,14 +36,18 @@ def retry_job(
     update: bool = False,
     memory: float | str | None = None,
     time_limit: str | None = None,
+    from_attempt: int | None = None,
+    fresh: bool = False,
     notify: Callable[[Summary], None] = warn_about_differences,
 ) -> Retry:
     """Retry a job; see `Job.retry`. `notify` receives the summary of what an update sends."""
     if lost and like is not None:
         raise ValueError("like: cannot be combined with `lost`")
     name = client.resolve(name)
-    given = {"like": like, "memory": memory, "time_limit": time_limit}
+    given = {"like": like, "memory": memory, "time_limit": time_limit, "from_attempt": from_attempt}
     request: dict[str, Any] = {field: value for field, value in given.items() if value is not None}
+    if fresh:
+        request["fresh"] = True
     base = None
     if update or memory is not None or time_limit is not None:
         base = client.retry_base(name, update=update)
@@ -83,10 +87,8 @@ def _describe_version(
             lines.append("code: tasks read it in place, as it is now")
         elif not lines:
             lines.append("code: the uploads differ, perhaps only in times or modes")
-        if "checkpoint" in base["fields"]:
-            lines.append(
-                "checkpoints: those of the old code are used; a new job would start afresh"
-            )
+        if "checkpoint" in base["fields"] and "fresh" not in request:
+            lines.append("checkpoints: those of the old code are used, unless you pass --fresh")
     lines += [f"{name}: {request[name]}" for name in ("memory", "time_limit") if name in request]
     if base["running"]:
         running = pluralize(base["running"], "running instance")

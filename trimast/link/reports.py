@@ -43,6 +43,7 @@ _REPORT: Final = MessageMap(
         "timestamp_ms": Converter(int, lambda time_ms: min(max(time_ms, 0), TIMESTAMP_MS_MAX)),
         "last_error_line": Converter(str, lambda line: line[:ERROR_LINE_CHARS_MAX]),
         "digest": Converter(bytes, lambda digest: digest[:DIGEST_BYTES]),
+        "changes_digest": Converter(bytes, lambda digest: digest[:DIGEST_BYTES]),
         "error": Converter(str, lambda error: printable(error)[:ERROR_LINE_CHARS_MAX]),
         "labels": Converter(LABELS.write, _read_labels),
         Resources: REPORTED_RESOURCES,

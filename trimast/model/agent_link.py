@@ -308,6 +308,7 @@ class Hello(Value):
         moved_from: The incarnation whose disk this is according to an operator, or "".
         cluster_uuid: The id of the cluster that has registered it, or "" if it knows none.
         health_error: See `Health`.
+        merges_checkpoints: Whether it knows `CheckpointPlan.changes`, unlike release 1.2.
     """
 
     link_id: LinkId
@@ -327,6 +328,7 @@ class Hello(Value):
     moved_from: str = ""
     cluster_uuid: str = ""
     health_error: str = ""
+    merges_checkpoints: bool = False
 
 
 class StopAnnounced(Value):

@@ -14,6 +14,10 @@ from trimast.master.api.jobs.routes import JobActionRequest, find_job, find_like
 from trimast.master.api.jobs.stored_files import HoldFiles, require_files
 from trimast.master.api.router import Body, Call, Count, route
 from trimast.master.registry.access.ownership import bind_stored_files
+from trimast.master.registry.checkpoints.rewinds import (
+    RetryFromCheckpoint,
+    RetryVersionFromCheckpoint,
+)
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.retries import RetryWithVersion, validate_new_version
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, validate_index
@@ -62,6 +66,8 @@ class RetryRequest(JobActionRequest, frozen=True):
         update: The code from now on. The tag of the job's image is also looked up again.
         memory: The job's `memory` from now on.
         time_limit: The job's `time_limit` from now on.
+        from_attempt: Resume from the checkpoint of this attempt, and delete the later ones.
+        fresh: Start without a checkpoint, and delete all.
     """
 
     like: Count | None = None
@@ -69,6 +75,8 @@ class RetryRequest(JobActionRequest, frozen=True):
     update: CodeUpdate | None = None
     memory: float | str | None = None
     time_limit: str | None = None
+    from_attempt: Count | None = None
+    fresh: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -159,24 +167,30 @@ class RetryRoutes:
         if refusal := validate_index(name, job, check_index):
             raise ApiError.from_refusal(refusal)
         only = await _select_like(call, job, body)
-        info = _derive_version(call, job, body)
-        if info is None:
-            command = ControlJob(name, JobAction.RETRY, body.reason, lost=body.lost, only=only)
-        else:
-            command = RetryWithVersion(
-                name,
-                JobAction.RETRY,
-                lost=body.lost,
-                only=only,
-                info=info,
-                check_index=job.modify_index,
-                has_new_code=body.update is not None,
-            )
+        command = _build_command(job, body, only, _derive_version(call, job, body))
         async with require_files(self._hold_files, call, command):
             response = await call.commit(command)
         log.info("job_action_requested", job=name, action=JobAction.RETRY, reason=body.reason)
         is_changed = not isinstance(response.outcome, Refused)
         return _describe(call, find_revision(call, name), is_changed=is_changed)
+
+
+def _build_command(
+    job: JobRecord, body: RetryRequest, only: bytes, info: JobInfo | None
+) -> ControlJob:
+    is_rewind = body.fresh or body.from_attempt is not None
+    if body.fresh and body.from_attempt is not None:
+        raise ApiError(400, "fresh: cannot be combined with `from_attempt`")
+    if is_rewind and not job.info.run.checkpoint:
+        raise ApiError(409, f"{job.info.name} has no `checkpoint`, so a retry always starts afresh")
+    fields: dict[str, Any] = {"reason": body.reason, "lost": body.lost, "only": only}
+    if is_rewind:
+        fields["attempt"] = body.from_attempt
+    kind: type[ControlJob] = RetryFromCheckpoint if is_rewind else ControlJob
+    if info is not None:
+        kind = RetryVersionFromCheckpoint if is_rewind else RetryWithVersion
+        fields.update(info=info, check_index=job.modify_index, has_new_code=body.update is not None)
+    return kind(job.info.name, JobAction.RETRY, **fields)
 
 
 def _describe(call: Call, job: JobRevision, *, is_changed: bool) -> RetryResult:

@@ -21,6 +21,7 @@ STUB: Final = Path(responses.__file__).with_suffix(".pyi")
 ADDED_KEYS: Final[Mapping[str, set[str]]] = {
     "Access": {"removed_masters"},
     "AgentSummary": {"failed_starts"},
+    "AttemptRow": {"has_checkpoint"},
     "AuditCheck": {"copy_error", "is_partial"},
     "ClusterSummary": {"policy_conflicts", "spares_max", "unstarted_masters"},
     "FailingJob": {"skipped_runs"},

@@ -91,7 +91,8 @@ def _evacuate(
     """Order copies of a group's checkpoints, until their holder or all targets are busy."""
     memory = state.evacuation
     jobs = state.registry.jobs
-    for number, attempt in list(jobs.checkpoints.members_of(group)):
+    # A shutdown may not leave time for all, so the newest checkpoints go first.
+    for number, attempt in list(reversed(jobs.checkpoints.members_of(group))):
         yield None
         if memory.load[holder] >= COPIES_PER_AGENT_MAX:
             return

@@ -1,5 +1,7 @@
 """Tells agents where checkpoints are, and who needs them."""
 
+from collections.abc import Iterable
+
 from msgspec.structs import replace
 
 from trimast.master.leader.state import LeaderState
@@ -42,6 +44,23 @@ def plan_checkpoint(
         # It was lost after the choice. The agent declines the task, which leads to a new choice.
         return replace(plan, resume=CheckpointSource(replace(own_id, attempt=source), b"", 0))
     return replace(plan, resume=locate(registry, job, number, checkpoint, lineage.offered))
+
+
+def list_changes(registry: RegistryState, resume: CheckpointId) -> tuple[CheckpointSource, ...]:
+    """Return what each member of a gang has changed in an attempt, or () if that is not known."""
+    job = registry.jobs.records[resume.job]
+    changes: list[CheckpointSource] = []
+    for number in range(job.info.count):
+        lineage = registry.jobs.checkpoints.of(resume.job, number)
+        checkpoint = lineage.find(resume.attempt)
+        if checkpoint is None or checkpoint.is_unchanged:
+            continue
+        if not checkpoint.changes_digest:
+            return ()
+        source = locate(registry, job, number, checkpoint, lineage.offered or checkpoint.holders)
+        digest = checkpoint.changes_digest
+        changes.append(replace(source, digest=digest, size_bytes=checkpoint.changes_bytes))
+    return tuple(changes)
 
 
 def locate(
@@ -104,15 +123,22 @@ def _is_being_fetched(
     registry: RegistryState, holder: AgentId, checkpoint_id: CheckpointId
 ) -> bool:
     """Return whether an attempt that knows of no other holder has yet to start."""
-    task = _find_current_task(registry, checkpoint_id.job, checkpoint_id.number)
-    if task is None or task.state not in (TaskState.STAGING, TaskState.STARTING):
+    name = checkpoint_id.job
+    lineage = registry.jobs.checkpoints.of(name, checkpoint_id.number)
+    source = lineage.resumptions[-1].source
+    if lineage.offered != (holder,) or source != checkpoint_id.attempt:
         return False
-    lineage = registry.jobs.checkpoints.of(checkpoint_id.job, checkpoint_id.number)
-    return lineage.offered == (holder,)
+    readers: Iterable[int] = (checkpoint_id.number,)
+    # Only an agent that leaves acts on the result, so no other is worth a look at the whole gang.
+    agent = registry.agents.get(holder)
+    if registry.jobs.records[name].info.policy.is_gang and agent and not agent.rules.accepts_tasks:
+        readers = registry.jobs.instances.get(name, ())
+    tasks = filter(None, (_find_current_task(registry, name, number) for number in readers))
+    return any(task.state in (TaskState.STAGING, TaskState.STARTING) for task in tasks)
 
 
 def find_readable_checkpoints(state: LeaderState, read: InputRead) -> JobRecord | None:
-    """Return the job, if the reader runs the instance or was ordered to copy its checkpoint."""
+    """Return the job, if the reader runs the instance or its gang, or was ordered to copy it."""
     registry = state.registry
     job = registry.jobs.records.get(JobName(read.job))
     if job is None or job.index != read.index or read.checkpoint_of is None:
@@ -121,6 +147,8 @@ def find_readable_checkpoints(state: LeaderState, read: InputRead) -> JobRecord 
         return None
     task = _find_current_task(registry, job.info.name, read.checkpoint_of)
     if task is not None and task.agent_id == read.agent_id:
+        return job
+    if job.info.policy.is_gang and read.agent_id in registry.jobs.running_on(job.info.name):
         return job
     copy = state.evacuation.copies.get((job.info.name, read.checkpoint_of))
     if copy is not None and copy.target == read.agent_id and copy.id.job_index == job.index:

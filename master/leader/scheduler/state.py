@@ -32,6 +32,7 @@ from trimast.master.registry.jobs.starts import StartInstances
 from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.services.targets import next_version
 from trimast.model.ids import JobName
+from trimast.model.jobs.checkpoints import CheckpointSource
 from trimast.model.jobs.info import InstanceId, JobInfo
 from trimast.model.ports import PortPicker
 
@@ -52,6 +53,7 @@ class JobScheduler:
         paces: The measured instance duration of each running job.
         scaling: The services with `scale`, in the order of their next examination.
         peers: The fence and the addresses of the most recently started gang.
+        changes: The fence and the checkpoints to merge of the most recently resumed gang.
         inputs: The inputs of recently started jobs.
     """
 
@@ -92,6 +94,7 @@ class JobScheduler:
 
     # Caches for the orders that agents get.
     peers: tuple[int, tuple[str, ...]] = (0, ())
+    changes: tuple[int, tuple[CheckpointSource, ...]] = (0, ())
     inputs: InputLocator = field(default_factory=InputLocator)
 
     @property

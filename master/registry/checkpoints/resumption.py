@@ -22,6 +22,11 @@ from trimast.model.jobs.start_error import StartError
 HOLDER_AWAITED_MS: Final = 15 * 60_000
 """How long an absent holder is awaited at least. That is enough for a reboot."""
 RESUMPTIONS_MIN: Final = 8
+PROVEN_MAX: Final = 2
+"""Failures displace neither the last checkpoint before them, which may be torn, nor its source."""
+_ORDERLY_STOPS: Final = (EndReason.TIME_LIMIT, EndReason.AGENT_STOPPED)
+"""These count as failures, but say nothing against a checkpoint."""
+_CONFLICT: Final = "instances had changed the same file, and each kept its own; see its stderr"
 
 
 def record_end(
@@ -43,10 +48,12 @@ def record_end(
         for lineage in _team_of(state, job, record):
             table.put(replace(lineage, checkpoints=(), offered=(), gaps=(gap,)))
         return
+    if taken is not None and not state.has_rules_of_2_0:
+        taken = replace(taken, changes_digest=b"", changes_bytes=0, had_conflicts=False)
     table.put(_with_end(table.of(name, record.number), record, fence, taken))
     if is_gang and state.jobs.number_running(name):
         return
-    _prune(state, job, _team_of(state, job, record))
+    _prune(state, job, _team_of(state, job, record), record.attempt)
     if record.attempt < state.restore.first_attempt:
         # The lost cluster may have replaced this attempt after the backup.
         for lineage in _team_of(state, job, record):
@@ -76,15 +83,27 @@ def _with_end(
         holders=(record.agent_id,),
         is_stored=taken.is_stored,
         is_empty=taken.is_empty,
+        changes_digest=taken.changes_digest,
+        changes_bytes=taken.changes_bytes,
     )
+    if taken.had_conflicts:
+        lineage = lineage.with_note(record.attempt, _CONFLICT)
     return replace(lineage, checkpoints=(*lineage.checkpoints, checkpoint), gaps=())
 
 
-def _prune(state: RegistryState, job: JobRecord, team: Sequence[Lineage]) -> None:
-    """Keep the newest complete attempt of an idle team, and the newest stored one before it."""
+def _prune(state: RegistryState, job: JobRecord, team: Sequence[Lineage], ended: int) -> None:
+    """Drop the checkpoints of an idle team from which no attempt needs to resume.
+
+    It keeps its newest complete attempt, those to fall back on if that is torn, and the newest
+    stored one before it.
+    """
     newest = _find_newest(team, lambda _checkpoint: True)
     fallback = _find_newest(team, lambda kept: kept.is_stored and kept.attempt != newest)
     attempts = {newest, fallback}
+    if state.has_rules_of_2_0 and _has_progressed(state, team, ended):
+        attempts.add(team[0].resumption_of(ended).source)
+    elif state.has_rules_of_2_0:
+        attempts.update(sorted(_find_complete(team, lambda _checkpoint: True))[:PROVEN_MAX])
     if job.info.policy.is_gang and len(team) < job.info.count:
         # A retry brings the failed instances back, and needs an attempt that they have too.
         gang = [
@@ -97,6 +116,20 @@ def _prune(state: RegistryState, job: JobRecord, team: Sequence[Lineage]) -> Non
             gaps = lineage.with_gap(_describe_incomplete(lineage.checkpoints[-1])).gaps
         needed = tuple(kept for kept in lineage.checkpoints if kept.attempt in attempts)
         state.jobs.checkpoints.put(replace(lineage, checkpoints=needed, gaps=gaps))
+
+
+def _has_progressed(state: RegistryState, team: Sequence[Lineage], attempt: int) -> bool:
+    """Return whether an attempt has saved without failing, which proves what it resumed from."""
+    has_saved = False
+    for lineage in team:
+        checkpoint = lineage.find(attempt)
+        record = state.jobs.attempts.latest(lineage.job, lineage.number)
+        if checkpoint is None or record is None:
+            return False
+        if record.is_failure and record.reason not in _ORDERLY_STOPS:
+            return False
+        has_saved |= not checkpoint.is_unchanged
+    return has_saved
 
 
 def choose_checkpoints(state: RegistryState, job: JobRecord, started: Sequence[TaskRecord]) -> None:
@@ -164,8 +197,12 @@ def _team_of(state: RegistryState, job: JobRecord, record: Attempt) -> list[Line
 
 def _find_newest(team: Sequence[Lineage], accepts: Callable[[Checkpoint], bool]) -> int | None:
     """Return the newest attempt of which each member has an acceptable checkpoint, or None."""
+    return max(_find_complete(team, accepts), default=None)
+
+
+def _find_complete(team: Sequence[Lineage], accepts: Callable[[Checkpoint], bool]) -> set[int]:
     attempts = [{kept.attempt for kept in member.checkpoints if accepts(kept)} for member in team]
-    return max(set.intersection(*attempts), default=None)
+    return set.intersection(*attempts)
 
 
 def _is_available(state: RegistryState, job: JobRecord, checkpoint: Checkpoint) -> bool:

@@ -30,6 +30,13 @@ class Checkpoint(Value):
     holders: Holders
     is_stored: bool
     is_empty: bool
+    changes_digest: bytes = b""
+    changes_bytes: int = 0
+
+    @property
+    def is_unchanged(self) -> bool:
+        """Whether its attempt is known to have saved nothing."""
+        return bool(self.changes_digest) and not self.changes_bytes
 
 
 class Resumption(Value):
@@ -83,6 +90,13 @@ class Lineage(Value):
 
     def describe_gaps(self) -> str:
         return "; ".join(self.gaps)
+
+    def with_note(self, attempt: int, note: str) -> "Lineage":
+        """Return this lineage with a further note on how its newest attempt has resumed."""
+        resumption = self.resumption_of(attempt)
+        notes = "; ".join(filter(None, (resumption.note, note)))
+        earlier = (kept for kept in self.resumptions if kept.first_attempt < attempt)
+        return replace(self, resumptions=(*earlier, Resumption(attempt, resumption.source, notes)))
 
     def resumption_of(self, attempt: int) -> Resumption:
         for resumption in reversed(self.resumptions):

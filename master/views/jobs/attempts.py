@@ -55,6 +55,7 @@ class AttemptRow:
         resumed_from: The attempt whose checkpoint it was given, or null.
         resume_note: Why it was given no checkpoint, an older one or an empty one. It is "" in a
             job without `checkpoint`, and if the masters no longer know what the attempt was given.
+        has_checkpoint: Whether its own checkpoint is kept, so that a retry can resume from it.
         item: The item or the parameters of its instance, as in the list of instances.
         parameters: The parameters of its instance by name.
         may_lack_earlier: Whether this is the oldest listed attempt of its instance, and the
@@ -84,6 +85,7 @@ class AttemptRow:
     version: int | None = None
     resumed_from: int | None = None
     resume_note: str = ""
+    has_checkpoint: bool = False
     item: str = ""
     parameters: dict[str, Parameter] = field(default_factory=dict)
     may_lack_earlier: bool = False
@@ -221,9 +223,11 @@ def attempt_row(
     registry: RegistryState, job: JobRecord, attempt: Attempt, *, is_deciding: bool
 ) -> AttemptRow:
     resumption = UNKNOWN_RESUMPTION
+    has_checkpoint = False
     if job.info.run.checkpoint and job.info.name in registry.jobs.records:
         lineage = registry.jobs.checkpoints.of(job.info.name, attempt.number)
         resumption = lineage.resumption_of(attempt.attempt)
+        has_checkpoint = lineage.find(attempt.attempt) is not None
     return AttemptRow(
         number=attempt.number,
         attempt=attempt.attempt,
@@ -248,6 +252,7 @@ def attempt_row(
         version=version_of_attempt(job, attempt.attempt),
         resumed_from=resumption.source,
         resume_note=resumption.note,
+        has_checkpoint=has_checkpoint,
         item=item_of(job, attempt.number),
         parameters=items_of(job.info).values_of(attempt.number),
     )

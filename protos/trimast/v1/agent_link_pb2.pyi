@@ -466,6 +466,7 @@ class Hello(_message.Message):
     CLUSTER_UUID_FIELD_NUMBER: _builtins.int
     KEEPS_CHECKPOINTS_FIELD_NUMBER: _builtins.int
     HEALTH_ERROR_FIELD_NUMBER: _builtins.int
+    MERGES_CHECKPOINTS_FIELD_NUMBER: _builtins.int
     agent_id: _builtins.str
     """Empty if the agent was never registered."""
     epoch_seen: _builtins.int
@@ -494,6 +495,8 @@ class Hello(_message.Message):
     """True since release 1.2. Masters refuse older agents."""
     health_error: _builtins.str
     """As in Health."""
+    merges_checkpoints: _builtins.bool
+    """Whether it knows CheckpointPlan.changes. True since release 2.0."""
     @_builtins.property
     def description(self) -> Global___AgentDescription: ...
     @_builtins.property
@@ -531,10 +534,11 @@ class Hello(_message.Message):
         cluster_uuid: _builtins.str = ...,
         keeps_checkpoints: _builtins.bool = ...,
         health_error: _builtins.str = ...,
+        merges_checkpoints: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["description", b"description", "incarnation", b"incarnation"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "broken_gpus", b"broken_gpus", "can_bridge", b"can_bridge", "cluster_uuid", b"cluster_uuid", "description", b"description", "epoch_seen", b"epoch_seen", "health_error", b"health_error", "incarnation", b"incarnation", "inventory_digest", b"inventory_digest", "is_short_of_space", b"is_short_of_space", "is_stopping", b"is_stopping", "job_volumes", b"job_volumes", "keeps_checkpoints", b"keeps_checkpoints", "keeps_job_volumes", b"keeps_job_volumes", "link_version", b"link_version", "moved_from", b"moved_from", "stall", b"stall", "volume_roots", b"volume_roots"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "broken_gpus", b"broken_gpus", "can_bridge", b"can_bridge", "cluster_uuid", b"cluster_uuid", "description", b"description", "epoch_seen", b"epoch_seen", "health_error", b"health_error", "incarnation", b"incarnation", "inventory_digest", b"inventory_digest", "is_short_of_space", b"is_short_of_space", "is_stopping", b"is_stopping", "job_volumes", b"job_volumes", "keeps_checkpoints", b"keeps_checkpoints", "keeps_job_volumes", b"keeps_job_volumes", "link_version", b"link_version", "merges_checkpoints", b"merges_checkpoints", "moved_from", b"moved_from", "stall", b"stall", "volume_roots", b"volume_roots"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1238,12 +1242,15 @@ class CheckpointPlan(_message.Message):
     ID_FIELD_NUMBER: _builtins.int
     RESUME_FIELD_NUMBER: _builtins.int
     IS_TAKEN_AFTER_SUCCESS_FIELD_NUMBER: _builtins.int
+    CHANGES_FIELD_NUMBER: _builtins.int
     directory: _builtins.str
     is_taken_after_success: _builtins.bool
     @_builtins.property
     def id(self) -> Global___CheckpointId: ...
     @_builtins.property
     def resume(self) -> Global___CheckpointSource: ...
+    @_builtins.property
+    def changes(self) -> _containers.RepeatedCompositeFieldContainer[Global___CheckpointSource]: ...
     def __init__(
         self,
         *,
@@ -1251,10 +1258,11 @@ class CheckpointPlan(_message.Message):
         id: Global___CheckpointId | None = ...,
         resume: Global___CheckpointSource | None = ...,
         is_taken_after_success: _builtins.bool = ...,
+        changes: _abc.Iterable[Global___CheckpointSource] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["id", b"id", "resume", b"resume"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["directory", b"directory", "id", b"id", "is_taken_after_success", b"is_taken_after_success", "resume", b"resume"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["changes", b"changes", "directory", b"directory", "id", b"id", "is_taken_after_success", b"is_taken_after_success", "resume", b"resume"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -116,11 +116,17 @@ class StatusUpdate(_message.Message):
         IS_STORED_FIELD_NUMBER: _builtins.int
         ERROR_FIELD_NUMBER: _builtins.int
         IS_EMPTY_FIELD_NUMBER: _builtins.int
+        CHANGES_DIGEST_FIELD_NUMBER: _builtins.int
+        CHANGES_BYTES_FIELD_NUMBER: _builtins.int
+        HAD_CONFLICTS_FIELD_NUMBER: _builtins.int
         digest: _builtins.bytes
         size_bytes: _builtins.int
         is_stored: _builtins.bool
         error: _builtins.str
         is_empty: _builtins.bool
+        changes_digest: _builtins.bytes
+        changes_bytes: _builtins.int
+        had_conflicts: _builtins.bool
         def __init__(
             self,
             *,
@@ -129,10 +135,13 @@ class StatusUpdate(_message.Message):
             is_stored: _builtins.bool = ...,
             error: _builtins.str = ...,
             is_empty: _builtins.bool = ...,
+            changes_digest: _builtins.bytes = ...,
+            changes_bytes: _builtins.int = ...,
+            had_conflicts: _builtins.bool = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["digest", b"digest", "error", b"error", "is_empty", b"is_empty", "is_stored", b"is_stored", "size_bytes", b"size_bytes"]  # noqa: Y015
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["changes_bytes", b"changes_bytes", "changes_digest", b"changes_digest", "digest", b"digest", "error", b"error", "had_conflicts", b"had_conflicts", "is_empty", b"is_empty", "is_stored", b"is_stored", "size_bytes", b"size_bytes"]  # noqa: Y015
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -260,6 +260,7 @@ def test_what_cannot_be_restored_is_not_taken(
     monkeypatch.setattr(archive, "ENTRIES_MAX", 0)
     with pytest.raises(OSError, match="more than 0 files"):
         attempts.take()
+    monkeypatch.undo()
     os.truncate(attempts.left / "state", 10**8)
     with pytest.raises(OSError, match="disk limit"):
         attempts.take()

@@ -42,6 +42,10 @@ from trimast.master.registry.access.logins import (
 )
 from trimast.master.registry.access.secrets import DeleteSecret, SetSecret
 from trimast.master.registry.checkpoints.copies import UpdateCheckpointHolders
+from trimast.master.registry.checkpoints.rewinds import (
+    RetryFromCheckpoint,
+    RetryVersionFromCheckpoint,
+)
 from trimast.master.registry.cluster.agents import (
     AdmitAgent,
     DrainAgent,
@@ -341,6 +345,10 @@ EVERY_COMMAND: Final[list[Command]] = [
     EvictJobs(((JOB, 7),), from_past=True),
     EvictTombstones(((TaskKey(FRAMEWORK, TASK), 7),), (FRAMEWORK,)),
     FinishManifests((("ann/train.7.0000000000008", 9),)),
+    RetryFromCheckpoint(JOB, JobAction.RETRY, attempt=2),
+    RetryVersionFromCheckpoint(
+        JOB, JobAction.RETRY, info=FULL_JOB, check_index=3, has_new_code=True, attempt=None
+    ),
     UpdateCheckpointHolders(CheckpointId(JOB, 7, 0, 1, 9), (AGENT,), (AgentId("a2"),)),
     RecordSurvivors(AGENT, (Survivor(JOB, 0, 1, AGENT, (31_000,)),)),
     AdoptPolicy(PolicyRecord((("jobs_max", 7), ("preempt", True)), (("jobs_max", "why"),)), b"key"),

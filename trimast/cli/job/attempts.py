@@ -26,6 +26,7 @@ COLUMNS: Final = (
     "cpu",
     "memory",
     "resumed",
+    "checkpoint",
     "error",
 )
 
@@ -55,7 +56,7 @@ def attempts(name: str, as_json: bool, target: Target) -> None:
         columns,
         as_json=False,
         empty_message=f"no attempt has finished yet; see: trimast job show {name}",
-        optional_columns=("item", "resumed", "error"),
+        optional_columns=("item", "resumed", "checkpoint", "error"),
     )
 
 
@@ -78,6 +79,7 @@ def _row(attempt: AttemptRow) -> Row:
         "cpu": None if cpu_ms is None else format_elapsed(cpu_ms),
         "memory": None if peak is None else format_mib(peak),
         "resumed": _describe_resumption(attempt),
+        "checkpoint": "kept" if attempt.get("has_checkpoint") else "",
         "error": _describe_error(attempt),
     }
 

@@ -35,6 +35,13 @@ from trimast.net.errors import Conflict, Denied, NotFound
     is_flag=True,
     help="Also run the instances that are done, but whose results are gone or unreachable.",
 )
+@click.option(
+    "--from-attempt",
+    type=click.IntRange(0),
+    metavar="NUMBER",
+    help="Resume from the checkpoint of this attempt, and delete the later ones.",
+)
+@click.option("--fresh", is_flag=True, help="Start without a checkpoint, and delete all.")
 @masters_options
 def retry(names: tuple[str, ...], target: Target, **options: Any) -> None:
     """Retry failed and cancelled instances, under their numbers.

@@ -61,12 +61,15 @@ class CheckpointPlan(Value):
         id: The id of the checkpoint that this attempt leaves.
         resume: What the directory must contain before the process starts, or None.
         is_taken_after_success: True in a gang, whose successful instances may have to restart.
+        changes: In a gang, the members' changes to merge into `resume`, by instance number. Each
+            has the digest and the size of only that part of its archive.
     """
 
     directory: str
     id: CheckpointId
     resume: CheckpointSource | None = None
     is_taken_after_success: bool = False
+    changes: tuple[CheckpointSource, ...] = ()
 
 
 class TakenCheckpoint(Value):
@@ -77,6 +80,10 @@ class TakenCheckpoint(Value):
         is_stored: Whether it is also complete in the job's result store.
         error: Why the attempt has left no checkpoint, or "".
         is_empty: Whether the directory has no entries.
+        changes_digest, changes_bytes: The SHA-256 and the size of the first part of its archive,
+            which has what the attempt has changed. Agents of release 1.2 report no digest.
+        had_conflicts: Whether the attempt began with files that members of its gang had changed
+            in different ways.
     """
 
     digest: bytes = b""
@@ -84,6 +91,9 @@ class TakenCheckpoint(Value):
     is_stored: bool = False
     error: str = ""
     is_empty: bool = False
+    changes_digest: bytes = b""
+    changes_bytes: int = 0
+    had_conflicts: bool = False
 
 
 class CheckpointNeed(StrEnum):

@@ -122,6 +122,7 @@ class AttemptRow(TypedDict):
     version: int | None
     resumed_from: int | None
     resume_note: str
+    has_checkpoint: NotRequired[bool]
     item: str
     parameters: dict[str, str | int | float | bool]
     may_lack_earlier: bool

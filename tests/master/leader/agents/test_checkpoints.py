@@ -17,6 +17,10 @@ from trimast.master.leader.events import BrakeReleased
 from trimast.master.leader.settings import LeaderSettings
 from trimast.master.registry.checkpoints import resumption
 from trimast.master.registry.checkpoints.copies import count_only_on
+from trimast.master.registry.checkpoints.rewinds import (
+    RetryFromCheckpoint,
+    RetryVersionFromCheckpoint,
+)
 from trimast.master.registry.checkpoints.table import CheckpointTable
 from trimast.master.registry.cluster.agents import DrainAgent, ForgetAgent, RemoveAgent
 from trimast.master.registry.cluster.pool_records import Stage
@@ -336,6 +340,91 @@ def test_a_retry_with_new_code_resumes() -> None:
     )
     assert training.job().version == 2
     assert training.finish() == [(0, "")]
+
+
+def list_kept(training: Training) -> list[int]:
+    rows = attempt_rows(training.registry, training.job(), range(1))
+    return sorted(row.attempt for row in rows if row.has_checkpoint)
+
+
+def with_a_torn_checkpoint(**fields: Any) -> Training:
+    """Return a job whose attempt 2 was moved in the middle of a save, so that 3 and 4 failed."""
+    training = Training(A1, retries=1, **fields)
+    for _ in range(3):
+        training.stop()
+        training.work(2)
+    for attempt in (3, 4):
+        training.exit(f"job.0.{attempt}")
+        training.work(3)
+    return training
+
+
+@pytest.mark.parametrize("fields", [{}, {"gang": True, "count": 2}])
+@pytest.mark.parametrize("attempt", [1, None])
+def test_a_retry_can_go_back_behind_a_torn_checkpoint(
+    attempt: int | None, fields: dict[str, Any]
+) -> None:
+    training = with_a_torn_checkpoint(**fields)
+    assert list_kept(training) == [1, 2, 4]
+    training.decide(RetryFromCheckpoint(JOB, JobAction.RETRY, attempt=attempt))
+    for source, note in training.finish():
+        assert source == attempt
+        assert note.startswith("it was retried")
+
+
+def test_a_retry_with_new_code_can_start_afresh() -> None:
+    training = with_a_torn_checkpoint()
+    job = training.job()
+    retry = RetryVersionFromCheckpoint(
+        JOB,
+        JobAction.RETRY,
+        info=job.info.with_run(cwd="fixed"),
+        check_index=job.modify_index,
+        has_new_code=True,
+        attempt=None,
+    )
+    training.decide(replace(retry, check_index=1))
+    assert list_kept(training) == [1, 2, 4]
+    training.decide(retry)
+    assert training.finish() == [(None, "it was retried without a checkpoint")]
+
+
+def test_a_retry_from_a_checkpoint_that_is_gone_changes_nothing() -> None:
+    training = with_a_torn_checkpoint()
+    response = training.decide(RetryFromCheckpoint(JOB, JobAction.RETRY, attempt=0))
+    assert "choose one of its attempts 1, 2, 4" in str(response)
+    assert list_kept(training) == [1, 2, 4]
+    assert not training.all_running
+
+
+def test_an_attempt_that_is_stopped_before_it_saves_displaces_no_checkpoint() -> None:
+    training = Training(A1)
+    for changes_bytes in (1, 1, 0, 0):
+        training.stop()
+        [task_id] = training.all_running
+        training.exit(task_id, TaskState.KILLED, changes_digest=b"x", changes_bytes=changes_bytes)
+        training.work(2)
+    assert list_kept(training) == [0, 1, 3]
+
+
+@pytest.mark.parametrize("is_upgraded", [True, False])
+def test_each_member_of_a_gang_is_told_the_changes_of_all(is_upgraded: bool) -> None:
+    training = Training(A1, A2, gang=True, count=3, strategy="spread")
+    for link in training.leader.state.agents.links.values():
+        link.merges_checkpoints = is_upgraded
+    training.stop()
+    for number, changes_bytes in enumerate((7, 0, 9)):
+        details = {"changes_digest": b"x", "changes_bytes": changes_bytes}
+        training.exit(f"job.{number}.0", TaskState.KILLED, **details)
+    training.work(2)
+    for number in range(3):
+        changes = training.plan_of(f"job.{number}.1").changes
+        expected = [(0, 7), (2, 9)] if is_upgraded else []
+        assert [(member.id.number, member.size_bytes) for member in changes] == expected
+        assert training.may_read(A1, number)
+        assert training.may_read(A2, number)
+    training.connect(A3)
+    assert not training.may_read(A3)
 
 
 def test_a_finished_job_keeps_its_checkpoints_for_a_week_or_until_it_is_forgotten() -> None:
