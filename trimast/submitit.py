@@ -50,7 +50,7 @@ _JOB_FIELDS: Final = {
 }
 """Parameters that are passed on unchanged. AutoExecutor would divert a name that Slurm has, too."""
 _SIGNAL_SKEW_S: Final = 0.5
-"""How long a failed call waits for a signal that has reached its children or peers first."""
+"""How long a failed call waits for a signal that has reached its peers first."""
 _STATES: Final = {
     "waiting": "PENDING",
     "done": "COMPLETED",
@@ -353,8 +353,8 @@ class TrimastJobEnvironment(job_environment.JobEnvironment):  # type: ignore[mis
 class _InterruptibleCall:
     """A call that has no outcome once it has been asked to stop, so that it runs again.
 
-    The signal reaches all processes of a gang. It terminates the programs that the call has
-    started, and its peers, so what the call returns or raises afterwards means nothing.
+    The signal reaches all instances of a gang. It terminates the peers of the call, so what the
+    call returns or raises afterwards means nothing.
     """
 
     def __init__(self, function: Callable[[], Any], handler: Any) -> None:

@@ -104,16 +104,18 @@ class FindProcess(Value):
 
 
 class TerminateProcess(Value):
-    """Ask all processes of a task to stop, with a signal.
+    """Ask a task to stop, with a signal.
 
     Attributes:
         reports_killed: See `Kill` in `agent/core/tasks/task.py`.
+        spares_workers: See `agent/launcher/stop.py`. If False, all processes get the signal.
     """
 
     key: TaskKey
     fence: int
     reports_killed: bool = True
     signal: int = SIGTERM
+    spares_workers: bool = False
 
 
 class KillProcess(Value):

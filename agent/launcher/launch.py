@@ -81,7 +81,6 @@ class Launch:
         launcher: The launcher that was about to start it, if no pid was recorded.
         memory: Limit, usage and peak in bytes after an OOM kill, otherwise empty.
         mark: The mark that the agent attached to its first signal.
-        in_grace: The pid and start time of the processes that may use the grace period.
         is_reported: True if the agent knows its current state. False while its start may fail.
         is_child: True if it is a child of this process, which then learns its exit status.
         handle: A pidfd that becomes readable when the process exits, or -1.
@@ -109,7 +108,6 @@ class Launch:
     has_new_cgroup: bool = False
     survives_oom: bool = False
     started_s: float = field(default=0.0, compare=False)
-    in_grace: list[tuple[int, int]] = field(default_factory=list, compare=False)
     is_paused: bool = False
     is_reported: bool = True
     is_child: bool = False

@@ -208,15 +208,17 @@ class WatchTask(Value, tag=True):
 
 
 class SignalTask(Value, tag=True):
-    """Signal all processes of a task.
+    """Signal the processes of a task.
 
     Attributes:
         mark: A label that is stored and reported with the exit. Only the first one is kept.
+        spares_workers: See `stop.py`. If False, all processes get the signal at once.
     """
 
     launch: LaunchId
     number: int
     mark: str
+    spares_workers: bool = False
 
 
 class PauseTask(Value, tag=True):

@@ -37,7 +37,7 @@ _ONLY_OWN: Final = b"hidepid=4"
 It needs Linux 5.8. Earlier kernels, where such options would apply to the whole machine, refuse the
 mount.
 """
-_FORWARDED: Final = (
+STOP_SIGNALS: Final = (
     signal.SIGTERM,
     signal.SIGINT,
     signal.SIGHUP,
@@ -230,7 +230,7 @@ def fork_inside(errors: int) -> None:
 
 def _exit_as(child: int) -> NoReturn:
     """Wait for the child and exit with its status, ignoring signals that it also receives."""
-    for number in _FORWARDED:
+    for number in STOP_SIGNALS:
         signal.signal(number, signal.SIG_IGN)
     while True:
         pid, status = os.waitpid(-1, 0)

@@ -64,6 +64,16 @@ def list_tree(pid: int) -> list[int]:
     return found
 
 
+def list_group(leader: int) -> list[int]:
+    """Return the members of a process group."""
+    members: list[int] = []
+    for name in filter(str.isdigit, os.listdir("/proc")):
+        with contextlib.suppress(OSError):
+            if os.getpgid(int(name)) == leader:
+                members.append(int(name))
+    return members
+
+
 def cpu_ticks(pid: int) -> tuple[int, int]:
     """Return user and system time including reaped children, or zeros if the process is gone."""
     stat = stat_of(pid)
@@ -113,6 +123,17 @@ def open_if_same(pid: int, start_ticks: int) -> int | None:
     return handle
 
 
+def signal_if_same(pid: int, start_ticks: int, number: int) -> None:
+    """Signal the process that started at `start_ticks`, if it exists and that is permitted."""
+    with contextlib.suppress(OSError):
+        handle = pidfd_open(pid)
+        try:
+            if is_running(pid, start_ticks):
+                pidfd_send_signal(handle, number)
+        finally:
+            os.close(handle)
+
+
 def signal_group(leader: int, number: int) -> bool:
     """Signal a process group, and return False if that is not permitted.
 
@@ -157,15 +178,5 @@ def _kill_member(pid: int, group: int, directory: str) -> None:
     facts = process_facts(pid)
     if facts is None or (facts.group, facts.session) != (group, group):
         return
-    try:
-        handle = pidfd_open(pid)
-    except OSError:
-        return
-    try:
-        is_ours = has_in_environment(pid, directory)
-        if is_ours and process_facts(pid) == facts:
-            pidfd_send_signal(handle, signal.SIGKILL)
-    except OSError:
-        return
-    finally:
-        os.close(handle)
+    if has_in_environment(pid, directory):
+        signal_if_same(pid, facts.start_ticks, signal.SIGKILL)

@@ -20,6 +20,7 @@ from typing import Final
 
 from trimast.agent.launcher.launch import ExplainedError
 from trimast.agent.launcher.messages import Streams
+from trimast.agent.launcher.namespaces import STOP_SIGNALS
 from trimast.agent.launcher.output_file import OutputFile, check_outputs
 from trimast.agent.launcher.terminal import exit_like, wait_for_exit
 from trimast.model.jobs.start_error import StartError
@@ -63,6 +64,9 @@ def run_behind_relay(streams: Streams, listener: socket.socket | None, errors: i
     for file in {errors, *ends.values()}:
         os.close(file)
     _serve(pidfd_open(task), feed, copies)
+    if signal.sigpending().intersection(STOP_SIGNALS):
+        # A shell dies of a stop at once. A closed pipe would abort the save of its program.
+        _copy_until_closed(copies)
     outputs = [output for copy in copies for output in copy.outputs]
     exit_like(check_outputs(wait_for_exit(task), outputs))
 
@@ -82,6 +86,13 @@ def _serve(task: int, feed: "InputFeed | None", copies: "list[OutputCopy]") -> N
             return
         if feed is not None:
             feed.advance()
+
+
+def _copy_until_closed(copies: "list[OutputCopy]") -> None:
+    while sources := [copy.source for copy in copies if copy.is_open]:
+        select.select(sources, [], [])
+        for copy in copies:
+            copy.advance()
 
 
 class OutputCopy:

@@ -208,7 +208,7 @@ class Launcher:
             case msg.WatchTask():
                 self._report_state(order)
             case msg.SignalTask():
-                self._supervisor.signal(order.launch, order.number, order.mark)
+                self._supervisor.signal(order)
             case msg.PauseTask():
                 self._supervisor.pause(order.launch, order.paused)
             case msg.ResizeTask():

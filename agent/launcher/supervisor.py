@@ -31,19 +31,19 @@ from trimast.agent.launcher.launch import (
     report_of,
 )
 from trimast.agent.launcher.log import log
-from trimast.agent.launcher.messages import LaunchPhase, StartTask, TaskReport
+from trimast.agent.launcher.messages import LaunchPhase, SignalTask, StartTask, TaskReport
 from trimast.agent.launcher.oom_kills import OomKillCounter
 from trimast.agent.launcher.orphans import NEVER_SPAWNED, OrphanExit, Orphans
 from trimast.agent.launcher.proc_stat import boot_id
 from trimast.agent.launcher.processes import (
     has_in_environment,
-    is_running,
     kill_remaining_members,
     open_if_same,
     process_facts,
     signal_group,
 )
 from trimast.agent.launcher.starter import Starter
+from trimast.agent.launcher.stop import Stop
 from trimast.agent.launcher.task_cgroups import TaskCgroups
 from trimast.model.ids import LaunchId
 
@@ -81,6 +81,7 @@ class Supervisor:
         self._exiting: list[Launch] = []
         self._exited: list[Launch] = []
         self._lingering: list[Launch] = []
+        self._stops: dict[LaunchId, Stop] = {}
         self._oom_kills = OomKillCounter()
         self._to_resize: dict[LaunchId, Bounds] = {}
         self.launches = journal.launches
@@ -94,7 +95,7 @@ class Supervisor:
     @property
     def next_check_s(self) -> float | None:
         """When `check_running` is due by the monotonic clock, or None if no task needs it."""
-        if self._lingering:
+        if self._lingering or any(stop.has_waiting for stop in self._stops.values()):
             return time.monotonic() + LINGER_POLL_S
         if self.live and self._cgroups.kind != PROCESS:
             return self._oom_kills.due_s
@@ -203,23 +204,33 @@ class Supervisor:
 
     # Orders about running tasks.
 
-    def signal(self, name: LaunchId, number: int, mark: str) -> None:
-        launch = self.launches.get(name)
+    def signal(self, order: SignalTask) -> None:
+        launch = self.launches.get(order.launch)
         if launch is None or not launch.is_live:
             return
-        self._slots.give_up(name)
-        if mark and not launch.mark:
+        self._slots.give_up(launch.name)
+        if order.mark and not launch.mark:
             # Record the mark before sending the signal. Otherwise a crash in between could make the
             # task appear to have exited by itself.
-            launch.mark = mark
+            launch.mark = order.mark
             self._journal.append([marked_record(launch)])
         self._cgroups.meter.sample_cpu(launch)
-        if number == signal.SIGKILL:
-            launch.in_grace = []
-        elif mark and launch.is_of_job and self._is_ours(launch):
-            launch.in_grace = self._cgroups.list_processes(launch)
-        if self._is_ours(launch) and not self._cgroups.signal(launch, number):
-            log("task_not_signalled", launch=name, signal=number)
+        if order.number == signal.SIGKILL and launch.name in self._stops:
+            self._stops.pop(launch.name).kill()
+        if not self._is_ours(launch):
+            return
+        if launch.is_of_job and order.mark and order.number != signal.SIGKILL:
+            self._begin_stop(launch, order)
+        elif not self._cgroups.signal(launch, order.number):
+            log("task_not_signalled", launch=launch.name, signal=order.number)
+
+    def _begin_stop(self, launch: Launch, order: SignalTask) -> None:
+        if launch.name in self._stops:
+            return  # A restarted agent repeats its order, and a second signal could abort a save.
+        pids = self._cgroups.list_processes(launch)
+        self._stops[launch.name] = Stop(pids, order.number, spares_workers=order.spares_workers)
+        if launch.is_paused:
+            self._cgroups.pause(launch, paused=False)
 
     def _is_ours(self, launch: Launch) -> bool:
         """Return whether a launch can be signalled without hitting an unrelated process.
@@ -277,8 +288,10 @@ class Supervisor:
 
     def kill_all(self) -> None:
         log("killing_all_tasks", tasks=self.live)
+        for stop in self._stops.values():
+            stop.kill()
+        self._stops.clear()
         for launch in self.launches.values():
-            launch.in_grace = []
             if launch.is_live and self._is_ours(launch):
                 self._cgroups.signal(launch, signal.SIGKILL)
 
@@ -310,7 +323,7 @@ class Supervisor:
             self._read_errors(launch)
         if file == launch.handle:
             self._selector.unregister(launch.handle)
-            if launch.in_grace:
+            if launch.name in self._stops:
                 self._lingering.append(launch)
             else:
                 self._begin_exit(launch)
@@ -327,13 +340,14 @@ class Supervisor:
         """Handle what no file descriptor reports: kills for memory, and the exits of children."""
         if self.live and self._cgroups.kind != PROCESS and self._oom_kills.has_changed():
             self._kill_partial_tasks()
+        for stop in self._stops.values():
+            if stop.has_waiting:
+                stop.advance()
         # A shell dies of the signal at once, while the program that it has started saves its state.
         lingering = self._lingering
         self._lingering = []
         for launch in lingering:
-            while launch.in_grace and not is_running(*launch.in_grace[-1]):
-                launch.in_grace.pop()
-            if launch.in_grace:
+            if launch.name in self._stops and self._stops[launch.name].advance():
                 self._lingering.append(launch)
             else:
                 self._begin_exit(launch)
@@ -344,7 +358,7 @@ class Supervisor:
             if launch.is_live and launch.is_of_job and not (launch.memory or launch.survives_oom):
                 launch.memory = self._cgroups.exceeded_memory(launch, with_children=True)
                 if launch.memory:
-                    self.signal(launch.name, signal.SIGKILL, "")
+                    self.signal(SignalTask(launch.name, signal.SIGKILL, ""))
 
     def _read_errors(self, launch: Launch) -> None:
         """Read the error pipe, which closes without data when the program starts."""
@@ -395,6 +409,7 @@ class Supervisor:
             return
         self._journal.append_exits(ended)
         for launch in ended:
+            self._stops.pop(launch.name, None)
             if launch.is_child:
                 with contextlib.suppress(ChildProcessError):
                     os.waitpid(launch.pid, 0)

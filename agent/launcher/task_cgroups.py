@@ -15,7 +15,7 @@ from trimast.agent.launcher.launch import Launch
 from trimast.agent.launcher.log import log
 from trimast.agent.launcher.messages import StartTask
 from trimast.agent.launcher.meter import Meter
-from trimast.agent.launcher.processes import is_stopped, list_tree, process_facts, signal_group
+from trimast.agent.launcher.processes import is_stopped, list_group, list_tree, signal_group
 from trimast.process.system_calls import pidfd_send_signal
 
 _TRIAL: Final = "trial"
@@ -157,21 +157,14 @@ class TaskCgroups:
             self.pause(launch, paused=False)
         return True
 
-    def list_processes(self, launch: Launch) -> list[tuple[int, int]]:
-        """Return the pid and start time of each process that `signal` reaches."""
+    def list_processes(self, launch: Launch) -> list[int]:
+        """Return the processes of a task: its cgroup, or its process group with all descendants."""
+        if not launch.cgroup:
+            return [pid for member in list_group(launch.pid) for pid in list_tree(member)]
         try:
-            if launch.cgroup:
-                pids = self._groups.members(launch.cgroup)
-            else:
-                pids = list_tree(launch.pid)
+            return self._groups.members(launch.cgroup)
         except OSError:
             return []
-        found = ((pid, facts) for pid in pids if (facts := process_facts(pid)) is not None)
-        return [
-            (pid, facts.start_ticks)
-            for pid, facts in found
-            if launch.cgroup or facts.group == launch.pid
-        ]
 
     def resize(self, launch: Launch, bounds: Bounds) -> bool:
         """Change a task's limits, or return False if it uses too much memory. Raises OSError."""

@@ -48,12 +48,19 @@ class Containerizer(Protocol):
         """Kill all tasks that were neither started nor recovered. Called after `find`."""
 
     def terminate(
-        self, key: TaskKey, fence: int, *, reports_killed: bool, number: int = SIGTERM
+        self,
+        key: TaskKey,
+        fence: int,
+        *,
+        reports_killed: bool,
+        number: int = SIGTERM,
+        spares_workers: bool = False,
     ) -> None:
-        """Send a signal to all processes of the task, if it is running.
+        """Signal the task, if it is running.
 
         Args:
             reports_killed: Recorded with the process; see `ProcessStarted`.
+            spares_workers: See `TerminateProcess`.
         """
 
     def kill(self, key: TaskKey, fence: int) -> None:

@@ -261,14 +261,21 @@ class LauncherContainerizer:
         self._secrets.delete_unknown()
 
     def terminate(
-        self, key: TaskKey, fence: int, *, reports_killed: bool, number: int = signal.SIGTERM
+        self,
+        key: TaskKey,
+        fence: int,
+        *,
+        reports_killed: bool,
+        number: int = signal.SIGTERM,
+        spares_workers: bool = False,
     ) -> None:
+        run = LaunchId(key, fence)
         stop_reason = StopReason.BY_ORDER if reports_killed else StopReason.AGENT_STOPS
-        self._signal(LaunchId(key, fence), signal.Signals(number), stop_reason)
-        self._containers.terminate(LaunchId(key, fence), signal.Signals(number))
+        self._signal(SignalTask(run, number, stop_reason, spares_workers))
+        self._containers.terminate(run, signal.Signals(number), passes_shell=spares_workers)
 
     def kill(self, key: TaskKey, fence: int) -> None:
-        self._signal(LaunchId(key, fence), signal.SIGKILL, None)
+        self._signal(SignalTask(LaunchId(key, fence), signal.SIGKILL, ""))
 
     def pause(self, key: TaskKey, fence: int, *, paused: bool) -> None:
         run = LaunchId(key, fence)
@@ -343,14 +350,12 @@ class LauncherContainerizer:
         if end:
             self._secrets.delete_all()
 
-    def _signal(
-        self, run: LaunchId, number: signal.Signals, stop_reason: StopReason | None
-    ) -> None:
-        held = self._held.get(run)
+    def _signal(self, order: SignalTask) -> None:
+        held = self._held.get(order.launch)
         if held is None or held.has_ended:
             return
-        held.last_signal = msg.SignalTask(run, number, stop_reason or "")
-        self.link.send(held.last_signal)
+        held.last_signal = order
+        self.link.send(order)
 
     # Starting tasks.
 

@@ -222,6 +222,7 @@ class EffectPerformer:
                     effect.fence,
                     reports_killed=effect.reports_killed,
                     number=effect.signal,
+                    spares_workers=effect.spares_workers,
                 )
             case fx.KillProcess():
                 log.info("task_killed", **_log_fields(effect))

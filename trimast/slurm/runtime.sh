@@ -196,7 +196,7 @@ _run_job() {
     _stderr=$(_expand_path "$_error")
     _stdout_bytes=$(stat -Lc %s -- "$_stdout" 2>/dev/null)
     _stderr_bytes=$(stat -Lc %s -- "$_stderr" 2>/dev/null)
-    # The agent signals all processes, so this one only has to outlive the script.
+    # The agent signals all shells and their programs, so this one only has to outlive the script.
     trap ': >"$_state/stopping"' "${_stop_signals[@]}"
     (_redirect_streams && _become script "${_command[@]}") <&0 &
     _script=$!
@@ -353,17 +353,18 @@ _run_task() {
     return $_code
 }
 
-# Passes a signal on to the tasks, unless the agent has sent it: a second one could interrupt their checkpoint.
+# Passes a signal on to the tasks, unless they have got it too: a second one could interrupt their checkpoint.
+# The process `_witness` shows that, by dying of it.
 _forward_signal() {
     sleep 0.2
-    [[ -e $_state/stopping ]] || _send_signal "$1" task.$$.
+    if kill -0 "$_witness" 2>/dev/null; then _send_signal "$1" task.$$.; fi
 }
 
 _run_step() {
     local _command _tasks _cpus_per_task=$SRUN_CPUS_PER_TASK _gpus _gpus_per_task _mpi=$SLURM_MPI_TYPE _collector
     local _has_labels=${SLURM_LABELIO:+1} _kills_on_failure=$SLURM_KILL_BAD_EXIT
     local _input _output _error _open_mode=$TRIMAST_SLURM_OPEN_MODE _slots _id=0 _rank _last_rank _signal
-    local _children=() _child _code _worst_code=0
+    local _children=() _child _code _worst_code=0 _witness
     # A step within a step would wait for its parent forever.
     local _overlaps=${SLURM_STEP_ID:+1}
     [[ -z $SLURM_OVERLAP$SLURM_OVERCOMMIT ]] || _overlaps=1
@@ -407,6 +408,9 @@ _run_step() {
         (trap '' "${_stop_signals[@]}" && exec cat >>"$_state/stdin.$$") <&0 &
         _collector=$!
     fi
+    (ulimit -c 0 && trap - "${_stop_signals[@]}" && exec tail -f --pid=$$ /dev/null) &>/dev/null &
+    _witness=$!
+    disown
     for _signal in "${_stop_signals[@]}"; do trap "_forward_signal $_signal" "$_signal"; done
     for _rank in $(seq 0 $_last_rank); do
         (_run_task "$_rank") <&0 &
@@ -421,6 +425,7 @@ _run_step() {
         { kill -KILL "$_collector"; wait "$_collector"; } 2>/dev/null
         (($? != 1)) || _refuse "cannot store the input of the step"
     fi
+    kill -KILL "$_witness" 2>/dev/null
     exit $_worst_code
 }
 

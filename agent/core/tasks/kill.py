@@ -11,7 +11,7 @@ from trimast.agent.core.state import AgentState, Stamps
 from trimast.agent.core.tasks.reports import finish_task, make_report, write_report
 from trimast.agent.core.tasks.task import Kill, Phase, Task
 from trimast.agent.core.timers import Timer, TimerKind
-from trimast.model.ids import ExecutorKey
+from trimast.model.ids import JOBS, ExecutorKey
 from trimast.model.status_update import StatusReason
 from trimast.model.task_lifecycle import TaskState
 
@@ -109,7 +109,11 @@ def force_when_due(state: AgentState, task: Task, now_ms: int) -> list[fx.AgentE
 
 
 def _terminate(task: Task, kill: Kill) -> fx.AgentEffect:
-    return fx.TerminateProcess(task.key, task.fence, kill.reports_killed, task.metadata.kill_signal)
+    is_batch = task.key.framework_id == JOBS and not task.metadata.is_service
+    number = task.metadata.kill_signal
+    return fx.TerminateProcess(
+        task.key, task.fence, kill.reports_killed, number, spares_workers=is_batch
+    )
 
 
 def _kill_unstarted(

@@ -24,6 +24,7 @@ from trimast.agent.errors import report_internal_error
 from trimast.agent.launcher.launch import is_killed
 from trimast.agent.launcher.messages import StartTask
 from trimast.agent.launcher.processes import signal_group
+from trimast.agent.launcher.stop import signal_below_shell
 from trimast.agent.runtime.command_line import CannotStart
 from trimast.agent.runtime.containerizer import ContainerEvent
 from trimast.agent.runtime.input_room import InputRoom
@@ -224,8 +225,12 @@ class Containers:
         if container.event_handler is None:
             container.event_handler = self._spawn(self._handle_events(run, container))
 
-    def terminate(self, run: LaunchId, number: signal.Signals) -> None:
-        """Resume and signal the container if `podman run` cannot forward the launcher's signal."""
+    def terminate(self, run: LaunchId, number: signal.Signals, *, passes_shell: bool) -> None:
+        """Resume and signal the container if `podman run` cannot forward the launcher's signal.
+
+        Args:
+            passes_shell: If the first process is a shell, also signal the programs below it.
+        """
         container = self._containers.get(run)
         if container is None:
             return
@@ -234,6 +239,9 @@ class Containers:
         if container.record.is_split:
             name = number.name.removeprefix("SIG")
             self._spawn(self._signal(run, self._podman.signal(container.record.name, name)))
+        if passes_shell:
+            for pid in self._records.read_pids([container.record]).values():
+                self._spawn(asyncio.to_thread(signal_below_shell, pid, number))
 
     def is_paused_by_podman(self, run: LaunchId) -> bool:
         """Return whether podman must pause the task, because it is in no cgroup of the launcher."""

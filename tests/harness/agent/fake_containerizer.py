@@ -52,7 +52,13 @@ class FakeContainerizer:
         self._orders.append(self._end_unknown)
 
     def terminate(
-        self, key: TaskKey, fence: int, *, reports_killed: bool, number: int = 15
+        self,
+        key: TaskKey,
+        fence: int,
+        *,
+        reports_killed: bool,
+        number: int = 15,
+        spares_workers: bool = False,
     ) -> None:
         run = LaunchId(key, fence)
         self._machine.asked.setdefault(

@@ -45,7 +45,7 @@ def test_a_kill_for_memory_fails_a_task_that_exits_with_0(
 
 def test_the_time_limit_sends_the_kill_signal_and_fails_a_task_that_exits_with_0() -> None:
     agent = agent_running(time_limit="2s", kill_signal="USR1")
-    assert TerminateProcess(KEY, 7, False, SIGUSR1) in agent.handle(DeadlinePassed(), 2_000)
+    assert TerminateProcess(KEY, 7, False, SIGUSR1, True) in agent.handle(DeadlinePassed(), 2_000)
     assert KillProcess(KEY, 7) not in agent.handle(DeadlinePassed(), 31_999)
     update = report_after(agent, EXIT, 31_999)
     assert update.reason is StatusReason.MAX_COMPLETION_TIME_REACHED

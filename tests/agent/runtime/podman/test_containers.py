@@ -181,6 +181,18 @@ def test_sigterm_reaches_the_container(tell: Tell) -> None:
     tell(story)
 
 
+@always_with_real_podman
+def test_the_shell_of_a_container_does_not_hide_the_stop_of_a_batch_job(tell: Tell) -> None:
+    async def story(node: ContainerNode) -> None:
+        node.start(f"sh -c \"trap 'echo saved; exit' TERM; echo up; {WAITING}\"; exit 5")
+        await node.next(ev.ProcessStarted)
+        await until(lambda: "up" in node.written())
+        node.processes.terminate(KEY, 7, reports_killed=True, spares_workers=True)
+        await until(lambda: "saved" in node.written())
+
+    tell(story)
+
+
 @pytest.mark.parametrize("isolation", [Isolation.PROCESS, Isolation.AUTO])
 def test_a_container_that_is_terminated_while_podman_starts_it_does_not_succeed(
     tmp_path: Path, isolation: Isolation
