@@ -24,6 +24,7 @@ from trimast.agent.environments.caches import UserCaches
 from trimast.agent.environments.failures import BuildFailed
 from trimast.agent.environments.memos import FailedBuilds, Memo
 from trimast.agent.launcher.messages import StartTask
+from trimast.agent.launcher.namespaces import FIXED_SANDBOX
 from trimast.agent.sandbox.fetcher.fetcher import Fetcher
 from trimast.agent.sandbox.fetcher.sandbox_tree import SandboxTree
 from trimast.agent.sandbox.fetcher.settings import FetchFailed, NoSpace, Unavailable
@@ -124,7 +125,9 @@ class EnvironmentProvider:
             raise
         sandbox = Path(task.directory)
         import_root = sandbox
-        if environment.import_paths and os.pathsep in task.directory:
+        if task.mounts_sandbox:
+            import_root = Path(FIXED_SANDBOX)
+        elif environment.import_paths and os.pathsep in task.directory:
             # The run of a cron job has a colon in its name, and PYTHONPATH cannot escape that.
             import_root = await asyncio.to_thread(cache.link_to, sandbox)
         import_paths = tuple(str(import_root / path) for path in environment.import_paths)

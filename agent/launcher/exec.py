@@ -26,7 +26,7 @@ from trimast.agent.launcher.fork import adopt_context, reset_oom_score, reset_si
 from trimast.agent.launcher.launch import Launch, is_same_process
 from trimast.agent.launcher.log import log
 from trimast.agent.launcher.messages import ExecReport, LaunchPhase, Restrictions, StartExec, User
-from trimast.agent.launcher.namespaces import TaskNamespaces, fork_inside
+from trimast.agent.launcher.namespaces import FIXED_SANDBOX, TaskNamespaces, fork_inside
 from trimast.agent.launcher.proc_stat import (
     CODE_START,
     ENVIRONMENT_END,
@@ -364,9 +364,10 @@ class ExecProcesses:
             user = _user_of(order, context)
             if user is not None:
                 _hand_over_streams(user)
-            adopt_context(order.directory, context.restrictions, user)
+            directory = _locate_sandbox(order.directory)
+            adopt_context(directory, context.restrictions, user)
             if namespaces.join_task_created():
-                os.chdir(order.directory)
+                os.chdir(directory)
             _die_with_parent()
             at = "program"
             os.execvpe(order.program, order.arguments, _environment_of(order, context))
@@ -374,6 +375,14 @@ class ExecProcesses:
             os.write(errors, json.dumps(_failure(error, at)).encode("ascii"))
         finally:
             os._exit(_FAILED)
+
+
+def _locate_sandbox(sandbox: str) -> str:
+    """Return the path under which a task knows its sandbox. Call this in its mount namespace."""
+    with suppress(OSError):
+        if os.path.samefile(sandbox, FIXED_SANDBOX):
+            return FIXED_SANDBOX
+    return sandbox
 
 
 def _open_streams(order: StartExec, agent_pid: int) -> list[int]:

@@ -136,6 +136,7 @@ class Spawner:
                 own_tmp=own_tmp,
                 passwd=order.passwd if self._can_own_shm else "",
                 read_only=order.read_only,
+                sandbox=order.directory if order.mounts_sandbox else "",
                 hides_others=self._can_hide and order.user is not None,
             )
             self._set_up(order)

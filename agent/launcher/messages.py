@@ -154,6 +154,7 @@ class StartTask(Value, tag=True):
         cwd: Its working directory, or "" for `directory`.
         passwd: A file to mount as /etc/passwd if possible, or "" for none.
         read_only: Directories of the agent to mount read-only if possible.
+        mounts_sandbox: True to mount `directory` on `FIXED_SANDBOX`; see `Greeting`.
     """
 
     launch: LaunchId
@@ -180,6 +181,7 @@ class StartTask(Value, tag=True):
     cwd: str = ""
     passwd: str = ""
     read_only: tuple[str, ...] = ()
+    mounts_sandbox: bool = False
 
     @property
     def survives_oom(self) -> bool:
@@ -342,6 +344,7 @@ class Greeting(Value, tag=True):
         can_close_devices: True if the launcher can deny tasks access to devices.
         can_mount: True if the launcher obeys `StartTask.read_only`.
         shortages: The marks of all launches, or None if the launcher is older than 1.2.
+        can_mount_sandbox: True if the launcher obeys `StartTask.mounts_sandbox`.
     """
 
     version: int
@@ -352,6 +355,7 @@ class Greeting(Value, tag=True):
     can_close_devices: bool = False
     can_mount: bool = False
     shortages: tuple[ShortageReport, ...] | None = None
+    can_mount_sandbox: bool = False
 
 
 class TaskReport(Value, tag=True):

@@ -18,6 +18,8 @@ from typing import Final, NoReturn
 
 from trimast.process.user_paths import open_directory
 
+FIXED_SANDBOX: Final = "/run/trimast-sandbox"
+"""Where a task with `StartTask.mounts_sandbox` sees its sandbox. On the host, it is empty."""
 _FLAGS: Final = {"mount": 0x00020000, "ipc": 0x08000000, "pid": 0x20000000, "net": 0x40000000}
 _KINDS: Final = ("ipc", "uts", "net", "mnt", "pid", "user")
 """The namespace names in /proc.
@@ -67,6 +69,7 @@ def enter_new_namespaces(
     own_tmp: str = "",
     passwd: str = "",
     read_only: tuple[str, ...] = (),
+    sandbox: str = "",
     hides_others: bool = False,
 ) -> None:
     """Create namespaces, and return in the process that becomes the task. Raises OSError.
@@ -78,10 +81,11 @@ def enter_new_namespaces(
         own_tmp: A directory to mount as /tmp and /var/tmp, or "" to use the host's.
         passwd: A file to mount as /etc/passwd, or "" to use the host's.
         read_only: Directories to mount read-only, whose paths no user can replace.
+        sandbox: A directory to mount on `FIXED_SANDBOX`, or "" for none.
         hides_others: True to hide the processes of other users in /proc.
     """
     wanted = set(names)
-    if own_shm or own_tmp or passwd or read_only or hides_others or "pid" in wanted:
+    if own_shm or own_tmp or passwd or read_only or sandbox or hides_others or "pid" in wanted:
         wanted.add("mount")
     if not wanted:
         return
@@ -90,6 +94,8 @@ def enter_new_namespaces(
         _start_loopback()
     for directory in read_only:
         _mount_read_only(os.fsencode(directory))
+    if sandbox:
+        _mount(os.fsencode(sandbox), FIXED_SANDBOX.encode(), None, _MS_BIND)
     if passwd:
         _mount(os.fsencode(passwd), b"/etc/passwd", None, _MS_BIND)
     if own_shm:

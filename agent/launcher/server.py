@@ -255,6 +255,7 @@ class Launcher:
                 can_close_devices=self._can_close_devices,
                 can_mount=self._supervisor.can_mount,
                 shortages=self._disk.subscribe(hello),
+                can_mount_sandbox=self._supervisor.can_mount_sandbox,
             )
         )
 

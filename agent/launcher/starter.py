@@ -13,7 +13,7 @@ from trimast.agent.launcher.journal import Journal, started_record, starting_rec
 from trimast.agent.launcher.launch import Launch, StartFailure
 from trimast.agent.launcher.log import log
 from trimast.agent.launcher.messages import LaunchPhase, StartTask
-from trimast.agent.launcher.namespaces import hide_others
+from trimast.agent.launcher.namespaces import FIXED_SANDBOX, hide_others
 from trimast.agent.launcher.proc_stat import boot_id, mark_of
 from trimast.agent.launcher.shared_memory import PrivateShm, try_in_child
 from trimast.agent.launcher.task_cgroups import TaskCgroups
@@ -37,6 +37,7 @@ class Starter:
         if (own_shm := PrivateShm()).error:
             log("shm_not_isolated", reason=own_shm.error)
         self.can_mount = not own_shm.error
+        self.can_mount_sandbox = self.can_mount and _create_mount_point()
         self.slots = Slots(cgroups, own_shm)
         hide_error = try_in_child(hide_others)
         if hide_error:
@@ -130,6 +131,16 @@ class Starter:
         self._journal.append([started_record(launch) for launch in launches])
         self._spawner.open_gate(len(launches))
         return launches
+
+
+def _create_mount_point() -> bool:
+    """Create `FIXED_SANDBOX`, and return whether it exists."""
+    try:
+        os.makedirs(FIXED_SANDBOX, exist_ok=True)
+    except OSError as error:
+        log("checkpoint_paths_vary", reason=str(error))
+        return False
+    return True
 
 
 class CannotFork(OSError):

@@ -76,6 +76,7 @@ class Supervisor:
         self._boot_id = boot_id()
         self._starter = Starter(journal, cgroups)
         self.can_mount = self._starter.can_mount
+        self.can_mount_sandbox = self._starter.can_mount_sandbox
         self._slots = self._starter.slots
         self._orphans = Orphans(journal.directory)
         self._exiting: list[Launch] = []

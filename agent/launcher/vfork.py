@@ -236,6 +236,7 @@ def can_vfork(order: StartTask) -> bool:
         and not order.own_tmp
         and not order.passwd
         and not order.read_only
+        and not order.mounts_sandbox
         and order.terminal is None
         and order.streams is None
         and order.bridge is None

@@ -39,9 +39,15 @@ def program_and_arguments(command: CommandInfo) -> tuple[str, list[str]]:
     return command.value, list(command.arguments) or [command.value]
 
 
-def environment(order: StartProcess, sandbox: Path, user: User | None) -> dict[str, str]:
-    """Return a task's environment. Nothing is inherited, and its own variables take precedence."""
-    sandbox_path = str(sandbox)
+def environment(
+    order: StartProcess, sandbox: Path, user: User | None, mount_point: str = ""
+) -> dict[str, str]:
+    """Return a task's environment. Nothing is inherited, and its own variables take precedence.
+
+    Args:
+        mount_point: Where the task sees its sandbox, or "" for the path on the host.
+    """
+    sandbox_path = mount_point or str(sandbox)
     container = order.task.container
     variables = {"PATH": PATH, "HOME": sandbox_path}
     if user is not None:
@@ -49,7 +55,8 @@ def environment(order: StartProcess, sandbox: Path, user: User | None) -> dict[s
         variables["LOGNAME"] = user.name
     variables |= {
         "MESOS_SANDBOX": sandbox_path,
-        "MESOS_DIRECTORY": sandbox_path,
+        # The launcher recognizes a task's processes by this path.
+        "MESOS_DIRECTORY": str(sandbox),
         "MESOS_AGENT_ID": order.agent_id,
         "MESOS_SLAVE_ID": order.agent_id,
         "MESOS_FRAMEWORK_ID": order.key.framework_id,

@@ -155,6 +155,7 @@ class LauncherContainerizer:
             volumes=volumes,
             can_close_devices=lambda: self.link.can_close_devices,
             can_mount=lambda: self.link.can_mount,
+            can_mount_sandbox=lambda: self.link.can_mount_sandbox,
             admit=admit,
             caches=None if environments is None else environments.caches,
         )

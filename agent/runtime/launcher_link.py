@@ -66,6 +66,7 @@ class LauncherLink:
         isolation_reason: The reason why `isolation` is only PROCESS, if it is.
         can_close_devices: Whether the launcher can deny tasks access to devices.
         can_mount: Whether the launcher can make directories read-only for a task.
+        can_mount_sandbox: Whether the launcher can show a task its sandbox at a fixed path.
     """
 
     def __init__(
@@ -81,6 +82,7 @@ class LauncherLink:
         self.isolation_reason = ""
         self.can_close_devices = False
         self.can_mount = False
+        self.can_mount_sandbox = False
         self._hello = msg.Hello()
         self._cgroups_root = cgroups_root
         self.pid = 0
@@ -229,6 +231,7 @@ class LauncherLink:
         self.isolation_reason = greeting.isolation_reason
         self.can_close_devices = greeting.can_close_devices
         self.can_mount = greeting.can_mount
+        self.can_mount_sandbox = greeting.can_mount_sandbox
         for damage in greeting.damage:
             log.error("launcher_record_damaged", kept=damage)
 

@@ -20,6 +20,7 @@ from trimast.agent.environments.caches import CACHE_VARIABLE, UserCaches
 from trimast.agent.launcher.bridge import Bridge
 from trimast.agent.launcher.cgroups.interface import Bounds
 from trimast.agent.launcher.messages import Restrictions, StartTask, Streams, WatchTask
+from trimast.agent.launcher.namespaces import FIXED_SANDBOX
 from trimast.agent.launcher.wire import MESSAGE_BYTES_MAX
 from trimast.agent.runtime.accounts import choose_name, format_passwd_entry, write_passwd
 from trimast.agent.runtime.command_line import (
@@ -102,6 +103,7 @@ class LaunchPreparer:
         terminals: Provides the socket paths of the tasks' terminals.
         can_close_devices: Returns whether the launcher can deny a task access to devices.
         can_mount: Returns whether the launcher can give a task a private /dev/shm.
+        can_mount_sandbox: Returns whether the launcher can mount a sandbox at a fixed path.
         caches: If None, tasks get no cache, and those with an environment fail.
     """
 
@@ -119,8 +121,10 @@ class LaunchPreparer:
         caches: UserCaches | None = None,
         admit: Admit = lambda _order: None,
         can_mount: Callable[[], bool] = lambda: False,
+        can_mount_sandbox: Callable[[], bool] = lambda: False,
     ) -> None:
         self._can_mount = can_mount
+        self._can_mount_sandbox = can_mount_sandbox
         self._admit = admit
         self._caches = caches
         self._can_close_devices = can_close_devices
@@ -207,7 +211,11 @@ class LaunchPreparer:
         if order.results is not None and order.results.outputs:
             cwd = dict(order.task.command.environment).get(CWD_VARIABLE, "")
             record_outputs(sandbox, order.results.outputs, cwd)
-        variables = environment(order, sandbox, user)
+        # Libraries store absolute paths in a checkpoint, also those that were given as relative.
+        needs_fixed_path = order.checkpoint is not None and not has_image(order.task)
+        mounts_sandbox = needs_fixed_path and self._can_mount_sandbox()
+        mount_point = FIXED_SANDBOX if mounts_sandbox else ""
+        variables = environment(order, sandbox, user, mount_point)
         cache = self._acquire_cache(order, sandbox, user)
         if cache is not None and has_image(order.task):
             podman_options = [*podman_options, mount_option(str(cache), USER_CACHE)]
@@ -248,6 +256,8 @@ class LaunchPreparer:
             predecessor=order.predecessor,
             rss_bytes=job_size.rss_bytes,
             oom_score_adj=job_size.oom_score_adj,
+            cwd=mount_point,
+            mounts_sandbox=mounts_sandbox,
         )
         if self._has_cgroups():
             start = replace(start, cgroup=cgroup_name(launch), bounds=bounds)

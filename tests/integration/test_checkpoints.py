@@ -40,7 +40,7 @@ while step < 3000 and not signal.sigpending():
     momentum = [0.9 * m + error * v for m, v in zip(momentum, x)]
     weights = [w - 0.01 * m for w, m in zip(weights, momentum)]
     with open(observer / "steps", "a") as steps:
-        print(step, os.environ["MESOS_SANDBOX"], file=steps)
+        print(step, os.environ["MESOS_DIRECTORY"], file=steps)
     step += 1
 (checkpoint / "state").write_bytes(pickle.dumps((step, weights, momentum, rng)))
 print(weights)
@@ -113,7 +113,7 @@ class Training:
 def train_undisturbed(directory: Path) -> str:
     directory.mkdir()
     (directory / "finish").touch()
-    variables = {"TRIMAST_CHECKPOINT": str(directory), "MESOS_SANDBOX": "here"}
+    variables = {"TRIMAST_CHECKPOINT": str(directory), "MESOS_DIRECTORY": "here"}
     command = [sys.executable, "-c", TRAINING, str(directory)]
     return subprocess.check_output(command, env=variables, text=True)
 

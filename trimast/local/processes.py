@@ -150,11 +150,9 @@ def tasks_left_under(directory: Path) -> Iterator[ProcessIdentity]:
 
 def _find_sandbox(environment: bytes) -> bytes:
     """Return the sandbox that the content of `/proc/PID/environ` names, or b""."""
-    for variable in environment.split(b"\0"):
-        name, _, path = variable.partition(b"=")
-        if name == b"MESOS_SANDBOX":
-            return path
-    return b""
+    variables = dict(variable.partition(b"=")[::2] for variable in environment.split(b"\0"))
+    # With a checkpoint, MESOS_SANDBOX is a mount point. `podman run` has no MESOS_DIRECTORY.
+    return variables.get(b"MESOS_DIRECTORY") or variables.get(b"MESOS_SANDBOX", b"")
 
 
 def servers_under(directory: Path) -> Iterator[ProcessIdentity]:

@@ -27,6 +27,7 @@ def of(news: Plain) -> tuple[str, str, int | None, int | None]:
 def test_the_greeting_has_version_and_pid(rig: Rig) -> None:
     greeting = rig.connect()
     assert isinstance(greeting.pop("can_mount"), bool)  # It depends on the privileges.
+    assert isinstance(greeting.pop("can_mount_sandbox"), bool)
     assert greeting == {
         "shortages": [],
         "type": "Greeting",
