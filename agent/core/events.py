@@ -233,11 +233,16 @@ class VanishReason(StrEnum):
 
 
 class ProcessVanished(Value):
-    """The process has exited, and its exit status is unknown."""
+    """The process has exited, and its exit status is unknown.
+
+    Attributes:
+        is_at_shutdown: It exited during an orderly shutdown, which writes its files to the disk.
+    """
 
     key: TaskKey
     fence: int
     reason: VanishReason
+    is_at_shutdown: bool = False
 
 
 class ProcessMissing(Value):

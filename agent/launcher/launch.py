@@ -70,7 +70,8 @@ class Launch:
     Attributes:
         pid, start_ticks, boot_id: Identify the task's main process.
         directory: The task's sandbox. Its processes have this path in their environment.
-        exit_code, signal: One of them is set in phase ENDED.
+        exit_code, signal: One of them is set in phase ENDED. In phase VANISHED, `signal` is set if
+            the task was seen to exit during a shutdown.
         reason: An error message in phase FAILED, or one of the constants above in phase VANISHED.
         errno: The error number of a failed start, or 0 if the error has no number. It is None
             in other phases, and if a launcher of 1.0.0 has recorded the failure.

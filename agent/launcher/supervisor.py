@@ -465,6 +465,7 @@ def set_orphan_exit(launch: Launch, status: OrphanExit | None) -> None:
         # Many programs exit with 0 on SIGTERM, without having finished their work.
         launch.phase = LaunchPhase.VANISHED
         launch.reason = MACHINE_RESTARTED
+        launch.signal = int(signal.SIGTERM)
         return
     launch.phase = LaunchPhase.ENDED
     launch.reason = ""

@@ -401,7 +401,8 @@ def termination_event(
         case LaunchPhase.REVOKED:
             return revoked_event(run)
         case LaunchPhase.VANISHED:
-            return ev.ProcessVanished(*run, ev.VanishReason(report.reason))
+            reason = ev.VanishReason(report.reason)
+            return ev.ProcessVanished(*run, reason, is_at_shutdown=report.signal is not None)
         case _:
             assert report.phase is LaunchPhase.UNKNOWN, report
             return ev.ProcessMissing(*run)

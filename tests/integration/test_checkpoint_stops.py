@@ -2,15 +2,18 @@
 
 import json
 import os
+import signal
 import tempfile
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
 
+import psutil
 import pytest
 
 from tests.harness.cluster.joined_cluster import JoinedCluster
 from tests.harness.conditions import eventually
+from trimast.local.processes import keepers_under, servers_under
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root has uids and mounts for tasks")
 
@@ -40,10 +43,11 @@ def cluster() -> Iterator[JoinedCluster]:
             cluster.set_up("init", "--cluster", "prod")
             cluster.set_up("join", cluster.token("agent"))
             yield cluster
+        assert eventually(lambda: not any(servers_under(cluster.directory)))
 
 
-def start(cluster: JoinedCluster, name: str) -> None:
-    command = ("sh", "-c", '/usr/bin/python3 -c "$0"; exit', PROGRAM)
+def start(cluster: JoinedCluster, name: str, line: str) -> None:
+    command = ("sh", "-c", line, PROGRAM)
     cluster.run("submit", "--name", name, "--checkpoint", "ckpt", "--", *command)
     assert eventually(lambda: "up" in cluster.run("logs", name), retry_on=(AssertionError,))
 
@@ -61,7 +65,30 @@ def test_a_moved_program_saves_with_its_worker_and_resumes_at_the_same_paths(
     cluster: JoinedCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    start(cluster, "moved")
+    start(cluster, "moved", '/usr/bin/python3 -c "$0"; exit')
     assert cluster.run("task", "exec", "moved.0", "--", "pwd") == "/run/trimast-sandbox\n"
     cluster.run("job", "restart", "moved")
     assert_resumes_at_the_same_paths(cluster, "moved")
+
+
+@pytest.mark.parametrize("is_rebooted", [False, True])
+def test_an_unannounced_shutdown_keeps_the_checkpoint(
+    cluster: JoinedCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_rebooted: bool
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    name = f"shutdown-{is_rebooted:d}"
+    start(cluster, name, 'exec /usr/bin/python3 -c "$0"')
+    machine = cluster.machines[1]
+    [keeper] = (psutil.Process(process.pid) for process in keepers_under(machine))
+    [launcher] = keeper.children()
+    [task] = launcher.children()
+    cluster.kill(machine, "agent")
+    for process in (keeper, launcher, task):
+        process.send_signal(signal.SIGTERM)
+    assert eventually(lambda: not any(keepers_under(machine)))
+    if is_rebooted:
+        [incarnation] = machine.glob("agent/**/incarnation*")
+        stored, _fingerprint = json.loads(incarnation.read_text())
+        incarnation.write_text(json.dumps([stored, "an earlier boot"]))
+    cluster.revive(machine, "agent")
+    assert_resumes_at_the_same_paths(cluster, name)

@@ -144,8 +144,8 @@ def on_process_vanished(
         task_state = TaskState.FAILED
         reason = StatusReason.EXECUTOR_TERMINATED
     message = _VANISH_MESSAGES[event.reason]
-    has_intact_files = task.pid != 0 and event.reason in _REASONS_WITH_INTACT_FILES
-    if not has_intact_files:
+    has_intact_files = event.is_at_shutdown or event.reason in _REASONS_WITH_INTACT_FILES
+    if task.pid == 0 or not has_intact_files:
         return finish_task(state, stamps, task, task_state, reason=reason, message=message)
     end = Exit(
         state=task_state,

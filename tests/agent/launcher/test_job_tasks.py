@@ -113,3 +113,4 @@ def test_an_exit_with_0_during_a_shutdown_is_no_success(kept: Rig) -> None:
     kept.begin()
     found = kept.watch("job")
     assert (found["phase"], found["reason"]) == ("vanished", "machine_restarted")
+    assert found["signal"] == signal.SIGTERM

@@ -33,6 +33,7 @@ STORE = ResultPlan((), "s3://bucket", "ann/j.5.0/0/0")
 TAKEN = TakenCheckpoint(bytes(32), 10)
 SUCCESS = ev.ProcessExited(KEY, 7, 0, None)
 FAILURE = ev.ProcessExited(KEY, 7, 1, None)
+SHUTDOWN = ev.ProcessVanished(KEY, 7, ev.VanishReason.MACHINE_RESTARTED, is_at_shutdown=True)
 STOP = ev.StopRequested(end_tasks=True)
 
 
@@ -59,6 +60,7 @@ def run(agent: Agent, *events: ev.AgentEvent) -> list[TakeCheckpoint]:
             (PLAN, None, [ev.ProcessVanished(KEY, 7, reason)], TaskState.FAILED)
             for reason in (ev.VanishReason.LAUNCHER_DIED, ev.VanishReason.CONTAINER_UNKNOWN)
         ),
+        (PLAN, None, [SHUTDOWN], TaskState.LOST),
         (PLAN, STORE, [SUCCESS, ev.UploadEnded(KEY, 7, "full")], TaskState.FAILED),
         (replace(PLAN, is_taken_after_success=True), None, [SUCCESS], TaskState.FINISHED),
     ],
