@@ -79,6 +79,17 @@ def checkpoint_variables(order: StartProcess, sandbox: str) -> dict[str, str]:
     return {CHECKPOINT_VARIABLE: f"{sandbox}/{order.checkpoint.directory}"}
 
 
+def compile_cache_variables(cache: str) -> dict[str, str]:
+    """Return the variables for compilers that ignore XDG_CACHE_HOME, given that directory."""
+    return {
+        "TORCHINDUCTOR_CACHE_DIR": f"{cache}/torchinductor",
+        "TRITON_CACHE_DIR": f"{cache}/triton",
+        "CUDA_CACHE_PATH": f"{cache}/cuda",
+        "CUPY_CACHE_DIR": f"{cache}/cupy",
+        "PYTENSOR_FLAGS": f"base_compiledir={cache}/pytensor",
+    }
+
+
 def user_of(order: StartProcess) -> User | None:
     """Return the Unix user to run the task as, or None for the agent's own.
 

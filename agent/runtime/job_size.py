@@ -1,5 +1,6 @@
 """Tells the task of a job its CPUs and memory; see docs/decisions/0058-memory-and-stopping.md."""
 
+import math
 from functools import lru_cache
 from typing import Final, NamedTuple
 
@@ -40,6 +41,10 @@ class JobSize(NamedTuple):
         added = self.variables
         if any(name == OPENMP_VARIABLE for name, _ in task_variables):
             added = tuple((name, value) for name, value in added if name not in OPENMP_OVERRIDES)
+        if task.kill_grace_ms is not None:
+            # torchrun would kill its workers 30 s after the stop signal.
+            grace_s = math.ceil(task.kill_grace_ms / 1000)
+            added += (("TORCH_ELASTIC_SHUTDOWN_TIMEOUT", str(grace_s)),)
         command = replace(task.command, environment=(_UNBUFFERED, *added, *task_variables))
         return replace(task, command=command, limits=self.limits)
 

@@ -26,6 +26,7 @@ from trimast.agent.runtime.accounts import choose_name, format_passwd_entry, wri
 from trimast.agent.runtime.command_line import (
     CannotStart,
     User,
+    compile_cache_variables,
     environment,
     program_and_arguments,
     runs_as_image_user,
@@ -220,6 +221,7 @@ class LaunchPreparer:
         if cache is not None and has_image(order.task):
             podman_options = [*podman_options, mount_option(str(cache), USER_CACHE)]
         elif cache is not None:
+            variables = compile_cache_variables(str(cache)) | variables
             variables[CACHE_VARIABLE] = str(cache)
         elif order.key.framework_id == JOBS and variables.get(CACHE_VARIABLE) == "":
             # Some programs would take this for the working directory, whose files are results.

@@ -9,9 +9,16 @@ from typing import Final
 
 from trimast.agent.core.effects import StartProcess
 from trimast.agent.core.users import IMAGE_UIDS
+from trimast.agent.environments.caches import CACHE_VARIABLE
 from trimast.agent.launcher.cgroups.interface import PERIOD_US, Bounds
 from trimast.agent.launcher.json_codec import encode
-from trimast.agent.runtime.command_line import CannotStart, User, checkpoint_variables, user_of
+from trimast.agent.runtime.command_line import (
+    CannotStart,
+    User,
+    checkpoint_variables,
+    compile_cache_variables,
+    user_of,
+)
 from trimast.agent.runtime.gpu_devices import gpu_devices, visible_gpu_variables
 from trimast.agent.runtime.podman.mounts import ContainerVolumes, VolumeSource, is_empty
 from trimast.agent.runtime.podman.settings import PodmanRules
@@ -365,6 +372,8 @@ def _environment(order: StartProcess) -> Iterable[tuple[str, str]]:
         **dict(order.task.command.environment),
         **visible_gpu_variables(order.gpus),
     }
+    if variables.get(CACHE_VARIABLE) == USER_CACHE:
+        variables = compile_cache_variables(USER_CACHE) | variables
     return variables.items()
 
 

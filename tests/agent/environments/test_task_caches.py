@@ -49,6 +49,9 @@ def test_a_job_gets_the_cache_unless_it_names_another(
     cache = start.environment.get("XDG_CACHE_HOME", "")
     assert cache.startswith(f"{tmp_path}/caches/ann.") is has_cache
     assert ("XDG_CACHE_HOME" in start.environment) is has_cache
+    assert (
+        start.environment.get("TORCHINDUCTOR_CACHE_DIR") == f"{cache}/torchinductor"
+    ) is has_cache
 
 
 @pytest.mark.parametrize(

@@ -47,11 +47,15 @@ def test_nothing_overrides_the_number_of_threads_that_the_job_sets() -> None:
     assert "OPENBLAS_NUM_THREADS" not in found
 
 
+def test_torchrun_waits_for_the_whole_grace_period() -> None:
+    assert variables_of(kill_grace="2m")["TORCH_ELASTIC_SHUTDOWN_TIMEOUT"] == "120"
+
+
 def test_a_program_may_ask_for_more_threads_than_the_default() -> None:
     assert "OMP_THREAD_LIMIT" not in variables_of(cpus=1)
 
 
-@pytest.mark.parametrize("name", ["RAYON_NUM_THREADS", "ORT_INTRA_OP_NUM_THREADS"])
+@pytest.mark.parametrize("name", ["RAYON_NUM_THREADS", "ORT_INTRA_OP_NUM_THREADS", "MC_CORES"])
 def test_libraries_without_openmp_are_sized_too(name: str) -> None:
     assert variables_of(cpus=3)[name] == "3"
 
