@@ -214,7 +214,8 @@ long-tools: setup .venv/pymesos/ready test-tools $(CLIENTS) .venv/helm .venv/pix
 # These have targets of their own, which install what they need.
 MESOS_TESTS := tests/conformance/against_mesos
 NOTEBOOK_TESTS := tests/integration/test_notebook.py
-TORCH_TESTS := tests/integration/test_torch.py tests/trimast/slurm/test_libraries.py
+TORCH_TESTS := tests/integration/test_torch.py tests/integration/test_checkpoint_recipes.py \
+	tests/trimast/slurm/test_libraries.py
 
 # What would take CI over its time: tests marked `long`. Run them before a release, and after changes of their subject.
 # Shards may run at the same time, but must not install at the same time.
