@@ -74,6 +74,29 @@ def test_four_processes_finish_though_one_of_their_two_machines_dies(
     assert last_lines == {rank: b"%d 6" % rank for rank in range(4)}
 
 
+SLOW_SAVE = """
+import pathlib, signal, sys, time
+
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+pathlib.Path(sys.path[0], "up").touch()
+signal.sigwait([signal.SIGTERM])
+time.sleep(35)  # By default, torchrun waits for 30 s.
+pathlib.Path(sys.path[0], "ended").symlink_to("twice" if signal.sigpending() else "once")
+"""
+
+
+def test_torchrun_passes_one_signal_on_and_leaves_the_whole_grace_period(
+    shared_cluster: ClusterFile, tmp_path: Path
+) -> None:
+    (tmp_path / "train.py").write_text(SLOW_SAVE)
+    command = f"{TOOLS}/torchrun --standalone {tmp_path}/train.py; true"
+    job = submit(command, kill_grace="10m", masters=shared_cluster.master_addresses)
+    assert eventually((tmp_path / "up").exists, 300)
+    job.cancel()
+    assert eventually((tmp_path / "ended").is_symlink, 300)
+    assert (tmp_path / "ended").readlink().name == "once"
+
+
 LSTM = """
 import torch
 
