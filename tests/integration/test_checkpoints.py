@@ -174,7 +174,7 @@ def test_a_disturbed_training_run_repeats_no_step_and_ends_with_the_same_weights
 RANK = """
 import os, pathlib, time
 checkpoint = pathlib.Path("ckpt")
-rank, attempt = os.environ["TRIMAST_INDEX"], int(os.environ["TRIMAST_ATTEMPT"])
+rank, attempt = os.environ["TRIMAST_TASK_NUMBER"], int(os.environ["TRIMAST_ATTEMPT"])
 print(sorted(f"{path.name}={path.read_text()}" for path in checkpoint.iterdir()), flush=True)
 if (checkpoint / "torn").exists():
     raise SystemExit("the checkpoint is torn")
@@ -195,10 +195,7 @@ def test_a_gang_resumes_with_all_shards_and_goes_back_behind_a_torn_save(
     cluster.run("submit", *options, "--", "python3", "-c", RANK)
 
     def read_logs(attempt: int) -> list[str]:
-        return [
-            cluster.run("task", "logs", "--no-follow", f"gang.{rank}.{attempt}")
-            for rank in range(2)
-        ]
+        return [cluster.run("task", "logs", f"gang.{rank}.{attempt}") for rank in range(2)]
 
     def have_saved(attempt: int) -> bool:
         return all(f"saved {attempt}" in output for output in read_logs(attempt))

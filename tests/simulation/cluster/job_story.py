@@ -184,6 +184,12 @@ class JobStory(Story):
             and task.fence > self._lost_at.get(task.agent_id, 0)
         )
         assert used <= LIMIT, f"seed {self.seed}: eng uses {used} of {LIMIT} (L1)"
+        wanted = sum(
+            task.info.resources.scalar_milli("cpus")
+            for task in registry.tasks.values()
+            if task.role.startswith("eng") and task.holds_resources and task.kill is None
+        )
+        assert wanted <= LIMIT, f"seed {self.seed}: returning attempts would exceed the limit"
 
     def _request(self, command: Command) -> None:
         leader = self.masters.newest

@@ -11,7 +11,11 @@ from trimast.model.specs import Spec, doc, fields_of
     [
         (CronSpec, "schedule", "required"),
         (JobSpec, "env", "none"),
-        (JobSpec, "lost_after", "`28s`; with `service`: `13s`; with `at_most_once`: `never`"),
+        (
+            JobSpec,
+            "lost_after",
+            "`28s`; with `service`: `13s`; with `checkpoint`: `15m`; with `at_most_once`: `never`",
+        ),
     ],
 )
 def test_a_default_is_described_in_words(spec: type[Spec], field: str, text: str) -> None:
