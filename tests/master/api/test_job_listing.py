@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+from contextlib import closing
 from types import SimpleNamespace
 from typing import Any
 
@@ -36,7 +37,9 @@ def read_page(registry: RegistryState, page: PageRequest, state: JobState | None
     listing = select_jobs(
         call, completed=True, pattern="", labels=(), state=state, owner="", search=""
     )
-    return json.loads(asyncio.run(encode_page(listing, page)))
+    # The cleanup of `asyncio.run` would walk over the tasks that other tests have left behind.
+    with closing(asyncio.new_event_loop()) as loop:
+        return json.loads(loop.run_until_complete(encode_page(listing, page)))
 
 
 @given(
