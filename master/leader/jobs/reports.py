@@ -10,7 +10,11 @@ from trimast.master.leader.effects import LeaderEffect, SendOrder, propose
 from trimast.master.leader.events import CommandDecided
 from trimast.master.leader.jobs.stops import kill_tasks, stop_if_cancelled
 from trimast.master.leader.liveness.tracker import AgentTracker
-from trimast.master.leader.scheduler.failed_starts import judge_failed_start, record_start
+from trimast.master.leader.scheduler.failed_starts import (
+    judge_failed_start,
+    list_unused_volumes,
+    record_start,
+)
 from trimast.master.leader.scheduler.memory.pace import Pace
 from trimast.master.leader.scheduler.prefetch import prefetch_behind
 from trimast.master.leader.scheduler.probes import judge_failure
@@ -46,7 +50,8 @@ def on_instances_reported(
     if newest:
         correlation_id = state.jobs.reports.begin(committed)
         effects.append(propose(state, UpdateInstanceStatuses(newest), now_ms, correlation_id))
-    return effects
+    deletions = (deletion for update in newest for deletion in list_unused_volumes(state, update))
+    return effects + [propose(state, deletion, now_ms) for deletion in deletions]
 
 
 def _sort_reports(

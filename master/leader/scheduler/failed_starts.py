@@ -13,8 +13,10 @@ from trimast.master.leader.scheduler.feasibility import count_possible, eligible
 from trimast.master.leader.scheduler.memory.failing_agents import FailedStart
 from trimast.master.leader.scheduler.probes import fails_on_most_agents, works_elsewhere
 from trimast.master.leader.state import LeaderState
+from trimast.master.registry.jobs.volume_commands import DeleteVolume
+from trimast.master.registry.jobs.volumes import volumes_of_task
 from trimast.master.registry.records import TaskRecord
-from trimast.model.ids import AgentId
+from trimast.model.ids import JOBS, AgentId, TaskKey
 from trimast.model.jobs.info import InstanceId, JobInfo
 from trimast.model.jobs.start_error import StartError
 from trimast.model.status_update import StatusUpdate
@@ -47,15 +49,28 @@ def judge_failed_start(
     tried[task.agent_id] = FailedStart(info.name, job.owner, info.run.cwd, update.message, now_ms)
     if len(tried) >= AGENTS_TRIED_MAX:
         return replace(update, message=f"{update.message} (tried on {len(tried)} agents)")
+    volumes = volumes_of_task(state.registry, task)
+    if any(volume.held.fence != task.fence for volume in volumes):
+        return replace(update, message=f"{update.message} (its volumes are on this agent)")
     if not _can_run_without(state, info, tried):
         return replace(update, message=f"{update.message} (no other agent is left to try)")
     _back_off(state, info, task.agent_id, now_ms)
     return declined
 
 
+def list_unused_volumes(state: LeaderState, update: StatusUpdate) -> list[DeleteVolume]:
+    """Return the deletions of the empty volumes that would pin a declined start to its agent."""
+    task = state.registry.tasks.get(TaskKey(JOBS, update.task_id))
+    if task is None or update.state is not TaskState.DROPPED or update.start_error is None:
+        return []
+    return [
+        DeleteVolume(volume.key, volume.agent_id, volume.held.fence)
+        for volume in volumes_of_task(state.registry, task)
+        if volume.held.fence == task.fence and not volume.has_data
+    ]
+
+
 def _can_run_without(state: LeaderState, job: JobInfo, tried: Container[AgentId]) -> bool:
-    if job.run.claims:
-        return False  # Its volumes were created with its first attempt, and pin it.
     if state.agents.awaited:
         return True  # This leader does not know yet.
     if job.policy.is_gang:

@@ -83,6 +83,7 @@ def test_a_sick_agent_fails_no_instance_of_an_array() -> None:
         {"count": 4},
         {"count": 4, "gang": True},
         {"count": 4, "service": True},
+        {"count": 2, "service": True, "volumes": ["data:data"]},
     ],
 )
 def test_work_waits_for_busy_agents_without_spinning_on_the_sick_one(
