@@ -9,7 +9,7 @@ A stop concerns only the processes that existed when it began. Later ones may be
 
 import os
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping, Sequence
 from signal import SIGKILL
 from typing import Final, NamedTuple
 
@@ -54,15 +54,16 @@ class Stop:
         self._signalled: list[_Process] = []
         self._waiting: dict[int, list[_Process]] = defaultdict(list)
         """The processes that have not got the signal, by the pid of their parent."""
-        for pid in set(pids):
-            stat = stat_of(pid)
-            if stat is None:
-                continue
-            # The launcher's forks, such as a relay, pass no signal on either.
-            is_fork = bool(int(stat[FLAGS]) & PF_FORKNOEXEC)
-            shields_children = spares_workers and not is_fork and not _is_shell(pid)
-            process = _Process(pid, int(stat[START_TICKS]), shields_children)
-            self._waiting[int(stat[PARENT])].append(process)
+        stats = {pid: stat for pid in set(pids) if (stat := stat_of(pid)) is not None}
+        for pid, stat in stats.items():
+            program = _read_program(pid)
+            is_wrapper = program in _SHELLS or _is_fork_of_launcher(pid, stats)
+            process = _Process(pid, int(stat[START_TICKS]), spares_workers and not is_wrapper)
+            if spares_workers and program == b"tee":
+                # The signal would break the program's output. It exits at the end of that output.
+                self._signalled.append(process)
+            else:
+                self._waiting[int(stat[PARENT])].append(process)
         found = {process.pid for children in self._waiting.values() for process in children}
         for outsider in self._waiting.keys() - found:
             self._signal_children(outsider)
@@ -102,16 +103,27 @@ class Stop:
 
 def signal_below_shell(pid: int, number: int) -> None:
     """Signal the programs of a process if it is a shell, but not the process itself."""
-    if _is_shell(pid):
+    if _read_program(pid) in _SHELLS:
         descendants = list_tree(pid)[1:]
         Stop(descendants, number, spares_workers=True)
 
 
-def _is_shell(pid: int) -> bool:
+def _is_fork_of_launcher(pid: int, stats: Mapping[int, Sequence[bytes]]) -> bool:
+    """Return whether a process, such as a relay, has no program of the task at or above it."""
+    for _ in stats:
+        if not int(stats[pid][FLAGS]) & PF_FORKNOEXEC:
+            return False
+        pid = int(stats[pid][PARENT])
+        if pid not in stats:
+            break
+    return True
+
+
+def _read_program(pid: int) -> bytes:
     # The name of the process would be that of a script, and its `exe` needs CAP_SYS_PTRACE.
     try:
         with open(f"/proc/{pid}/cmdline", "rb") as file:
             program, _, _ = file.read(4096).partition(b"\0")
     except OSError:
-        return False
-    return os.path.basename(program).removeprefix(b"-") in _SHELLS
+        return b""
+    return os.path.basename(program).removeprefix(b"-")

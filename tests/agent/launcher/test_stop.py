@@ -32,6 +32,7 @@ time.sleep(0.3)  # A wrapper has time for a second signal.
 print("saved", *signal.sigpending(), flush=True)
 """
 TRAIN = f"{sys.executable} -S train.py"
+FORK = 'import os; os.wait() if os.fork() else exec(open("train.py").read())'
 UV_RUN = f"{Path(sys.executable).with_name('uv')} run --no-project --no-cache -p {sys.executable}"
 
 
@@ -71,8 +72,10 @@ def assert_saves_before_its_worker_stops(rig: Rig) -> None:
         f"({TRAIN} &); sleep 600",
         f"echo | xargs {TRAIN}",
         f"{UV_RUN} {TRAIN}",
+        f"{TRAIN} 2>&1 | tee log",
+        f"{sys.executable} -Sc '{FORK}'",
     ],
-    ids=["alone", "shells", "orphan", "wrapper_that_dies", "uv_run"],
+    ids=["alone", "shells", "orphan", "wrapper_that_dies", "uv_run", "tee", "forked"],
 )
 def test_the_program_saves_before_its_worker_stops(launcher: Rig, line: str) -> None:
     start(launcher, line)
