@@ -386,7 +386,7 @@ def _check_cwd(order: StartProcess, user: User | None) -> None:
     The command changes the directory itself, but its exit code would look like the program's.
     """
     cwd = dict(order.task.command.environment).get(CWD_VARIABLE, "")
-    if not os.path.isabs(cwd):
+    if not os.path.isabs(cwd) or Path(cwd).is_relative_to(FIXED_SANDBOX):
         return
     # With the agent's permissions, the result would reveal what is in private directories.
     with access_as(*_ids_of(user), groups=() if user is None else user.groups):
