@@ -150,4 +150,7 @@ def advise_retry(job: JobRow) -> str:
     """Return the command that repeats the failed instances of a job with a fix, or ""."""
     if not job["failed"] or job["is_service"] or job["calls"]:
         return ""
-    return f"after a fix, rerun what has failed: trimast job retry {job['name']} --update"
+    advice = f"after a fix, rerun what has failed: trimast job retry {job['name']} --update"
+    if job.get("has_checkpoints"):
+        advice += "; if it cannot load its checkpoint, pass --from-attempt NUMBER or --fresh"
+    return advice

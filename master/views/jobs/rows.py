@@ -92,6 +92,7 @@ class JobRow(Struct, frozen=True, gc=False):
             read different attempts. `reason` then has the remedy.
         done_on_full_disk: The number of successful instances during which the disk of their agent
             may have been full. `reason` then has the remedy.
+        has_checkpoints: Whether its instances have left checkpoints, from which a retry resumes.
     """
 
     name: JobName
@@ -122,6 +123,7 @@ class JobRow(Struct, frozen=True, gc=False):
     lost_results: int = 0
     mixed_inputs: tuple[JobName, ...] = ()
     done_on_full_disk: int = 0
+    has_checkpoints: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -270,6 +272,7 @@ def _with_progress(
         lost_results=registry.jobs.count_lost(info.name),
         mixed_inputs=mixed_inputs,
         done_on_full_disk=done_on_full_disk,
+        has_checkpoints=info.name in jobs.checkpoints.lineages,
     )
 
 

@@ -513,6 +513,7 @@ class JobRow(TypedDict):
     lost_results: int
     mixed_inputs: list[str]
     done_on_full_disk: int
+    has_checkpoints: NotRequired[bool]
 
 # trimast.master.api.jobs.routes.JobStates
 class JobStates(TypedDict):
