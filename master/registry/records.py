@@ -88,15 +88,15 @@ class Absence(Value):
         is_confirmed: An operator has confirmed its loss by releasing the brake.
         held_until_ms: The end of the time to return that follows the brake, or 0 without one.
             It is None while the brake holds.
-        is_overdue: Whether it has exceeded the `lost_after` of a service, which withdraws the
-            addresses of its tasks.
+        overdue_ms: The longest `lost_after` of a service that it has exceeded, or None. Services
+            with at most that much lose their addresses there.
     """
 
     since_ms: int
     unreachable_at_ms: int
     is_confirmed: bool = False
     held_until_ms: int | None = 0
-    is_overdue: bool = False
+    overdue_ms: int | None = None
 
 
 class AgentCopy(Value):

@@ -94,17 +94,20 @@ def _describe_absence(state: LeaderState, agent_id: AgentId) -> Absence | None:
         unreachable_at_ms + offset_ms,
         is_confirmed=is_confirmed,
         held_until_ms=held_until_ms,
-        is_overdue=_has_overdue_service(state, agent_id),
+        overdue_ms=_measure_overdue_ms(state, agent_id),
     )
 
 
-def _has_overdue_service(state: LeaderState, agent_id: AgentId) -> bool:
-    """Return whether the current outage of an agent has exceeded the `lost_after` of a service."""
+def _measure_overdue_ms(state: LeaderState, agent_id: AgentId) -> int | None:
+    """Return the longest `lost_after` of a service that the outage of an agent has exceeded."""
+    jobs = state.registry.jobs
+    names = {attempt.job for attempt in state.jobs.lost.overdue_on.get(agent_id, ())}
+    services = filter(jobs.census.services.__contains__, names)
+    exceeded = [jobs.records[name].info.policy.lost_after_ms for name in services]
     agent = state.registry.agents.get(agent_id)
-    if agent is not None and agent.absence is not None and agent.absence.is_overdue:
-        return True
-    overdue = state.jobs.lost.overdue_on.get(agent_id, ())
-    return any(attempt.job in state.registry.jobs.census.services for attempt in overdue)
+    if agent is not None and agent.absence is not None:
+        exceeded.append(agent.absence.overdue_ms)
+    return max((time_ms for time_ms in exceeded if time_ms is not None), default=None)
 
 
 def _is_alike(stored: Absence | None, current: Absence | None) -> bool:
@@ -114,7 +117,7 @@ def _is_alike(stored: Absence | None, current: Absence | None) -> bool:
     is_same_absence = abs(stored.since_ms - current.since_ms) <= RECORD_AFTER_MS
     is_same_hold = (stored.held_until_ms is None) == (current.held_until_ms is None)
     is_same_verdict = (
-        stored.is_confirmed == current.is_confirmed and stored.is_overdue == current.is_overdue
+        stored.is_confirmed == current.is_confirmed and stored.overdue_ms == current.overdue_ms
     )
     return is_same_absence and is_same_hold and is_same_verdict
 

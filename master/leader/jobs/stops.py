@@ -16,6 +16,7 @@ from trimast.master.leader.scheduler.queue_updates import requeue_soon, update_j
 from trimast.master.leader.services.memory.rollouts import Rollouts
 from trimast.master.leader.services.replacements import keep_room_for_replacements
 from trimast.master.leader.state import LeaderState
+from trimast.master.registry.checkpoints.resumption import list_awaited_holders
 from trimast.master.registry.command import Command
 from trimast.master.registry.jobs.dependencies import dependents_of
 from trimast.master.registry.jobs.lifecycle import HEALTHY_MS, loss_backoff_ms
@@ -211,15 +212,28 @@ def _release_overdue(state: LeaderState, now_ms: int) -> list[InstanceId]:
 def _await_successors(
     state: LeaderState, agent_id: AgentId, attempts: Iterable[InstanceId], now_ms: int
 ) -> None:
-    """Make these attempts the overdue ones of an agent. One with volumes can only wait for it."""
-    records = state.registry.jobs.records
-    overdue = {attempt: not records[attempt.job].info.run.claims for attempt in attempts}
+    """Make these attempts the overdue ones of an agent."""
+    overdue = {attempt: _can_move(state, attempt, now_ms) for attempt in attempts}
     if overdue.keys() - state.jobs.lost.overdue_on.get(agent_id, {}).keys():
         # The stored absence withdraws the addresses of services.
         state.outage_backlog.unrecorded[agent_id] = state.listening_ms(now_ms)
         state.schedule_by(PeriodicTask.RECORD_ABSENCES, now_ms, now_ms)
     changed = state.jobs.lost.set_overdue(agent_id, overdue)
     requeue_soon(state, state.jobs.backlog, changed, now_ms)
+
+
+def _can_move(state: LeaderState, attempt: InstanceId, now_ms: int) -> bool:
+    """Return whether a successor could run now, and would not just wait for absent agents too."""
+    jobs = state.registry.jobs
+    job = jobs.records[attempt.job]
+    absent = state.agents.outages.keys()
+    if job.info.run.claims:
+        return False
+    for name in job.info.policy.input_from:
+        if not absent.isdisjoint(jobs.attempts.unstored.get(name, {}).keys()):
+            return False
+    holders = list_awaited_holders(state.registry, job, attempt.number, state.clock_ms(now_ms))
+    return not holders or any(holder not in absent for holder in holders)
 
 
 def stop_attempts(

@@ -106,7 +106,7 @@ def explain(
     if queue.is_braked:
         yield "  the brake holds the replacement of instances, because most agents are unresponsive"
         yield f"  {BRAKE_REMEDY}"
-    elif queue.unreachable and info.run.claims:
+    elif info.run.claims and (queue.unreachable or queue.replaced_at_ms is not None):
         yield "  unreachable instances are not replaced elsewhere, because they have volumes"
     elif queue.overdue:
         yield (
@@ -115,6 +115,8 @@ def explain(
         )
     elif queue.replaced_at_ms is not None:
         yield f"  unreachable instances will be replaced after {format_clock(queue.replaced_at_ms)}"
+        if info.run.checkpoint or info.policy.input_from:
+            yield "  that also waits while their input or checkpoint is only on absent agents"
     elif queue.unreachable:
         yield "  unreachable instances are not replaced: see `lost_after`, and trimast agents"
     waiting += queue.overdue

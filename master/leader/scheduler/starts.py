@@ -11,6 +11,7 @@ from trimast.master.leader.effects import LeaderEffect
 from trimast.master.leader.events import CommandDecided
 from trimast.master.leader.jobs.stops import kill_tasks
 from trimast.master.leader.run_orders import run_task
+from trimast.master.leader.scheduler.failed_starts import find_blamed_start
 from trimast.master.leader.scheduler.feasibility import (
     Obstacle,
     Room,
@@ -140,11 +141,16 @@ def _place(
         if home is not None and limit > 0 and placer.place_on(home):
             placed.setdefault(home, []).append(number)
             limit -= 1
-        elif instance is None or not instance.avoid:
+        elif instance is None or not (instance.avoid or instance.is_running):
             new.append(number)
         elif limit > 0:
+            avoid = instance.avoid
             may_return = state.clock_ms(now_ms) >= avoids_until_ms(state, job, instance)
-            agent_id = placer.place_again(instance.avoid, may_return=may_return)
+            if instance.is_running:
+                # This start gives up an attempt that may still work, so it must not fail itself.
+                avoid = tuple(a for a in snapshot.rooms if find_blamed_start(state, a, now_ms))
+                may_return = False
+            agent_id = placer.place_again(avoid, may_return=may_return)
             if agent_id is None:
                 state.jobs.waiting.back_off(job.name)
             else:
@@ -152,7 +158,7 @@ def _place(
                 limit -= 1
     del new[limit:]
     # Only a success clears a failing agent, so it must get an instance now and then.
-    is_probing = bool(new) or not placed
+    is_probing = bool(new) or not (placed or snapshot.replaced)
     if is_probing and (agent_id := _probe_failing_agent(state.jobs, snapshot, now_ms)) is not None:
         streak = state.jobs.failing.long_streaks[job.name][agent_id]
         probe = _take_probe(state, job, new, len(streak.probes)) if new else numbers[0]

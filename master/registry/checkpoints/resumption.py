@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from trimast.master.registry.checkpoints.copies import with_copies, without_holders
 from trimast.master.registry.checkpoints.table import Checkpoint, Holders, Lineage, Resumption
 from trimast.master.registry.jobs.attempts import Attempt, EndReason
+from trimast.master.registry.jobs.lifecycle import HEALTHY_MS
 from trimast.master.registry.jobs.records import JobRecord, numbers_in
 from trimast.master.registry.records import AgentRecord, TaskRecord
 from trimast.master.registry.state import RegistryState
@@ -22,8 +23,6 @@ from trimast.model.jobs.start_error import StartError
 HOLDER_AWAITED_MS: Final = 15 * 60_000
 """How long an absent holder is awaited at least. That is enough for a reboot."""
 RESUMPTIONS_MIN: Final = 8
-PROVEN_MAX: Final = 2
-"""Failures displace neither the last checkpoint before them, which may be torn, nor its source."""
 _ORDERLY_STOPS: Final = (EndReason.TIME_LIMIT, EndReason.AGENT_STOPPED)
 """These count as failures, but say nothing against a checkpoint."""
 _CONFLICT: Final = "instances had changed the same file, and each kept its own; see its stderr"
@@ -100,10 +99,8 @@ def _prune(state: RegistryState, job: JobRecord, team: Sequence[Lineage], ended:
     newest = _find_newest(team, lambda _checkpoint: True)
     fallback = _find_newest(team, lambda kept: kept.is_stored and kept.attempt != newest)
     attempts = {newest, fallback}
-    if state.has_rules_of_2_0 and _has_progressed(state, team, ended):
-        attempts.add(team[0].resumption_of(ended).source)
-    elif state.has_rules_of_2_0:
-        attempts.update(sorted(_find_complete(team, lambda _checkpoint: True))[:PROVEN_MAX])
+    if state.has_rules_of_2_0:
+        attempts.update(_select_earlier(state, team, ended))
     if job.info.policy.is_gang and len(team) < job.info.count:
         # A retry brings the failed instances back, and needs an attempt that they have too.
         gang = [
@@ -118,18 +115,27 @@ def _prune(state: RegistryState, job: JobRecord, team: Sequence[Lineage], ended:
         state.jobs.checkpoints.put(replace(lineage, checkpoints=needed, gaps=gaps))
 
 
-def _has_progressed(state: RegistryState, team: Sequence[Lineage], attempt: int) -> bool:
-    """Return whether an attempt has saved without failing, which proves what it resumed from."""
-    has_saved = False
-    for lineage in team:
-        checkpoint = lineage.find(attempt)
-        record = state.jobs.attempts.latest(lineage.job, lineage.number)
-        if checkpoint is None or record is None:
-            return False
-        if record.is_failure and record.reason not in _ORDERLY_STOPS:
-            return False
-        has_saved |= not checkpoint.is_unchanged
-    return has_saved
+def _select_earlier(state: RegistryState, team: Sequence[Lineage], ended: int) -> list[int | None]:
+    """Return the attempts to go back to if the checkpoint of the attempt `ended` is torn.
+
+    An attempt that saves has loaded its source, unless it has only logged its failure to do so.
+    """
+    complete = sorted(_find_complete(team, lambda _checkpoint: True))
+    left = [lineage.find(ended) for lineage in team]
+    if ended not in complete or all(kept and kept.is_unchanged for kept in left):
+        return [*complete[:2]]
+    source = team[0].resumption_of(ended).source
+    latest = (state.jobs.attempts.latest(lineage.job, lineage.number) for lineage in team)
+    failures = [
+        record
+        for record in filter(None, latest)
+        if record.is_failure and record.reason not in _ORDERLY_STOPS
+    ]
+    if not failures:
+        return [source]
+    if all(failure.run_ms >= HEALTHY_MS for failure in failures):
+        return [complete[0], source]
+    return [*complete[:2]]
 
 
 def choose_checkpoints(state: RegistryState, job: JobRecord, started: Sequence[TaskRecord]) -> None:
@@ -216,13 +222,28 @@ def _select_holders(state: RegistryState, job: JobRecord, checkpoint: Checkpoint
     reachable = tuple(agent.agent_id for agent in trusted if agent.is_reachable)
     if reachable or checkpoint.is_stored:
         return reachable
-    return tuple(agent.agent_id for agent in trusted if _is_awaited(state, job, agent))
+    return tuple(agent.agent_id for agent in trusted if _is_awaited(job, agent, state.clock_ms))
 
 
-def _is_awaited(state: RegistryState, job: JobRecord, absent: AgentRecord) -> bool:
+def list_awaited_holders(
+    state: RegistryState, job: JobRecord, number: int, clock_ms: int
+) -> Holders:
+    """Return the agents of which the next attempt would wait for one, if all were absent."""
+    checkpoints = state.jobs.checkpoints.of(job.info.name, number).checkpoints
+    if not checkpoints or checkpoints[-1].is_stored:
+        return ()
+    holders = filter(None, map(state.agents.get, checkpoints[-1].holders))
+    return tuple(
+        agent.agent_id
+        for agent in holders
+        if agent.is_reachable or _is_awaited(job, agent, clock_ms)
+    )
+
+
+def _is_awaited(job: JobRecord, absent: AgentRecord, clock_ms: int) -> bool:
     if absent.is_removed:
         return False
     lost_after_ms = job.info.policy.lost_after_ms
     if lost_after_ms is None:
         return True
-    return state.clock_ms < absent.changed_clock_ms + max(HOLDER_AWAITED_MS, lost_after_ms)
+    return clock_ms < absent.changed_clock_ms + max(HOLDER_AWAITED_MS, lost_after_ms)

@@ -1,6 +1,6 @@
 """Decides whether a task can serve requests, for service discovery and rollouts alike."""
 
-from trimast.master.registry.records import TaskRecord
+from trimast.master.registry.records import Absence, TaskRecord
 from trimast.master.registry.state import RegistryState
 from trimast.model.status_update import is_ready_status
 
@@ -10,7 +10,7 @@ def is_ready(registry: RegistryState, task: TaskRecord) -> bool:
     agent = registry.agents.get(task.agent_id)
     if agent is None or not agent.rules.is_discoverable or task.kill is not None:
         return False
-    if agent.absence is not None and agent.absence.is_overdue:
+    if agent.absence is not None and _is_overdue(registry, task, agent.absence):
         return False
     latest = task.latest
     if latest is not None and latest.exit_stage is not None:
@@ -21,3 +21,11 @@ def is_ready(registry: RegistryState, task: TaskRecord) -> bool:
         is_checked=task.info.health_check is not None,
         healthy=None if latest is None else latest.healthy,
     )
+
+
+def _is_overdue(registry: RegistryState, task: TaskRecord, absence: Absence) -> bool:
+    job = registry.jobs.records.get(task.instance_id.job)
+    lost_after_ms = None if job is None else job.info.policy.lost_after_ms
+    if lost_after_ms is None or absence.overdue_ms is None:
+        return False
+    return lost_after_ms <= absence.overdue_ms

@@ -86,7 +86,7 @@ class LostAgents:
             self.overdue_on[agent_id] = attempts
         changed: dict[JobName, None] = {}
         for attempt in before:
-            if attempt not in attempts and self.drop_replaceable(attempt):
+            if not attempts.get(attempt) and self.drop_replaceable(attempt):
                 changed[attempt.job] = None
         for attempt, can_move in attempts.items():
             if can_move and not self._is_replaceable(attempt):

@@ -79,6 +79,7 @@ class Training(StoreCluster):
         self.reported: set[CheckpointId] = set()
         self.harmed: set[CheckpointId] = set()
         self.is_store_up = "results" in fields
+        self.run_ms = 0
         super().__init__(settings=LeaderSettings(agent_timeout_ms=3_000))
         for agent_id in agents:
             self.connect(agent_id)
@@ -155,7 +156,7 @@ class Training(StoreCluster):
         elif state is not TaskState.FINISHED or plan.is_taken_after_success:
             self.places[plan.id] = {agent_id, STORE} if self.is_store_up else {agent_id}
             taken = TakenCheckpoint(repr(plan.id).encode(), 1, self.is_store_up, **details)
-            update = replace(update, summary=RunSummary(checkpoint=taken))
+            update = replace(update, summary=RunSummary(run_ms=self.run_ms, checkpoint=taken))
             if task_id not in self.resumptions():
                 self.reported.add(plan.id)
             self.collect_garbage()  # An agent may ask before its report has arrived.
@@ -397,6 +398,27 @@ def test_a_retry_from_a_checkpoint_that_is_gone_changes_nothing() -> None:
     assert not training.all_running
 
 
+def test_a_job_that_progresses_between_crashes_keeps_its_last_good_checkpoint() -> None:
+    training = Training(A1, retries=9)
+    for attempt in range(6):
+        training.run_ms = 600_000 if attempt < 5 else 1_000
+        training.exit(f"job.0.{attempt}")
+        training.work(20)
+    assert list_kept(training) == [0, 3, 5]
+
+
+def test_no_successor_starts_only_to_wait_for_the_agent_of_its_predecessor() -> None:
+    training = Training(A1)
+    training.stop()
+    training.work(2)
+    training.connect(A2)
+    training.disconnect(A1)
+    training.work(10)
+    training.connect(A1)
+    assert training.finish() == [(0, "")]
+    assert sorted(training.resumptions()) == ["job.0.0", "job.0.1"]
+
+
 def test_an_attempt_that_is_stopped_before_it_saves_displaces_no_checkpoint() -> None:
     training = Training(A1)
     for changes_bytes in (1, 1, 0, 0):
@@ -510,9 +532,8 @@ def test_after_a_power_cut_the_holder_is_awaited_and_then_the_store_is_used(retu
     training.connect(A2)
     training.cut_power(A1)
     training.work(10)
-    while training.all_running:
-        training.advance(*training.list_tasks()[0])
-    assert "its checkpoint" in training.explain()
+    assert not training.all_running
+    assert "checkpoint is only on absent agents" in training.explain()
     if returns:
         training.connect(A1)
         assert training.finish() == [(1, "attempt 2 left no checkpoint (lost)")]

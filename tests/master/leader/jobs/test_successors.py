@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 
 from tests.harness.leader.job_cluster import JobCluster, an_agent
+from trimast.master.leader.scheduler.memory.failing_agents import FailedStart
 from trimast.master.registry.jobs.attempts import EndReason
 from trimast.master.registry.jobs.records import JobState
 from trimast.master.registry.jobs.submission import JobAction
@@ -112,6 +113,31 @@ def test_a_new_instance_does_not_take_the_place_of_an_overdue_one(fields: dict[s
     assert list_started(cluster) == ["job.0.0", "job.0.1"]
 
 
+def test_no_successor_starts_while_its_input_is_on_the_absent_agent() -> None:
+    cluster = JobCluster()
+    cluster.connect(AWAY, an_agent(cpus=1))
+    cluster.submit(name="other")
+    cluster.end("other.0.0")
+    cluster.submit(input_from=["other"])
+    cluster.wait(1_000)
+    cluster.connect("a2")
+    cluster.disconnect(AWAY)
+    cluster.wait(OUTAGE_MS)
+    assert list_started(cluster) == ["job.0.0"]
+
+
+def test_no_successor_starts_on_an_agent_that_is_at_fault() -> None:
+    cluster = with_a_partition()
+    sick = AgentId("a2")
+    failed = FailedStart(JOB, "ann", "", "no account", cluster.now_ms)
+    cluster.leader.state.jobs.failing.blamed[sick] = failed
+    cluster.end("other.0.0", wait_ms=OUTAGE_MS)
+    assert list_started(cluster) == ["job.0.0"]
+    cluster.connect("a3")
+    cluster.wait(2_000)
+    assert list(cluster.running[AgentId("a3")]) == ["job.0.1"]
+
+
 def test_a_cancelled_job_does_not_wait_for_a_successor() -> None:
     cluster = with_a_partition()
     cluster.wait(OUTAGE_MS)
@@ -124,9 +150,11 @@ def test_a_cancelled_job_does_not_wait_for_a_successor() -> None:
 
 def test_an_overdue_service_loses_its_address_until_its_agent_returns() -> None:
     cluster = JobCluster()
-    cluster.connect(AWAY, an_agent(cpus=1))
+    cluster.connect(AWAY)
     cluster.submit(service=True)
     cluster.run("job.0.0")
+    cluster.submit(name="other", service=True, lost_after="never")
+    cluster.run("other.0.0")
     cluster.connect("small", an_agent(cpus=0.1))
     cluster.disconnect(AWAY)
     cluster.wait(10_000)
@@ -134,7 +162,8 @@ def test_an_overdue_service_loses_its_address_until_its_agent_returns() -> None:
     cluster.wait(5_000)
     assert cluster.registry.agents[AWAY].is_reachable
     assert serving_task(cluster.registry, JOB, 0) is None
-    cluster.connect(AWAY, an_agent(cpus=1))
+    assert serving_task(cluster.registry, JobName("other"), 0) is not None
+    cluster.connect(AWAY)
     assert serving_task(cluster.registry, JOB, 0) is not None
 
 
