@@ -123,7 +123,8 @@ def place_with_volumes(
         # An earlier version without a claim may have left data in a host path.
         agent_id = find_home(snapshot.cluster.registry, job, number)
         if agent_id is None or not placer.place_on(agent_id):
-            agent_id = next(iter(placer.place(1)), None)
+            instance = snapshot.cluster.registry.jobs.instance(job.name, number)
+            agent_id = placer.place_again(instance.avoid if instance else (), may_return=True)
         if agent_id is not None:
             placed.setdefault(agent_id, []).append(number)
     return placed

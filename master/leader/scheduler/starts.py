@@ -148,7 +148,7 @@ def _place(
             may_return = state.clock_ms(now_ms) >= avoids_until_ms(state, job, instance)
             if instance.is_running:
                 # This start gives up an attempt that may still work, so it must not fail itself.
-                avoid = tuple(a for a in snapshot.rooms if find_blamed_start(state, a, now_ms))
+                avoid = _list_faulty_agents(state, snapshot, now_ms)
                 may_return = False
             agent_id = placer.place_again(avoid, may_return=may_return)
             if agent_id is None:
@@ -168,6 +168,13 @@ def _place(
         placed.setdefault(agent_id, []).extend(new[:count])
         del new[:count]
     return placed
+
+
+def _list_faulty_agents(state: LeaderState, snapshot: Snapshot, now_ms: int) -> tuple[AgentId, ...]:
+    """Return the agents that have recently failed to start work of the job's owner."""
+    owner = state.registry.jobs.records[snapshot.job.name].owner
+    blamed = {known: find_blamed_start(state, known, now_ms) for known in snapshot.rooms}
+    return tuple(known for known, start in blamed.items() if start and start.owner == owner)
 
 
 def avoids_until_ms(state: LeaderState, job: JobInfo, instance: Instance) -> int:

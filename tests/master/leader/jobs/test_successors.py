@@ -126,16 +126,17 @@ def test_no_successor_starts_while_its_input_is_on_the_absent_agent() -> None:
     assert list_started(cluster) == ["job.0.0"]
 
 
-def test_no_successor_starts_on_an_agent_that_is_at_fault() -> None:
+def test_no_successor_starts_on_an_agent_that_fails_its_owner() -> None:
     cluster = with_a_partition()
     sick = AgentId("a2")
-    failed = FailedStart(JOB, "ann", "", "no account", cluster.now_ms)
+    cluster.end("other.0.0")
+    failed = FailedStart(JOB, cluster.job().owner, "", "no account", cluster.now_ms)
     cluster.leader.state.jobs.failing.blamed[sick] = failed
-    cluster.end("other.0.0", wait_ms=OUTAGE_MS)
+    cluster.wait(OUTAGE_MS)
     assert list_started(cluster) == ["job.0.0"]
-    cluster.connect("a3")
+    cluster.leader.state.jobs.failing.blamed[sick] = failed._replace(owner="somebody else")
     cluster.wait(2_000)
-    assert list(cluster.running[AgentId("a3")]) == ["job.0.1"]
+    assert list(cluster.running[sick]) == ["job.0.1"]
 
 
 def test_a_cancelled_job_does_not_wait_for_a_successor() -> None:
