@@ -24,6 +24,7 @@ REVIEWED: Final = {
         launcher/meter launcher/namespaces:__init__ launcher/oom_kills launcher/orphans
         launcher/proc_stat launcher/processes launcher/restrictions launcher/server
         launcher/shared_memory launcher/task_cgroups launcher/unix_sockets launcher/vfork:__init__
+        launcher/stop:_read_program launcher/starter:_create_mount_point
         results/syncfs runtime/task_ports
         runtime/bridge runtime/gpu_monitor runtime/isolation runtime/launcher_link
         runtime/podman/containers:_read_text runtime/podman/containers:_has_argument
@@ -61,7 +62,7 @@ REVIEWED: Final = {
     "It runs as the user of the task.": "launcher/relay",
     "It opens a stream, not a path.": """
         mesos/executor_api:_stream sandbox/fetcher/job_inputs:open server/effects:perform
-        checkpoints/downloads:_read_holder
+        checkpoints/downloads:_read_holder checkpoints/downloads:_finish_restore
         sandbox/fetcher/archives:_unpack_tar sandbox/fetcher/archives:_unpack_zip
     """,
 }

@@ -5,6 +5,7 @@ are not imported, so that a change of the leader cannot move them.
 """
 
 from collections import Counter, defaultdict
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -169,14 +170,16 @@ class LivenessOracle:
         """Observe a message to the log. It shows a loss even if no agent can take the work."""
         if isinstance(command, SubmitJob):
             self._lost_after_ms[command.info.name] = command.info.policy.lost_after_ms
+        if isinstance(command, StopInstances):
+            self._give_up(command, command.numbers)
         if isinstance(command, StartInstances):  # Its agent may fail before the order is sent.
-            for start in command.starts:
-                for number in start.numbers:
-                    self.overdue_ms.pop(f"{command.job}.{number}", None)
-        if not isinstance(command, StopInstances):
-            return
-        assert self._lost_after_ms[command.job] is not None, f"{command} despite `never`"
-        for number in command.numbers:
+            self._give_up(command, [attempt.number for attempt in command.replaces])
+            for number in command.numbers:
+                self.overdue_ms.pop(f"{command.job}.{number}", None)
+
+    def _give_up(self, command: StartInstances | StopInstances, numbers: Sequence[int]) -> None:
+        for number in numbers:
+            assert self._lost_after_ms[command.job] is not None, f"{command} despite `never`"
             instance = f"{command.job}.{number}"
             self._given_up.add(instance)
             work = self._work.pop(instance, None)
@@ -208,15 +211,21 @@ class LivenessOracle:
             self._held_until_ms = self.now_ms + BRAKE_REPORTED_MS + RECOVERY_MS
             self._excuse(BRAKE_REPORTED_MS + RECOVERY_MS)
 
-    def check_deadlines(self) -> None:
-        """Check that nothing is overdue. Call this several times in each second."""
+    def check_deadlines(self, *, has_room: bool) -> None:
+        """Check that nothing is overdue. Call this several times in each second.
+
+        Args:
+            has_room: Whether an agent has been able to take successors for some time.
+        """
         self._follow_brake()
         for link in self._links.values():
             silent_ms = self.now_ms - max(link.heard_ms, link.welcomed_ms)
             is_overdue = silent_ms > PING_MS + DROPPED_MS + SLACK_MS
             assert not (link.is_ready and is_overdue), f"{link} is unresponsive, but stays open"
-        for work in self._work.values():
+        for name, work in self._work.items():
             if work.agent_id in self._working:
+                continue
+            if work.is_job and (not has_room or self._attempts[name] >= LOSSES_BEFORE_BACKOFF):
                 continue
             downtime = self._downtimes[work.agent_id][-1]
             due_ms = work.window_in(downtime).latest_ms + work.timeout_ms

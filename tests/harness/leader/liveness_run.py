@@ -107,7 +107,7 @@ class LivenessRun:
 
     def _wait(self, duration_ms: int) -> None:
         for _ in range(duration_ms // STEP_MS):
-            self._oracle.check_deadlines()
+            self._oracle.check_deadlines(has_room=bool(self._list_usable(SERVED_MS)))
             effects = self._cluster.wait(STEP_MS)
             self._oracle.now_ms = self._now_ms
             self._observe(effects)
@@ -119,7 +119,7 @@ class LivenessRun:
                 if self._random.random() < 0.4:
                     agent.connect()
             self._deliver()
-            self._oracle.check_deadlines()
+            self._oracle.check_deadlines(has_room=bool(self._list_usable(SERVED_MS)))
             self._check_service()
 
     # Faults

@@ -82,7 +82,7 @@ def test_a_replacement_may_use_the_quota_of_an_agent_that_was_given_up() -> None
     cluster = CheckedCluster()
     cluster.set_role("team", limit="cpus:2")
     lost = cluster.connect("a1", an_agent(cpus=1))
-    cluster.submit(name="batch", role="team", lost_after="5s")
+    cluster.submit(name="batch", role="team", lost_after="5s", gang=True)
     cluster.order(JobName("batch"), JobAction.HOLD)
     cluster.connect("a2", an_agent(cpus=4))
     cluster.deploy(role="team", count=1)
