@@ -25,12 +25,12 @@ import psutil
 from trimast import jobs
 from trimast.jobs.connections import connect
 from trimast.jobs.engines.shared_directory import describe_shared_directories, in_shared_directory
-from trimast.jobs.environment import escape_placeholders, resolve_cwd
 from trimast.jobs.environments.build_log import read_build_log
 from trimast.jobs.environments.workers import prepare_workers
 from trimast.jobs.failure_causes import FailureCause
 from trimast.jobs.job import classify_attempt
 from trimast.jobs.project_files import warn_once
+from trimast.jobs.request import parse_job
 from trimast.model.jobs.choices import SLURM_IDS
 from trimast.model.units import duration_ms
 from trimast.slurm.engines import translate_submitit, with_setup
@@ -242,7 +242,7 @@ def _to_job_fields(request: Request) -> dict[str, Any]:
 def _prepare_job(given: dict[str, Any], fields: dict[str, Any], folder: Path) -> dict[str, Any]:
     """Upload the environment of the tasks, and return the complete job."""
     cluster = connect(())
-    directory = resolve_cwd(fields)
+    directory = parse_job(fields).resolve_cwd()
     needs = ["submitit"]
     if "hydra_plugins.hydra_submitit_launcher" in sys.modules:  # Its launcher may be the callable.
         needs.append("hydra-submitit-launcher")
@@ -272,7 +272,7 @@ def _build_command(given: dict[str, Any], python: list[str], count: int) -> list
         python = ["/bin/bash", "-c", f'exec env {slurm["python"]} "$@"', "python"]
     command = [*python, "-u", "-m", "trimast.submitit"]
     command = with_setup(command, slurm.get("setup", ()), slurm.get("teardown", ()))
-    return [escape_placeholders({"count": count}, word) for word in command]
+    return list(map(parse_job({"count": count}).escape, command))
 
 
 def _forward_slurm_parameters() -> None:

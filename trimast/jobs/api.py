@@ -6,15 +6,16 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from trimast.jobs.description import check_description
-from trimast.jobs.environment import inherits_environment
-from trimast.jobs.environments.attachment import attach_sources
 from trimast.jobs.environments.sources import adopt_launcher_options, choose_for_command
 from trimast.jobs.environments.summary import Summary
 from trimast.jobs.environments.summary_text import warn_about_differences
 from trimast.jobs.errors import JobFailed
+from trimast.jobs.plan import make_plan
 from trimast.jobs.provenance import collect_provenance
 from trimast.jobs.recipe import record_recipe
+from trimast.jobs.request import JobRequest, parse_job
 from trimast.jobs.script_files import find_copied_script, refuse_directives
+from trimast.jobs.uploads import upload_plan
 from trimast.model.identity import IdentityKind
 from trimast.model.jobs.items import JobItems
 from trimast.model.jobs.names import LAST
@@ -59,7 +60,7 @@ class JobApi:
     """Requests about jobs. The results are the documents of the API, and all methods block.
 
     Args:
-        is_local: Run jobs in the current directory; see `inherit_environment`.
+        is_local: Run jobs in the current directory; see `JobRequest.inherits_environment`.
     """
 
     def __init__(self, api: ApiClient, *, is_local: bool = False) -> None:
@@ -68,7 +69,7 @@ class JobApi:
 
     def submit(
         self,
-        fields: Mapping[str, Any],
+        job: JobRequest | Mapping[str, Any],
         notify: Callable[[Summary], None] = warn_about_differences,
         *,
         check_index: int | None = None,
@@ -84,27 +85,29 @@ class JobApi:
         Raises:
             BadDescription: The job is invalid. It was not submitted.
         """
-        body, summary = self.prepare(fields)
+        body, summary = self.prepare(job)
         notify(summary)
         submission: Submission = self.api.write(
             "POST", "/v1/jobs", body, check_index=check_index, owner=owner
         )
         return submission
 
-    def prepare(self, fields: Mapping[str, Any]) -> tuple[dict[str, Any], Summary]:
-        """Do all that precedes a submission; see `attach_sources`. Raises BadDescription."""
-        check_description(fields)
-        refuse_directives(fields)
-        fields = adopt_launcher_options(fields, is_local=self.is_local)
-        sources = choose_for_command(fields, is_local=self.is_local)
-        body, summary = attach_sources(self.api, fields, sources, is_local=self.is_local)
+    def prepare(self, job: JobRequest | Mapping[str, Any]) -> tuple[dict[str, Any], Summary]:
+        """Plan and upload a job. Return it as the masters take it. Raises BadDescription."""
+        check_description(job.to_fields() if isinstance(job, JobRequest) else job)
+        if not isinstance(job, JobRequest):
+            job = parse_job(job, is_local=self.is_local)
+        refuse_directives(job)
+        job = adopt_launcher_options(job)
+        plan = upload_plan(self.api, make_plan(job, choose_for_command(job)))
+        summary = plan.summarize()
+        body = plan.job.to_body()
         if body.get("provenance") is None:  # An engine has collected its own.
-            inherits = inherits_environment(fields, is_local=self.is_local)
-            runs_in_place = inherits and not fields.get("cwd")
+            runs_in_place = job.inherits_environment and not job.cwd
             provenance = collect_provenance(summary, runs_in_place=runs_in_place)
-            script = find_copied_script(fields)
+            script = find_copied_script(job)
             if provenance or script:
-                recipe = record_recipe(fields, sources, summary, script, is_local=self.is_local)
+                recipe = record_recipe(job, plan.sources, summary, script)
                 body["provenance"] = {**provenance, "recipe": recipe}
         return body, summary
 

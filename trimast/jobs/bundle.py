@@ -2,18 +2,13 @@
 
 import os
 import stat
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, Final
 
 from trimast.jobs import packs
-from trimast.jobs.description import BadDescription, as_list
-from trimast.jobs.environments.layout import (
-    check_reserved_paths,
-    find_base,
-    find_checkpoint_path,
-    read_exclusions,
-)
+from trimast.jobs.description import BadDescription
+from trimast.jobs.environments.layout import check_reserved_paths, find_base, find_checkpoint_path
 from trimast.jobs.environments.redacted_files import redact_files
 from trimast.jobs.packs import Entry, count_bytes
 from trimast.jobs.progress import TransferBar
@@ -26,6 +21,7 @@ from trimast.jobs.project_files import (
     select_implicit,
     warn_once,
 )
+from trimast.jobs.request import JobRequest
 from trimast.jobs.selection import Cause, Omission, Selection
 from trimast.model.jobs.sandbox_paths import is_link_inside, is_output_name, is_within
 from trimast.model.units import format_mib
@@ -43,50 +39,43 @@ _EXCLUDE: Final = "leave files out with --exclude PATTERN (`exclude` in Python)"
 
 def upload_files(
     api: ApiClient,
-    fields: Mapping[str, Any],
+    selection: Selection,
+    select_again: Callable[[], Selection],
     *,
-    is_implicit: bool = False,
-    is_engine: bool = False,
-    declarations: Collection[str] = (),
+    has_project: bool,
 ) -> tuple[list[dict[str, Any]], Selection]:
-    """Upload what the masters lack of a job's `project` and `files`.
-
-    Return the new entries of `uris`, and what they contain.
+    """Upload what the masters lack of a selection. Return the `uris`, and what they contain.
 
     Args:
-        is_implicit: The user has not named the project, so it has lower limits, and gives way to
-            other files of the same name.
-        is_engine: Of an implicit project that is too large, send the Python files.
-        declarations: See `redact_files`.
+        select_again: Returns a new selection, if a file has changed since the last one.
 
     Raises:
-        BadDescription: A file cannot be read, two have the same name, or they are too large.
+        BadDescription: A file cannot be read, or the files are too large.
         ClusterError: Too few masters have stored them.
     """
-    entries: Sequence[Entry] = ()
     for attempt in range(1, ATTEMPTS_MAX + 1):
+        if attempt > 1:
+            selection = select_again()
+        entries = selection.entries
         try:
-            selection = select_files(
-                fields, is_implicit=is_implicit, is_engine=is_engine, declarations=declarations
-            )
-            entries = selection.entries
-            if fields.get("project") or count_bytes(entries) > packs.PACK_BYTES:
+            if has_project or count_bytes(entries) > packs.PACK_BYTES:
                 return _upload_packs(api, entries, may_recall=attempt == 1), selection
-            if not fields.get("files"):
-                return [], selection
             # These are the bytes and the name of release 1.0. Others would update a service.
             return [_describe_uri(api.upload(packs.compress(entries)), "files.tar.gz")], selection
         except ContentChanged:
             continue
         except OSError as error:
             if attempt == ATTEMPTS_MAX or not isinstance(error, FileNotFoundError):
-                path = error.filename or "a file cannot be read"
-                raise BadDescription(f"files: {path}: {error.strerror}") from None
-    newest = max(entries, key=lambda entry: (not entry.is_directory, entry.stamp))
+                raise _describe_error(error) from None
+    newest = max(selection.entries, key=lambda entry: (not entry.is_directory, entry.stamp))
     raise BadDescription(
         f"files: a file has changed while it was read, probably {newest.path}; wait until it is "
         f"complete, or {_EXCLUDE}"
     )
+
+
+def _describe_error(error: OSError) -> BadDescription:
+    return BadDescription(f"files: {error.filename or 'a file cannot be read'}: {error.strerror}")
 
 
 def _upload_packs(
@@ -124,16 +113,35 @@ def _check_size(api: ApiClient, entries: Sequence[Entry]) -> None:
 
 
 def select_files(
-    fields: Mapping[str, Any],
+    job: JobRequest,
+    directory: Path | None,
     *,
-    is_implicit: bool = False,
     is_engine: bool = False,
     declarations: Collection[str] = (),
 ) -> Selection:
-    """Return what `upload_files` sends and leaves out. Raises BadDescription, OSError."""
-    exclude = read_exclusions(fields)
-    paths = {Path(os.path.abspath(path)) for path in as_list(fields.get("files"))}
-    given = Path(fields["project"]) if fields.get("project") else None
+    """Return what travels of a job's `files` and of its project, and what does not.
+
+    A project that the user has not named has lower limits, and gives way to files of the same name.
+
+    Args:
+        is_engine: Of such a project that is too large, send the Python files.
+        declarations: See `redact_files`.
+
+    Raises:
+        BadDescription: A file cannot be read, two have the same name, or there are too many.
+    """
+    try:
+        return _select(job, directory, declarations, is_engine=is_engine)
+    except OSError as error:
+        raise _describe_error(error) from None
+
+
+def _select(
+    job: JobRequest, given: Path | None, declarations: Collection[str], *, is_engine: bool
+) -> Selection:
+    exclude = job.exclusions
+    paths = {Path(os.path.abspath(path)) for path in job.files}
+    is_implicit = not job.has_project
     project = Selection()
     if given is not None:
         root = Path(os.path.realpath(given))
@@ -148,7 +156,7 @@ def select_files(
         links = {Path(entry.path) for entry in project.entries if entry.link}
         paths = {_bypass_links(path, links) for path in paths}
     named = _collect_named(sorted(paths, key=str), given, exclude)
-    names = _SandboxNames(fields)
+    names = _SandboxNames(job)
     for entry in named:
         if problem := names.validate(entry):
             raise BadDescription(f"files: {problem}; rename it, or {_EXCLUDE}")
@@ -165,9 +173,9 @@ def select_files(
             raise BadDescription(f"project: {problem}; rename it, or {_EXCLUDE}")
     entries.update((entry.name, entry) for entry in named)
     _check_count(entries.values())
-    check_reserved_paths(fields, given, entries.keys())
+    check_reserved_paths(job, given, entries.keys())
     selection = Selection(list(entries.values()), omissions)
-    if checkpoint := entries.get(find_checkpoint_path(fields, given)):
+    if checkpoint := entries.get(find_checkpoint_path(job, given)):
         selection = _without_checkpoint(selection, checkpoint, paths)
     return redact_files(selection, declarations, {entry.name for entry in named})
 
@@ -286,18 +294,16 @@ def _check_count(entries: Collection[Entry]) -> None:
 class _SandboxNames:
     """The paths that a sandbox will have, each with a description of its source."""
 
-    def __init__(self, fields: Mapping[str, Any]) -> None:
+    def __init__(self, job: JobRequest) -> None:
         self._files: dict[str, str] = {}
         self._directories: dict[str, str] = {}
         self._local_paths: dict[str, str] = {}
-        self._is_map = bool(fields.get("calls"))
-        if fields.get("gang"):
+        self._is_map = job.is_map
+        if job.is_gang:
             self._add("hostfile", "the list of the gang's hosts")
-        for entry in fields.get("uris") or ():
-            from trimast.model.command import Uri, redact_uri  # It is slow to import.
+        for uri in job.list_uris():
+            from trimast.model.command import redact_uri  # It is slow to import.
 
-            given = {"value": entry} if isinstance(entry, str) else entry
-            uri = Uri(str(given.get("value", "")), output_file=str(given.get("output_file") or ""))
             self._add(uri.path, f"uri {redact_uri(uri.value)}")
 
     def add_files(self, entries: Iterable[Entry]) -> None:

@@ -6,17 +6,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from trimast.jobs.description import (
-    NONE,
-    BadDescription,
-    as_list,
-    check_client_fields,
-    validate_utf8,
-)
-from trimast.jobs.environment import inherits_environment
-from trimast.jobs.environments.attachment import attach_sources
+from trimast.jobs.description import NONE, BadDescription, validate_utf8
 from trimast.jobs.environments.sources import Sources, choose_for_command
 from trimast.jobs.environments.summary import Summary
+from trimast.jobs.plan import Plan, make_plan
 from trimast.jobs.project import find_project_root
 from trimast.jobs.provenance import collect_provenance, describe_checkout, has_commit
 from trimast.jobs.recipe import (
@@ -27,7 +20,9 @@ from trimast.jobs.recipe import (
     locate_project,
     record_recipe,
 )
+from trimast.jobs.request import JobRequest, parse_job
 from trimast.jobs.script_files import is_batch_script, read_job_script
+from trimast.jobs.uploads import upload_plan
 from trimast.model.jobs.sandbox_paths import is_within
 from trimast.net.client.api_client import ApiClient
 from trimast.net.client.responses import RetryBase
@@ -56,30 +51,27 @@ def prepare_update(api: ApiClient, base: RetryBase) -> PreparedUpdate:
         # The masters refuse this if anything was sent with the job.
         return PreparedUpdate({"runs_in_place": not has_image}, [], Summary())
     recipe = Recipe.decode(before["recipe"])
-    check_client_fields(recipe.fields)
-    _check_directory(base, recipe)
-    fields = {**recipe.fields, "command": recipe.python_command}
-    sources = choose_for_command(fields, is_local=recipe.is_local)
-    _check_sources(base, recipe, sources)
+    job = parse_job({**recipe.fields, "command": recipe.python_command}, is_local=recipe.is_local)
+    _check_directory(base, recipe, job)
+    sources = choose_for_command(job)
+    _check_sources(base, recipe, job, sources)
     shares_directory = not has_image and os.path.isabs(base["fields"].get("cwd", ""))
-    update: dict[str, Any] = {"runs_in_place": shares_directory or _runs_in_place(recipe)}
+    update: dict[str, Any] = {"runs_in_place": shares_directory or job.inherits_environment}
     changes = []
     if recipe.slurm_script:
-        update["script"] = _read_slurm_script(recipe)
+        update["script"] = _read_slurm_script(recipe, job.cwd)
         if digest_text(update["script"]) != recipe.script_digest:
             changes.append(f"script: {recipe.slurm_script}")
 
-    job, summary = _upload(api, base, recipe, sources)
+    plan = _upload(api, base, job, sources)
+    summary = plan.summarize()
     after = collect_provenance(summary, runs_in_place=False)
-    if _runs_in_place(recipe):  # The state that submissions share may be from before the fix.
+    if job.inherits_environment:  # The state that submissions share may be from before the fix.
         after |= describe_checkout(Path.cwd())
-    after["recipe"] = record_recipe(
-        fields, sources, summary, recipe.slurm_script, is_local=recipe.is_local
-    )
-    download_count = len(recipe.fields.get("uris", ()))
+    after["recipe"] = record_recipe(job, sources, summary, recipe.slurm_script)
     update |= {
-        "uris": job.get("uris", [])[download_count:],
-        "environment": job.get("environment"),
+        "uris": list(plan.job.uris[len(job.uris) :]),
+        "environment": plan.job.verbatim.get("environment"),
         "provenance": after,
     }
     edited = [file.name for file in summary.files if file.mtime_s > recipe.newest_mtime_s]
@@ -88,29 +80,22 @@ def prepare_update(api: ApiClient, base: RetryBase) -> PreparedUpdate:
     return PreparedUpdate(update, changes, summary)
 
 
-def _runs_in_place(recipe: Recipe) -> bool:
-    return inherits_environment(recipe.fields, is_local=recipe.is_local)
-
-
-def _upload(
-    api: ApiClient, base: RetryBase, recipe: Recipe, sources: Sources
-) -> tuple[dict[str, Any], Summary]:
+def _upload(api: ApiClient, base: RetryBase, job: JobRequest, sources: Sources) -> Plan:
+    if sources.script_position is not None and not job.inherits_environment:
+        job = job._replace(files=[*job.files, job.words[-1]])
     # The job keeps its command, which is needed here only to find the tools that it calls.
-    fields = {**recipe.fields, "command": base["fields"].get("command")}
-    if sources.script_position is not None and not _runs_in_place(recipe):
-        fields["files"] = [*as_list(fields.get("files")), recipe.python_command[-1]]
-    sources = Sources(sources.project, sources.requirements)
-    return attach_sources(api, fields, sources, is_local=recipe.is_local)
+    job = job._replace(command=base["fields"].get("command"))
+    return upload_plan(api, make_plan(job, Sources(sources.project, sources.requirements)))
 
 
-def _check_directory(base: RetryBase, recipe: Recipe) -> None:
+def _check_directory(base: RetryBase, recipe: Recipe, job: JobRequest) -> None:
     """Accept the directory of the submission, and the same one in another checkout."""
     if os.getcwd() == recipe.directory:
         return
     commit = base["fields"]["provenance"]["commit"]
     is_same_path = bool(commit) and find_checkout_path() == recipe.checkout_path
-    has_absolute_paths = any(map(os.path.isabs, _list_paths(recipe)))
-    is_movable = not (_runs_in_place(recipe) or has_absolute_paths)
+    has_absolute_paths = any(map(os.path.isabs, _list_paths(job)))
+    is_movable = not (job.inherits_environment or has_absolute_paths)
     if is_same_path and is_movable and has_commit(Path.cwd(), commit):
         return
     raise BadDescription(
@@ -119,15 +104,13 @@ def _check_directory(base: RetryBase, recipe: Recipe) -> None:
     )
 
 
-def _list_paths(recipe: Recipe) -> list[str]:
-    """Return the entries of a recipe that may name files to send."""
-    entries = recipe.python_command[-1:]
-    for name in ("project", "files", "requirements"):
-        entries += as_list(recipe.fields.get(name))
-    return [os.path.expanduser(entry) for entry in entries if entry != NONE]
+def _list_paths(job: JobRequest) -> list[str]:
+    """Return the entries of a recipe's job that may name files to send."""
+    entries = [*job.words[-1:], job.project, *job.files, *job.requirements]
+    return [os.path.expanduser(entry) for entry in entries if entry not in ("", NONE)]
 
 
-def _check_sources(base: RetryBase, recipe: Recipe, sources: Sources) -> None:
+def _check_sources(base: RetryBase, recipe: Recipe, job: JobRequest, sources: Sources) -> None:
     name = base["name"]
     for script in recipe.python_command[-1:]:
         if not os.path.isfile(script):
@@ -138,12 +121,12 @@ def _check_sources(base: RetryBase, recipe: Recipe, sources: Sources) -> None:
             f"update: the root of the project has moved since {name} was submitted, so its paths"
             " would be wrong; restore the project, or submit a new job"
         )
-    sends_files = sources != Sources() or recipe.fields.get("files")
+    sends_files = sources != Sources() or job.files
     if base["has_own_files"] or not sends_files:
         return
     # A former owner must not choose which other files of this machine are sent, or built.
     root = find_project_root(Path.cwd())
-    for entry in _list_paths(recipe):
+    for entry in _list_paths(job):
         if root is None or not (
             os.path.exists(entry) and Path(entry).resolve().is_relative_to(root)
         ):
@@ -163,9 +146,9 @@ def _check_edits(base: RetryBase, edited: Sequence[str]) -> None:
             )
 
 
-def _read_slurm_script(recipe: Recipe) -> str:
+def _read_slurm_script(recipe: Recipe, cwd: str) -> str:
     path = recipe.slurm_script
-    text = read_job_script(path, recipe.fields)
+    text = read_job_script(path, cwd)
     if not (text and is_batch_script(path, text)) or validate_utf8(text):
         raise BadDescription(f"update: {path} is missing, or no longer a Slurm script; restore it")
     if digest_header(text) != recipe.header_digest:

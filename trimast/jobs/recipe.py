@@ -5,31 +5,29 @@ Every submission passes through here, so slow modules are imported only for jobs
 
 import json
 import os
-from collections.abc import Mapping
 from hashlib import sha256
 from itertools import takewhile
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from trimast.jobs.description import as_list
 from trimast.jobs.environments.credentials import has_credentials
-from trimast.jobs.environments.layout import list_uris
 from trimast.jobs.environments.programs import find_python_script
 from trimast.jobs.environments.sources import Sources
 from trimast.jobs.environments.summary import Summary
 from trimast.jobs.project import list_enclosing_directories
+from trimast.jobs.request import CLIENT_FIELDS, JobRequest
 from trimast.jobs.script_files import DIRECTIVE, is_comment_or_empty, read_job_script
 from trimast.model.strings import redact_urls
 
 SOURCE_FIELDS: Final = (
-    *("project", "files", "exclude", "requirements", "extras", "groups", "python_version"),
-    *("clean", "cwd", "image", "user", "volumes", "input_from", "gang", "checkpoint"),
+    *CLIENT_FIELDS,
+    *("cwd", "image", "user", "volumes", "input_from", "gang", "checkpoint"),
 )
 """The fields that decide what is sent. A recipe has no arguments and no variables."""
 
 
 class Recipe(NamedTuple):
-    """The inputs of `attach_sources`. The provenance of a job has them as JSON.
+    """The inputs of `make_plan`. The provenance of a job has them as JSON.
 
     Attributes:
         directory: The absolute path from which the job was submitted.
@@ -66,31 +64,24 @@ class Recipe(NamedTuple):
         return recipe
 
 
-def record_recipe(
-    fields: Mapping[str, Any],
-    sources: Sources,
-    summary: Summary,
-    slurm_script: str,
-    *,
-    is_local: bool,
-) -> str:
+def record_recipe(job: JobRequest, sources: Sources, summary: Summary, slurm_script: str) -> str:
     """Return the encoded recipe of a job, or "" if it would be incomplete or hold credentials."""
-    uris = list_uris(fields)
-    if fields.get("environment") or any(uri.is_stored for uri in uris):
+    uris = job.list_uris()
+    if job.has_environment or any(uri.is_stored for uri in uris):
         return ""
-    requirements = as_list(fields.get("requirements"))
-    if any(has_credentials(entry) or redact_urls(entry) != entry for entry in requirements):
+    if any(has_credentials(entry) or redact_urls(entry) != entry for entry in job.requirements):
         return ""
+    fields = job.to_fields()
     chosen = {name: fields[name] for name in SOURCE_FIELDS if fields.get(name)}
     if uris:
         chosen["uris"] = [{"value": uri.path, "output_file": uri.path} for uri in uris]
-    command = sources.command or as_list(fields.get("command"))
-    position = None if isinstance(fields.get("command"), str) else find_python_script(command)
-    script = read_job_script(slurm_script, fields) if slurm_script else ""
+    command = sources.command or job.words
+    position = None if isinstance(job.command, str) else find_python_script(command)
+    script = read_job_script(slurm_script, job.cwd) if slurm_script else ""
     recipe = Recipe(
         directory=os.getcwd(),
         checkout_path=find_checkout_path(),
-        is_local=is_local,
+        is_local=job.is_local,
         project=locate_project(sources),
         fields=chosen,
         python_command=[] if position is None else command[: position + 1],

@@ -1,11 +1,12 @@
 """Finds the script that a job runs among the files of this machine."""
 
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from itertools import takewhile
-from typing import Any, Final
+from typing import Final
 
 from trimast.jobs.description import BadDescription
+from trimast.jobs.request import JobRequest
 
 DIRECTIVE: Final = "#SBATCH"
 BATCH_SUFFIXES: Final = (".sbatch", ".slurm")
@@ -16,29 +17,29 @@ _HEAD_BYTES: Final = 256 * 1024
 SHELLS: Final = frozenset({"sh", "bash", "dash", "ksh", "zsh"})
 
 
-def refuse_directives(fields: Mapping[str, Any]) -> None:
+def refuse_directives(job: JobRequest) -> None:
     """Raise BadDescription if a job would ignore the `#SBATCH` lines of its script.
 
     The command line translates them, and the resulting job does not run its script directly.
     """
-    command = fields.get("command") or ()
+    command = job.command or ()
     if isinstance(command, str):
         command = command.split()
     words = list(map(str, command))
     if not words:
         return
     path = words[find_script(words)]
-    if has_directives(read_job_script(path, fields)):
+    if has_directives(read_job_script(path, job.cwd)):
         raise BadDescription(
             f"command: the {DIRECTIVE} lines of {path} would be ignored; run `trimast submit "
             f"{path}`, or replace them with fields of the job"
         )
 
 
-def read_job_script(path: str, fields: Mapping[str, Any]) -> str:
+def read_job_script(path: str, cwd: str) -> str:
     """Return the beginning of a job's script, or "" if this machine lacks it."""
     # Like sbatch, look here first. Otherwise the task would find the script in its own directory.
-    return read_script(path) or read_script(os.path.join(fields.get("cwd") or "", path))
+    return read_script(path) or read_script(os.path.join(cwd, path))
 
 
 def find_script(command: Sequence[str]) -> int:
@@ -72,10 +73,10 @@ def read_script(path: str) -> str:
     return head.decode(errors="surrogateescape")
 
 
-def find_copied_script(fields: Mapping[str, Any]) -> str:
+def find_copied_script(job: JobRequest) -> str:
     """Return the path of the Slurm script of which a job has a copy, or ""."""
-    position = (fields.get("env") or {}).get(SCRIPT_POSITION)
-    command = fields.get("command") or ()
+    position = job.env.get(SCRIPT_POSITION)
+    command = job.words
     if position is None or tuple(command[: len(BATCH_ENTRY)]) != BATCH_ENTRY:
         return ""
     return str(command[len(BATCH_ENTRY) + int(position)])

@@ -9,15 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from trimast.jobs.description import new_name, validate_utf8
-from trimast.jobs.environment import (
-    brings_files,
-    escape_placeholders,
-    inherit_environment,
-    inherits_environment,
-    is_job_array,
-    list_parameters,
-    stays_in_sandbox,
-)
+from trimast.jobs.request import JobRequest, parse_job
 from trimast.jobs.script_files import BATCH_ENTRY, SCRIPT_POSITION, is_batch_script
 from trimast.model.jobs.arrays import parse_array
 from trimast.model.jobs.choices import SLURM_IDS, SLURM_SCRIPT, SLURM_SIGNAL
@@ -111,37 +103,41 @@ class BatchJob:
         self._round_time_limit()
         self._export_variables()
 
+    @property
+    def job(self) -> JobRequest:
+        """The job with the present `fields`."""
+        return parse_job(self.fields, is_local=self._is_local)
+
     def add_default_output(self) -> None:
         """Write the output to the file that `sbatch` would choose, unless the job names one."""
         path = "slurm-%A_%a.out" if "array" in self.fields else "slurm-%j.out"
         self.fields.setdefault("output", path)
 
-    def wrap(self, fields: Mapping[str, Any], script_position: int | None) -> dict[str, Any]:
-        """Return a job that runs the command of `fields` with Slurm's variables and commands.
+    def wrap(self, job: JobRequest, script_position: int | None) -> JobRequest:
+        """Return a job that runs the command of `job` with Slurm's variables and commands.
 
         Args:
             script_position: The word of the command to replace with a copy of the script, if any.
         """
-        job = dict(fields)
         runtime = _load_runtime()
         literal = {"TRIMAST_SLURM_RUNTIME": runtime, **self._describe_job()}
         if script_position is not None:
             literal[SLURM_SCRIPT] = self._script.text
             literal[SCRIPT_POSITION] = str(script_position)
-        variables = {name: escape_placeholders(job, value) for name, value in literal.items()}
+        variables = {name: job.escape(value) for name, value in literal.items()}
         variables |= self._describe_resources()
         variables |= describe_array(self.fields)
         variables |= self._describe_streams()
         variables |= self._request.parse("signal", self._schedule_signal) or {}
-        job["env"] = variables | job.get("env", {}) | {SLURM_IDS: ""}
-        job["command"] = [*BATCH_ENTRY, *job["command"]]
-        job.pop("output", None)
-        job.pop("error", None)
+        variables |= {**job.env, SLURM_IDS: ""}
+        verbatim = {
+            key: job.verbatim[key] for key in job.verbatim if key not in ("output", "error")
+        }
         used = set(re.findall(r"\$\{?(SLURM_\w+)\b(?!:?[-=+])", self._script.text))
         assigned = re.findall(r"\b(SLURM_\w+)=", runtime + self._script.text)
-        unset = sorted(used.difference(assigned, job["env"]))
+        unset = sorted(used.difference(assigned, variables))
         self.warnings += [f"${name}: is not set in this job" for name in unset]
-        return job
+        return job._replace(verbatim=verbatim, env=variables, command=[*BATCH_ENTRY, *job.words])
 
     def _check_script(self) -> None:
         path = self._script.path
@@ -169,10 +165,11 @@ class BatchJob:
 
     def _export_variables(self) -> None:
         fields = self.fields
-        inherits = inherits_environment(fields, is_local=self._is_local)
+        job = self.job
+        inherits = job.inherits_environment
         entries = self._request.parse("export", _split_exports)
         if entries is None:
-            if self._script.is_for_sbatch and not inherits and not fields.get("clean"):
+            if self._script.is_for_sbatch and not inherits and not job.clean:
                 self.warnings.append(
                     "your environment: pass it on with --export=ALL, or --env NAME"
                 )
@@ -181,24 +178,22 @@ class BatchJob:
         for entry in entries:
             name, equals, value = entry.partition("=")
             if equals:
-                exported[name] = escape_placeholders(fields, value)
+                exported[name] = job.escape(value)
             elif name in os.environ:
-                exported[name] = escape_placeholders(fields, os.environ[name])
+                exported[name] = job.escape(os.environ[name])
         fields["env"] = exported | fields.get("env", {})
         if "ALL" in map(str.upper, entries):
-            if not fields.get("clean"):
-                fields["env"] = inherit_environment(fields)["env"]
+            if not job.clean:
+                fields["env"] = self.job.inherit_variables()
         elif inherits:
             fields["clean"] = True
-            if not stays_in_sandbox(fields):
+            if not job.stays_in_sandbox:
                 fields.setdefault("cwd", os.getcwd())
 
     def _shares_directory(self) -> bool:
         """Return whether the job sees the current directory. Otherwise its sandbox stands in."""
-        fields = self.fields
-        if inherits_environment(fields, is_local=self._is_local):
-            return not stays_in_sandbox(fields)
-        return "cwd" in fields and not brings_files(fields)
+        job = self.job
+        return job.runs_here or (bool(job.cwd) and not job.brings_files)
 
     def _find_submit_directory(self) -> str:
         """Return an absolute path, "." for the start directory, or "" for the sandbox."""
@@ -252,7 +247,7 @@ class BatchJob:
     def _describe_streams(self) -> dict[str, str]:
         mode = self._request.parse("open-mode", _parse_open_mode)
         settings = {"OPEN_MODE": mode, "INPUT": self._request.parse("input", str)}
-        can_collide = is_job_array(self.fields) and mode != "append"
+        can_collide = self.job.is_array and mode != "append"
         for name in ("output", "error"):
             path = self.fields.get(name, "")
             settings[name.upper()] = path
@@ -272,7 +267,7 @@ class BatchJob:
         """Return whether the placeholders in a path give each instance its own file."""
         if re.search(r"%[0-9]{0,9}[ajJ]|\{\}", path.replace("%%", "")):
             return True
-        return bool(list_parameters(self.fields)) and _build_grid(self.fields).is_unique(path)
+        return bool(self.job.parameters) and _build_grid(self.fields).is_unique(path)
 
     def _schedule_signal(self, text: str) -> dict[str, str]:
         found = re.fullmatch(r"(?:([RB]{1,2}):)?(?:SIG)?(\w+)(?:@([0-9]{1,5}))?", text.upper())
@@ -290,10 +285,11 @@ class BatchJob:
 
 def describe_array(fields: Mapping[str, Any]) -> dict[str, str]:
     """Return Slurm's variables for a job array. Raises ValueError if `array` is invalid."""
-    if not is_job_array(fields):
+    job = parse_job(fields)
+    if not job.is_array:
         return {}
     variables = {"SLURM_ARRAY_TASK_ID": "{}"}
-    if list_parameters(fields):
+    if job.parameters:
         return describe_array({"array": f"0-{_build_grid(fields).count - 1}"})
     if "items" in fields:
         return variables | {"SLURM_ARRAY_TASK_COUNT": str(len(fields["items"]))}

@@ -93,7 +93,7 @@ def test_a_task_of_srun_saves_before_its_worker_stops(
 ) -> None:
     monkeypatch.chdir(launcher.boxes)
     Path("job.slurm").write_text(f"#!/bin/bash\n{srun} {TRAIN}\necho next\n")
-    fields = prepare_submission("-o", "/dev/stdout", "job.slurm").fields
+    fields = prepare_submission("-o", "/dev/stdout", "job.slurm").job.to_fields()
     variables = {"MESOS_SANDBOX": str(launcher.boxes), "TRIMAST_TASK_NUMBER": "0"}
     start(launcher, f"exec {shlex.join(fields['command'])}", environment=fields["env"] | variables)
     assert_saves_before_its_worker_stops(launcher)

@@ -23,7 +23,7 @@ def run_instance(
     prepared: PreparedJob, sandbox: Path, number: int = 0
 ) -> subprocess.CompletedProcess[str]:
     """Run the command that the masters would send to an agent, in a session of its own."""
-    job = job_from_fields(prepared.fields)
+    job = job_from_fields(prepared.job.to_fields())
     command = run_info(job, number, 0, task_of(job, number, 0, AgentId("agent"), ())).command
     with subprocess.Popen(
         command.arguments,

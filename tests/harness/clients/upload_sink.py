@@ -4,9 +4,13 @@ import hashlib
 import io
 import tarfile
 from collections.abc import Callable, Sequence
+from pathlib import Path
 from typing import Any
 
-from trimast.jobs.bundle import upload_files
+from trimast.jobs.environments.sources import Sources
+from trimast.jobs.plan import Plan
+from trimast.jobs.request import parse_job
+from trimast.jobs.uploads import attach_files
 from trimast.net.client.api_client import ApiClient, Document
 from trimast.net.client.uploads import ContentChanged, Upload
 from trimast.net.errors import InvalidRequest
@@ -40,11 +44,21 @@ class UploadSink(ApiClient):
                 self.stored[upload.uri] = data
         on_progress(sum(upload.size for upload in uploads))
 
+    def upload_job(
+        self, fields: dict[str, Any], *, is_implicit: bool = False, is_engine: bool = False
+    ) -> list[Any]:
+        """Upload the files of a job, and return the `uris` that this adds."""
+        job = parse_job(fields)
+        sources = Sources(Path(job.project) if job.project else None)
+        if is_implicit:
+            job = job._replace(project="")
+        plan = Plan(job, sources, is_engine=is_engine).with_files()
+        return list(attach_files(self, plan).job.uris[len(job.uris) :])
+
     def send(self, fields: dict[str, Any], **options: Any) -> dict[str, str]:
         """Upload the files of a job, and return the text of each file and the target of links."""
         files = {}
-        uris, _ = upload_files(self, fields, **options)
-        for uri in uris:
+        for uri in self.upload_job(fields, **options):
             with tarfile.open(fileobj=io.BytesIO(self.stored[uri["value"]])) as tar:
                 for member in tar:
                     assert member.name not in files

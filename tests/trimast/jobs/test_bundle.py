@@ -9,7 +9,6 @@ import pytest
 
 from tests.harness.clients.upload_sink import UploadSink
 from trimast.jobs import bundle as job_bundle
-from trimast.jobs.bundle import upload_files
 
 
 @pytest.fixture(autouse=True)
@@ -23,7 +22,7 @@ def _some_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 def bundle_of_job(fields: dict[str, object]) -> bytes:
     sink = UploadSink()
-    (uri,), _ = upload_files(sink, fields)
+    (uri,) = sink.upload_job(fields)
     assert uri["output_file"] == "files.tar.gz"
     return sink.stored[uri["value"]]
 
@@ -45,7 +44,7 @@ def test_files_keep_their_place_in_the_current_directory() -> None:
 
 def test_unchanged_files_make_equal_bundles() -> None:
     before = bundle(["run.py", "data"])
-    assert bundle([Path("data"), "run.py"]) == before
+    assert bundle(["data", "run.py"]) == before
     os.utime("run.py", (0, 0))
     assert bundle(["data", "run.py"]) != before
 

@@ -11,6 +11,7 @@ from tests.harness.clients.job_output import run
 from tests.harness.clients.served_cluster import ServedCluster
 from trimast.cli.cluster import agents
 from trimast.jobs.environments.layout import translate_paths
+from trimast.jobs.request import parse_job
 from trimast.master.registry.checkpoints.copies import UpdateCheckpointHolders
 from trimast.model.ids import AgentId, TaskId
 from trimast.model.jobs.checkpoints import TakenCheckpoint
@@ -64,4 +65,4 @@ def test_the_directory_is_relative_to_the_subdirectory_of_a_project(
 ) -> None:
     (tmp_path / "exp2").mkdir()
     monkeypatch.chdir(tmp_path / "exp2")
-    assert translate_paths({"checkpoint": "ckpt"}, tmp_path)["checkpoint"] == "exp2/ckpt"
+    assert translate_paths(parse_job({"checkpoint": "ckpt"}), tmp_path).checkpoint == "exp2/ckpt"

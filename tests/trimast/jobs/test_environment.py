@@ -1,10 +1,11 @@
 """On a local cluster, tasks run as if their command were typed here."""
 
 from pathlib import Path
+from typing import Any
 
 import pytest
 
-from trimast.jobs.environment import inherit_environment, resolve_client_fields
+from trimast.jobs.request import parse_job
 from trimast.model.jobs.info import run_info
 from trimast.model.jobs.parser import job_from_fields
 
@@ -17,6 +18,10 @@ def _a_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("MINE", "yes")
 
 
+def inherit_environment(fields: dict[str, Any]) -> dict[str, Any]:
+    return parse_job(fields, is_local=True).to_body()
+
+
 def test_the_command_runs_in_the_current_directory(tmp_path: Path) -> None:
     job = inherit_environment({"command": ["./run", "1"]})
     assert (job["command"], job["cwd"]) == (["./run", "1"], f"{tmp_path}/my work")
@@ -27,8 +32,8 @@ def test_a_relative_directory_starts_here_unless_the_job_brings_files(
     tmp_path: Path, is_local: bool
 ) -> None:
     job = {"command": "run", "cwd": "data"}
-    assert resolve_client_fields(job, is_local=is_local)["cwd"] == f"{tmp_path}/my work/data"
-    assert resolve_client_fields({**job, "files": ["data"]}, is_local=is_local)["cwd"] == "data"
+    assert parse_job(job, is_local=is_local).to_body()["cwd"] == f"{tmp_path}/my work/data"
+    assert parse_job({**job, "files": ["data"]}, is_local=is_local).to_body()["cwd"] == "data"
 
 
 @pytest.mark.parametrize("count", [1, 2])

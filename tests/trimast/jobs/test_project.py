@@ -11,9 +11,10 @@ import pytest
 from tests.harness.clients.python_projects import write_files
 from tests.harness.clients.upload_sink import UploadSink
 from trimast.jobs import packs, progress, project_files
-from trimast.jobs.bundle import select_files, upload_files
+from trimast.jobs.bundle import select_files
 from trimast.jobs.description import BadDescription
 from trimast.jobs.project import find_project_root
+from trimast.jobs.request import parse_job
 
 
 @pytest.fixture(autouse=True)
@@ -155,13 +156,13 @@ def test_only_a_changed_file_is_read_again(root: Path, monkeypatch: pytest.Monke
     fields = {"project": str(root)}
     sink = UploadSink()
     monkeypatch.setattr(packs, "SETTLED_NS", 10**12)
-    uris = upload_files(sink, fields)
+    uris = sink.upload_job(fields)
     assert not (root.parent / ".cache").exists()
     monkeypatch.setattr(packs, "SETTLED_NS", 0)
-    upload_files(sink, fields)
+    sink.upload_job(fields)
     with monkeypatch.context() as patch:
         patch.delattr(packs, "_read_file")
-        assert upload_files(sink, fields) == uris
+        assert sink.upload_job(fields) == uris
     write("draft", "new")
     os.utime("draft", ns=(0, os.stat("model").st_mtime_ns))
     os.replace("draft", "model")
@@ -198,5 +199,5 @@ def test_a_terminal_shows_the_progress(
 
 def test_a_map_gets_no_outcomes_of_an_earlier_one(root: Path) -> None:
     write("results.0 results.csv call-counts")
-    entries = select_files({"project": str(root), "calls": 1}, is_implicit=True).entries
+    entries = select_files(parse_job({"calls": 1}), root).entries
     assert [entry.name for entry in entries] == ["results.csv"]

@@ -62,7 +62,7 @@ def run(*arguments: str, exit_code: int = 0) -> str:
 def fail_second(served: ServedCluster, *, is_local: bool = False, **fields: Any) -> None:
     """Submit two instances as the command line does, and let only the first one succeed."""
     fields = {"name": "job", "command": ["python3", "train.py"], "count": 2, **fields}
-    job = prepare_job(fields, (), is_local=is_local, is_interactive=False).fields
+    job = prepare_job(fields, (), is_local=is_local, is_interactive=False).job.to_fields()
     JobApi(served.client.api, is_local=is_local).submit({**job, "retries": 0}, lambda _: None)
     served.core.wait(100)
     served.finish("job.0.0")

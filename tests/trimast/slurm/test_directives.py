@@ -11,7 +11,7 @@ from trimast.cli.errors import InvalidUsage
 from trimast.cli.job.scripts import PreparedJob
 from trimast.cli.job.submit import _from_file, submit
 from trimast.jobs.description import BadDescription
-from trimast.jobs.environment import inherit_environment
+from trimast.jobs.request import parse_job
 from trimast.jobs.script_files import refuse_directives
 from trimast.slurm import guide
 
@@ -49,7 +49,7 @@ def prepare(directive: str, options: str = "", *, is_local: bool = True) -> Prep
 def test_directives_become_fields_unless_the_command_line_overrides_them(
     directive: str, options: str, fields: dict[str, Any]
 ) -> None:
-    job = prepare(directive, options).fields
+    job = prepare(directive, options).job.to_fields()
     for name in ("name", "command", "env"):
         del job[name]
     assert job == {"cpus": 1, **fields}
@@ -100,41 +100,44 @@ def test_variables_rank_between_the_script_and_the_command_line(
 ) -> None:
     monkeypatch.setenv("SBATCH_TIMELIMIT", "2")
     monkeypatch.setenv("SBATCH_WAIT", "0")
-    assert prepare("-t1").fields["time_limit"] == "2m"
-    assert prepare("-t1", "-t3").fields["time_limit"] == "3m"
+    assert prepare("-t1").job.to_fields()["time_limit"] == "2m"
+    assert prepare("-t1", "-t3").job.to_fields()["time_limit"] == "3m"
     assert not prepare("-t1").waits
-    assert prepare_submission("true").fields.keys() == {"name", "command"}
+    assert prepare_submission("true").job.to_fields().keys() == {"name", "command"}
 
 
 def test_a_script_can_be_submitted_twice() -> None:
-    assert prepare("-J fit").fields["name"] != prepare("-J fit").fields["name"]
-    assert prepare("-J fit", "--name x").fields == prepare("-J fit", "--name x").fields
+    assert prepare("-J fit").job.to_fields()["name"] != prepare("-J fit").job.to_fields()["name"]
+    assert (
+        prepare("-J fit", "--name x").job.to_fields()
+        == prepare("-J fit", "--name x").job.to_fields()
+    )
 
 
 def test_export_chooses_the_variables(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("SEED", "7")
-    exported = prepare("--export=ALL,RATE=2", is_local=False).fields["env"]
+    exported = prepare("--export=ALL,RATE=2", is_local=False).job.to_fields()["env"]
     assert (exported["SEED"], exported["RATE"]) == ("7", "2")
-    clean = prepare("--export=NONE").fields
+    clean = prepare("--export=NONE").job.to_fields()
     assert (clean["clean"], clean["cwd"]) == (True, str(Path.cwd()))
     assert "--export=ALL" in prepare("-c1", is_local=False).warnings[0]
 
 
 def test_only_a_job_that_requests_tasks_has_their_number(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("SLURM_NTASKS", "8")
-    assert "SLURM_NTASKS" not in inherit_environment(prepare("-c2").fields)["env"]
-    assert prepare("-n2").fields["env"]["SLURM_NTASKS"] == "2"
+    assert "SLURM_NTASKS" not in parse_job(prepare("-c2").job.to_fields()).inherit_variables()
+    assert prepare("-n2").job.to_fields()["env"]["SLURM_NTASKS"] == "2"
 
 
 def test_a_script_in_the_directory_of_the_job_is_obeyed() -> None:
     Path("work").mkdir()
     Path("work/job.sh").write_text("#!/bin/sh\n#SBATCH -c3\n")
-    assert prepare_submission("--cwd=work", "./job.sh").fields["cpus"] == 3
+    assert prepare_submission("--cwd=work", "./job.sh").job.to_fields()["cpus"] == 3
 
 
 @pytest.mark.parametrize("options", ["--login", "-euo pipefail", "+x -O extglob"])
 def test_a_script_after_the_options_of_its_shell_is_obeyed(options: str) -> None:
-    assert prepare("-c3", f"-- bash {options}").fields["cpus"] == 3
+    assert prepare("-c3", f"-- bash {options}").job.to_fields()["cpus"] == 3
 
 
 @pytest.mark.parametrize(
@@ -149,7 +152,7 @@ def test_memory_per_cpu_counts_the_cpus_of_a_job_file(option: str, cpus: int) ->
 
 
 def test_any_command_gets_the_index_of_its_array() -> None:
-    variables = prepare_submission("--array=1-3", "Rscript", "fit.R").fields["env"]
+    variables = prepare_submission("--array=1-3", "Rscript", "fit.R").job.to_fields()["env"]
     assert variables["SLURM_ARRAY_TASK_ID"] == "{}"
     assert all(name.startswith("SLURM_ARRAY_TASK_") for name in variables)
 
@@ -161,6 +164,6 @@ def test_the_guide_is_current() -> None:
 @pytest.mark.parametrize("command", ["./job.sh data", ["bash", "-l", "job.sh"]])
 def test_a_script_is_refused_unless_it_was_translated(command: object) -> None:
     for is_local in (True, False):
-        refuse_directives(prepare("--gpus=1", is_local=is_local).fields)
+        refuse_directives(prepare("--gpus=1", is_local=is_local).job)
     with pytest.raises(BadDescription, match="would be ignored"):
-        refuse_directives({"command": command})
+        refuse_directives(parse_job({"command": command}))

@@ -36,8 +36,8 @@ def test_a_script_gets_the_assigned_ids_and_keeps_an_earlier_output_file(tmp_pat
     Path("job.slurm").write_text("echo $SLURM_ARRAY_JOB_ID $SLURM_JOB_ID")
     Path("slurm-7_1.out").write_text("earlier\n")
     job = prepare_submission("-a", "0-1", "job.slurm")
-    assert job.fields["env"][SLURM_IDS] == ""
-    job.fields["env"][SLURM_IDS] = "7 20"
+    assert job.job.to_fields()["env"][SLURM_IDS] == ""
+    job.job.to_fields()["env"][SLURM_IDS] = "7 20"
     assert run_instance(job, tmp_path, 1).stdout == "7 20\n"
     assert Path("slurm-7_1.out").read_text() == "earlier\n7 20\n"
 

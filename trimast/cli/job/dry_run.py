@@ -7,8 +7,8 @@ from typing import Any, Final
 from trimast.cli.connection import Masters
 from trimast.cli.errors import InvalidUsage, cli_errors
 from trimast.jobs.api import JobApi, has_finished
-from trimast.jobs.environment import inherits_environment
 from trimast.jobs.environments.summary_text import describe_summary
+from trimast.jobs.request import JobRequest
 from trimast.model.strings import printable
 from trimast.net.client.api_client import ApiClient, Document
 from trimast.net.client.uploads import Upload
@@ -33,10 +33,10 @@ class _ReadOnlyClient(ApiClient):
         pass
 
 
-def print_dry_run(masters: Masters, fields: Mapping[str, Any]) -> None:
+def print_dry_run(masters: Masters, request: JobRequest) -> None:
     """Print the summary of a job, all its files and packages, and the job itself. Raises Failed."""
     with cli_errors(), masters.api() as api:
-        job, summary = JobApi(_ReadOnlyClient(api), is_local=masters.is_local).prepare(fields)
+        job, summary = JobApi(_ReadOnlyClient(api)).prepare(request)
         _check_job(job)
         target = _describe_target(JobApi(api.limited_to(LOOKUP_TIMEOUT_S)), job["name"])
     lines = [
@@ -48,9 +48,9 @@ def print_dry_run(masters: Masters, fields: Mapping[str, Any]) -> None:
         lines += ["", "files to send:", *(f"  {file.name}" for file in summary.files)]
     if summary.packages:
         lines += ["", "packages to install:", *(f"  {package}" for package in summary.packages)]
-    if inherits_environment(fields, is_local=masters.is_local):
+    if request.inherits_environment:
         # The variables of the shell may hold secrets, and this output is likely to be shared.
-        job["env"] = dict.fromkeys(job["env"], "(inherited)") | (fields.get("env") or {})
+        job["env"] = dict.fromkeys(job["env"], "(inherited)") | dict(request.env)
     print("\n".join(map(printable, lines)))
     print(f"\njob:\n{json.dumps(job, indent=2)}")
 

@@ -7,17 +7,11 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from trimast.jobs.environment import (
-    inherits_environment,
-    is_job_array,
-    list_parameters,
-    resolve_cwd,
-    stays_in_sandbox,
-)
 from trimast.jobs.environments.launchers import split_shell_words
 from trimast.jobs.environments.layout import find_sandbox_path, find_task_path
 from trimast.jobs.environments.programs import is_on_path, names_python
 from trimast.jobs.environments.sources import Sources, choose_for_command, choose_from_fields
+from trimast.jobs.request import JobRequest, parse_job
 from trimast.jobs.script_files import (
     BATCH_SUFFIXES,
     find_script,
@@ -45,7 +39,7 @@ class PreparedJob(NamedTuple):
         unsent: The local files that the command names, but that its tasks will not find.
     """
 
-    fields: dict[str, Any]
+    job: JobRequest
     warnings: list[str]
     output: str
     waits: bool = False
@@ -64,46 +58,46 @@ def prepare_job(
     Raises:
         ValueError: The request is invalid, or cannot be honored.
     """
-    command = fields["command"] or [""]
+    given = parse_job(fields, is_local=is_local)
+    command = given.words or [""]
     position = find_script(command)
     path = command[position]
-    script = Script(path, read_job_script(path, fields))
+    script = Script(path, read_job_script(path, given.cwd))
     is_wrapped = any(term.option.name == "wrap" for term in terms)
-    reads_index = _ARRAY_INDEX in script.text and is_job_array(fields)
+    reads_index = _ARRAY_INDEX in script.text and given.is_array
     if not (script.is_for_sbatch or script.uses_slurm or is_wrapped or reads_index):
         request = Request(terms, fields, Layout.SINGLE)
-        job = request.fields
-        if "array" in job:
+        job = parse_job(request.fields, is_local=is_local)
+        if "array" in request.fields:
             # Only a program that the command starts may read the index. These variables alone
             # make no library believe that it runs under Slurm.
-            job["env"] = describe_array(job) | job.get("env", {})
-        if fields["command"] and read_script(command[0]):
-            # A Python script with a project or an environment is sent together with those.
-            is_sent = choose_for_command(job, is_local=is_local).script_position is not None
-            if not is_sent:
-                job = with_script(job, is_local=is_local)
-        unsent = _list_unsent_arguments(job, is_local=is_local)
-        return PreparedJob(job, request.warnings, job.get("output", ""), unsent=unsent)
+            job = job._replace(env={**describe_array(request.fields), **job.env})
+        # A Python script with a project or an environment is sent together with those.
+        if read_script(command[0]) and choose_for_command(job).script_position is None:
+            job = with_script(job)
+        output = request.fields.get("output", "")
+        return PreparedJob(job, request.warnings, output, unsent=_list_unsent_arguments(job))
     batch = BatchJob(script, terms, fields, is_local=is_local)
     if script.is_for_sbatch and not is_interactive:
         batch.add_default_output()
-    sources = choose_from_fields(batch.fields, is_local=is_local)
-    if sources.project is None and not inherits_environment(batch.fields, is_local=is_local):
-        batch.warnings += _describe_unsent_files(script, batch.fields)
+    job = batch.job
+    sources = choose_from_fields(job)
+    if sources.project is None and not job.inherits_environment:
+        batch.warnings += _describe_unsent_files(script, job)
     if script.is_for_sbatch and script.can_be_copied:
         interpreter = command[:position] or _choose_interpreter(script.path, script.text, sources)
-        job = {**batch.fields, "command": [*interpreter, *command[position:]]}
+        job = job._replace(command=[*interpreter, *command[position:]])
         job = batch.wrap(job, script_position=len(interpreter))
     else:
-        job = batch.wrap(with_script(batch.fields, is_local=is_local), script_position=None)
+        job = batch.wrap(with_script(job), script_position=None)
     return PreparedJob(job, batch.warnings, batch.fields.get("output", ""), batch.waits)
 
 
-def _select_unsent(words: Sequence[str], fields: Mapping[str, Any]) -> list[str]:
+def _select_unsent(words: Sequence[str], job: JobRequest) -> list[str]:
     """Return the words that are relative paths of local files, unless the job may have them."""
-    if any(fields.get(name) for name in ("cwd", "image", "uris")):
+    if job.cwd or job.has_image or job.uris:
         return []
-    sent = [os.path.abspath(path) for path in fields.get("files", ())]
+    sent = [os.path.abspath(path) for path in job.files]
     return [
         word
         for word in dict.fromkeys(words)
@@ -113,66 +107,62 @@ def _select_unsent(words: Sequence[str], fields: Mapping[str, Any]) -> list[str]
     ]
 
 
-def _list_unsent_arguments(fields: Mapping[str, Any], *, is_local: bool) -> list[str]:
+def _list_unsent_arguments(job: JobRequest) -> list[str]:
     """Return the unsent files among the arguments of a job. A project reports its own omissions."""
-    command = fields.get("command") or []
-    unsent = _select_unsent(command[1:], fields)
-    if not unsent or inherits_environment(fields, is_local=is_local):
+    unsent = _select_unsent(job.words[1:], job)
+    if not unsent or job.inherits_environment:
         return []
-    sources = choose_for_command(fields, is_local=is_local)
+    sources = choose_for_command(job)
     if sources.project is not None:
         return []
     if sources.script_position is None:
         return unsent
-    script = (sources.command or command)[sources.script_position]
+    script = (sources.command or job.words)[sources.script_position]
     return [path for path in unsent if path != script]
 
 
-def _describe_unsent_files(script: Script, fields: Mapping[str, Any]) -> list[str]:
+def _describe_unsent_files(script: Script, job: JobRequest) -> list[str]:
     """Warn about files that a batch script names. Few scripts fail if one of their steps does."""
-    words = split_shell_words("\n".join([script.text, *fields["command"]]))
-    unsent = _select_unsent(words, {**fields, "files": [script.path, *fields.get("files", ())]})
+    words = split_shell_words("\n".join([script.text, *job.words]))
+    unsent = _select_unsent(words, job._replace(files=[script.path, *job.files]))
     if not unsent:
         return []
     remedy = "pass --project . to send this directory, or --cwd . if the agents share it"
     return [f"{', '.join(unsent)}: not sent with the job; {remedy}"]
 
 
-def with_script(fields: Mapping[str, Any], *, is_local: bool) -> dict[str, Any]:
+def with_script(job: JobRequest) -> JobRequest:
     """Return a job that can run its program if that is a script here, and else the same job.
 
     The script need not be executable, and is uploaded if the task would not find it.
     """
-    program, *arguments = fields["command"]
+    program, *arguments = job.words
     text = read_script(program)
-    job = dict(fields)
     is_script = (
         text.startswith("#!") or program.endswith((*_SUFFIXES, ".py")) or has_directives(text)
     )
     if not text or not is_script or is_on_path(program):
         return job
-    in_cwd = os.path.join(fields.get("cwd", ""), program)
+    in_cwd = os.path.join(job.cwd, program)
     if os.path.exists(in_cwd) and not os.path.samefile(in_cwd, program):
         return job  # The task finds another file of this name in its directory.
-    is_visible = inherits_environment(fields, is_local=is_local)
-    if not is_visible and _may_exist_on_agent(program, fields):
+    if not job.inherits_environment and _may_exist_on_agent(program, job):
         return job
-    sources = choose_from_fields(fields, is_local=is_local)
+    sources = choose_from_fields(job)
     interpreter = _choose_interpreter(program, text, sources)
-    path = os.path.abspath(program)
-    if is_visible:
-        is_elsewhere = "cwd" in job or stays_in_sandbox(job)
-        script = path if is_elsewhere else program
-        return {**job, "command": [*interpreter, script, *arguments]}
-    job["files"] = [*fields.get("files", ()), program]
-    if "cwd" not in job:
-        script = find_task_path(fields, program, sources.project)
-        return {**job, "command": [*interpreter, script, *arguments]}
-    if not fields.get("files") and sources.project is None:
-        job["cwd"] = resolve_cwd(fields)
+    if job.inherits_environment:
+        is_elsewhere = job.cwd or job.stays_in_sandbox
+        script = os.path.abspath(program) if is_elsewhere else program
+        return job._replace(command=[*interpreter, script, *arguments])
+    files = [*job.files, program]
+    if not job.cwd:
+        script = find_task_path(job, program, sources.project)
+        return job._replace(files=files, command=[*interpreter, script, *arguments])
+    if not job.files and sources.project is None:
+        job = job._replace(cwd=job.resolve_cwd())
     uploaded = find_sandbox_path(program, sources.project)
     line = f'exec {shlex.join(interpreter)} "$MESOS_SANDBOX/$0" "$@"'
-    return {**job, "command": ["/bin/sh", "-c", line, uploaded, *arguments]}
+    return job._replace(files=files, command=["/bin/sh", "-c", line, uploaded, *arguments])
 
 
 def _choose_interpreter(program: str, text: str, sources: Sources) -> list[str]:
@@ -189,31 +179,32 @@ def _choose_interpreter(program: str, text: str, sources: Sources) -> list[str]:
     return ["/bin/sh"]
 
 
-def _may_exist_on_agent(program: str, fields: Mapping[str, Any]) -> bool:
+def _may_exist_on_agent(program: str, job: JobRequest) -> bool:
     """Return whether the user may mean a file that is installed on the agents, or fetched there."""
     is_installed = os.path.isabs(program) and os.access(program, os.X_OK)
-    is_batch_script = program.endswith(_SUFFIXES) and not fields.get("image")
-    return bool(fields.get("uris")) or (is_installed and not is_batch_script)
+    is_batch_script = program.endswith(_SUFFIXES) and not job.has_image
+    return bool(job.uris) or (is_installed and not is_batch_script)
 
 
-def mentions_item(fields: Mapping[str, Any]) -> bool:
+def mentions_item(job: JobRequest) -> bool:
     """Return whether the job, or a text file in its command, refers to the item of an instance."""
-    files = "".join(map(read_script, fields.get("command") or ()))
-    job = repr([value for name, value in fields.items() if value and name != "items"])
-    return "{}" in job or any(name in job + files for name in _ITEM_VARIABLES)
+    files = "".join(map(read_script, job.words))
+    values = repr([value for name, value in job.to_fields().items() if value and name != "items"])
+    return "{}" in values or any(name in values + files for name in _ITEM_VARIABLES)
 
 
-def describe_unused_parameters(fields: Mapping[str, Any]) -> list[str]:
+def describe_unused_parameters(job: JobRequest) -> list[str]:
     """Return a warning for each parameter that may not reach the program."""
-    names = list_parameters(fields)
+    names = job.parameters
     if not names:
         return []
-    command = fields.get("command") or ()
+    command = job.words
     files = "".join(map(read_script, command))
     scripts = "".join(read_script(word) for word in command if word.endswith(_SUFFIXES))
     code = re.sub("(?m)^#.*", "", scripts)
-    job = str([value for name, value in fields.items() if name not in ("items", "grid", "name")])
-    used = set(re.findall(r"""[${"'](\w+)""", job + files))
+    fields = job.to_fields()
+    values = str([value for name, value in fields.items() if name not in ("items", "grid", "name")])
+    used = set(re.findall(r"""[${"'](\w+)""", values + files))
     warnings = []
     for name in names:
         if count_placeholders(code, [name]):

@@ -36,14 +36,9 @@ from trimast.cli.job.task_input import (
 )
 from trimast.jobs.api import JobApi
 from trimast.jobs.description import new_name
-from trimast.jobs.environment import (
-    inherits_environment,
-    is_job_array,
-    list_parameters,
-    stays_in_sandbox,
-)
 from trimast.jobs.environments.summary import Summary
 from trimast.jobs.environments.summary_text import describe_summary, join_names
+from trimast.jobs.request import JobRequest, parse_job
 from trimast.model.jobs.arrays import parse_array
 from trimast.model.jobs.names import validate_job_name
 from trimast.model.strings import printable, printable_lines
@@ -169,22 +164,24 @@ def submit(
         raise InvalidUsage("a cron job never finishes: submit it without --wait")
     masters = resolve_masters(target, waits=waits)
     if is_job_file:
-        _note_sandboxed_output(fields, is_local=masters.is_local)
+        with cli_errors():
+            job = parse_job(fields, is_local=masters.is_local)
+        _note_sandboxed_output(job, str(fields.get("output") or ""))
     else:
-        job = _prepare(fields, options, is_local=masters.is_local, is_interactive=False)
-        fields = job.fields
-        waits |= job.waits and "cron" not in fields
-        if each_line is not None and not mentions_item(fields):
+        prepared = _prepare(fields, options, is_local=masters.is_local, is_interactive=False)
+        job = prepared.job
+        waits |= prepared.waits and "cron" not in fields
+        if each_line is not None and not mentions_item(job):
             click.echo(
                 "trimast: warning: the command has no {}, so its line is only in $TRIMAST_ITEM",
                 err=True,
             )
-    _note_shared_directory(fields, is_local=masters.is_local)
+    _note_shared_directory(job)
     if is_dry_run:
-        print_dry_run(masters, fields)
+        print_dry_run(masters, job)
         return
     with cli_errors(), masters.jobs() as client:
-        submission = _submit(client, fields, check_index, owner)
+        submission = _submit(client, job, check_index, owner)
         if not waits:
             print(submission["name"])
             return
@@ -202,18 +199,18 @@ def _prepare(
     if not options["name"]:
         del explicit["name"]
     try:
-        job = prepare_job(
+        prepared = prepare_job(
             explicit, options[SLURM_TERMS], is_local=is_local, is_interactive=is_interactive
         )
     except ValueError as error:
         raise InvalidUsage(str(error)) from None
-    job.fields.setdefault("name", fields["name"])
-    _warn_about_slurm(job.warnings)
-    for warning in describe_unused_parameters(fields):
+    job = prepared.job
+    _warn_about_slurm(prepared.warnings)
+    for warning in describe_unused_parameters(parse_job(fields)):
         click.echo(f"trimast: warning: {printable(warning)}", err=True)
-    _note_unsent_files(job.unsent)
-    _note_sandboxed_output({**job.fields, "output": job.output}, is_local=is_local)
-    return job
+    _note_unsent_files(prepared.unsent)
+    _note_sandboxed_output(job, prepared.output)
+    return prepared._replace(job=job._replace(verbatim={"name": fields["name"], **job.verbatim}))
 
 
 def _warn_about_slurm(warnings: Sequence[str]) -> None:
@@ -228,10 +225,9 @@ def _note_unsent_files(paths: Sequence[str]) -> None:
         click.echo(f"trimast: {printable(note)}", err=True)
 
 
-def _note_sandboxed_output(fields: Mapping[str, Any], *, is_local: bool) -> None:
+def _note_sandboxed_output(job: JobRequest, path: str) -> None:
     """Say where a relative `output` is, if the user would look for it in the wrong place."""
-    path = str(fields.get("output") or "/")
-    if not (path[0] == "/" or fields.get("cwd") or _runs_here(fields, is_local=is_local)):
+    if path and not (os.path.isabs(path) or job.cwd or job.runs_here):
         click.echo(
             f"trimast: {printable(path)} will be in the sandbox; get it with `trimast job fetch`."
             " If the agents share this directory, pass --cwd .",
@@ -239,18 +235,14 @@ def _note_sandboxed_output(fields: Mapping[str, Any], *, is_local: bool) -> None
         )
 
 
-def _note_shared_directory(fields: Mapping[str, Any], *, is_local: bool) -> None:
+def _note_shared_directory(job: JobRequest) -> None:
     """Warn before the instances of a sweep overwrite each other's results."""
-    if list_parameters(fields) and _runs_here(fields, is_local=is_local):
+    if job.parameters and job.runs_here:
         click.echo(
             "trimast: all instances run in your directory; for `trimast job results`, write"
             " $MESOS_SANDBOX/result.json, or send the code with --file or --project",
             err=True,
         )
-
-
-def _runs_here(fields: Mapping[str, Any], *, is_local: bool) -> bool:
-    return inherits_environment(fields, is_local=is_local) and not stays_in_sandbox(fields)
 
 
 def _note_result_files(masters: Masters, client: JobApi, name: str) -> None:
@@ -260,11 +252,11 @@ def _note_result_files(masters: Masters, client: JobApi, name: str) -> None:
 
 def _submit(
     client: JobApi,
-    fields: Mapping[str, Any],
+    job: JobRequest,
     check_index: int | None = None,
     owner: str | None = None,
 ) -> Submission:
-    submission = client.submit(fields, print_summary, check_index=check_index, owner=owner)
+    submission = client.submit(job, print_summary, check_index=check_index, owner=owner)
     name = submission["name"]
     if not submission["is_changed"]:
         click.echo(f"trimast: {name} is already waiting or running; nothing has changed", err=True)
@@ -273,7 +265,7 @@ def _submit(
         click.echo(f"trimast: {name}: {lines}", err=True)
     for note in submission.get("notes", ()):
         click.echo(f"trimast: warning: {printable(note)}", err=True)
-    _note_numbering(name, fields)
+    _note_numbering(name, job.verbatim.get("array"))
     return submission
 
 
@@ -282,11 +274,11 @@ def print_summary(summary: Summary) -> None:
         click.echo(f"trimast: {printable(line)}", err=True)
 
 
-def _note_numbering(name: str, fields: Mapping[str, Any]) -> None:
+def _note_numbering(name: str, array: object) -> None:
     """Say so if NAME.3 is not the instance with the array index 3, as it would be in Slurm."""
-    if "array" not in fields:
+    if array is None:
         return
-    indexes, _ = parse_array(str(fields["array"]))
+    indexes, _ = parse_array(str(array))
     for number, index in enumerate(indexes):
         if number != index:
             note = f"instances are numbered from 0, so the index {index} is {name}.{number}"
@@ -361,19 +353,19 @@ def run(
     """
     fields = build_job_fields(command, options)
     masters = resolve_masters(target, waits=True)
-    fields = _prepare(fields, options, is_local=masters.is_local, is_interactive=True).fields
-    task_input = _connect_input(fields, has_terminal=has_terminal, ignores_stdin=ignores_stdin)
+    job = _prepare(fields, options, is_local=masters.is_local, is_interactive=True).job
+    job, task_input = _connect_input(job, has_terminal=has_terminal, ignores_stdin=ignores_stdin)
     if options["name"]:  # Each run is a separate job, even under the same name.
-        fields["name"] = new_name([options["name"]])
+        job = job.with_fields(name=new_name([options["name"]]))
     if is_dry_run:
-        print_dry_run(masters, fields)
+        print_dry_run(masters, job)
         return
     with cli_errors(), interrupt_on_signals(), masters.jobs() as client:
         try:
-            name = client.submit(fields, print_summary)["name"]
+            name = client.submit(job, print_summary)["name"]
         except KeyboardInterrupt:
             with suppress(Failed), cli_errors():  # The masters may not have the job yet.
-                client.cancel(fields["name"], "interrupted")
+                client.cancel(job.verbatim["name"], "interrupted")
             raise
         watch = JobWatch(
             masters, client, name, cancels=True, is_quiet=as_json, task_input=task_input
@@ -381,16 +373,16 @@ def run(
         exit_code = watch.wait()
         if as_json:
             print(json.dumps(watch.ended))
-        elif not _runs_here(fields, is_local=masters.is_local):
+        elif not job.runs_here:
             _note_result_files(masters, client, name)
     click.get_current_context().exit(exit_code)
 
 
 def _connect_input(
-    fields: dict[str, Any], *, has_terminal: bool, ignores_stdin: bool
-) -> TaskInput | None:
-    """Return the input of the task, if it has any, and add what that needs to the job's fields."""
-    if is_job_array(fields):
+    job: JobRequest, *, has_terminal: bool, ignores_stdin: bool
+) -> tuple[JobRequest, TaskInput | None]:
+    """Return the job with what its input needs, and that input if it has any."""
+    if job.is_array:
         if has_terminal:
             raise InvalidUsage("--tty needs a single instance: omit --count and --array")
         if not ignores_stdin and has_pending_input():
@@ -399,13 +391,12 @@ def _connect_input(
                 "use --file, or `trimast submit --each-line -`",
                 err=True,
             )
-        return None
+        return job, None
     reads_stdin = not ignores_stdin and has_input()
     if has_terminal:
-        fields["terminal"] = "{}x{}".format(*terminal_size())
-        fields["env"] = {"TERM": os.environ.get("TERM", "xterm"), **fields.get("env", {})}
-        return TerminalInput(reads_stdin=reads_stdin)
+        job = job._replace(env={"TERM": os.environ.get("TERM", "xterm"), **job.env})
+        job = job.with_fields(terminal="{}x{}".format(*terminal_size()))
+        return job, TerminalInput(reads_stdin=reads_stdin)
     if not reads_stdin:
-        return None
-    fields["stdin"] = True
-    return StreamInput()
+        return job, None
+    return job.with_fields(stdin=True), StreamInput()

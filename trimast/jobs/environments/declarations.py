@@ -1,11 +1,11 @@
 """Reads the files in which projects and scripts declare their dependencies."""
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Any, Final, NamedTuple, Self
 
-from trimast.jobs.description import NONE, BadDescription, as_list
+from trimast.jobs.description import NONE, BadDescription
 
 LOCK: Final = "uv.lock"
 PYPROJECT: Final = "pyproject.toml"
@@ -32,10 +32,15 @@ class DependencySelection(NamedTuple):
     has_default_groups: bool = True
 
     @classmethod
-    def from_fields(cls, fields: Mapping[str, Any]) -> Self:
-        extras = set(map(normalize_name, as_list(fields.get("extras"))))
-        groups = set(map(normalize_name, as_list(fields.get("groups"))))
-        return cls(tuple(sorted(extras)), tuple(sorted(groups - {NONE})), NONE not in groups)
+    def from_names(cls, extras: Iterable[str], groups: Iterable[str]) -> Self:
+        """Return the selection for the fields `extras` and `groups`."""
+        extra_names = set(map(normalize_name, extras))
+        group_names = set(map(normalize_name, groups))
+        return cls(
+            extras=tuple(sorted(extra_names)),
+            groups=tuple(sorted(group_names - {NONE})),
+            has_default_groups=NONE not in group_names,
+        )
 
     def format_options(self) -> list[str]:
         """Return the options of `uv export`."""

@@ -2,20 +2,19 @@
 
 import os
 import sys
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from hashlib import sha256
 from pathlib import Path
-from typing import Any, Final, Literal, NamedTuple, Self
+from typing import Final, Literal, NamedTuple, Self
 
-from trimast.jobs.description import as_list
 from trimast.jobs.environments.declarations import (
     PYPROJECT,
     DependencySelection,
     read_inline_metadata,
     read_text,
 )
-from trimast.jobs.environments.layout import read_exclusions
+from trimast.jobs.request import JobRequest
 
 OWN_PYTHON: Final = f"{sys.version_info.major}.{sys.version_info.minor}"
 BUILD_OUTPUT: Final = ("build", "dist", "target")
@@ -62,16 +61,14 @@ class Request(NamedTuple):
     exclude: tuple[str, ...] = ()
 
     @classmethod
-    def from_fields(
-        cls, fields: Mapping[str, Any], requirements: tuple[str, ...], project: Path | None
-    ) -> Self:
+    def from_job(cls, job: JobRequest, requirements: tuple[str, ...], project: Path | None) -> Self:
         return cls(
             requirements=requirements,
             project=project,
-            python=fields.get("python_version") or "",
-            selection=DependencySelection.from_fields(fields),
-            files=tuple(sorted(map(os.path.abspath, as_list(fields.get("files"))))),
-            exclude=read_exclusions(fields),
+            python=job.python_version,
+            selection=DependencySelection.from_names(job.extras, job.groups),
+            files=tuple(sorted(map(os.path.abspath, job.files))),
+            exclude=job.exclusions,
         )
 
 

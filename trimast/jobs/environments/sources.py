@@ -4,12 +4,10 @@ Every submission passes through here, so slow modules are imported only for jobs
 """
 
 import os
-from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
-from trimast.jobs.description import NONE, BadDescription, as_list
-from trimast.jobs.environment import has_project, inherits_environment
+from trimast.jobs.description import NONE, BadDescription
 from trimast.jobs.environments.declarations import (
     CURRENT,
     LOCK,
@@ -21,6 +19,7 @@ from trimast.jobs.environments.declarations import (
 from trimast.jobs.environments.launchers import split_selection, strip_launcher
 from trimast.jobs.environments.programs import MainProgram, find_program_root, find_python_script
 from trimast.jobs.project import find_project_root
+from trimast.jobs.request import JobRequest
 from trimast.model.jobs.environments import NOT_WITH_IMAGE, validate_python_request
 
 
@@ -40,30 +39,29 @@ class Sources(NamedTuple):
     command: list[str] | None = None
 
 
-def adopt_launcher_options(fields: Mapping[str, Any], *, is_local: bool) -> Mapping[str, Any]:
+def adopt_launcher_options(job: JobRequest) -> JobRequest:
     """Move the extras and groups of `uv run` to a job's fields, if its environment replaces uv."""
-    command, selection = split_selection(as_list(fields.get("command")))
-    if not selection:
-        return fields
-    job = {**fields, "command": command}
-    if choose_for_command(job, is_local=is_local).command is None:
-        return fields
-    for field, names in selection.items():
-        job[field] = [*as_list(fields.get(field)), *names]
-    return job
+    command, selection = split_selection(job.words)
+    if not selection or choose_for_command(job._replace(command=command)).command is None:
+        return job
+    return job._replace(
+        command=command,
+        extras=[*job.extras, *selection.get("extras", ())],
+        groups=[*job.groups, *selection.get("groups", ())],
+    )
 
 
-def choose_for_command(fields: Mapping[str, Any], *, is_local: bool) -> Sources:
+def choose_for_command(job: JobRequest) -> Sources:
     """Return the sources of a job with a command. Raises BadDescription."""
-    inherits = inherits_environment(fields, is_local=is_local)
-    is_placed = any(fields.get(name) for name in ("cwd", "image", "environment"))
+    inherits = job.inherits_environment
+    is_placed = bool(job.cwd) or job.has_image or job.has_environment
     has_default = not (inherits or is_placed)
     here = _find_current_directory()
-    root = _read_project(fields)
+    root = _read_project(job)
     if root is None and has_default:
         root = find_project_root(here)
 
-    given = fields.get("command") or []
+    given = job.command or []
     if isinstance(given, str) or is_placed:
         given = []  # Its words need not name files of this machine.
     command = list(given) if inherits else strip_launcher(given, root)
@@ -75,21 +73,21 @@ def choose_for_command(fields: Mapping[str, Any], *, is_local: bool) -> Sources:
         if not (inherits or is_in_project) and _may_be_shared(command[position], position):
             script = position = None
     if root is None and has_default and script is not None:
-        root = _find_script_project(script, fields)
+        root = _find_script_project(script, job)
 
     declaration = None
     if script is not None and read_inline_metadata(script) is not None:
-        if not inherits or asks_for_environment(fields) or not _runs_here(script):
+        if not inherits or job.asks_for_environment or not _runs_here(script):
             declaration = script
     elif root is not None:
-        declaration = _find_default(fields, here, root)
+        declaration = _find_default(job, here, root)
         if script is not None and (declaration is None or not here.is_relative_to(root)):
-            declaration = _find_default(fields, script.parent, root)
-    elif _has_selection(fields):  # The job uses the project in place, but not its installation.
-        declaration = _find_default(fields, here, find_project_root(here) or here)
+            declaration = _find_default(job, script.parent, root)
+    elif job.has_selection:  # The job uses the project in place, but not its installation.
+        declaration = _find_default(job, here, find_project_root(here) or here)
 
-    project = None if fields.get("project") == NONE else root
-    requirements = _choose_requirements(fields, declaration)
+    project = None if job.project == NONE else root
+    requirements = _choose_requirements(job, declaration)
     if project is None and requirements is None:
         return Sources()
     if command == list(given):
@@ -99,16 +97,15 @@ def choose_for_command(fields: Mapping[str, Any], *, is_local: bool) -> Sources:
     return Sources(project, requirements, position, command)
 
 
-def choose_from_fields(fields: Mapping[str, Any], *, is_local: bool) -> Sources:
+def choose_from_fields(job: JobRequest) -> Sources:
     """Return the sources that a job has whatever its command is. Raises BadDescription."""
-    return choose_for_command({**fields, "command": None}, is_local=is_local)
+    return choose_for_command(job._replace(command=None))
 
 
 def choose_for_engine(
-    fields: Mapping[str, Any],
+    job: JobRequest,
     main: MainProgram | None,
     *,
-    is_local: bool,
     has_python: bool,
     sends_project: bool,
 ) -> Sources:
@@ -118,81 +115,69 @@ def choose_for_engine(
         has_python: The user has named an interpreter on the agents.
         sends_project: False if workers get the user's code in another way, unless `project` is set.
     """
-    is_asked = asks_for_environment(fields)
+    is_asked = job.asks_for_environment
     if has_python and is_asked:
         raise BadDescription(
             "python: names an interpreter that the agents have, so nothing is installed; omit"
             " either it, or `requirements` and `python_version`"
         )
-    if inherits_environment(fields, is_local=is_local) and not is_asked:
+    if job.inherits_environment and not is_asked:
         return Sources()
 
     start = _find_current_directory() if main is None else main.directory
-    root = _read_project(fields)
+    root = _read_project(job)
     if root is None:
         root = find_project_root(start) if main is None else find_program_root(main)
-    is_sent = has_project(fields) or (sends_project and fields.get("project") != NONE)
+    is_sent = job.has_project or (sends_project and job.project != NONE)
     project = root if is_sent else None
     if has_python:
         return Sources(project)
     declaration = None
     if root is not None:
-        declaration = _find_default(fields, start, root)
+        declaration = _find_default(job, start, root)
         # Without a lock, the installed versions are a better match for the caller's pickles.
         is_locked = (root / LOCK).is_file() or (declaration is not None and is_lock(declaration))
-        if not (is_locked or has_project(fields) or _has_selection(fields)):
+        if not (is_locked or job.has_project or job.has_selection):
             declaration = None
     if main is not None and main.script and read_inline_metadata(main.script) is not None:
         declaration = main.script
-    return Sources(project, _choose_requirements(fields, declaration or CURRENT))
+    return Sources(project, _choose_requirements(job, declaration or CURRENT))
 
 
-def asks_for_environment(fields: Mapping[str, Any]) -> bool:
-    """Return whether the user has asked for an environment, so that the job must not lack it."""
-    entries = as_list(fields.get("requirements"))
-    names_packages = entries not in ([], [NONE])
-    return names_packages or bool(fields.get("python_version")) or _has_selection(fields)
-
-
-def _choose_requirements(
-    fields: Mapping[str, Any], default: Path | str | None
-) -> tuple[str, ...] | None:
-    entries = as_list(fields.get("requirements"))
-    if asks_for_environment(fields):
-        _check_request(fields)
-    elif NONE in entries or fields.get("image") or fields.get("environment") or default is None:
+def _choose_requirements(job: JobRequest, default: Path | str | None) -> tuple[str, ...] | None:
+    entries = job.requirements
+    if job.asks_for_environment:
+        _check_request(job)
+    elif NONE in entries or job.has_image or job.has_environment or default is None:
         return None
     if entries or default is None:
         return tuple(entries)
     return (str(default),)
 
 
-def _has_selection(fields: Mapping[str, Any]) -> bool:
-    return bool(fields.get("extras") or fields.get("groups"))
-
-
-def _check_request(fields: Mapping[str, Any]) -> None:
-    field = next(filter(fields.get, ("requirements", "python_version", "extras", "groups")))
-    if fields.get("image"):
+def _check_request(job: JobRequest) -> None:
+    names = ("requirements", "python_version", "extras", "groups")
+    field = next(name for name in names if getattr(job, name))
+    if job.has_image:
         raise BadDescription(f"{field}: {NOT_WITH_IMAGE}")
-    if fields.get("environment"):
+    if job.has_environment:
         raise BadDescription(f"{field}: cannot be combined with `environment`; omit that")
-    if NONE in as_list(fields.get("requirements")):
+    if NONE in job.requirements:
         raise BadDescription(
             "requirements: `none` cannot be combined with other entries, or with `python_version`,"
             " `extras` or `groups`"
         )
-    version = fields.get("python_version")
+    version = job.python_version
     if version and (error := validate_python_request(version)):
         raise BadDescription(f"python_version: {error}")
 
 
-def _read_project(fields: Mapping[str, Any]) -> Path | None:
-    if not has_project(fields):
+def _read_project(job: JobRequest) -> Path | None:
+    if not job.has_project:
         return None
-    path = os.path.realpath(os.path.expanduser(fields["project"]))
+    path = os.path.realpath(os.path.expanduser(job.project))
     if not os.path.isdir(path):
-        raise BadDescription(f"project: must be a directory or `none`, not {fields['project']!r}")
+        raise BadDescription(f"project: must be a directory or `none`, not {job.project!r}")
     return Path(path)
 
 
@@ -203,10 +188,10 @@ def _find_current_directory() -> Path:
         return Path("/")  # A deleted directory is in no project.
 
 
-def _find_script_project(script: Path, fields: Mapping[str, Any]) -> Path | None:
+def _find_script_project(script: Path, job: JobRequest) -> Path | None:
     """Return the project of a script that is run from outside, unless it would move `files`."""
     root = find_project_root(script.parent)
-    files = (Path(os.path.abspath(file)) for file in as_list(fields.get("files")))
+    files = (Path(os.path.abspath(file)) for file in job.files)
     if root is None or any(file.is_relative_to(root) or file in root.parents for file in files):
         return None
     return root
@@ -217,12 +202,12 @@ def _may_be_shared(script: str, position: int) -> bool:
     return os.path.isabs(script) and (position > 0 or os.access(script, os.X_OK))
 
 
-def _find_default(fields: Mapping[str, Any], start: Path, root: Path) -> Path | None:
+def _find_default(job: JobRequest, start: Path, root: Path) -> Path | None:
     """Return the file that declares the packages for a directory, unless the job names its own.
 
     A directory with a lock or pyproject.toml takes precedence over a nearer docs/requirements.txt.
     """
-    if fields.get("requirements") or fields.get("image"):
+    if job.requirements or job.has_image:
         return None
     directories = [path for path in (start, *start.parents) if path.is_relative_to(root)]
     nearest = None

@@ -1,6 +1,6 @@
 """The value that describes a submission: its files, omissions, packages and Python.
 
-`attach_sources` and `prepare_workers` each build one with `summarize`.
+`Plan.summarize` builds it.
 """
 
 import os

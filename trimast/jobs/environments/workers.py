@@ -8,18 +8,18 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from trimast.jobs.api import JobApi
-from trimast.jobs.description import NONE, BadDescription, check_client_fields
-from trimast.jobs.environment import has_project, inherits_environment
+from trimast.jobs.description import NONE, BadDescription
 from trimast.jobs.environments.archives import Archive, obtain_archive
-from trimast.jobs.environments.attachment import attach_environment, attach_files
 from trimast.jobs.environments.declarations import CURRENT, Unsatisfiable
 from trimast.jobs.environments.inputs import OWN_PYTHON, Request
 from trimast.jobs.environments.programs import MainProgram, find_main_program, is_installed
-from trimast.jobs.environments.sources import asks_for_environment, choose_for_engine
-from trimast.jobs.environments.summary import summarize
+from trimast.jobs.environments.sources import choose_for_engine
 from trimast.jobs.environments.summary_text import warn_about_differences
+from trimast.jobs.plan import Plan
 from trimast.jobs.project_files import warn_once
 from trimast.jobs.provenance import collect_engine_provenance
+from trimast.jobs.request import JobRequest, parse_job
+from trimast.jobs.uploads import attach_environment, attach_files
 from trimast.net.errors import InvalidRequest
 
 RETRY_AFTER_S: Final = 300.0
@@ -69,43 +69,39 @@ def prepare_workers(
     Raises:
         BadDescription, ClusterError
     """
-    check_client_fields(fields)
-    if fields.get("python_version") not in (None, "", OWN_PYTHON):
+    job = parse_job(fields, is_local=cluster.is_local)
+    if job.python_version not in ("", OWN_PYTHON):
         raise BadDescription(
             f"python_version: workers need the Python of this program, {OWN_PYTHON}, to load its"
             " functions; omit the field, or run this program with the other version"
         )
-    is_optional = not asks_for_environment(fields)
-    if has_prologue and is_optional and not has_project(fields):
+    is_optional = not job.asks_for_environment
+    if has_prologue and is_optional and not job.has_project:
         # Agents would test the interpreter without the prologue, and take it for unusable.
         python = python or sys.executable
-    is_local = cluster.is_local
     main = find_main_program()
-    sources = choose_for_engine(
-        fields, main, is_local=is_local, has_python=bool(python), sends_project=sends_project
-    )
+    sources = choose_for_engine(job, main, has_python=bool(python), sends_project=sends_project)
     archive = None
     if sources.requirements is not None:
-        request = Request.from_fields(fields, sources.requirements, sources.project)
+        request = Request.from_job(job, sources.requirements, sources.project)
         request = request._replace(python=OWN_PYTHON, needs=tuple(needs), is_optional=is_optional)
         archive = _obtain_optional(request) if is_optional else obtain_archive(request)
 
     try:
-        job, selection = attach_files(
-            cluster.api, fields, sources.project, archive, is_local=is_local, is_engine=True
-        )
+        plan = attach_files(cluster.api, Plan(job, sources, archive, is_engine=True).with_files())
     except (BadDescription, InvalidRequest) as error:
-        if sources.project is None or has_project(fields):
+        if sources.project is None or job.has_project:
             raise
         # If the error is in `files`, this raises it again.
         setup = prepare_workers(cluster, fields, python=python, needs=needs, sends_project=False)
         warn_once(f"the agents must share {sources.project}, which cannot be sent; {error}")
         return setup
-    summary = summarize(sources, selection, archive)
+    summary = plan.summarize()
     if archive is not None and is_optional and sources.requirements != (CURRENT,):
         summary = summary.compared_with([Path(sys.prefix)])
     warn_about_differences(summary)
     import_paths = _list_import_paths(sources.project, main, archive)
+    job = plan.job
     if archive is not None:
         archive = archive._replace(import_paths=list(import_paths))
         # An interpreter of the system has the same path on all machines, but other packages.
@@ -115,35 +111,32 @@ def prepare_workers(
         else:
             job = attach_environment(cluster.api, job, archive)
 
-    if is_local and not inherits_environment(fields, is_local=True):
-        job["clean"] = True  # The fields that imply it are removed below.
-    for name in ("files", "exclude", "extras", "groups", "python_version"):
-        job.pop(name, None)
-    job["project"] = NONE
-    job["requirements"] = NONE
     command = [python or sys.executable]
-    if job.get("provenance") is None:
-        shares_interpreter = command == [sys.executable] and not job.get("image")
-        job["provenance"] = collect_engine_provenance(
+    # The fields that imply a sandbox on a local cluster are removed, so `clean` must say it.
+    is_clean = job.is_local and not job.inherits_environment
+    worker = job._replace(files=(), exclude=(), extras=(), groups=(), python_version="")
+    uploaded = worker._replace(project=NONE, requirements=[NONE], clean=is_clean).to_fields()
+    if uploaded.get("provenance") is None:
+        shares_interpreter = command == [sys.executable] and not job.has_image
+        uploaded["provenance"] = collect_engine_provenance(
             summary, shares_interpreter=shares_interpreter
         )
-    if job.get("environment"):
+    if job.has_environment:
         command = [*_CHOOSE_PYTHON, *command]
-    return WorkerSetup(command, job, import_paths, str(sources.project or ""))
+    return WorkerSetup(command, uploaded, import_paths, str(sources.project or ""))
 
 
 def _attach_optional(
-    cluster: JobApi, fields: dict[str, Any], archive: Archive, *, module: str
-) -> dict[str, Any]:
+    cluster: JobApi, job: JobRequest, archive: Archive, *, module: str
+) -> JobRequest:
     """Add an environment that is built only where this interpreter cannot import `module`."""
     try:
-        job = attach_environment(cluster.api, fields, archive)
+        return attach_environment(
+            cluster.api, job, archive, shared_python=sys.executable, shared_module=module
+        )
     except InvalidRequest as error:
         warn_once(f"the agents must have {sys.executable}; {error}")
-        return fields
-    job["environment"]["shared_python"] = sys.executable
-    job["environment"]["shared_module"] = module
-    return job
+        return job
 
 
 def _obtain_optional(request: Request) -> Archive | None:

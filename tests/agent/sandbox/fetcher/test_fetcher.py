@@ -17,6 +17,7 @@ from trimast.agent.sandbox.fetcher.settings import FetchFailed
 from trimast.auth.authority import Authority
 from trimast.jobs.bundle import select_files
 from trimast.jobs.packs import divide, prepare_pack
+from trimast.jobs.request import parse_job
 from trimast.model.command import Uri
 from trimast.model.identity import MEMBER_HOST, Identity, IdentityKind
 
@@ -238,7 +239,7 @@ def test_uploaded_files_keep_their_modes_and_times(
         return [(path.stat().st_mode, path.stat().st_mtime) for path in paths]
 
     async def story(rig: Rig) -> None:
-        for pack in divide(select_files({"files": str(source)}).entries):
+        for pack in divide(select_files(parse_job({"files": str(source)}), None).entries):
             upload = prepare_pack(pack, lambda _: None, may_recall=False)
             rig.content[upload.sha256] = b"".join(upload.read())
             await rig.fetch(Uri(upload.uri, output_file="a.tar", cache=True))

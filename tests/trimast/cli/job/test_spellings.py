@@ -10,6 +10,7 @@ from tests.harness.clients.submission import prepare_submission
 from trimast.cli.job.scripts import mentions_item, with_script
 from trimast.cli.job.spellings import NoEquivalent, list_options, translate
 from trimast.cli.job.submit import run, submit
+from trimast.jobs.request import parse_job
 
 
 @pytest.mark.parametrize(
@@ -40,7 +41,7 @@ def test_other_spellings_are_translated(given: str, translated: str) -> None:
 )
 def test_options_of_slurm_become_fields(given: str, fields: dict[str, Any]) -> None:
     job = prepare_submission(*given.split(), "--name=x", "true")
-    assert job.fields == {"name": "x", "command": ["true"], **fields}
+    assert job.job.to_fields() == {"name": "x", "command": ["true"], **fields}
 
 
 @pytest.mark.parametrize(
@@ -66,30 +67,36 @@ def script(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> str:
 
 def test_a_script_is_uploaded_unless_the_cluster_is_local(script: str) -> None:
     job: dict[str, Any] = {"command": [script, "a"], "array": "1-2"}
-    local = with_script(job, is_local=True)
+    local = with_script(parse_job(job, is_local=True)).to_fields()
     assert local == {"command": ["/bin/bash", "-e", script, "a"], "array": "1-2"}
-    assert with_script(job, is_local=False) == {**local, "files": [script]}
+    assert with_script(parse_job(job, is_local=False)).to_fields() == {**local, "files": [script]}
 
 
 def test_a_python_file_needs_no_shebang(tmp_path: Path) -> None:
     (path := tmp_path / "sim.py").write_text("print(1)")
-    assert with_script({"command": [str(path)]}, is_local=True)["command"] == ["python3", str(path)]
+    assert with_script(parse_job({"command": [str(path)]}, is_local=True)).to_fields()[
+        "command"
+    ] == ["python3", str(path)]
 
 
 def test_other_programs_are_left_alone() -> None:
     job = {"command": ["/bin/true"]}
-    assert with_script(job, is_local=False) == job
+    assert with_script(parse_job(job, is_local=False)).to_fields() == job
 
 
 @pytest.mark.parametrize("field", ["outputs", "input_from"])
 def test_a_local_job_in_its_sandbox_finds_its_script(script: str, field: str) -> None:
-    job = with_script({"command": [script], field: ["x"]}, is_local=True)
+    job = with_script(parse_job({"command": [script], field: ["x"]}, is_local=True)).to_fields()
     assert job["command"][-1] == str(Path(script).absolute())
 
 
 @pytest.mark.parametrize("option", ["--seed", "--verbose", "--out"])
 def test_an_unknown_option_after_the_command_is_taken_for_one_of_the_command(option: str) -> None:
-    assert prepare_submission("train", option, "3").fields["command"] == ["train", option, "3"]
+    assert prepare_submission("train", option, "3").job.to_fields()["command"] == [
+        "train",
+        option,
+        "3",
+    ]
 
 
 @pytest.mark.parametrize("option", ["--time 100", "--count=3", "--wait", "--mem 1G"])
@@ -101,8 +108,8 @@ def test_an_option_of_ours_after_the_command_is_refused_with_both_spellings(opti
 
 
 def test_a_job_that_ignores_its_items_is_recognized(script: str) -> None:
-    assert not mentions_item({"command": [script], "env": {}, "items": ["{}"]})
-    assert mentions_item({"command": [script, "{}"]})
-    assert mentions_item({"command": [script], "env": {"INPUT": "{}"}})
+    assert not mentions_item(parse_job({"command": [script], "env": {}, "items": ["{}"]}))
+    assert mentions_item(parse_job({"command": [script, "{}"]}))
+    assert mentions_item(parse_job({"command": [script], "env": {"INPUT": "{}"}}))
     Path(script).write_text("echo $TRIMAST_ITEM")
-    assert mentions_item({"command": ["sh", script]})
+    assert mentions_item(parse_job({"command": ["sh", script]}))

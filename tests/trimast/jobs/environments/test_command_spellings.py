@@ -17,6 +17,7 @@ from trimast.agent.environments.activation import Activation
 from trimast.cli.job.scripts import PreparedJob
 from trimast.jobs.api import JobApi
 from trimast.jobs.description import BadDescription
+from trimast.jobs.request import parse_job
 
 PROBE = "import os; print(open('config.txt').read(), os.environ['INTERPRETER'])"
 BATCH = '#!/bin/bash -l\n#SBATCH -o /dev/stdout\ncd "$SLURM_SUBMIT_DIR"\nuv run t.py\n'
@@ -41,7 +42,7 @@ def sandbox(project: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 def submit(line: str, sandbox: Path) -> dict[str, Any]:
     """Return the submitted job, after extracting its files."""
     sink = JobSink()
-    JobApi(sink).submit(prepare_submission(*shlex.split(line), is_local=False).fields)
+    JobApi(sink).submit(prepare_submission(*shlex.split(line), is_local=False).job.to_fields())
     for uri in sink.job["uris"]:
         if isinstance(uri, dict) and uri.get("extract", True):
             with tarfile.open(fileobj=io.BytesIO(sink.stored[uri["value"]])) as tar:
@@ -82,7 +83,7 @@ def test_every_spelling_runs_in_the_same_place(project: Path, sandbox: Path) -> 
         assert job["environment"], line
         assert str(project) not in str([job["command"], job.get("env")]), line
         job["env"] = Activation("", str(venv), ()).apply({"PATH": os.defpath, **job.get("env", {})})
-        result = run_instance(PreparedJob(job, [], ""), sandbox / str(number))
+        result = run_instance(PreparedJob(parse_job(job), [], ""), sandbox / str(number))
         assert result.stdout.endswith("inner built\n"), (line, result.stderr)
 
 

@@ -26,6 +26,7 @@ from trimast.jobs.environments.archives import obtain_archive
 from trimast.jobs.environments.declarations import DependencySelection, find_declaration
 from trimast.jobs.environments.inputs import Request
 from trimast.jobs.environments.locks.pylock import read_pylock
+from trimast.jobs.request import parse_job
 from trimast.process.package_index import index_variables
 from trimast.process.uv import find_uv
 
@@ -79,7 +80,9 @@ def index_url(index: Path) -> Iterator[str]:
 def list_versions(*entries: str, **fields: str) -> dict[str, str]:
     """Return the dependencies that a job in this directory gets, whether downloaded or sent."""
     entries = entries or (str(find_declaration(Path.cwd())),)
-    request = Request(entries, Path.cwd(), selection=DependencySelection.from_fields(fields))
+    request = Request(
+        entries, Path.cwd(), selection=Request.from_job(parse_job(fields), entries, None).selection
+    )
     files = unpack(read_tar(obtain_archive(request)))
     pins = [line.split()[0] for line in files["requirements.txt"].decode().splitlines()]
     pairs = [pin.rstrip(";").split("==") for pin in pins]

@@ -11,6 +11,7 @@ from tests.harness.clients.submission import prepare_submission
 from trimast.jobs.description import BadDescription
 from trimast.jobs.environments.programs import MainProgram
 from trimast.jobs.environments.sources import Sources, choose_for_command, choose_for_engine
+from trimast.jobs.request import parse_job
 
 
 def summarize(sources: Sources) -> str:
@@ -19,8 +20,7 @@ def summarize(sources: Sources) -> str:
 
 
 def choose(line: str, *, is_local: bool = False) -> str:
-    fields = prepare_submission(*line.split(), is_local=is_local).fields
-    return summarize(choose_for_command(fields, is_local=is_local))
+    return summarize(choose_for_command(prepare_submission(*line.split(), is_local=is_local).job))
 
 
 @pytest.mark.parametrize(
@@ -77,8 +77,8 @@ def test_the_first_lines_of_a_script_count(project: Path, head: str, expected: s
 def test_a_local_cluster_builds_only_what_is_missing(project: Path) -> None:
     write_files(project, {"plain.py": a_script()})
     assert choose("tools/train.py", is_local=True) == "none none"
-    assert choose_for_command({"command": ["plain.py"]}, is_local=True) == Sources()
-    assert choose_for_command({"command": ["inline.py"]}, is_local=True).requirements
+    assert choose_for_command(parse_job({"command": ["plain.py"]}, is_local=True)) == Sources()
+    assert choose_for_command(parse_job({"command": ["inline.py"]}, is_local=True)).requirements
 
 
 def test_a_requirements_file_counts_unless_the_project_declares_its_packages(
@@ -106,7 +106,7 @@ def test_an_engine_outside_a_project_gets_what_it_imports(
     monkeypatch.chdir("tools")
     monkeypatch.syspath_prepend(entry)
     main = MainProgram(project / "tools", None)
-    sources = choose_for_engine({}, main, is_local=False, has_python=False, sends_project=True)
+    sources = choose_for_engine(parse_job({}), main, has_python=False, sends_project=True)
     assert sources.project == project
 
 
@@ -121,7 +121,7 @@ def test_a_shell_script_is_found_in_its_project(monkeypatch: pytest.MonkeyPatch)
     monkeypatch.chdir("tools")
     Path("job.sh").write_text("true")
     job = prepare_submission("--project", "..", "--outputs", "a", "job.sh")
-    assert job.fields["command"] == ["/bin/sh", "job.sh"]
+    assert job.job.to_fields()["command"] == ["/bin/sh", "job.sh"]
 
 
 @pytest.mark.parametrize(
@@ -135,13 +135,13 @@ def test_a_shell_script_is_found_in_its_project(monkeypatch: pytest.MonkeyPatch)
 )
 def test_invalid_fields_are_refused(fields: dict[str, Any], message: str) -> None:
     with pytest.raises(BadDescription, match=message):
-        choose_for_command({"command": "true", **fields}, is_local=False)
+        choose_for_command(parse_job({"command": "true", **fields}, is_local=False))
 
 
 def test_the_defaults_of_an_engine(project: Path) -> None:
     def choose_for(main: MainProgram | None, **changes: bool) -> str:
-        usual = {"is_local": False, "has_python": False, "sends_project": True}
-        return summarize(choose_for_engine({}, main, **usual | changes))
+        usual = {"has_python": False, "sends_project": True}
+        return summarize(choose_for_engine(parse_job({}), main, **usual | changes))
 
     notebook = MainProgram(project / "tools", None)
     assert choose_for(notebook) == ". current"

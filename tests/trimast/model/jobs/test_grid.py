@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from trimast.jobs.environment import escape_placeholders
+from trimast.jobs.request import parse_job
 from trimast.model.command import CommandInfo
 from trimast.model.ids import AgentId
 from trimast.model.jobs.additions import find_required_version
@@ -100,7 +100,7 @@ def test_an_escaped_string_arrives_unchanged() -> None:
     choose = random.Random(0).choices
     env = {f"V{n}": "".join(choose(["{", "}", "$", "v", "{v}", "{}"], k=6)) for n in range(2_000)}
     grid = {"v": 1}
-    escaped = {name: escape_placeholders({"grid": grid}, text) for name, text in env.items()}
+    escaped = {name: parse_job({"grid": grid}).escape(text) for name, text in env.items()}
     assert set(env.items()) <= set(command_of(a_job(grid=grid, env=escaped)).environment)
 
 

@@ -1,0 +1,163 @@
+"""Decides what a submission sends, without contacting the cluster; see `request.py`.
+
+Every submission passes through here, so slow modules are imported only for jobs that need them.
+"""
+
+import os
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, NamedTuple
+
+from trimast.jobs.description import BadDescription
+from trimast.jobs.environments.launchers import (
+    find_foreign_python,
+    list_launcher_warnings,
+    plan_shims,
+    put_shims_on_path,
+)
+from trimast.jobs.environments.layout import (
+    find_extracted_uris,
+    find_start_directory,
+    find_task_path,
+)
+from trimast.jobs.environments.programs import find_python_script
+from trimast.jobs.environments.sources import Sources
+from trimast.jobs.environments.summary import Summary, summarize
+from trimast.jobs.request import JobRequest
+from trimast.jobs.selection import Selection
+
+if TYPE_CHECKING:
+    from trimast.jobs.environments.archives import Archive
+
+
+class Plan(NamedTuple):
+    """A job with all that it needs from this machine.
+
+    Attributes:
+        job: Its command is final, and its paths are still those of this machine.
+        archive: Its resolved environment, or None.
+        shims: See `plan_shims`.
+        is_engine: Whether it runs the workers of an engine; see `select_files`.
+    """
+
+    job: JobRequest
+    sources: Sources
+    archive: "Archive | None" = None
+    shims: Mapping[str, str] = {}
+    is_engine: bool = False
+    selection: Selection = Selection()
+
+    @property
+    def sends_files(self) -> bool:
+        return self.sources.project is not None or bool(self.job.files)
+
+    def select_files(self) -> Selection:
+        """Return the files to send as they are now. Raises BadDescription."""
+        if not self.sends_files:
+            return Selection()
+        from trimast.jobs.bundle import select_files
+
+        declarations = set() if self.archive is None else self.archive.list_declarations()
+        return select_files(
+            self.job, self.sources.project, is_engine=self.is_engine, declarations=declarations
+        )
+
+    def with_files(self) -> "Plan":
+        """Return the plan with its `selection`. Raises BadDescription."""
+        selection = self.select_files()
+        if self.sends_files and not self.job.inherits_environment:
+            _warn_about_archives(self.job, self.sources.project)
+        return self._replace(selection=selection)
+
+    def summarize(self) -> Summary:
+        """Return what the job gets, and how that differs from the user's own environment."""
+        project = self.sources.project
+        summary = summarize(self.sources, self.selection, self.archive)
+        if project is None or self.job.has_image or self.is_engine:
+            return summary
+        from trimast.jobs.environments.own_environment import list_environments
+
+        summary = summary.compared_with(list_environments(project))
+        if self.archive is None and not (self.job.requirements or self.job.has_environment):
+            has_python_code = any(file.name.endswith(".py") for file in summary.files)
+            summary = summary._replace(lacks_declaration=has_python_code)
+        return summary
+
+
+def make_plan(job: JobRequest, sources: Sources) -> Plan:
+    """Resolve the environment of a job with a command, and select its files.
+
+    Raises:
+        BadDescription
+    """
+    if job.exclude and not job.files and sources.project is None:
+        raise BadDescription(
+            "exclude: applies to uploaded directories, so it needs --file or --project (`files` or"
+            " `project` in Python); to avoid agents, use --constraint ATTRIBUTE!=VALUE"
+        )
+    archive = None
+    if sources.requirements is not None:
+        from trimast.jobs.environments.archives import obtain_archive
+        from trimast.jobs.environments.inputs import Request
+
+        request = Request.from_job(job, sources.requirements, sources.project)
+        archive = obtain_archive(request._replace(keeps_versions=job.is_long_lived))
+    planned = _add_script(job, sources)
+    command = planned.command or ()
+    shims = {}
+    if archive is not None and not job.inherits_environment:
+        _warn_about_foreign_python(command)
+        if sources.project is not None:
+            _warn_about_launchers(job.command or (), sources.project)
+            shims = plan_shims(command, sources.project)
+            planned = planned._replace(command=put_shims_on_path(command, shims))
+    return Plan(planned, sources, archive, shims).with_files()
+
+
+def _add_script(job: JobRequest, sources: Sources) -> JobRequest:
+    """Return a job that finds its Python script, and runs it with the `python3` on its PATH."""
+    if sources.command is not None:
+        job = job._replace(command=sources.command)
+    inherits = job.inherits_environment
+    command = job.words
+    position = sources.script_position
+    if position is None and inherits and job.stays_in_sandbox and not job.brings_files:
+        # Without an environment, a script that is itself the program keeps its interpreter.
+        position = find_python_script(command) or None
+    if position is None:
+        return job
+    script = command[position]
+    if not inherits:
+        job = job._replace(files=[*job.files, script])  # .gitignore may name it.
+        script = find_task_path(job, script, sources.project)
+    elif job.stays_in_sandbox:
+        script = job.escape(os.path.abspath(script))
+    interpreter = command[:position] or ["python3"]
+    return job._replace(command=[*interpreter, script, *command[position + 1 :]])
+
+
+def _warn_about_foreign_python(command: str | Sequence[str]) -> None:
+    from trimast.jobs.project_files import warn_once
+
+    if words := find_foreign_python(command):
+        warn_once(
+            f"`{words}` may select a Python of the agent, which lacks the job's packages; run plain"
+            " `python3` to get them, or pass --requirements none"
+        )
+
+
+def _warn_about_launchers(command: str | Sequence[str], project: Path) -> None:
+    from trimast.jobs.project_files import warn_once
+
+    for warning in list_launcher_warnings(command, project):
+        warn_once(warning)
+
+
+def _warn_about_archives(job: JobRequest, project: Path | None) -> None:
+    from trimast.jobs.project_files import warn_once
+
+    start = find_start_directory(job, project)
+    if start == ".":
+        return
+    for name in find_extracted_uris(job):
+        warn_once(f"{name} is extracted in $MESOS_SANDBOX, but the task starts below, in {start}")

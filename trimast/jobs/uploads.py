@@ -1,0 +1,93 @@
+"""Uploads the files and the environment of a plan, and adds them to its job; see `request.py`."""
+
+import os
+from collections.abc import Iterable
+from typing import TYPE_CHECKING
+
+from trimast.jobs.description import BadDescription
+from trimast.jobs.environments.layout import pack_scaffold, translate_paths
+from trimast.jobs.plan import Plan
+from trimast.jobs.request import JobRequest
+from trimast.model.jobs.choices import ENVIRONMENT_ARCHIVE
+from trimast.net.client.api_client import ApiClient
+from trimast.net.client.uploads import ContentChanged
+
+if TYPE_CHECKING:  # Every submission imports this module, and that one is slow to import.
+    from trimast.jobs.environments.archives import Archive
+
+
+def upload_plan(api: ApiClient, plan: Plan) -> Plan:
+    """Upload all that a plan needs, and return it with the job to submit.
+
+    Raises:
+        BadDescription, ClusterError
+    """
+    plan = attach_files(api, plan)
+    if plan.archive is None:
+        return plan
+    return plan._replace(job=attach_environment(api, plan.job, plan.archive))
+
+
+def attach_files(api: ApiClient, plan: Plan) -> Plan:
+    """Upload the selection of a plan. Return the plan with the `uris` and paths of the sandbox."""
+    if not plan.sends_files:
+        return plan
+    from trimast.jobs.bundle import upload_files
+
+    job = plan.job
+    project = plan.sources.project
+    uris, selection = upload_files(
+        api, plan.selection, plan.select_files, has_project=project is not None
+    )
+    if not job.inherits_environment:
+        if scaffold := pack_scaffold(job, project, plan.shims):
+            uri = {"value": api.upload(scaffold), "output_file": ".trimast-cwd.tar", "cache": True}
+            uris = [uri, *uris]
+        job = translate_paths(job, project)
+    volumes = [_mark_if_sent(volume, job.files) for volume in job.volumes]
+    job = job._replace(uris=[*job.uris, *uris], volumes=volumes)
+    return plan._replace(job=job, selection=selection)
+
+
+def attach_environment(
+    api: ApiClient, job: JobRequest, archive: "Archive", **options: str
+) -> JobRequest:
+    """Upload an archive, and return the job with its `environment`, which also gets `options`."""
+    from trimast.jobs.environments.archives import discard_archive
+
+    try:
+        api.upload_all([archive.tar])
+    except ContentChanged:
+        discard_archive(archive)
+        raise BadDescription(
+            "requirements: their copy in this machine's cache was damaged, and has been discarded;"
+            " submit the job again"
+        ) from None
+    uri = {
+        "value": archive.tar.uri,
+        "output_file": ENVIRONMENT_ARCHIVE,
+        "extract": False,
+        "cache": True,
+    }
+    environment = {
+        "digest": archive.digest,
+        "python": archive.python,
+        "import_paths": archive.import_paths,
+        **options,
+    }
+    uris = list(job.uris)
+    if archive.generated_files:  # They follow the project, and so replace those of an older build.
+        generated = api.upload(archive.generated_files)
+        uris.append({"value": generated, "output_file": ".trimast-generated.tar", "cache": True})
+    job = job.with_fields(environment=environment)
+    return job._replace(uris=[*uris, uri], has_environment=True)
+
+
+def _mark_if_sent(volume: str, files: Iterable[str]) -> str:
+    """Prefix a volume with ./ if it names a file that is sent, and so cannot be a named volume."""
+    source = volume.partition(":")[0]
+    for file in files:
+        path = os.path.normpath(file)
+        if source == os.path.basename(path) and os.path.isfile(path):
+            return f"./{volume}"
+    return volume
