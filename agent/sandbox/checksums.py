@@ -17,7 +17,7 @@ from zlib import crc32
 
 from msgspec import DecodeError, json
 
-from trimast.agent.sandbox.contents import TMP, Note, sync_results
+from trimast.agent.sandbox.contents import TMP, Note, read_checksum, sync_results
 from trimast.agent.sandbox.output_files import read_results
 from trimast.agent.sandbox.sandboxes import is_of_job
 from trimast.model.value import Value
@@ -27,8 +27,9 @@ from trimast.process.durable_files import replace_file
 DAMAGED: Final = "its machine has restarted, and the files had not reached the disk"
 CONTENT_BYTES_MAX: Final = 1024 * 1024
 BOUNDS_FILE: Final = ".incarnation"
-_CHECKED: Final = "contents"
-_SYNCED: Final = "sizes"
+_CHECKED: Final = "contents.2"
+_SYNCED: Final = "sizes.2"
+"""The suffix tells them from `OLD_CHECKSUM_KINDS`."""
 _EXEMPT: Final = "exempt"
 _SILENT: Final = "silent"
 """The checksum of a task that has written nothing, so that nothing can be lost."""
@@ -128,7 +129,7 @@ class Checksums:
         # The agent may have been killed between an exit and its checksum.
         for sandbox in sandboxes:
             is_new = int(sandbox.name) > self._bounds.inherited_fence
-            if is_new and sandbox not in running and _read_checksum(sandbox) is None:
+            if is_new and sandbox not in running and read_checksum(sandbox) is None:
                 self.missing.append(sandbox)
 
     def record(self, sandbox: Path, *, is_service: bool = False) -> None:
@@ -159,14 +160,14 @@ class Checksums:
         fence = int(sandbox.name)
         if fence > self._bounds.inherited_fence or sandbox in self._verified:
             return Integrity.INTACT
-        recorded = _read_checksum(sandbox)
+        recorded = read_checksum(sandbox)
         if recorded is None:
             if self._is_legacy(sandbox) and not os.path.exists(f"{sandbox}{Note.UNSYNCED}"):
                 return Integrity.INTACT
             return Integrity.UNRECORDED
         kind, _, _ = recorded.partition(":")
         try:
-            if kind in (_CHECKED, _SYNCED) and self._compute(sandbox, kind) != recorded:
+            if kind not in (_EXEMPT, _SILENT) and self._compute(sandbox, kind) != recorded:
                 return Integrity.DAMAGED
         except OSError:
             return Integrity.DAMAGED
@@ -191,7 +192,7 @@ class Checksums:
                 size = fields.get("size", 0) + fields.get("dropped", 0)
                 head = f"{fields['path']}\0{size}\0{fields.get('link', '')}\0"
                 checksum = crc32(os.fsencode(head), checksum)
-                if kind == _SYNCED:
+                if _SYNCED.startswith(kind):
                     continue
                 total_bytes += size
                 if total_bytes > bytes_max:
@@ -208,10 +209,3 @@ def _is_silent(sandbox: Path) -> bool:
             if entry.name != TMP and (entry.name not in STREAMS or os.lstat(entry).st_size):
                 return False
     return True
-
-
-def _read_checksum(sandbox: Path) -> str | None:
-    try:
-        return os.readlink(f"{sandbox}{Note.CHECKSUM}")
-    except OSError:
-        return None

@@ -51,6 +51,8 @@ STAMPS_BYTES_MAX: Final = 2 * 1024 * 1024
 """The memory up to which input is recorded by path."""
 _CHECKS_RESULT_FILE: Final = "/checks-result-file"
 """Marks the `OUTPUTS` notes since release 1.2. As a pattern, it matches no path of a sandbox."""
+OLD_CHECKSUM_KINDS: Final = ("contents:", "sizes:")
+"""The beginnings of the checksums of release 1.2."""
 _STAMP_BYTES: Final = 256
 _CLOCK_REALTIME_COARSE: Final = 5
 TICK_NS_MAX: Final = 10_000_000
@@ -134,11 +136,16 @@ class EntryUsage:
 
 @dataclass(frozen=True, slots=True)
 class Contents:
-    """The rule that says which files of one sandbox are its results."""
+    """The rule that says which files of one sandbox are its results.
+
+    Attributes:
+        has_hidden_results: Whether its checksum is of release 1.2, and so covers hidden files.
+    """
 
     outputs: Collection[str]
     inputs: dict[bytes, _Stamp] | FileSet = field(default_factory=dict)
     has_environment: bool = False
+    has_hidden_results: bool = False
 
     @classmethod
     def load(cls, sandbox: Path) -> "Contents":
@@ -148,7 +155,17 @@ class Contents:
             outputs=outputs or (),
             inputs=_read_inputs(sandbox),
             has_environment=os.path.exists(f"{sandbox}{Note.ENVIRONMENT}"),
+            has_hidden_results=(read_checksum(sandbox) or "").startswith(OLD_CHECKSUM_KINDS),
         )
+
+    def is_hidden(self, path: str) -> bool:
+        """Return whether a path or a pattern begins with a name for which no wildcard stands.
+
+        The sandbox is also HOME, where tools keep their caches and settings in such files.
+        """
+        if self.has_hidden_results:
+            return is_in_cache(path)
+        return path.startswith(".") and not is_output_name(path)
 
     def kind_of(self, path: str, info: os.stat_result) -> FileKind:
         """Classify a file. An input that the task has changed is like any file that it wrote."""
@@ -186,8 +203,8 @@ class Contents:
         """Return whether a file is a result if the task writes it."""
         if path.partition("/")[0] == TMP:
             return False
-        if is_in_cache(path):
-            explicit = filter(is_in_cache, self.outputs)
+        if self.is_hidden(path):
+            explicit = filter(self.is_hidden, self.outputs)
             return any(matches_output(path, pattern) for pattern in explicit)
         is_named = any(matches_output(path, pattern) for pattern in self.outputs)
         if self.has_environment and "__pycache__" in path.split("/"):
@@ -196,15 +213,15 @@ class Contents:
 
     def covers(self, pattern: str) -> bool:
         """Return whether a reader's pattern asks only for results. `*` means all results."""
-        if is_in_cache(pattern):
-            return is_within_outputs(pattern, list(filter(is_in_cache, self.outputs)))
+        if self.is_hidden(pattern):
+            return is_within_outputs(pattern, list(filter(self.is_hidden, self.outputs)))
         if has_wildcard(pattern) and self.outputs:
             return not pattern.startswith(TMP) and is_within_outputs(pattern, self.outputs)
         return self.is_result_name(pattern)
 
 
 def is_in_cache(path: str) -> bool:
-    """Return whether a path or a pattern begins with `CACHE`. No wildcard stands for that name."""
+    """Return whether a path or a pattern begins with `CACHE`."""
     return path.partition("/")[0] == CACHE
 
 
@@ -429,6 +446,13 @@ def read_note(sandbox: Path, note: Note, kind: type[T]) -> T | None:
         with open(f"{sandbox}{note}", "rb") as file:
             return msgpack.decode(file.read(), type=kind)
     except (FileNotFoundError, DecodeError):
+        return None
+
+
+def read_checksum(sandbox: Path) -> str | None:
+    try:
+        return os.readlink(f"{sandbox}{Note.CHECKSUM}")
+    except OSError:
         return None
 
 

@@ -12,7 +12,7 @@ from itertools import count
 from pathlib import Path
 from typing import Any, Final
 
-from trimast.agent.sandbox.contents import CACHE, TMP, Contents, FileKind, is_in_cache
+from trimast.agent.sandbox.contents import TMP, Contents, FileKind
 from trimast.agent.sandbox.log_rotation import dropped_bytes
 from trimast.model.jobs.choices import ROTATED
 from trimast.model.jobs.patterns import unescape_pattern
@@ -194,14 +194,12 @@ def _paths(
 ) -> Iterator[str]:
     rule = Contents.load(sandbox)
     rule = replace(rule, outputs={*outputs, *rule.outputs})
-    skipped = set[str]()
-    if not pattern.startswith(TMP):
-        skipped.add(TMP)  # `*` does not match temporary files.
-    if not any(map(is_in_cache, (pattern, *rule.outputs))):
-        skipped.add(CACHE)
+    wants_hidden = any(map(rule.is_hidden, (pattern, *rule.outputs)))
 
     def enters(path: str) -> bool:
-        return path not in skipped
+        if path == TMP:
+            return pattern.startswith(TMP)  # `*` does not match temporary files.
+        return wants_hidden or not rule.is_hidden(path)
 
     # Recorded checksums depend on this order.
     for number, entry in enumerate(walk_tree(sandbox, enters=enters, is_sorted=True)):
