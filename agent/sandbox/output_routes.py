@@ -4,6 +4,7 @@ import asyncio
 import json
 import os
 import threading
+import time
 from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -192,10 +193,10 @@ class OutputRoutes:
             return json_error(404, NO_SANDBOX)
         if "hold" in request.query:
             self._hold(run.sandbox)
-        version = ""
-        for _ in range(round(CHANGES_WAIT_S / CHANGES_POLL_S)):
+        deadline_s = time.monotonic() + CHANGES_WAIT_S
+        while True:
             version = ",".join(_version_of(f"{run.sandbox}/{name}") for name in STREAMS)
-            if version != request.query.get("seen"):
+            if version != request.query.get("seen") or time.monotonic() >= deadline_s:
                 break
             await asyncio.sleep(CHANGES_POLL_S)
         return web.json_response({"version": version})
