@@ -3,17 +3,24 @@
 import os
 import stat
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
 from trimast.jobs import packs
 from trimast.jobs.description import BadDescription
-from trimast.jobs.environments.layout import check_reserved_paths, find_base, find_checkpoint_path
+from trimast.jobs.environments.layout import (
+    check_reserved_paths,
+    find_base,
+    find_checkpoint_path,
+    is_reserved,
+)
 from trimast.jobs.environments.redacted_files import redact_files
 from trimast.jobs.packs import Entry, count_bytes
 from trimast.jobs.progress import TransferBar
 from trimast.jobs.project_files import (
     ProjectWalk,
+    describe_empty_directory,
     find_fullest,
     format_largest,
     is_clutter,
@@ -174,10 +181,29 @@ def _select(
     entries.update((entry.name, entry) for entry in named)
     _check_count(entries.values())
     check_reserved_paths(job, given, entries.keys())
+    if given is not None:
+        # A program that works here may write to a directory such as results/ without creating it.
+        for path in _list_ignored_directories(project.omissions):
+            entry = describe_empty_directory(path, given.resolve())
+            if names.validate(entry) is None and not is_reserved(job, given, entry.name):
+                entries.setdefault(entry.name, entry)
+    omissions = [omission for omission in omissions if not _is_empty_directory(omission)]
     selection = Selection(list(entries.values()), omissions)
     if checkpoint := entries.get(find_checkpoint_path(job, given)):
         selection = _without_checkpoint(selection, checkpoint, paths)
     return redact_files(selection, declarations, {entry.name for entry in named})
+
+
+def _list_ignored_directories(omissions: Iterable[Omission]) -> list[str]:
+    ignored = (omission.path for omission in omissions if omission.cause is Cause.IGNORED)
+    return [path for path in ignored if os.path.isdir(path) and not os.path.islink(path)]
+
+
+def _is_empty_directory(omission: Omission) -> bool:
+    """Return whether the job gets all that there is, because the ignored directory is empty."""
+    with suppress(OSError):
+        return bool(_list_ignored_directories([omission])) and not os.listdir(omission.path)
+    return False
 
 
 def _without_checkpoint(

@@ -15,9 +15,9 @@ from pathlib import Path
 from typing import Final, NamedTuple, Self
 
 from trimast.jobs.locations import JobLocations
+from trimast.jobs.receipts import RECEIPT, Copy, read_receipt
 from trimast.net.client.responses import JobRow
 
-RECEIPT: Final = ".trimast-fetched"
 PATHS_SHOWN: Final = 3
 
 
@@ -38,16 +38,6 @@ def find_origins(found: JobLocations) -> dict[str, Origin]:
     }
 
 
-class _Copy(NamedTuple):
-    """An entry of the receipt: where a file came from, and how to see that it is unchanged."""
-
-    job: str
-    attempt: int | None
-    is_success: bool
-    size: int
-    modified_ns: int
-
-
 class Destination:
     """A directory that receives files of one job. All paths are relative to it.
 
@@ -65,7 +55,7 @@ class Destination:
         self._job = f"{job['name']} {job['index']} {job['submitted_at_ms']}"
         self._overwrites = overwrites
         self._may_mix = may_mix or job["is_service"]
-        self._receipt: dict[str, _Copy] = {}
+        self._receipt: dict[str, Copy] = {}
 
     def __enter__(self) -> Self:
         self._is_new = not self.directory.exists()
@@ -98,7 +88,7 @@ class Destination:
             FileExistsError: Files are in the way. Nothing was changed.
             OSError: A file cannot be written.
         """
-        self._read_receipt()
+        self._receipt = read_receipt(self.directory)
         others = existing.keys() - staged.keys()
         superseded = {path for path in others if self._is_superseded(path, existing[path])}
         foreign = [path for path in others if not self._is_own(path)]
@@ -191,15 +181,9 @@ class Destination:
             (self.staging / RECEIPT).write_text(json.dumps(self._receipt), encoding="ascii")
             (self.staging / RECEIPT).replace(self.directory / RECEIPT)
 
-    def _describe(self, path: str, origin: Origin) -> _Copy:
+    def _describe(self, path: str, origin: Origin) -> Copy:
         status = os.lstat(f"{self.directory}/{path}")
-        return _Copy(self._job, *origin, status.st_size, status.st_mtime_ns)
-
-    def _read_receipt(self) -> None:
-        # Without a valid receipt, every file counts as the user's own, which is safe.
-        with suppress(FileNotFoundError, ValueError, TypeError):
-            entries = dict(json.loads((self.directory / RECEIPT).read_bytes()))
-            self._receipt = {path: _Copy(*entry) for path, entry in entries.items()}
+        return Copy(self._job, *origin, status.st_size, status.st_mtime_ns)
 
     def _format(self, paths: Collection[str]) -> str:
         shown = ", ".join(str(self.directory / path) for path in sorted(paths)[:PATHS_SHOWN])

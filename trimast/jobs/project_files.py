@@ -4,7 +4,7 @@ import math
 import os
 import stat
 from collections import Counter, deque
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
 from functools import lru_cache
@@ -16,6 +16,7 @@ from trimast.jobs.description import BadDescription
 from trimast.jobs.gitignore import IgnoreRules, TrackedFiles, read_outer_rules
 from trimast.jobs.packs import Entry
 from trimast.jobs.project import can_be_project
+from trimast.jobs.receipts import RECEIPT, Copy, read_receipt
 from trimast.jobs.selection import Cause, Omission, Selection
 from trimast.model.units import MIB, format_mib
 
@@ -59,11 +60,20 @@ class _Scope(NamedTuple):
 
     Attributes:
         is_ignored: A pattern matches the directory or a parent, so only tracked entries travel.
+        fetched: The files that Trimast has fetched into the directory or a parent, by their paths.
     """
 
     rules: IgnoreRules
     tracked: TrackedFiles
     is_ignored: bool = False
+    fetched: Mapping[str, Copy] = {}
+
+    def with_receipt(self, directory: str) -> "_Scope":
+        copies = read_receipt(Path(directory))
+        if not copies:
+            return self
+        fetched = {f"{directory}/{path}": copy for path, copy in copies.items()}
+        return self._replace(fetched={**self.fetched, **fetched})
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,6 +103,7 @@ class ProjectWalk:
             if any(child.name == ".git" for child in children):
                 scope = scope._replace(tracked=TrackedFiles(directory))
             scope = scope._replace(rules=scope.rules.extended(directory))
+            scope = scope.with_receipt(directory)
             for child in children:
                 name = prefix + child.name
                 if not self._is_candidate(name, child):
@@ -131,7 +142,7 @@ class ProjectWalk:
             may_be_source = child.is_dir(follow_symlinks=False) or name.endswith(".py")
             if not may_be_source or child.name.startswith("."):
                 return False
-        if child.name in (".git", "__pycache__") or is_excluded(name, self.exclude):
+        if child.name in (".git", "__pycache__", RECEIPT) or is_excluded(name, self.exclude):
             return False
         may_be_directory = child.is_symlink() or child.is_dir()
         if may_be_directory and _is_setuptools_output(child.path):
@@ -143,6 +154,8 @@ class ProjectWalk:
     ) -> Entry | Omission | None:
         if _may_be_secret(child, scope.tracked):
             return Omission(child.path, Cause.SECRET)
+        if not scope.is_ignored and _is_fetched(child, scope):
+            return Omission(child.path, Cause.FETCHED)
         if not scope.is_ignored or child.path in scope.tracked:
             return self._describe(name, child)
         can_be_added = os.path.isfile(child) or os.path.isdir(child)
@@ -211,9 +224,28 @@ def select_implicit(root: Path, exclude: Sequence[str], *, is_engine: bool) -> S
     return Selection(files, selection.omissions)
 
 
+def describe_empty_directory(path: str, root: Path) -> Entry:
+    """Return the entry for a directory of a project, without its contents."""
+    mode = stat.S_IFDIR | 0o755
+    return Entry(os.path.relpath(path, root), path, mode, 0, _DIRECTORY_MTIME_S, link="", stamp=())
+
+
 def is_clutter(name: str) -> bool:
     """Return whether a file of this name is a by-product of a tool, which no job needs."""
     return name == "__pycache__" or name in _CLUTTER_NAMES or name.endswith(_CLUTTER_SUFFIXES)
+
+
+def _is_fetched(child: os.DirEntry[str], scope: _Scope) -> bool:
+    """Return whether a file or a whole tree is an unchanged copy of results, and not committed."""
+    if not child.is_dir(follow_symlinks=False):
+        copy = scope.fetched.get(child.path)
+        is_unchanged = copy is not None and copy.describes(child.stat(follow_symlinks=False))
+        return is_unchanged and child.path not in scope.tracked
+    if not (scope.fetched or _has(child, RECEIPT)) or not os.access(child, os.R_OK | os.X_OK):
+        return False
+    scope = scope.with_receipt(child.path)
+    entries = [entry for entry in os.scandir(child) if entry.name != RECEIPT]
+    return bool(entries) and all(_is_fetched(entry, scope) for entry in entries)
 
 
 def _may_be_secret(child: os.DirEntry[str], tracked: TrackedFiles) -> bool:

@@ -12,6 +12,7 @@ class Cause(Enum):
     """The reason why a job lacks something of its project. The values are shown to the user."""
 
     IGNORED = "ignored by Git"
+    FETCHED = "results that were fetched"
     SECRET = "may be secret"
     CREDENTIALS = "only the credentials in it"
     OUTSIDE = "link that leaves the project"

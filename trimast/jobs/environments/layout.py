@@ -115,6 +115,14 @@ def check_reserved_paths(job: JobRequest, project: Path | None, names: Collectio
         )
 
 
+def is_reserved(job: JobRequest, project: Path | None, name: str) -> bool:
+    """Return whether a path of the sandbox is needed for a volume, a link or the job's inputs."""
+    reserved = [*_list_volume_paths(job), *_plan_links(job, project)]
+    if job.has_inputs:
+        reserved.append("inputs")
+    return any(f"{name}/".startswith(f"{path}/") for path in reserved)
+
+
 def find_extracted_uris(job: JobRequest) -> list[str]:
     """Return the names of the archives among `uris`, which agents extract at the top."""
     return [uri.path for uri in job.list_uris() if uri.extract and uri.path.endswith(_ARCHIVES)]

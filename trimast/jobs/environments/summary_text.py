@@ -18,6 +18,7 @@ from trimast.model.units import format_mib
 NAMES_SHOWN: Final = 5
 _ADDED_BY_NAME: Final = (
     Cause.IGNORED,
+    Cause.FETCHED,
     Cause.SECRET,
     Cause.CREDENTIALS,
     Cause.OUTSIDE,
