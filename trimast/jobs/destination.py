@@ -44,12 +44,23 @@ class Destination:
     Args:
         overwrites: Also replace the files of other jobs, and those that the user has changed.
         may_mix: Accept other files that could be taken for results.
+        is_in_place: The directory stands for the sandbox. Files from before the submission are
+            replaced, as if the job had run there. The copies get no receipt, so later jobs get them.
 
     Attributes:
         staging: Where to write the new files. It exists inside the `with` statement.
     """
 
-    def __init__(self, directory: Path, job: JobRow, *, overwrites: bool, may_mix: bool) -> None:
+    def __init__(
+        self,
+        directory: Path,
+        job: JobRow,
+        *,
+        overwrites: bool,
+        may_mix: bool,
+        is_in_place: bool = False,
+    ) -> None:
+        self._replaces_before_ns = job["submitted_at_ms"] * 10**6 if is_in_place else None
         self.directory: Final = directory
         self._name = job["name"]
         self._job = f"{job['name']} {job['index']} {job['submitted_at_ms']}"
@@ -166,6 +177,9 @@ class Destination:
         new = self.staging / path
         if old.is_symlink() or new.is_symlink():
             return old.is_symlink() and new.is_symlink() and old.readlink() == new.readlink()
+        limit_ns = self._replaces_before_ns
+        if limit_ns is not None and origin is not None and old.stat().st_mtime_ns < limit_ns:
+            return True
         return filecmp.cmp(old, new, shallow=False)
 
     def _move(self, staged: Mapping[str, Origin]) -> None:
@@ -178,8 +192,9 @@ class Destination:
                 os.replace(f"{self.staging}/{path}", f"{self.directory}/{path}")
                 self._receipt[path] = self._describe(path, origin)
         finally:
-            (self.staging / RECEIPT).write_text(json.dumps(self._receipt), encoding="ascii")
-            (self.staging / RECEIPT).replace(self.directory / RECEIPT)
+            if self._replaces_before_ns is None:
+                (self.staging / RECEIPT).write_text(json.dumps(self._receipt), encoding="ascii")
+                (self.staging / RECEIPT).replace(self.directory / RECEIPT)
 
     def _describe(self, path: str, origin: Origin) -> Copy:
         status = os.lstat(f"{self.directory}/{path}")

@@ -22,7 +22,7 @@ from trimast.net.client.responses import JobRow
 from trimast.net.errors import ClusterError
 from trimast.output.agent_client import AgentClient, ConnectionPool
 from trimast.output.errors import HiddenByCache, ReadError
-from trimast.output.protocol import Attempts, Entry, FileQuery
+from trimast.output.protocol import STREAMS, Attempts, Entry, FileQuery
 from trimast.output.reader import Reader
 from trimast.output.result_table import column_of_parameter
 from trimast.output.stored_job import StoredJob, wait_for_cache
@@ -150,8 +150,13 @@ def collect(found: JobLocations, path: str) -> tuple[dict[int, bytes], Gaps]:
     return {number: contents[number] for number in sorted(contents.keys() - broken)}, gaps
 
 
-def download(found: JobLocations, pattern: str, directory: Path) -> tuple[list[str], Gaps]:
+def download(
+    found: JobLocations, pattern: str, directory: Path, *, is_in_place: bool = False
+) -> tuple[list[str], Gaps]:
     """Copy each file to `<number>/<its path in the sandbox>` in an empty directory.
+
+    Args:
+        is_in_place: Leave out the number, and stdout and stderr.
 
     Returns:
         These relative paths for the complete instances, and the gaps.
@@ -161,8 +166,13 @@ def download(found: JobLocations, pattern: str, directory: Path) -> tuple[list[s
     """
     written: dict[Path, Entry] = {}
 
+    def root_of(file: Entry) -> str:
+        return "." if is_in_place else str(file.number)
+
     def consume(_location: Location, file: Entry, data: Iterator[bytes]) -> None:
-        target = _prepare_target(directory / str(file.number), file.path)
+        if is_in_place and (file.path in STREAMS or "__pycache__" in file.path.split("/")):
+            return
+        target = _prepare_target(directory / root_of(file), file.path)
         written[target] = file
         if not file.link:
             mode = 0o777 if file.is_executable else 0o666
@@ -181,8 +191,8 @@ def download(found: JobLocations, pattern: str, directory: Path) -> tuple[list[s
         if file.number in broken:
             continue
         if file.link:  # Links are created last, so that no file is written through one.
-            _prepare_target(directory / str(file.number), file.path).symlink_to(file.link)
-        fetched.append(os.path.normpath(f"{file.number}/{file.path}"))
+            _prepare_target(directory / root_of(file), file.path).symlink_to(file.link)
+        fetched.append(os.path.normpath(f"{root_of(file)}/{file.path}"))
     return fetched, gaps
 
 

@@ -47,6 +47,7 @@ COMMON_OPTIONS: Final = {
     "--ports": "Number of ports to allocate. The first is $PORT.",
     "--cron": "Run periodically, such as '30 2 * * *'.",
     "--tty": "Run in a terminal.",
+    "--fetch": "Copy the files that it writes here.",
     "--wait": "Wait for the job, and return its exit code.",
     "--dry-run": "Print what would be submitted.",
 }
@@ -58,7 +59,7 @@ OPTION_GROUPS: Final = {
     "Job arrays and sweeps": "--count --array --each-line --each-row --grid --max-parallel --gang",
     "Input files": "--project --file --exclude --uri --input-from",
     "Python packages": "--requirements --extra --group --python-version",
-    "Output and results": "--output --error --outputs --results",
+    "Output and results": "--output --error --outputs --results --fetch",
     "Retries and time limits": (
         "--retries --final-exit-code --max-failed --checkpoint --at-most-once --lost-after "
         "--time-limit --kill-signal --kill-grace"

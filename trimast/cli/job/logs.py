@@ -1,5 +1,6 @@
 """`trimast logs` and `trimast job fetch`: read what the instances of a job have written."""
 
+import os
 import sys
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
@@ -17,8 +18,10 @@ from trimast.cli.output import print_message
 from trimast.jobs import outputs
 from trimast.jobs.api import JobApi, is_over
 from trimast.jobs.destination import Destination, Origin, find_origins
+from trimast.jobs.environments.summary_text import join_names
 from trimast.jobs.errors import ResultsMissing, list_caveats
 from trimast.jobs.locations import TRUNCATED, Gaps, JobLocations, Location, format_instances, locate
+from trimast.jobs.project import find_project_root
 from trimast.model.jobs.items import JobItems, label_instance
 from trimast.model.jobs.patterns import BOTH_STREAMS, escape_pattern
 from trimast.model.strings import pluralize, printable
@@ -420,6 +423,12 @@ class _Follower:
     metavar="PATTERN",
     help="Copy only matching files, such as '*.npy'.",
 )
+@click.option(
+    "--in-place",
+    "is_in_place",
+    is_flag=True,
+    help="Put the files of one instance where it would have written them on this machine.",
+)
 @_overwrite_option
 @partial_option
 @results_option
@@ -429,6 +438,7 @@ def fetch(
     name: str,
     out: Path | None,
     pattern: str,
+    is_in_place: bool,
     overwrites: bool,
     is_partial: bool,
     store: str,
@@ -442,9 +452,18 @@ def fetch(
 
     Fetching the same job again updates the copies. Nothing is copied if that would replace other
     files, or mix with them, such as those of another job.
+
+    With --in-place, DIR is the top of your project. That replaces the files that the job has
+    written too, unless you have changed them since its submission.
     """
     with _open_source(target, store) as source:
         found = source.locate(name)
+        if is_in_place:
+            if is_partial or source.client is None:
+                raise InvalidUsage("--in-place cannot be combined with --partial or --results")
+            top = out or _find_top(source.client, found.job["name"])
+            fetch_in_place(source.client, found, top, pattern=pattern, overwrites=overwrites)
+            return
         undecided = Gaps() if found.job["is_service"] else found.undecided
         if not is_partial:
             report_gaps(found, undecided, is_partial=False)
@@ -466,3 +485,32 @@ def fetch(
     if pattern == "*" and {Path(path).name for path in fetched} == {"stdout", "stderr"}:
         note = "the sandboxes have only stdout and stderr; files written elsewhere are not copied"
         click.echo(f"note: {note}", err=True)
+
+
+def fetch_in_place(
+    client: JobApi, found: JobLocations, top: Path, *, pattern: str = "*", overwrites: bool = False
+) -> None:
+    """Copy the files of one finished instance to the directory that stands for its sandbox."""
+    name = found.job["name"]
+    if sum(len(location.numbers) for location in found.locations) != 1:
+        raise InvalidUsage(f"--in-place needs a single instance, such as {name}.0")
+    report_gaps(found, found.undecided, is_partial=False)
+    destination = Destination(top, found.job, overwrites=overwrites, may_mix=True, is_in_place=True)
+    with _open_destination(destination):
+        fetched, gaps = outputs.download(found, pattern, destination.staging, is_in_place=True)
+        outputs.confirm_job(client, found)
+        report_gaps(found, gaps, is_partial=False)
+        destination.commit(dict.fromkeys(fetched, Origin()), {})
+    print_caveats(found)
+    paths = [os.path.relpath(top / path) for path in fetched]
+    print_message(f"copied {join_names(paths)}" if paths else f"{name} has written no files")
+
+
+def _find_top(client: JobApi, name: str) -> Path:
+    """Return the directory here that stands for the sandbox, if this one is where the job began."""
+    start = Path(client.definition(name).get("cwd", "."))
+    if start.is_absolute() or not start.parts:
+        return find_project_root(Path.cwd()) or Path()
+    if Path.cwd().parts[-len(start.parts) :] != start.parts:
+        raise InvalidUsage(f"{name} has run in {start}; go there, or name the top of the project")
+    return Path.cwd().parents[len(start.parts) - 1]

@@ -45,4 +45,5 @@ def describe_result_files(masters: Masters, client: JobApi, name: str) -> str | 
     names = sorted(paths)[:NAMES_SHOWN]
     if is_sample or len(paths) > NAMES_SHOWN:
         names.append("...")
-    return f"the job wrote {', '.join(names)}; to copy here: trimast job fetch {name}"
+    option = " --in-place" if page["job"]["count"] == 1 else ""
+    return f"the job wrote {', '.join(names)}; to copy here: trimast job fetch {name}{option}"

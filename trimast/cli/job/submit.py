@@ -36,6 +36,7 @@ from trimast.cli.job.task_input import (
 )
 from trimast.jobs.api import JobApi
 from trimast.jobs.description import new_name
+from trimast.jobs.environments.sources import choose_for_command
 from trimast.jobs.environments.summary import Summary
 from trimast.jobs.environments.summary_text import describe_summary, join_names
 from trimast.jobs.request import JobRequest, parse_job
@@ -328,6 +329,9 @@ def _from_file(path: Path, options: Mapping[str, Any]) -> dict[str, Any]:
 )
 @click.option("--tty", "has_terminal", is_flag=True, help="Run in a terminal, as for a shell.")
 @click.option("-n", "--no-stdin", "ignores_stdin", is_flag=True, help="Do not read from stdin.")
+@click.option(
+    "--fetch", "fetches", is_flag=True, help="Copy the files that it writes here, if it succeeds."
+)
 @_dry_run_option
 @masters_options
 @click.option("--json", "as_json", is_flag=True, help="Print the result of the job as JSON.")
@@ -337,6 +341,7 @@ def run(
     target: Target,
     has_terminal: bool,
     ignores_stdin: bool,
+    fetches: bool,
     as_json: bool,
     is_dry_run: bool,
     command: tuple[str, ...],
@@ -355,6 +360,8 @@ def run(
     masters = resolve_masters(target, waits=True)
     job = _prepare(fields, options, is_local=masters.is_local, is_interactive=True).job
     job, task_input = _connect_input(job, has_terminal=has_terminal, ignores_stdin=ignores_stdin)
+    if fetches and job.is_array:
+        raise InvalidUsage("--fetch needs a single instance; for an array, use `trimast job fetch`")
     if options["name"]:  # Each run is a separate job, even under the same name.
         job = job.with_fields(name=new_name([options["name"]]))
     if is_dry_run:
@@ -373,9 +380,18 @@ def run(
         exit_code = watch.wait()
         if as_json:
             print(json.dumps(watch.ended))
-        elif not job.runs_here:
+        if fetches and not (exit_code or job.runs_here):
+            _fetch_files(client, name, job)
+        elif not (as_json or job.runs_here):
             _note_result_files(masters, client, name)
     click.get_current_context().exit(exit_code)
+
+
+def _fetch_files(client: JobApi, name: str, job: JobRequest) -> None:
+    from trimast.cli.job.logs import fetch_in_place  # These are slow to import.
+    from trimast.jobs.locations import locate
+
+    fetch_in_place(client, locate(client, name), choose_for_command(job).project or Path())
 
 
 def _connect_input(
