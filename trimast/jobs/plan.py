@@ -6,7 +6,7 @@ Every submission passes through here, so slow modules are imported only for jobs
 import os
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from trimast.jobs.description import BadDescription
 from trimast.jobs.environments.launchers import (
@@ -29,6 +29,8 @@ from trimast.jobs.selection import Selection
 if TYPE_CHECKING:
     from trimast.jobs.environments.archives import Archive
 
+_SYSTEM_DIRECTORIES: Final = ("/bin", "/dev", "/etc", "/lib", "/proc", "/run", "/sys", "/usr")
+
 
 class Plan(NamedTuple):
     """A job with all that it needs from this machine.
@@ -38,6 +40,7 @@ class Plan(NamedTuple):
         archive: Its resolved environment, or None.
         shims: See `plan_shims`.
         is_engine: Whether it runs the workers of an engine; see `select_files`.
+        unsent: See `Summary`.
     """
 
     job: JobRequest
@@ -46,6 +49,7 @@ class Plan(NamedTuple):
     shims: Mapping[str, str] = {}
     is_engine: bool = False
     selection: Selection = Selection()
+    unsent: Sequence[str] = ()
 
     @property
     def sends_files(self) -> bool:
@@ -73,6 +77,7 @@ class Plan(NamedTuple):
         """Return what the job gets, and how that differs from the user's own environment."""
         project = self.sources.project
         summary = summarize(self.sources, self.selection, self.archive)
+        summary = summary._replace(unsent=self.unsent)
         if project is None or self.job.has_image or self.is_engine:
             return summary
         from trimast.jobs.environments.own_environment import list_environments
@@ -111,7 +116,38 @@ def make_plan(job: JobRequest, sources: Sources) -> Plan:
             _warn_about_launchers(job.command or (), sources.project)
             shims = plan_shims(command, sources.project)
             planned = planned._replace(command=put_shims_on_path(command, shims))
-    return Plan(planned, sources, archive, shims).with_files()
+    plan = Plan(planned, sources, archive, shims).with_files()
+    return plan._replace(unsent=_list_unsent_arguments(plan))
+
+
+def _list_unsent_arguments(plan: Plan) -> list[str]:
+    """Return the arguments that name data of this machine, unless the job may have it."""
+    job = plan.job
+    if job.inherits_environment or job.cwd or job.has_image or job.uris:
+        return []
+    arguments = (word.partition("=")[2] or word for word in job.words[1:])
+    paths = [path for path in dict.fromkeys(arguments) if _names_data(path)]
+    if not paths:
+        return []
+    sent = {entry.path for entry in plan.selection.entries}
+    sent -= {omission.path for omission in plan.selection.omissions}
+    if plan.sources.project is not None:
+        sent.add(str(plan.sources.project))
+    named = list(map(os.path.abspath, job.files))
+
+    def is_found(path: str) -> bool:
+        place = Path(os.path.abspath(path))
+        is_sent = not sent.isdisjoint({str(place), os.path.realpath(place)})
+        return not os.path.isabs(path) and (is_sent or any(map(place.is_relative_to, named)))
+
+    return [path for path in paths if not is_found(path)]
+
+
+def _names_data(path: str) -> bool:
+    """Return whether a path exists here, and is not one that every machine has."""
+    if os.path.normpath(path) in (".", "/", "/tmp") or path.startswith(_SYSTEM_DIRECTORIES):
+        return False
+    return os.path.isfile(path) or os.path.isdir(path)
 
 
 def _add_script(job: JobRequest, sources: Sources) -> JobRequest:

@@ -36,14 +36,12 @@ class PreparedJob(NamedTuple):
         warnings: A line for each request in Slurm's terms that has no effect.
         output: The file that receives its stdout, or "".
         waits: Its script asks to wait for it.
-        unsent: The local files that the command names, but that its tasks will not find.
     """
 
     job: JobRequest
     warnings: list[str]
     output: str
     waits: bool = False
-    unsent: Sequence[str] = ()
 
 
 def prepare_job(
@@ -76,7 +74,7 @@ def prepare_job(
         if read_script(command[0]) and choose_for_command(job).script_position is None:
             job = with_script(job)
         output = request.fields.get("output", "")
-        return PreparedJob(job, request.warnings, output, unsent=_list_unsent_arguments(job))
+        return PreparedJob(job, request.warnings, output)
     batch = BatchJob(script, terms, fields, is_local=is_local)
     if script.is_for_sbatch and not is_interactive:
         batch.add_default_output()
@@ -105,20 +103,6 @@ def _select_unsent(words: Sequence[str], job: JobRequest) -> list[str]:
         and not os.path.isabs(word)
         and not any(map(Path(os.path.abspath(word)).is_relative_to, sent))
     ]
-
-
-def _list_unsent_arguments(job: JobRequest) -> list[str]:
-    """Return the unsent files among the arguments of a job. A project reports its own omissions."""
-    unsent = _select_unsent(job.words[1:], job)
-    if not unsent or job.inherits_environment:
-        return []
-    sources = choose_for_command(job)
-    if sources.project is not None:
-        return []
-    if sources.script_position is None:
-        return unsent
-    script = (sources.command or job.words)[sources.script_position]
-    return [path for path in unsent if path != script]
 
 
 def _describe_unsent_files(script: Script, job: JobRequest) -> list[str]:

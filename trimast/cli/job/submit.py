@@ -2,7 +2,6 @@
 
 import json
 import os
-import shlex
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
@@ -38,7 +37,7 @@ from trimast.jobs.api import JobApi
 from trimast.jobs.description import new_name
 from trimast.jobs.environments.sources import choose_for_command
 from trimast.jobs.environments.summary import Summary
-from trimast.jobs.environments.summary_text import describe_summary, join_names
+from trimast.jobs.environments.summary_text import describe_news
 from trimast.jobs.request import JobRequest, parse_job
 from trimast.model.jobs.arrays import parse_array
 from trimast.model.jobs.names import validate_job_name
@@ -209,7 +208,6 @@ def _prepare(
     _warn_about_slurm(prepared.warnings)
     for warning in describe_unused_parameters(parse_job(fields)):
         click.echo(f"trimast: warning: {printable(warning)}", err=True)
-    _note_unsent_files(prepared.unsent)
     _note_sandboxed_output(job, prepared.output)
     return prepared._replace(job=job._replace(verbatim={"name": fields["name"], **job.verbatim}))
 
@@ -217,13 +215,6 @@ def _prepare(
 def _warn_about_slurm(warnings: Sequence[str]) -> None:
     if warnings:
         click.echo(f"trimast: warning: {printable_lines(format_warning(warnings))}", err=True)
-
-
-def _note_unsent_files(paths: Sequence[str]) -> None:
-    if paths:
-        remedy = f"to send a file, pass --file {shlex.quote(paths[0])}"
-        note = f"not sent with the job: {join_names(paths)}; {remedy}"
-        click.echo(f"trimast: {printable(note)}", err=True)
 
 
 def _note_sandboxed_output(job: JobRequest, path: str) -> None:
@@ -271,7 +262,7 @@ def _submit(
 
 
 def print_summary(summary: Summary) -> None:
-    for line in describe_summary(summary):
+    for line in describe_news(summary):
         click.echo(f"trimast: {printable(line)}", err=True)
 
 

@@ -28,6 +28,7 @@ class Summary(NamedTuple):
         python: The version of Python, or a range; "" for any.
         is_locked: The versions were given, and not chosen at the submission.
         comparison: The differences from the user's own environment, if one was found.
+        unsent: The arguments that name files of this machine which the job will not find.
         lacks_declaration: The project has Python code, and nothing says which packages it needs.
     """
 
@@ -39,6 +40,7 @@ class Summary(NamedTuple):
     python: str = ""
     is_locked: bool = True
     comparison: "Comparison | None" = None
+    unsent: Sequence[str] = ()
     lacks_declaration: bool = False
 
     def compared_with(self, environments: Iterable[Path]) -> "Summary":

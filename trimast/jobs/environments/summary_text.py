@@ -6,14 +6,17 @@ import sys
 import warnings
 from collections import Counter
 from collections.abc import Sequence
+from contextlib import suppress
+from hashlib import sha256
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
+from trimast.jobs.client_cache import locate_cache_entry
 from trimast.jobs.environments.summary import Summary
 from trimast.jobs.errors import JobDiffers
 from trimast.jobs.selection import Cause, Omission
 from trimast.model.strings import pluralize, printable
-from trimast.model.units import format_mib
+from trimast.model.units import MIB, format_mib
 
 NAMES_SHOWN: Final = 5
 _ADDED_BY_NAME: Final = (
@@ -31,21 +34,65 @@ _COMMANDS: Final = {
 
 
 def describe_summary(summary: Summary, limit: int | None = NAMES_SHOWN) -> list[str]:
-    """Return up to three lines: the files, the packages, and what is left out.
+    """Return up to four lines: the files, the packages, what is left out, and what is missed.
 
     Args:
         limit: The number of names in each list, or None for all.
     """
-    lines = []
+    return [notice.line for notice in _list_notices(summary, limit)]
+
+
+def describe_news(summary: Summary) -> list[str]:
+    """Return the lines about differences, and about changes since the last call for the project."""
+    notices = _list_notices(summary, NAMES_SHOWN)
+    states = [sha256(ascii(notice.state).encode()).hexdigest() for notice in notices]
+    known: list[str] = []
+    if any(notice.state is not None for notice in notices):
+        path = locate_cache_entry("notices", ascii(summary.project))
+        with suppress(OSError, ValueError):  # Without a cache, each submission says everything.
+            known = path.read_text(encoding="ascii").split()
+        if known != states:
+            with suppress(OSError):
+                path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+                path.write_text("\n".join(states), encoding="ascii")
+    pairs = zip(notices, states, strict=True)
+    return [notice.line for notice, state in pairs if notice.state is None or state not in known]
+
+
+class _Notice(NamedTuple):
+    """A line, and what must change for it to be repeated. With None, it is always printed."""
+
+    line: str
+    state: object = None
+
+
+def _list_notices(summary: Summary, limit: int | None) -> list[_Notice]:
+    notices = []
     if summary.project is not None:
         count = pluralize(len(summary.files), "file")
-        size = format_mib(sum(file.size for file in summary.files))
-        lines.append(f"project: {summary.project} ({count}, {size}); to send none: --project none")
-    if summary.requirements is not None or _has_other_environment(summary):
-        lines.append(_describe_packages(summary, limit, is_python=False))
+        size_bytes = sum(file.size for file in summary.files)
+        line = f"project: {summary.project} ({count}, {format_mib(size_bytes)})"
+        magnitude = (size_bytes // MIB).bit_length()
+        notices.append(_Notice(f"{line}; to send none: --project none", ("project", magnitude)))
+    if _has_other_environment(summary):
+        notices.append(_Notice(_describe_packages(summary, limit, is_python=False)))
+    elif summary.requirements is not None:
+        line = _describe_packages(summary, limit, is_python=False)
+        notices.append(_Notice(line, (line, summary.packages)))
     if summary.omissions:
-        lines.append(_describe_omissions(summary, limit, is_python=False))
-    return lines
+        line = _describe_omissions(summary, limit, is_python=False)
+        is_broken = any(omission.cause in _COMMANDS for omission in summary.omissions)
+        notices.append(_Notice(line, None if is_broken else summary.omissions))
+    if summary.unsent:
+        notices.append(_Notice(_describe_unsent(summary.unsent, limit)))
+    return notices
+
+
+def _describe_unsent(paths: Sequence[str], limit: int | None) -> str:
+    remedy = f"to send a file, pass --file {shlex.quote(paths[0])}"
+    if os.path.isabs(paths[0]):
+        remedy = "unless the agents share it, send it with --file, and name it by a relative path"
+    return f"not sent with the job: {join_names(paths, limit)}; {remedy}"
 
 
 def warn_about_differences(summary: Summary) -> None:
