@@ -45,7 +45,7 @@ class Destination:
         overwrites: Also replace the files of other jobs, and those that the user has changed.
         may_mix: Accept other files that could be taken for results.
         is_in_place: The directory stands for the sandbox. Files from before the submission are
-            replaced, as if the job had run there. The copies get no receipt, so later jobs get them.
+            replaced, as if the job had run there. Later jobs get the copies, which have no receipt.
 
     Attributes:
         staging: Where to write the new files. It exists inside the `with` statement.

@@ -6,6 +6,7 @@ first one reads the mapping that the user has written.
 
 import os
 from collections.abc import Mapping, Sequence
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from trimast.jobs.description import NONE, as_list, check_client_fields, validate_utf8
@@ -34,7 +35,7 @@ class JobRequest(NamedTuple):
     """A job that has yet to be submitted. Attributes without a description are fields of the job.
 
     Attributes:
-        is_local: Whether the agents of its cluster see the files of this machine.
+        is_local: Whether it may use the files of this machine in place, as on a local cluster.
         verbatim: The fields as the user has given them, for the masters. Those that are attributes
             here take precedence if they are set.
         is_array: Whether the masters will substitute an item for `{}`.
@@ -200,7 +201,7 @@ def parse_job(fields: Mapping[str, Any], *, is_local: bool = False) -> JobReques
     check_client_fields(fields)
     checkpoint = fields.get("checkpoint")
     has_items = any(map(fields.get, ("items", "array", "grid")))
-    return JobRequest(
+    job = JobRequest(
         is_local=is_local,
         verbatim={name: value for name, value in fields.items() if name not in CLIENT_FIELDS},
         command=fields.get("command"),
@@ -229,6 +230,16 @@ def parse_job(fields: Mapping[str, Any], *, is_local: bool = False) -> JobReques
         parameters=_list_parameters(fields.get("items"), fields.get("grid")),
         secret_names=frozenset(_names_in_secrets(fields.get("secrets"))),
     )
+    if job.parameters and job.runs_here and not (job.cwd or job.project) and _is_in_project():
+        # The instances of a sweep would overwrite each other's results.
+        return job._replace(is_local=False)
+    return job
+
+
+def _is_in_project() -> bool:
+    from trimast.jobs.project import find_project_root  # Only a sweep needs it here.
+
+    return find_project_root(Path.cwd()) is not None
 
 
 def _read_strings(value: object) -> list[str]:

@@ -6,7 +6,7 @@ import pytest
 
 from tests.harness.clients.job_output import JOB, run
 from tests.harness.clients.served_cluster import ServedCluster
-from trimast.jobs.destination import RECEIPT
+from trimast.jobs.receipts import RECEIPT
 from trimast.model.task_lifecycle import TaskState
 
 

@@ -1,51 +1,111 @@
-"""A submission names the local files among its arguments that the job does not get."""
+"""A submission says which local data the job lacks, and repeats nothing that has not changed."""
 
+import json
+import os
 from pathlib import Path
 
 import pytest
 
 from tests.harness.clients.python_projects import write_files
 from tests.harness.clients.submission import prepare_submission
+from tests.harness.clients.upload_sink import UploadSink
+from trimast.jobs.api import JobApi
+from trimast.jobs.bundle import select_files
+from trimast.jobs.environments.summary import Summary
+from trimast.jobs.environments.summary_text import describe_news
+from trimast.jobs.receipts import RECEIPT
+from trimast.jobs.request import parse_job
 
 
 @pytest.fixture(autouse=True)
 def local_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    inline = "# /// script\n# dependencies = []\n# ///\n"
-    write_files(tmp_path, {"fit.py": "pass", "inline.py": inline, "data/a.csv": "1"})
-    monkeypatch.chdir(tmp_path)
+    files = {"lab/fit.sh": "true", "lab/data/a.csv": "1", "lab/results/old": "", "raw/b.csv": "2"}
+    write_files(tmp_path, files | {"lab/.gitignore": "results\nlogs\n"})
+    (tmp_path / "lab/logs").mkdir()
+    monkeypatch.chdir(tmp_path / "lab")
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
+
+
+def summarize(line: str, *, is_local: bool = False) -> Summary:
+    job = prepare_submission("--requirements=none", *line.split(), is_local=is_local).job
+    return JobApi(UploadSink()).prepare(job)[1]
 
 
 @pytest.mark.parametrize(
     ("line", "path"),
     [
-        ("-- python3 fit.py", "fit.py"),
-        ("-- fit.py data/a.csv", "data/a.csv"),
-        ("-- python3 inline.py data/a.csv", "data/a.csv"),
-        ("--file data -- python3 fit.py data/a.csv", "fit.py"),
+        ("-- cat data/a.csv", "data/a.csv"),
+        ("-- fit.sh --input=data", "data"),
+        ("--file data -- cat fit.sh data/a.csv", "fit.sh"),
+        ("--project . -- cat ../raw/b.csv", "../raw/b.csv"),
+        ("--project . -- ls results", "results"),
     ],
 )
-def test_an_unsent_file_gets_a_hint(
-    capsys: pytest.CaptureFixture[str], line: str, path: str
-) -> None:
-    prepare_submission(*line.split(), is_local=False)
-    hint = f"trimast: not sent with the job: {path}; to send a file, pass --file {path}\n"
-    assert capsys.readouterr().err == hint
+def test_an_unsent_file_gets_a_hint(line: str, path: str) -> None:
+    hint = f"not sent with the job: {path}; to send a file, pass --file {path}"
+    for _ in range(2):
+        assert describe_news(summarize(line))[-1] == hint
+
+
+@pytest.mark.parametrize("directory", ["raw", "lab/data"])
+def test_an_absolute_path_gets_a_hint(tmp_path: Path, directory: str) -> None:
+    assert summarize(f"--project . -- ls {tmp_path / directory}").unsent
 
 
 @pytest.mark.parametrize(
     ("line", "is_local"),
     [
-        ("-- python3 fit.py", True),
-        ("-- cat missing.py /etc/passwd data", False),
-        ("--file . -- python3 ./fit.py", False),
-        ("--project . -- cat fit.py", False),
-        ("--cwd . -- python3 fit.py", False),
-        ("--image python -- python3 fit.py", False),
+        ("-- cat data/a.csv", True),
+        ("-- cat missing.py /etc/passwd /dev/null .", False),
+        ("--file . -- cat ./data/a.csv", False),
+        ("--project . -- ls data/a.csv logs", False),
+        ("--cwd . -- cat data/a.csv", False),
+        ("--image python -- cat data/a.csv", False),
         ("--name web --image python", False),
     ],
 )
-def test_a_file_that_the_job_may_have_gets_no_hint(
-    capsys: pytest.CaptureFixture[str], line: str, is_local: bool
+def test_a_file_that_the_job_may_have_gets_no_hint(line: str, is_local: bool) -> None:
+    assert not summarize(line, is_local=is_local).unsent
+
+
+def test_a_notice_is_repeated_only_after_a_change() -> None:
+    def list_topics() -> list[str]:
+        return [line.partition(":")[0] for line in describe_news(summarize("--project . true"))]
+
+    assert list_topics() == ["project", "left out"]
+    Path("fit.sh").write_text("false")
+    assert list_topics() == []
+    Path(".env").touch()
+    assert list_topics() == ["left out"]
+
+
+@pytest.mark.parametrize(
+    ("fields", "expected"), [({}, {"logs", "results"}), ({"volumes": ["v:results"]}, {"logs"})]
+)
+def test_ignored_directories_exist_empty(fields: dict[str, object], expected: set[str]) -> None:
+    names = {entry.name for entry in select_files(parse_job(fields), Path.cwd()).entries}
+    assert names - {".gitignore", "fit.sh", "data", "data/a.csv"} == expected
+
+
+@pytest.mark.parametrize("directory", ["svm", "."])
+def test_fetched_results_are_sent_only_after_a_change(directory: str) -> None:
+    write_files(Path(directory), {"0/model": "a", "1/model": "b"})
+    stats = {path: os.stat(f"{directory}/{path}") for path in ("0/model", "1/model")}
+    receipt = {path: ["svm", 0, True, s.st_size, s.st_mtime_ns] for path, s in stats.items()}
+    Path(directory, RECEIPT).write_text(json.dumps(receipt))
+
+    def list_sent() -> set[str]:
+        names = {file.name for file in summarize("--project . true").files}
+        return names - {".gitignore", "fit.sh", "data/a.csv"}
+
+    assert list_sent() == set()
+    Path(directory, "1/model").write_text("edited")
+    assert list_sent() == {os.path.normpath(f"{directory}/1/model")}
+
+
+@pytest.mark.parametrize("values", ["[1,2]", "0.1:1:0.1"])
+def test_a_list_of_another_tool_gets_a_warning(
+    capsys: pytest.CaptureFixture[str], values: str
 ) -> None:
-    prepare_submission(*line.split(), is_local=is_local)
-    assert capsys.readouterr().err == ""
+    prepare_submission("--grid", f"n={values}", "--", "echo", "{n}")
+    assert "is taken literally" in capsys.readouterr().err

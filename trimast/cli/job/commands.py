@@ -189,11 +189,11 @@ def _add_action(action: str, help_text: str, confirmation: str, if_unchanged: st
     @names_argument
     @masters_options
     def command(names: tuple[str, ...], target: Target, reason: str = "") -> None:
-        if action == "move" and any(parse_instance(name)[1] is None for name in names):
-            raise InvalidUsage("name the instance to move, as in: trimast job move web.3")
         if action not in ("cancel", "move"):
             names = tuple(require_job(name, action) for name in names)
         with open_jobs(target) as client:
+            if action == "move":
+                names = tuple(_require_instance(client, name) for name in names)
             exit_code = _apply(
                 client,
                 names,
@@ -207,6 +207,15 @@ def _add_action(action: str, help_text: str, confirmation: str, if_unchanged: st
     if action in ("cancel", "hold"):
         text = "The reason, which is shown with the job."
         command.params.insert(1, click.Option(["--reason"], default="", help=text))
+
+
+def _require_instance(client: JobApi, text: str) -> str:
+    """Return the name of an instance, for which that of a job stands if it has only one."""
+    if parse_instance(text)[1] is not None:
+        return text
+    if client.show(text)["job"]["count"] != 1:
+        raise InvalidUsage(f"name the instance to move, as in: trimast job move {text}.0")
+    return f"{text}.0"
 
 
 def _apply(

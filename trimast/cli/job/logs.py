@@ -193,6 +193,8 @@ def _print_outputs(
     else:
         _write_outputs(found, contents, out)
     print_caveats(found)
+    if source.client is not None:
+        _note_earlier_attempts(source.client, found)
     if found.in_states("cancelled").locations and not job["is_service"]:
         gaps.merge(undecided)
     elif not any(location.attempt is not None for location in found.locations):
@@ -200,6 +202,25 @@ def _print_outputs(
     elif undecided.truncated or (undecided and not job["is_service"]):
         print_message("\n  ".join(["this is the output so far:", *undecided.describe()]))
     report_gaps(found, gaps, is_partial=is_partial)
+
+
+def _note_earlier_attempts(client: JobApi, found: JobLocations) -> None:
+    """Say where the first part of the output of a single instance is, as after a move."""
+    location = found.locations[0] if len(found.locations) == 1 else None
+    if location is None or len(location.numbers) != 1 or not location.attempt:
+        return
+    rows = client.attempts(found.job["name"], location.numbers[0])
+    earlier = [
+        row
+        for row in rows
+        if row["attempt"] < location.attempt and row["reason"] != "never_started"
+    ]
+    if earlier:
+        last = max(earlier, key=lambda row: row["attempt"])
+        print_message(
+            f"this is the output of attempt {location.attempt}; for the one before it"
+            f" ({last['reason']}): trimast task logs {last['task_id']}"
+        )
 
 
 @dataclass(slots=True)

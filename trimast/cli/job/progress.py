@@ -148,6 +148,8 @@ class JobWatch:
             for reason in (row["restart_reason"] for row in shown["instances"]):
                 if reason and not job["is_service"] and len(self._printed) < FAILURES_SHOWN:
                     self._print_once(f"restarting an instance of {self._name}: {reason}")
+            if self._cancels and job["ended_at_ms"] is not None and not self._is_quiet:
+                self._print_stored_output()
             return
         has_ended = job["ended_at_ms"] is not None
         rows = shown["instances"] or shown["successes"][-1:] or shown["failures"][-1:]
@@ -225,7 +227,7 @@ class JobWatch:
         return streams.finish_with(reader_for(found.job, replace(location, agent=None)))
 
     def _print_stored_output(self) -> None:
-        """Print the output of a deciding attempt that could not be followed."""
+        """Print the output of the deciding attempts, which were not followed."""
         from trimast.jobs.locations import locate
         from trimast.jobs.outputs import collect
 

@@ -49,7 +49,9 @@ def results(
         confirm_job(client, found)
         gaps.merge(found.undecided)
         print_caveats(found)
-        report_gaps(found, gaps, is_partial=is_partial)
+        # The caveats have named the failed instances, and their rows show why they lack values.
+        if not gaps.by_number.keys() <= set(found.numbers_in("failed")):
+            report_gaps(found, gaps, is_partial=is_partial)
     if as_json:
         lines = (f"  {json.dumps(to_strict_json(row))}" for row in table.list_full_rows())
         print("[", ",\n".join(lines), "]", sep="\n")
@@ -57,6 +59,8 @@ def results(
         _print_csv(table)
     else:
         _print_aligned(table)
+    if gaps and not is_partial:
+        sys.exit(1)
 
 
 def _print_csv(table: ResultTable) -> None:

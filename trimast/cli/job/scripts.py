@@ -26,6 +26,8 @@ from trimast.slurm.terms import Term
 
 _ARRAY_INDEX: Final = "SLURM_ARRAY_TASK_ID"
 _ITEM_VARIABLES: Final = ("TRIMAST_ITEM", "TRIMAST_TASK_NUMBER")
+_FOREIGN_LIST: Final = re.compile(r"[\[(].*,.*[\])]|-?[0-9.e-]{1,20}(:-?[0-9.e-]{1,20}){2}")
+"""Lists and ranges as other tools write them, such as `[1,2]` and `0.1:1:0.1`."""
 _SUFFIXES: Final = (".sh", *BATCH_SUFFIXES)
 
 
@@ -190,6 +192,9 @@ def describe_unused_parameters(job: JobRequest) -> list[str]:
     values = str([value for name, value in fields.items() if name not in ("items", "grid", "name")])
     used = set(re.findall(r"""[${"'](\w+)""", values + files))
     warnings = []
+    for name, text in fields.get("grid", {}).items():
+        if isinstance(text, str) and _FOREIGN_LIST.fullmatch(text):
+            warnings.append(f"{name}={text} is taken literally; list the values as in {name}=1,2,3")
     for name in names:
         if count_placeholders(code, [name]):
             warnings.append(f'{{{name}}} is not replaced inside a script; write "${name}" there')

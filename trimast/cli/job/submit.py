@@ -344,8 +344,9 @@ def run(
     A command killed by a signal returns 128 + signal. The job is cancelled on Ctrl-C, or when the
     terminal or the output pipe closes. Each run is a new job, so --name gets a random suffix.
 
-    With --count or --array, show the progress of all instances and return the first nonzero exit
-    code. The usual options of srun and docker run, such as --mem, --time and -it, are accepted too.
+    With --count or --array, show the progress, then the output of all instances, and return the
+    first nonzero exit code. The usual options of srun and docker run, such as --mem, --time and
+    -it, are accepted too.
     """
     fields = build_job_fields(command, options)
     masters = resolve_masters(target, waits=True)
