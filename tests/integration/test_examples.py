@@ -69,7 +69,7 @@ def shell(
 
 
 def list_commands(page: str) -> list[str]:
-    return re.findall(r"(?m)^(?:\w*[$#]) (.*)$", (ROOT / page).read_text())
+    return re.findall(r"(?m)^(?:\$|\w+#) (.*)$", (ROOT / page).read_text())
 
 
 def run_help_examples(shell: Shell) -> None:
