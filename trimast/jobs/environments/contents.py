@@ -1,19 +1,26 @@
 """The pins and wheels of an environment while it is being resolved, and their archive."""
 
 import io
+import os
+import sys
 import tarfile
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from importlib.metadata import Distribution
 from pathlib import Path
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from packaging.markers import Marker
 from packaging.requirements import Requirement
 
 from trimast.jobs.environments.declarations import normalize_name
 from trimast.jobs.environments.inputs import Aspect, Fingerprint, take_fingerprint
+from trimast.jobs.environments.python_versions import minor_of
 from trimast.jobs.environments.wheels import Member, Wheel, check_size
+
+MACHINE: Final = os.uname().machine if sys.platform == "linux" else "x86_64"
+"""The processor that agents are assumed to have."""
+_LINUX: Final = {"os_name": "posix", "platform_system": "Linux", "sys_platform": "linux"}
 
 
 class Pin(NamedTuple):
@@ -151,3 +158,10 @@ def _write_tar(files: dict[str, Member]) -> bytes:
 def applies_here(marker: Marker | None, extra: str = "") -> bool:
     """Return whether a requirement with this marker applies to the calling interpreter."""
     return marker is None or marker.evaluate({"extra": extra})
+
+
+def applies_on_agents(marker: Marker | None, python: str, extra: str = "") -> bool:
+    """Return whether a requirement with this marker applies to agents with a version of Python."""
+    versions = {"python_version": minor_of(python), "python_full_version": python}
+    environment = {**_LINUX, **versions, "extra": extra, "platform_machine": MACHINE}
+    return marker is None or marker.evaluate(environment)

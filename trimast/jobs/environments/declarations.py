@@ -17,7 +17,7 @@ TOOL_LOCKS: Final = (LOCK, "poetry.lock", "pdm.lock", "Pipfile.lock")
 PIXI_FILES: Final = ("pixi.lock", "pixi.toml")
 CONDA_FILES: Final = ("conda-lock.yml", "environment.yml", "environment.yaml")
 CURRENT: Final = "current"
-"""The entry of `requirements` that stands for the packages of the calling interpreter."""
+"""The entry of `requirements` that stands for the packages of the user's Python."""
 
 
 class DependencySelection(NamedTuple):

@@ -15,6 +15,7 @@ from trimast.jobs.environments.declarations import (
     read_text,
 )
 from trimast.jobs.request import JobRequest
+from trimast.jobs.environments.interpreters import Interpreter, describe_running_python
 
 OWN_PYTHON: Final = f"{sys.version_info.major}.{sys.version_info.minor}"
 BUILD_OUTPUT: Final = ("build", "dist", "target")
@@ -48,6 +49,9 @@ class Request(NamedTuple):
         keeps_versions: The result never expires, since newer versions would update the job.
         files: The absolute paths of the job's `files`.
         exclude: The patterns of the files that are not uploaded.
+        interpreter: The user's Python, or None for the running one.
+        imports: The modules of that Python which the job's code imports. If there are any, its
+            packages complete the requirements, or replace those that cannot be resolved.
     """
 
     requirements: tuple[str, ...]
@@ -59,6 +63,12 @@ class Request(NamedTuple):
     selection: DependencySelection = DependencySelection()
     files: tuple[str, ...] = ()
     exclude: tuple[str, ...] = ()
+    interpreter: Interpreter | None = None
+    imports: tuple[str, ...] = ()
+
+    @property
+    def user_python(self) -> Interpreter:
+        return self.interpreter or describe_running_python()
 
     @classmethod
     def from_job(cls, job: JobRequest, requirements: tuple[str, ...], project: Path | None) -> Self:
@@ -96,7 +106,7 @@ def take_fingerprint(aspect: Aspect, path: Path) -> Fingerprint:
         case "tree":
             state = [_describe_file(file) for file in walk_sources(str(path))]
         case "installed packages":
-            state = [_describe_file(str(file)) for file in sorted(path.glob("*.dist-info"))]
+            state = [_describe_file(str(file)) for file in sorted(path.glob("*.*-info"))]
         case "input names":
             state = _list_input_names(path)
         case "installed files":

@@ -30,7 +30,7 @@ from trimast.jobs.environments.inputs import (
     walk_sources,
 )
 from trimast.jobs.environments.programs import find_module
-from trimast.jobs.environments.python_versions import allows_own_python
+from trimast.jobs.environments.python_versions import choose_python
 from trimast.jobs.environments.uv_commands import Uv
 from trimast.jobs.environments.wheels import Wheel, read_wheel, write_metadata_wheel
 from trimast.jobs.packs import Entry
@@ -211,8 +211,9 @@ class LocalPackages:
 
     def _build(self, source: Path, *, original: Path) -> Wheel:
         python = self._contents.python
-        if allows_own_python(python):
-            return self._uv.build(source, sys.executable, original=original)
+        version = choose_python(python, self._request.user_python.minor)
+        if interpreter := self._uv.find_python(version):
+            return self._uv.build(source, interpreter, original=original)
         # This machine may lack the job's Python, which only extension modules need.
         with suppress(CannotDescribe):
             wheel = self._uv.build(source, sys.executable, original=original)

@@ -6,7 +6,6 @@ a namesake. This machine fetches all other packages with its own credentials, an
 
 import json
 import os
-import sys
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from functools import cached_property, partial
@@ -21,7 +20,7 @@ from packaging.requirements import Requirement
 from packaging.tags import compatible_tags, cpython_tags
 from packaging.utils import parse_wheel_filename
 
-from trimast.jobs.environments.contents import Contents, Pin
+from trimast.jobs.environments.contents import MACHINE, Contents, Pin, applies_on_agents
 from trimast.jobs.environments.credentials import (
     PYPI_PATH,
     add_login,
@@ -36,13 +35,10 @@ from trimast.jobs.environments.declarations import (
     normalize_name,
     read_text,
 )
-from trimast.jobs.environments.inputs import OWN_PYTHON, Request, list_declarations
+from trimast.jobs.environments.inputs import Request, list_declarations
+from trimast.jobs.environments.own_environment import list_trimast_dependencies
 from trimast.jobs.environments.public_index import PYPI, PublicIndex, match_wheels, name_file
-from trimast.jobs.environments.python_versions import (
-    allows_own_python,
-    intersect,
-    list_lower_bounds,
-)
+from trimast.jobs.environments.python_versions import choose_python, intersect, minor_of
 from trimast.jobs.environments.uv_commands import Uv
 from trimast.jobs.environments.wheels import (
     BYTES_MAX,
@@ -57,9 +53,6 @@ LARGE_BYTES: Final = 64 * 2**20
 """The installed size above which a package is not sent if agents can download it."""
 _PARALLEL_QUERIES: Final = 16
 _PARALLEL_FETCHES: Final = 8
-_MACHINE: Final = os.uname().machine if sys.platform == "linux" else "x86_64"
-"""The processor that agents are assumed to have."""
-_LINUX: Final = {"os_name": "posix", "platform_system": "Linux", "sys_platform": "linux"}
 
 
 class PackageOrigins:
@@ -163,6 +156,9 @@ class PackageOrigins:
     def _warn_about_source_builds(self) -> None:
         """Name the packages for whose builds agents download tools, which no lock records."""
         pins = list(filter(self._has_matching_marker, self._contents.list_pins()))
+        if self._contents.needs_trimast or self._request.needs:  # The user cannot change these.
+            own = list_trimast_dependencies()
+            pins = [pin for pin in pins if normalize_name(pin.requirement.name) not in own]
         with ThreadPoolExecutor(_PARALLEL_QUERIES) as pool:
             built = compress(pins, pool.map(self._lacks_wheel, pins))
             names = [f"{pin.requirement.name}=={pin.version}" for pin in built]
@@ -185,27 +181,18 @@ class PackageOrigins:
         return bool(names) and not any(_is_wheel_for_agents(name, python) for name in names)
 
     def _choose_python(self) -> str:
-        if allows_own_python(self._contents.python):
-            return OWN_PYTHON
-        return list_lower_bounds(self._contents.python)[0]
+        return choose_python(self._contents.python, self._request.user_python.minor)
 
     def _applies(self, pin: Pin) -> bool:
         """Return whether agents need a pin. If that depends on their Python, fix its version."""
         applies = self._has_matching_marker(pin)
         if "_version" in str(pin.requirement.marker):
-            minor = _minor_of(self._choose_python())
+            minor = minor_of(self._choose_python())
             self._contents.python = intersect([self._contents.python, minor])
         return applies
 
     def _has_matching_marker(self, pin: Pin) -> bool:
-        marker = pin.requirement.marker
-        if marker is None:
-            return True
-        python = self._choose_python()
-        environment = {**_LINUX, "extra": "", "platform_machine": _MACHINE}
-        if python != OWN_PYTHON:
-            environment |= {"python_version": _minor_of(python), "python_full_version": python}
-        return marker.evaluate(environment)
+        return applies_on_agents(pin.requirement.marker, self._choose_python())
 
     def _fetch(self, pin: Pin, directory: Path, temporary: Path) -> Distribution:
         """Return the installation of a pin. If it has none, uv makes one below `temporary`."""
@@ -253,7 +240,7 @@ class PackageOrigins:
             self._contents.depend_on("tree", path)
             self._send(read_wheel(path))
         elif size_bytes <= room_bytes:
-            self._send(_repack(distribution, is_fetched=pin.installed is None))
+            self._send(repack_installed(distribution))
         elif pin.hashes:
             self._contents.warnings.append(
                 f"{by_version} is too large to send, so the agents' index must have it"
@@ -264,14 +251,16 @@ class PackageOrigins:
 
     def _locate(self, pin: Pin, directory: Path) -> Pin:
         """Return the pin that the user's settings give for a package that is too large to send."""
+        python = self._choose_python()
         try:
-            [package] = self._uv.locate(str(pin.requirement), directory)["packages"]
+            [package] = self._uv.locate(str(pin.requirement), directory, python)["packages"]
         except Unsatisfiable:
             raise _too_large(pin) from None
-        self._contents.warnings.append(
-            f"the installed {pin.requirement} is too large to send, so agents get the one on your"
-            " index, without any changes of yours"
-        )
+        if "+" not in pin.version:  # A local version explains why the default index lacks it.
+            self._contents.warnings.append(
+                f"the installed {pin.requirement} is too large to send, so agents get the one on"
+                " your index, without any changes of yours"
+            )
         return pin_from_lock(package, directory)
 
     def _send(self, wheel: Wheel) -> None:
@@ -331,18 +320,14 @@ def pin_from_lock(package: Mapping[str, Any], directory: Path) -> Pin:
     )
 
 
-def _minor_of(python: str) -> str:
-    return ".".join(python.split(".")[:2])
-
-
 def _is_wheel_for_agents(filename: str, python: str) -> bool:
     try:
         *_, tags = parse_wheel_filename(filename)
     except ValueError:
         return False
     linuxes = [tag.platform for tag in tags if tag.platform.startswith(("manylinux", "linux"))]
-    platforms = ["any", *(platform for platform in linuxes if platform.endswith(_MACHINE))]
-    version = tuple(map(int, _minor_of(python).split(".")))
+    platforms = ["any", *(platform for platform in linuxes if platform.endswith(MACHINE))]
+    version = tuple(map(int, minor_of(python).split(".")))
     supported = chain(
         cpython_tags(version, platforms=platforms), compatible_tags(version, platforms=platforms)
     )
@@ -377,18 +362,6 @@ def _format_lock(pin: Pin, logins: list[str]) -> str:
         algorithm, _, value = (digest or "").partition(":")
         lines.append(f'hashes = {{{algorithm} = "{value}"}}' if digest else "hashes = {}")
     return "\n".join(lines)
-
-
-def _repack(distribution: Distribution, *, is_fetched: bool) -> Wheel:
-    if distribution.read_text("RECORD") is None:
-        raise CannotDescribe(
-            f"the installer of {distribution.name} has not recorded its files; install it with pip"
-            " or uv, in a virtual environment"
-        )
-    if not is_fetched:
-        return repack_installed(distribution)
-    site_packages = Path(str(distribution.locate_file("")))
-    return repack_installed(distribution, prefix=str(site_packages.parents[2]))
 
 
 def _measure(distribution: Distribution) -> int:

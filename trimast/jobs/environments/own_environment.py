@@ -5,14 +5,16 @@ This is on the path of every submission, so it reads directories and starts no i
 
 import os
 import re
+import sys
 from base64 import urlsafe_b64encode
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from hashlib import sha256
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from trimast.jobs.environments.declarations import normalize_name
+from trimast.jobs.environments.declarations import TOOL_LOCKS, normalize_name
+from trimast.jobs.environments.interpreters import find_active_prefix, is_dedicated
 
 _TOOLS: Final = ("pip", "trimast", "uv", "wheel")
 """Environments have these packages although the project does not use them."""
@@ -41,16 +43,21 @@ class Comparison(NamedTuple):
         return bool(self.changed or unmatched)
 
 
-def list_environments(project: Path) -> Iterator[Path]:
+def list_environments(project: Path | None) -> Iterator[Path]:
     """Yield the directories that may be the user's environment of a project, likeliest first."""
-    active = os.environ.get("VIRTUAL_ENV") or os.environ.get("CONDA_PREFIX")
-    if active and Path(active).is_relative_to(project):
-        yield Path(active)
+    active = find_active_prefix()
+    if project is None:
+        yield from filter(None, [active])
+        return
+    # The tool of a lock file keeps an environment of its own.
+    has_tool = any((project / name).exists() for name in TOOL_LOCKS)
+    if active and (active.is_relative_to(project) or (is_dedicated(active) and not has_tool)):
+        yield active
     yield project / os.environ.get("UV_PROJECT_ENVIRONMENT", ".venv")
     yield from sorted(marker.parent for marker in project.glob("*/pyvenv.cfg"))
     yield from list_managed_environments(project)
     if active:
-        yield Path(active)
+        yield active
 
 
 def list_managed_environments(project: Path) -> Iterator[Path]:
@@ -71,17 +78,16 @@ def compare_environment(directory: Path, packages: Sequence[str]) -> Comparison 
     site = max(directory.glob("lib/python3.*/site-packages"), default=None)
     if site is None:
         return None
-    records = {
-        normalize_name(path.stem.partition("-")[0]): path for path in site.glob("*.dist-info")
-    }
+    records = _index_records([site])
     versions = {}
     for package in packages:
         name, _, version = package.partition("==")
         versions[name] = version
     changed = []
     for name in sorted(records.keys() & versions.keys()):
-        installed = records[name].stem.partition("-")[2]
-        if versions[name] and not _is_same_version(installed, versions[name]):
+        installed = records[name].stem.partition("-")[2].partition("-py")[0]
+        has_versions = installed[:1].isdecimal() and versions[name]
+        if has_versions and not _is_same_version(installed, versions[name]):
             changed.append((name, installed, versions[name]))
     only_here = records.keys() - versions.keys() - set(_TOOLS)
     if only_here:
@@ -93,6 +99,21 @@ def compare_environment(directory: Path, packages: Sequence[str]) -> Comparison 
         only_here=sorted(only_here),
         only_in_job=sorted(versions.keys() - records.keys() - set(_TOOLS)),
     )
+
+
+def list_trimast_dependencies() -> set[str]:
+    return _list_dependencies("trimast", _index_records(map(Path, sys.path)))
+
+
+def _index_records(directories: Iterable[Path]) -> dict[str, Path]:
+    """Return the metadata of the packages in some directories, by normalized name."""
+    records = {}
+    for directory in directories:
+        for pattern in ("*.egg-info", "*.egg-link", "*.dist-info"):
+            for path in directory.glob(pattern):
+                name = path.stem if pattern == "*.egg-link" else path.stem.partition("-")[0]
+                records[normalize_name(name)] = path
+    return records
 
 
 def _find_by_digest(parent: str, path: Path) -> list[Path]:

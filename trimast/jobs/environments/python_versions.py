@@ -1,7 +1,5 @@
 """Computes with requests for a version of Python: "3.12", a range such as ">=3.10", or ""."""
 
-import platform
-import sys
 from collections.abc import Iterable
 from typing import Final
 
@@ -14,10 +12,6 @@ AGENT_MINOR: Final = 11
 """Every agent has at least Python 3.11, since it runs with one."""
 _MINORS: Final = range(8, 40)
 _PATCHES: Final = range(40)
-
-
-def allows_own_python(request: str) -> bool:
-    return _to_range(request).contains(platform.python_version().rstrip("+"), prereleases=True)
 
 
 def intersect(requests: Iterable[str]) -> str:
@@ -36,17 +30,17 @@ def intersect(requests: Iterable[str]) -> str:
     return _shorten(combined)
 
 
-def list_lower_bounds(request: str) -> list[str]:
-    """Return the oldest versions to resolve for, in the order in which to try them.
-
-    The first suits the most agents. The packages may need more, which the caller then has.
-    """
+def choose_python(request: str, preferred: str) -> str:
+    """Return one minor version, with its oldest allowed release if the request excludes others."""
     releases = _list_oldest_releases(request)
-    first = min((minor for minor in releases if minor >= AGENT_MINOR), default=max(releases))
-    own_minor = sys.version_info.minor
-    if own_minor > first and own_minor in releases:
-        return [releases[first], releases[own_minor]]
-    return [releases[first]]
+    minor = int(preferred.split(".")[1])
+    if minor not in releases:
+        minor = min((minor for minor in releases if minor >= AGENT_MINOR), default=max(releases))
+    return releases[minor]
+
+
+def minor_of(python: str) -> str:
+    return ".".join(python.split(".")[:2])
 
 
 def _shorten(request: str) -> str:

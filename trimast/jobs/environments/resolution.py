@@ -2,9 +2,9 @@
 
 import os
 import re
-from collections.abc import Mapping
-from contextlib import suppress
-from functools import cached_property
+import sys
+from collections.abc import Iterable, Mapping
+from functools import cached_property, partial
 from importlib import metadata
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -12,9 +12,10 @@ from typing import Any, Final
 
 from packaging.markers import Marker
 from packaging.requirements import InvalidRequirement, Requirement
+from packaging.version import Version
 
 from trimast.jobs.description import BadDescription
-from trimast.jobs.environments.contents import Contents, applies_here
+from trimast.jobs.environments.contents import Contents, applies_on_agents
 from trimast.jobs.environments.credentials import redact
 from trimast.jobs.environments.declarations import (
     CURRENT,
@@ -28,7 +29,6 @@ from trimast.jobs.environments.declarations import (
     CannotDescribe,
     ConflictingUrls,
     DependencySelection,
-    Unsatisfiable,
     find_lock,
     find_project_file,
     is_lock,
@@ -37,14 +37,20 @@ from trimast.jobs.environments.declarations import (
     read_text,
     read_toml,
 )
-from trimast.jobs.environments.inputs import OWN_PYTHON, Request
-from trimast.jobs.environments.installed import InstalledPackages
+from trimast.jobs.environments.inputs import Request
+from trimast.jobs.environments.installed import InstalledPackages, list_versions
+from trimast.jobs.environments.interpreters import describe_running_python
 from trimast.jobs.environments.local_packages import LocalPackages
 from trimast.jobs.environments.locks.reader import read_lock
 from trimast.jobs.environments.locks.releases import RecordedReleases
 from trimast.jobs.environments.locks.unsupported import check_supported, find_required_tool
 from trimast.jobs.environments.origins import PackageOrigins, pin_from_lock
-from trimast.jobs.environments.python_versions import AGENT_MINOR, intersect, list_lower_bounds
+from trimast.jobs.environments.python_versions import (
+    AGENT_MINOR,
+    choose_python,
+    intersect,
+    minor_of,
+)
 from trimast.jobs.environments.uv_commands import Uv
 from trimast.jobs.environments.wheels import read_metadata, write_wheel
 
@@ -61,12 +67,25 @@ def resolve(request: Request) -> Contents:
     Raises:
         BadDescription: The requirements are invalid or conflict, or see `CannotDescribe`.
     """
+    declared = _Resolution(request)
     try:
-        return _Resolution(request).run()
-    except BadDescription:
-        raise
-    except (OSError, ValueError) as error:  # The errors of `packaging` quote the invalid text.
-        raise CannotDescribe(redact(str(error))) from None
+        return declared.run()
+    except BadDescription as error:
+        if not request.imports or request.requirements == (CURRENT,):
+            raise
+        # pip accepts more than uv does, and users of old code deviate from its declaration.
+        try:
+            contents = _Resolution(request._replace(requirements=(CURRENT,))).run()
+        except BadDescription:
+            raise error from None
+    declaration = os.path.relpath(request.requirements[0])
+    contents.fingerprints += declared.contents.fingerprints
+    contents.is_locked = False
+    contents.warnings.append(
+        f"the job gets the packages of {request.user_python.prefix}, because {declaration} cannot"
+        f" be used as it is; to try that file alone, pass --requirements {declaration}"
+    )
+    return contents
 
 
 class _Resolution:
@@ -74,8 +93,9 @@ class _Resolution:
 
     def __init__(self, request: Request) -> None:
         self._request = request
+        self._user_python = request.user_python
         self._contents = Contents(python=intersect([request.python]))
-        self._uv = Uv(is_optional=request.is_optional)
+        self._uv = Uv(request)
         self._local_packages = LocalPackages(request, self._contents, self._uv)
         self._origins = PackageOrigins(request, self._contents, self._uv)
         self._unresolved_files: list[Path] = []
@@ -88,9 +108,21 @@ class _Resolution:
 
     @cached_property
     def _installed(self) -> InstalledPackages:
-        return InstalledPackages(self._contents, self._local_packages)
+        return InstalledPackages(self._user_python, self._contents, self._local_packages)
+
+    @property
+    def contents(self) -> Contents:
+        return self._contents
 
     def run(self) -> Contents:
+        try:
+            return self._collect()
+        except BadDescription:
+            raise
+        except (OSError, ValueError) as error:  # The errors of `packaging` quote the invalid text.
+            raise CannotDescribe(redact(str(error))) from None
+
+    def _collect(self) -> Contents:
         contents = self._contents
         for entry in self._request.requirements:
             self._add_entry(entry)
@@ -102,11 +134,14 @@ class _Resolution:
         may_conflict = len(self._request.requirements) > 1 and bool(contents.pins)
         if self._unresolved_files or self._unresolved_lines or may_conflict:
             self._compile()
+        if self._request.imports:
+            self._complete()
         if self._request.needs:
             self._installed.add_for_workers(self._request.needs)
         # The modules that call an engine import Trimast, and workers import those modules.
         if self._request.needs or contents.needs_trimast:
-            self._installed.add_trimast()
+            running = InstalledPackages(describe_running_python(), contents, self._local_packages)
+            running.add_trimast()
         self._origins.deliver(self._directory)
         for wheel in contents.wheels.values():
             if abi := _INTERPRETER_ABI.search(wheel.filename):
@@ -117,7 +152,7 @@ class _Resolution:
 
     def _add_entry(self, entry: str) -> None:
         if entry == CURRENT:
-            self._require_python(OWN_PYTHON)
+            self._require_python(self._request.python or self._user_python.minor)
             self._installed.add_all()
             return
         path = Path(os.path.abspath(os.path.expanduser(entry)))
@@ -131,6 +166,14 @@ class _Resolution:
             self._unresolved_lines.append(path.as_uri())
         else:
             self._add_file(path)
+
+    def _complete(self) -> None:
+        """Add what the user has installed beyond the declaration, since few are complete."""
+        # Code also needs packages that it does not import, as pandas needs openpyxl. But a global
+        # installation has those of all projects.
+        if (self._user_python.prefix / "pyvenv.cfg").is_file():
+            self._installed.add_all()
+        self._installed.add_imported(self._request.imports)
 
     def _add_file(self, path: Path) -> None:
         check_supported(path)
@@ -243,6 +286,16 @@ class _Resolution:
         contents = self._contents
         contents.is_locked = False
         contents.depend_on("index settings", self._directory)
+        if not self._request.keeps_versions:
+            contents.depend_on("installed packages", *map(Path, self._user_python.paths))
+        installed = list_versions(self._user_python)
+        python = self._choose_python()
+        self._require_python(minor_of(python))
+        if python == self._user_python.minor:
+            python = self._user_python.version  # Some packages exclude the first releases.
+        can_send_builds = sys.platform == "linux" and minor_of(python) == self._user_python.minor
+        if self._request.imports and can_send_builds and self._user_python.is_isolated:
+            self._installed.add_local_builds()
         with TemporaryDirectory(prefix="trimast-") as temporary:
             lines = Path(temporary, "requirements.in")
             text = self._origins.format_for_resolver(self._directory, Path(temporary))
@@ -255,41 +308,47 @@ class _Resolution:
                 arguments.append(f"--constraints={locked}")
             if text:
                 arguments.append(str(lines))
+            output = Path(temporary).resolve()
+            preferred = [(name, version.public) for name, version in installed.items()]
+            compile_lock = partial(self._uv.compile, output=output, preferred=preferred)
             try:
-                output = self._compile_widest([*arguments, *_offer_trimast(Path(temporary))])
-            except ConflictingUrls:
-                output = self._compile_widest(arguments)  # They say where Trimast is.
-        # The pins so far know their sources, which uv was not told.
-        added = [entry for entry in output.get("packages", ()) if not self._is_pinned(entry)]
-        self._add_pylock({"packages": map(self._releases.restrict, added)}, self._directory)
+                lock = compile_lock([*arguments, *_offer_trimast(output)], self._directory, python)
+            except ConflictingUrls:  # They say where Trimast is.
+                lock = compile_lock(arguments, self._directory, python)
+            # The pins so far know their sources, which uv was not told.
+            added = [entry for entry in lock.get("packages", ()) if not self._is_pinned(entry)]
+            self._add_pylock({"packages": map(self._releases.restrict, added)}, output)
+        if self._request.imports and can_send_builds:
+            self._avoid_source_builds(added, installed)
+
+    def _avoid_source_builds(
+        self, packages: Iterable[Mapping[str, Any]], installed: Mapping[str, Version]
+    ) -> None:
+        """Send the user's builds of packages without a wheel, since agents may lack the tools."""
+        for package in packages:
+            name = package["name"]
+            if "sdist" not in package or package.get("wheels") or name not in installed:
+                continue
+            if installed[name] != Version(package["version"]):
+                raise CannotDescribe(f"{name} has no wheel, and you use another version of it")
+            self._installed.add(name)
 
     def _is_pinned(self, package: Mapping[str, Any]) -> bool:
+        # A lock may have the package only for other platforms.
         pins = self._contents.pins.get(package["name"], ())
-        is_needed_here = not package.get("marker") or applies_here(Marker(package["marker"]))
-        if is_needed_here:  # A lock may have the package only for other platforms.
-            return any(applies_here(pin.requirement.marker) for pin in pins)
-        return bool(pins)
+        return any(applies_on_agents(pin.requirement.marker, self._choose_python()) for pin in pins)
 
-    def _compile_widest(self, arguments: list[str]) -> dict[str, Any]:
-        """Resolve for as many versions of Python as the packages allow."""
-        *preferred, last = list_lower_bounds(self._contents.python)
-        for oldest_python in preferred:
-            with suppress(Unsatisfiable):
-                return self._compile_from(oldest_python, arguments)
-        return self._compile_from(last, arguments)
-
-    def _compile_from(self, oldest_python: str, arguments: list[str]) -> dict[str, Any]:
-        output = self._uv.compile(arguments, self._directory, oldest_python)
-        self._require_python(f">={oldest_python}")
-        return output
+    def _choose_python(self) -> str:
+        return choose_python(self._contents.python, self._user_python.minor)
 
     def _add_pylock(self, lock: Mapping[str, Any], directory: Path) -> None:
         """Add the packages in a pylock.toml, whose paths start at `directory`."""
         for package in lock.get("packages", ()):
             location = package.get("directory") or package.get("archive", {})
+            marker = Marker(package["marker"]) if package.get("marker") else None
             if "path" not in location:
                 self._contents.add_pin(pin_from_lock(package, directory))
-            elif not package.get("marker") or applies_here(Marker(package["marker"])):
+            elif applies_on_agents(marker, self._choose_python()):
                 self._local_packages.add(directory / location["path"])
 
 

@@ -1,17 +1,21 @@
 """Runs uv on the submitting machine."""
 
+import json
 import os
+import re
 import subprocess
 import sys
 import tomllib
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, Final
 
 from trimast.jobs.environments.credentials import redact
 from trimast.jobs.environments.declarations import CannotDescribe, ConflictingUrls, Unsatisfiable
-from trimast.jobs.environments.inputs import OWN_PYTHON
+from trimast.jobs.environments.inputs import OWN_PYTHON, Request
+from trimast.jobs.environments.python_versions import minor_of
 from trimast.jobs.environments.wheels import Wheel, read_members, read_wheel, rewrite_wheel
 from trimast.process import uv_messages
 from trimast.process.package_index import index_variables
@@ -21,17 +25,21 @@ TIMEOUT_S: Final = 1800
 OPTIONAL_TIMEOUT_S: Final = 120
 _CHARS_SHOWN: Final = 8_000
 _AS_LOCK: Final = ("--no-header", "--format", "pylock.toml")
+_FOR_LINUX: Final = () if sys.platform == "linux" else ("--python-platform", "linux")
+_TORCH_BACKEND: Final = re.compile(r"\+(cpu|cu[0-9]{2,3}|rocm[0-9.]{3,5})$")
 
 
 class Uv:
-    """The commands of uv. All of them raise `Unsatisfiable` or `CannotDescribe`.
+    """The commands of uv. All of them raise `Unsatisfiable` or `CannotDescribe`."""
 
-    Args:
-        is_optional: See `Request`.
-    """
+    def __init__(self, request: Request) -> None:
+        self._timeout_s = OPTIONAL_TIMEOUT_S if request.is_optional else TIMEOUT_S
+        self._user_python = request.user_python
 
-    def __init__(self, *, is_optional: bool) -> None:
-        self._timeout_s = OPTIONAL_TIMEOUT_S if is_optional else TIMEOUT_S
+    def find_python(self, python: str) -> str | None:
+        """Return the user's interpreter or Trimast's, if one has that minor version."""
+        known = {OWN_PYTHON: sys.executable, self._user_python.minor: self._user_python.executable}
+        return known.get(minor_of(python))
 
     def export(self, directory: Path, *arguments: str) -> dict[str, Any]:
         """Return a lock file of uv as a pylock.toml."""
@@ -48,20 +56,45 @@ class Uv:
         return self._run([*command, *arguments], directory, purpose)
 
     def compile(
-        self, arguments: Sequence[str], directory: Path, oldest_python: str
+        self,
+        arguments: Sequence[str],
+        directory: Path,
+        python: str,
+        *,
+        output: Path,
+        preferred: Iterable[tuple[str, str]],
     ) -> dict[str, Any]:
-        """Return a pylock.toml for all platforms, and for this version of Python and later ones."""
-        command = ["pip", "compile", "--universal", *_AS_LOCK]
-        command += ["--python", sys.executable, "--python-version", oldest_python]
+        """Return a pylock.toml for agents with a version of Python. Its paths start at `output`.
+
+        Args:
+            preferred: Names and versions, which are chosen wherever the requirements allow it.
+        """
+        # uv keeps the versions that it finds in its output file.
+        lines = ['lock-version = "1.0"', 'created-by = "trimast"']
+        for name, version in preferred:
+            lines += ["[[packages]]", f"name = {json.dumps(name)}", f'version = "{version}"']
+        lock = output / "pylock.toml"
+        lock.write_text("\n".join(lines), encoding="utf-8")
+        command = ["pip", "compile", *self._select_target(python), f"--output-file={lock}"]
         return tomllib.loads(self._run([*command, *arguments], directory, "resolve them"))
 
-    def locate(self, pin: str, directory: Path) -> dict[str, Any]:
+    def locate(self, pin: str, directory: Path, python: str) -> dict[str, Any]:
         """Return a pylock.toml with the files that the user's indexes have for a pin."""
-        command = ["pip", "compile", "--no-deps", *_AS_LOCK, "--python", sys.executable]
         with TemporaryDirectory(prefix="trimast-") as temporary:
             file = Path(temporary, "requirements.in")
             file.write_text(pin, encoding="utf-8")
-            return tomllib.loads(self._run([*command, str(file)], directory, f"find {pin}"))
+            command = ["pip", "compile", "--no-deps", *self._select_target(python), str(file)]
+            if backend := _TORCH_BACKEND.search(pin):
+                # PyTorch tells its users to name its index in one command, which leaves no trace.
+                with suppress(Unsatisfiable):
+                    return tomllib.loads(self._run(command, directory, f"find {pin}"))
+                command.append(f"--torch-backend={backend[1]}")
+            return tomllib.loads(self._run(command, directory, f"find {pin}"))
+
+    def _select_target(self, python: str) -> list[str]:
+        """Return the options with which `uv pip compile` writes a lock for agents."""
+        interpreter = self.find_python(python) or sys.executable
+        return [*_AS_LOCK, *_FOR_LINUX, "--python", interpreter, "--python-version", python]
 
     def install(
         self,
@@ -77,10 +110,9 @@ class Uv:
         Args:
             indexes: Variables of uv. Other users could read a password in its arguments.
         """
-        interpreter = sys.executable if python == OWN_PYTHON else python
+        interpreter = self.find_python(python) or minor_of(python)
         command = ["pip", "install", "--no-deps", "--prefix", str(prefix), "--python", interpreter]
-        if sys.platform != "linux":
-            command += ["--python-platform", "linux"]
+        command += _FOR_LINUX
         self._run([*command, "-r", str(requirements)], directory, "download it", indexes)
 
     def build(self, source: Path, python: str, *, original: Path) -> Wheel:
@@ -88,7 +120,14 @@ class Uv:
         directory = original if original.is_dir() else original.parent
         with TemporaryDirectory(prefix="trimast-") as output:
             command = ["build", "--wheel", "--python", python, "--out-dir", output, str(source)]
-            self._run(command, directory, f"build {original}")
+            try:
+                self._run(command, directory, f"build {original}")
+            except CannotDescribe as error:
+                # An old setup.py imports NumPy or Cython, and counts on the user to install them.
+                with suppress(CannotDescribe):
+                    self._run([*command, "--no-build-isolation"], directory, f"build {original}")
+                if not any(Path(output).glob("*.whl")):
+                    raise error
             [wheel] = Path(output).glob("*.whl")
             # This drops its timestamps. SOURCE_DATE_EPOCH would change a version from Git.
             return rewrite_wheel(read_members(read_wheel(wheel)))

@@ -4,7 +4,6 @@ import base64
 import csv
 import io
 import os
-import sys
 import zipfile
 from collections.abc import Collection, Mapping
 from email import message_from_string
@@ -154,17 +153,40 @@ def write_metadata_wheel(project: Mapping[str, Any], version: str) -> Wheel:
     return write_wheel(metadata, {}, entry_points="".join(lines))
 
 
-def repack_installed(distribution: Distribution, prefix: str = sys.prefix) -> Wheel:
-    """Return a wheel with the installed files of a distribution. Raises OSError."""
+def list_installed_files(distribution: Distribution) -> list[str]:
+    """Return the paths of a distribution's files, relative to its site-packages.
+
+    Only wheels get a RECORD, and pip before 23.1 also installs without making one.
+    """
+    if record := distribution.read_text("RECORD"):
+        return [row[0] for row in csv.reader(record.splitlines()) if row]
+    if listed := distribution.read_text("installed-files.txt"):  # They start at the egg-info.
+        return [os.path.normpath(f".egg-info/{line}") for line in listed.splitlines()]
+    root = Path(str(distribution.locate_file("")))
+    paths: list[Path] = []
+    for module in (distribution.read_text("top_level.txt") or "").split():
+        paths += [*root.glob(f"{module}.*"), *root.glob(f"{module}/**/*")]
+    return [str(path.relative_to(root)) for path in paths if path.is_file()]
+
+
+def repack_installed(distribution: Distribution) -> Wheel:
+    """Return a wheel with the installed files of a distribution. Raises OSError, CannotDescribe."""
     generated = {f".data/scripts/{entry.name}" for entry in distribution.entry_points}
-    installed_files = distribution.files or []
-    check_size(distribution.name, sum(file.size or 0 for file in installed_files))
+    installed_files = list(map(Path, list_installed_files(distribution)))
+    if not installed_files:
+        raise CannotDescribe(
+            f"the installer of {distribution.name} has not recorded its files; run: pip install"
+            f" --force-reinstall --use-pep517 {distribution.name}"
+        )
+    site_packages = str(distribution.locate_file(""))
+    prefix = os.path.normpath(f"{site_packages}/../../..")
     files = {}
     executables = set()
     for file in installed_files:
-        path = Path(os.path.normpath(file.locate()))
+        path = Path(os.path.normpath(site_packages / file))
         name = _name_data_file(path, prefix) if file.parts[0] == ".." else str(file)
-        is_derived = "__pycache__" in file.parts or file.parts[0].endswith(".dist-info")
+        is_metadata = file.parts[0].endswith((".dist-info", ".egg-info"))
+        is_derived = is_metadata or "__pycache__" in file.parts
         if name is None or name in generated or is_derived:
             continue
         data = path.read_bytes()
