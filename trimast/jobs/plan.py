@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from trimast.jobs.description import BadDescription
+from trimast.jobs.environments.declarations import CURRENT
 from trimast.jobs.environments.launchers import (
     find_foreign_python,
     list_launcher_warnings,
@@ -21,8 +22,9 @@ from trimast.jobs.environments.layout import (
     find_task_path,
 )
 from trimast.jobs.environments.programs import find_python_script
-from trimast.jobs.environments.sources import Sources
+from trimast.jobs.environments.sources import Sources, sends_local_code
 from trimast.jobs.environments.summary import Summary, summarize
+from trimast.jobs.environments.user_code import add_local_modules, add_user_python
 from trimast.jobs.request import JobRequest
 from trimast.jobs.selection import Selection
 
@@ -82,7 +84,11 @@ class Plan(NamedTuple):
             return summary
         from trimast.jobs.environments.own_environment import list_environments
 
-        summary = summary.compared_with(list_environments(project))
+        environments = list_environments(project)
+        if interpreter := self.sources.interpreter:
+            environments = iter([interpreter.prefix] if interpreter.is_isolated else [])
+        if self.sources.requirements != (CURRENT,):
+            summary = summary.compared_with(environments)
         if self.archive is None and not (self.job.requirements or self.job.has_environment):
             has_python_code = any(file.name.endswith(".py") for file in summary.files)
             summary = summary._replace(lacks_declaration=has_python_code)
@@ -100,14 +106,15 @@ def make_plan(job: JobRequest, sources: Sources) -> Plan:
             "exclude: applies to uploaded directories, so it needs --file or --project (`files` or"
             " `project` in Python); to avoid agents, use --constraint ATTRIBUTE!=VALUE"
         )
-    archive = None
-    if sources.requirements is not None:
-        from trimast.jobs.environments.archives import obtain_archive
-        from trimast.jobs.environments.inputs import Request
-
-        request = Request.from_job(job, sources.requirements, sources.project)
-        archive = obtain_archive(request._replace(keeps_versions=job.is_long_lived))
     planned = _add_script(job, sources)
+    if sources.project is None and sends_local_code(job):
+        planned = add_local_modules(planned)
+    sources = add_user_python(job._replace(files=planned.files), sources)
+    archive = _obtain_environment(job, sources)
+    if archive is None:
+        sources = sources._replace(requirements=None)
+        if planned.words[:1] == ["python"] and sends_local_code(job):  # Agents may lack that name.
+            planned = planned._replace(command=["python3", *planned.words[1:]])
     command = planned.command or ()
     shims = {}
     if archive is not None and not job.inherits_environment:
@@ -148,6 +155,26 @@ def _names_data(path: str) -> bool:
     if os.path.normpath(path) in (".", "/", "/tmp") or path.startswith(_SYSTEM_DIRECTORIES):
         return False
     return os.path.isfile(path) or os.path.isdir(path)
+
+
+def _obtain_environment(job: JobRequest, sources: Sources) -> "Archive | None":
+    if sources.requirements is None:
+        return None
+    from trimast.jobs.environments.archives import obtain_archive
+    from trimast.jobs.environments.inputs import Request
+    from trimast.jobs.project_files import warn_once
+
+    request = Request.from_job(job, sources.requirements, sources.project)._replace(
+        keeps_versions=job.is_long_lived, interpreter=sources.interpreter, imports=sources.imports
+    )
+    try:
+        return obtain_archive(request)
+    except BadDescription as error:
+        if job.asks_for_environment or sources.requirements != (CURRENT,):
+            raise
+        # The agents may have all that the job needs.
+        warn_once(f"the job lacks the packages of {request.user_python.prefix}; {error}")
+        return None
 
 
 def _add_script(job: JobRequest, sources: Sources) -> JobRequest:

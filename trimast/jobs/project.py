@@ -31,6 +31,10 @@ def find_project_root(start: Path) -> Path | None:
     return None
 
 
+def has_opted_out(start: Path) -> bool:
+    return not all(map(_is_managed, list_enclosing_directories(start)))
+
+
 def _is_managed(root: Path) -> bool:
     if "tool.trimast" not in read_text(root / PYPROJECT):
         return True  # Every submission comes here, and the TOML parser is slow to import.

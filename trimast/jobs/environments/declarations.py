@@ -149,6 +149,12 @@ def is_lock(path: Path) -> bool:
     return path.name in (*TOOL_LOCKS, PYLOCK) or path.match("pylock.*.toml")
 
 
+def is_unlocked(declaration: Path) -> bool:
+    """Return whether a file declares the packages of a project for pip, and has no lock."""
+    is_for_pip = declaration.name in (REQUIREMENTS, PYPROJECT, SETUP_SCRIPT)
+    return is_for_pip and find_lock(declaration.parent) is None
+
+
 def normalize_name(name: str) -> str:
     """Return the name of a distribution as PEP 503 compares it."""
     return re.sub(r"[-_.]+", "-", name).lower()

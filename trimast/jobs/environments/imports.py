@@ -3,7 +3,6 @@
 The user's Python may have a newer syntax, and a parser would be too slow for a whole project.
 """
 
-import sys
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 from pathlib import Path
@@ -25,11 +24,6 @@ def list_imports(code: str) -> Iterator[str]:
                 yield from (name.strip().partition(" ")[0] for name in " ".join(words).split(","))
 
 
-def list_top_modules(names: Iterable[str]) -> set[str]:
-    """Return the top-level modules of dotted names, except those of the standard library."""
-    return {name.partition(".")[0] for name in names} - {"", *sys.stdlib_module_names}
-
-
 def list_files(directory: Path, exclude: Sequence[str] = ()) -> list[Path]:
     """Return the files that a directory would send as a project."""
     walk = islice(ProjectWalk(directory, exclude, skips_unreadable=True), IMPLICIT_ENTRIES_MAX)
@@ -42,8 +36,8 @@ def read_imports(files: Iterable[Path]) -> list[str]:
     return [name for file in code for name in list_imports(read_text(file))]
 
 
-def follow_imports(directory: Path, names: Iterable[str]) -> tuple[list[Path], list[str]]:
-    """Follow imports through a directory. Return the paths to send, and all imported names."""
+def follow_imports(directory: Path, names: Iterable[str]) -> list[Path]:
+    """Return the paths of the modules that some imports load from a directory, transitively."""
     imported = list(names)
     tops = set[Path]()
     paths = []
@@ -56,7 +50,7 @@ def follow_imports(directory: Path, names: Iterable[str]) -> tuple[list[Path], l
         imported += read_imports(files)
         # Outside the current directory, single files would lose the path of their package.
         paths += files if top.is_relative_to(Path.cwd()) else [top]
-    return [path for path in paths if path.exists()], imported
+    return [path for path in paths if path.exists()]
 
 
 def _find_top(directory: Path, name: str) -> Path | None:

@@ -14,8 +14,8 @@ from trimast.jobs.environments.declarations import (
     read_inline_metadata,
     read_text,
 )
-from trimast.jobs.request import JobRequest
 from trimast.jobs.environments.interpreters import Interpreter, describe_running_python
+from trimast.jobs.request import JobRequest
 
 OWN_PYTHON: Final = f"{sys.version_info.major}.{sys.version_info.minor}"
 BUILD_OUTPUT: Final = ("build", "dist", "target")

@@ -57,13 +57,12 @@ class InstalledPackages:
                 self._add_missing(Requirement(name))
 
     def add_imported(self, modules: Collection[str]) -> None:
-        """Add the packages that provide these top-level modules, except those of conda."""
+        """Add the packages that provide these top-level modules."""
         for name, distribution in self._installed.items():
             provided = (distribution.read_text("top_level.txt") or "").split()
             files = provided or list_installed_files(distribution)
             tops = {file.partition("/")[0].partition(".")[0] for file in files}
-            is_imported = name.replace("-", "_") in modules or not tops.isdisjoint(modules)
-            if is_imported and _read_installer(distribution) != "conda":
+            if name.replace("-", "_") in modules or not tops.isdisjoint(modules):
                 self._add_missing(Requirement(name))
 
     def add_local_builds(self) -> None:

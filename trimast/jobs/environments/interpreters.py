@@ -1,13 +1,13 @@
 """Finds the Python with which the user runs code, which need not be the one that runs Trimast."""
 
 import os
-import shutil
 import sys
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from trimast.jobs.environments.programs import find_on_path
 from trimast.jobs.script_files import read_script
 
 INSPECTION_TIMEOUT_S: Final = 30
@@ -42,13 +42,15 @@ class Interpreter(NamedTuple):
         return is_isolated(self.prefix)
 
     def select_installed(self, modules: Iterable[str]) -> tuple[str, ...]:
-        """Return those of some top-level modules that the user has installed."""
-        names = set[str]()
-        for path in self.paths:
-            if not path.startswith(SYSTEM_LIBRARIES):
-                with suppress(OSError):
-                    names.update(name.partition(".")[0] for name in os.listdir(path))
-        return tuple(sorted(names.intersection(modules)))
+        """Return those of some top-level modules that are installed, unless the system has all."""
+        locations: dict[str, str] = {}
+        for path in reversed(self.paths):
+            with suppress(OSError):
+                locations |= {name.partition(".")[0]: path for name in os.listdir(path)}
+        found = sorted(locations.keys() & set(modules) - sys.stdlib_module_names)
+        if all(locations[name].startswith(SYSTEM_LIBRARIES) for name in found):
+            return ()
+        return tuple(found)
 
 
 def describe_running_python() -> Interpreter:
@@ -92,8 +94,8 @@ def find_user_python(environments: Iterable[Path]) -> Interpreter:
 
 def find_active_prefix() -> Path | None:
     """Return the virtual or conda environment that is activated, or that comes first on PATH."""
-    python = shutil.which("python")
-    on_path = Path(os.path.abspath(python)).parent.parent if python else None
+    python = find_on_path("python")
+    on_path = python.absolute().parent.parent if python else None
     if on_path is not None and is_isolated(on_path):
         return on_path
     active = os.environ.get("VIRTUAL_ENV") or os.environ.get("CONDA_PREFIX")
@@ -114,9 +116,8 @@ def is_dedicated(prefix: Path) -> bool:
 
 def is_installed_program(name: str) -> bool:
     """Return whether PATH leads to a program of an environment or of a package, such as pytest."""
-    path = None if "/" in name else shutil.which(name)
-    if path is None or path.startswith(("/usr/bin/", "/bin/")):
+    path = find_on_path(name)
+    if path is None or path.parent in (Path("/usr/bin"), Path("/bin")):
         return False
-    is_beside_python = os.path.exists(Path(path).with_name("python3"))
-    is_in_environment = is_beside_python or is_isolated(Path(path).parent.parent)
-    return is_in_environment or "python" in read_script(path).partition("\n")[0]
+    is_in_environment = path.with_name("python3").exists() or is_isolated(path.parent.parent)
+    return is_in_environment or "python" in read_script(str(path)).partition("\n")[0]

@@ -82,7 +82,7 @@ def plan_shims(command: str | Sequence[str], project: Path) -> dict[str, str]:
         BadDescription: A launcher has an option that may select other packages.
     """
     shims = {}
-    words = _list_shell_words(command)
+    words = list_shell_words(command)
     for position, word in enumerate(words):
         if word in _TOOLS and words[position + 1 : position + 2] == ["run"]:
             _check_options(word, words[position + 2 :])
@@ -105,7 +105,7 @@ def list_launcher_warnings(command: str | Sequence[str], project: Path) -> list[
         BadDescription: The launcher would expand the name of a script. A job might instead run a
             program of that name, such as `test`.
     """
-    words = _list_shell_words(command)
+    words = list_shell_words(command)
     warnings = []
     for position, (tool, action) in enumerate(pairwise(words)):
         if (tool, action) == ("pipenv", "run"):
@@ -142,7 +142,7 @@ def put_shims_on_path(command: str | Sequence[str], shims: dict[str, str]) -> st
 
 def find_foreign_python(command: str | Sequence[str]) -> str | None:
     """Return the part of a command that may select an interpreter of the agent, if any."""
-    words = _list_shell_words(command)
+    words = list_shell_words(command)
     for word, following in pairwise([*words, ""]):
         is_login_shell = os.path.basename(word) in SHELLS and following in ("-l", "-lc", "--login")
         # The runtime for Slurm scripts repairs the PATH that a login shell resets.
@@ -162,7 +162,7 @@ def split_shell_words(text: str) -> list[str]:
     return re.findall(r"""[^\s;&|()<>"'`=\\]+""", "\n".join(lines))
 
 
-def _list_shell_words(command: str | Sequence[str]) -> list[str]:
+def list_shell_words(command: str | Sequence[str]) -> list[str]:
     """Return the words of a command, and of the shell scripts that it names."""
     text = command if isinstance(command, str) else "\n".join(command)
     words = split_shell_words(text)

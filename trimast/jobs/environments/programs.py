@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 from trimast.jobs.project import can_be_project, find_project_root
 from trimast.jobs.script_files import read_script
 
-_PYTHONS: Final = ("python", "python3")
+PYTHONS: Final = ("python", "python3")
 _PLAIN_FLAGS: Final = ("-u", "-B", "-O", "-OO", "-b", "-i", "-q", "-s")
 """The options of Python that take no value, and leave PYTHONPATH in effect."""
 
@@ -37,9 +37,14 @@ def find_python_script(command: Sequence[str]) -> int | None:
     return None
 
 
-def is_on_path(program: str) -> bool:
+def find_on_path(program: str) -> Path | None:
     paths = (os.path.join(directory, program) for directory in os.get_exec_path())
-    return "/" not in program and any(os.access(path, os.X_OK) for path in paths)
+    found = (path for path in paths if os.path.isfile(path) and os.access(path, os.X_OK))
+    return None if "/" in program else next(map(Path, found), None)
+
+
+def is_on_path(program: str) -> bool:
+    return find_on_path(program) is not None
 
 
 def names_python(interpreter: str) -> bool:
@@ -101,7 +106,7 @@ def is_installed(path: Path) -> bool:
 
 def _find_python_argument(command: Sequence[str]) -> int | None:
     """Return the position of the first word after `python3` and its flags."""
-    if command[0] not in _PYTHONS:
+    if command[0] not in PYTHONS:
         return None
     for position, word in enumerate(command[1:], 1):
         if word not in _PLAIN_FLAGS:
@@ -117,4 +122,4 @@ def _is_portable_script(path: str) -> bool:
     words = head[2:].partition("\n")[0].split()
     names = (word.removeprefix("/usr/bin/").removeprefix("/bin/") for word in words)
     program = next((name for name in names if name not in ("env", "-S")), "")
-    return program in (*_PYTHONS, "uv")
+    return program in (*PYTHONS, "uv")

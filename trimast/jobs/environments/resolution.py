@@ -171,9 +171,11 @@ class _Resolution:
         """Add what the user has installed beyond the declaration, since few are complete."""
         # Code also needs packages that it does not import, as pandas needs openpyxl. But a global
         # installation has those of all projects.
-        if (self._user_python.prefix / "pyvenv.cfg").is_file():
+        prefix = self._user_python.prefix
+        if (prefix / "pyvenv.cfg").is_file():
             self._installed.add_all()
-        self._installed.add_imported(self._request.imports)
+        if not (prefix / "conda-meta").is_dir():  # Its packages need libraries of conda.
+            self._installed.add_imported(self._request.imports)
 
     def _add_file(self, path: Path) -> None:
         check_supported(path)

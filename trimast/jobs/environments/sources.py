@@ -16,9 +16,10 @@ from trimast.jobs.environments.declarations import (
     is_lock,
     read_inline_metadata,
 )
+from trimast.jobs.environments.interpreters import Interpreter
 from trimast.jobs.environments.launchers import split_selection, strip_launcher
 from trimast.jobs.environments.programs import MainProgram, find_program_root, find_python_script
-from trimast.jobs.project import find_project_root
+from trimast.jobs.project import can_be_project, find_project_root, has_opted_out
 from trimast.jobs.request import JobRequest
 from trimast.model.jobs.environments import NOT_WITH_IMAGE, validate_python_request
 
@@ -31,12 +32,15 @@ class Sources(NamedTuple):
         requirements: Entries as in the field of that name, or None for no environment.
         script_position: The word of the command that is a Python script to send along.
         command: The command without its launcher, such as `uv run`, if it had one.
+        interpreter, imports: See `Request`. `add_user_python` sets them.
     """
 
     project: Path | None = None
     requirements: tuple[str, ...] | None = None
     script_position: int | None = None
     command: list[str] | None = None
+    interpreter: Interpreter | None = None
+    imports: tuple[str, ...] = ()
 
 
 def adopt_launcher_options(job: JobRequest) -> JobRequest:
@@ -64,7 +68,9 @@ def choose_for_command(job: JobRequest) -> Sources:
     given = job.command or []
     if isinstance(given, str) or is_placed:
         given = []  # Its words need not name files of this machine.
-    command = list(given) if inherits else strip_launcher(given, root)
+    takes_default = takes_default_packages(job)
+    home_of_venv = here if root is None and takes_default and can_be_project(here) else root
+    command = list(given) if inherits else strip_launcher(given, home_of_venv)
     position = find_python_script(command)
     script = None
     if position is not None:
@@ -88,13 +94,29 @@ def choose_for_command(job: JobRequest) -> Sources:
 
     project = None if job.project == NONE else root
     requirements = _choose_requirements(job, declaration)
-    if project is None and requirements is None:
+    if project is None and requirements is None and not sends_local_code(job):
         return Sources()
     if command == list(given):
         return Sources(project, requirements, position)
-    if requirements is None:
+    if requirements is None and not takes_default:
         return Sources(project)  # No environment replaces the launcher, so the agents need it.
     return Sources(project, requirements, position, command)
+
+
+def sends_local_code(job: JobRequest) -> bool:
+    """Return whether the scripts and modules in a command are those of this machine."""
+    return _has_defaults(job) and not job.uris and job.project != NONE
+
+
+def takes_default_packages(job: JobRequest) -> bool:
+    """Return whether a job leaves the choice of its packages to Trimast."""
+    return _has_defaults(job) and not job.requirements
+
+
+def _has_defaults(job: JobRequest) -> bool:
+    if job.inherits_environment or job.cwd or job.has_image or job.has_environment:
+        return False
+    return job.has_project or not has_opted_out(_find_current_directory())
 
 
 def choose_from_fields(job: JobRequest) -> Sources:

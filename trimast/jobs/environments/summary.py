@@ -8,6 +8,7 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
+from trimast.jobs.environments.declarations import CURRENT
 from trimast.jobs.environments.sources import Sources
 from trimast.jobs.selection import Omission, Selection
 
@@ -61,6 +62,9 @@ def summarize(sources: Sources, selection: Selection, archive: "Archive | None")
     if archive is None:
         return summary
     requirements = [_shorten(entry) for entry in sources.requirements or ()]
+    if requirements == [CURRENT] and sources.interpreter is not None:
+        prefix = sources.interpreter.prefix
+        requirements = [_shorten(str(prefix)) if prefix.is_relative_to(Path.cwd()) else str(prefix)]
     # The job gets these from its own build, which would replace the user's copies anyway.
     generated = {os.path.join(sources.project or "", path) for path in archive.generated_paths}
     return summary._replace(

@@ -156,7 +156,7 @@ def _describe_packages(summary: Summary, limit: int | None, *, is_python: bool) 
     if comparison is None:
         return "; ".join(parts)
     place = _format_path(str(comparison.directory), summary.project)
-    if _find_minor_version(summary.python) != comparison.python:
+    if _find_minor_version(summary.python) not in (None, comparison.python):
         option = f"--python-version {comparison.python}"
         if is_python:
             option = f"python_version={comparison.python!r}"

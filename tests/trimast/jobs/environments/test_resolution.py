@@ -27,7 +27,7 @@ from trimast.jobs.description import BadDescription
 from trimast.jobs.environments import archives
 from trimast.jobs.environments.archives import Archive, obtain_archive
 from trimast.jobs.environments.inputs import OWN_PYTHON, Request
-from trimast.jobs.environments.python_versions import intersect, list_lower_bounds
+from trimast.jobs.environments.python_versions import choose_python, intersect
 from trimast.net.client.uploads import Upload
 
 OF_PROJECT = ["alpha==1.0", "beta==1.0", "wheels/lab"]
@@ -75,9 +75,9 @@ def test_versions_of_python_are_combined() -> None:
     assert intersect(["==3.11.*", ">=3.9"]) == "3.11"
     assert intersect([">=3.9,<4", ">=3.11"]) == "<4,>=3.11"
     assert intersect([">=3.11,<3.11.4"]) == "<3.11.4,>=3.11"
-    assert list_lower_bounds(">=3.8")[0] == "3.11"
-    assert list_lower_bounds(">=3.12.3")[0] == "3.12.3"
-    assert list_lower_bounds("<3.11") == ["3.10"]
+    assert choose_python(">=3.8", "3.9") == "3.9"
+    assert choose_python(">=3.12.3", "3.11") == "3.12.3"
+    assert choose_python("<3.11", "3.12") == "3.10"
     with pytest.raises(BadDescription, match="no supported version"):
         intersect(["3.11", ">=3.12"])
 

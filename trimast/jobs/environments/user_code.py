@@ -1,0 +1,128 @@
+"""Gives a job what its code uses on this machine, although nothing declares it.
+
+That is the modules beside a script, and the packages of the user's Python; see decision 168. Every
+submission passes through here, so slow modules are imported only for jobs with Python code.
+"""
+
+import os
+from itertools import pairwise
+from pathlib import Path
+from typing import Final
+
+from trimast.jobs.environments.declarations import CURRENT, is_lock, is_unlocked
+from trimast.jobs.environments.interpreters import (
+    Interpreter,
+    find_user_python,
+    is_dedicated,
+    is_installed_program,
+)
+from trimast.jobs.environments.launchers import list_shell_words, split_shell_words
+from trimast.jobs.environments.programs import PYTHONS
+from trimast.jobs.environments.sources import Sources, takes_default_packages
+from trimast.jobs.project import can_be_project
+from trimast.jobs.request import JobRequest
+
+_NO_EVIDENCE: Final = (*PYTHONS, "trimast")
+"""The programs that agents may have without any environment."""
+
+
+def add_local_modules(job: JobRequest) -> JobRequest:
+    """Return a job outside a project with the modules that its scripts or its command import."""
+    words = _list_own_words(job)
+    names = set(map(os.path.basename, words))
+    scripts = [Path(os.path.abspath(file)) for file in job.files if os.path.basename(file) in names]
+    scripts = [script for script in scripts if script.suffix == ".py"]
+    if not (scripts or names.intersection(PYTHONS)):
+        return job
+    from trimast.jobs.environments.imports import follow_imports, read_imports
+
+    modules = follow_imports(Path.cwd(), _list_command_imports(job))
+    for script in scripts:
+        modules += follow_imports(script.parent, read_imports([script]))
+    return job._replace(files=[*job.files, *map(str, modules)])
+
+
+def add_user_python(job: JobRequest, sources: Sources) -> Sources:
+    """Return the sources with the user's Python, and with its packages if the job needs them.
+
+    Args:
+        job: It has its local modules, and its command still has its launcher.
+    """
+    requirements = sources.requirements
+    if requirements and all(is_lock(Path(entry)) for entry in requirements):
+        return sources
+    is_default = takes_default_packages(job)
+    if requirements and is_default:
+        is_default = is_unlocked(Path(requirements[0])) and not job.is_long_lived
+    if not is_default or job.has_selection:
+        if requirements is None:
+            return sources
+        return sources._replace(interpreter=_find_python(job, sources))
+    if requirements:
+        interpreter = _find_python(job, sources)
+        # The running Trimast stands in for the declared one.
+        imports = interpreter.select_installed(_list_modules(job, sources) - {"trimast"})
+        return sources._replace(interpreter=interpreter, imports=imports)
+    return _add_undeclared(job, sources)
+
+
+def _add_undeclared(job: JobRequest, sources: Sources) -> Sources:
+    command = sources.command or job.words
+    program = command[0] if command else ""
+    if os.path.isabs(program) and os.path.basename(program).startswith("python"):
+        return sources  # The job runs an interpreter of the agents.
+    words = _list_own_words(job)
+    if sources.project is not None:
+        words = list_shell_words(job.command or ())
+    runs_program = program not in _NO_EVIDENCE and is_installed_program(program)
+    # Agents may lack `python`, which can be replaced only at the start of a command.
+    runs_program |= "python" in words[1:]
+    runs_python = not set(PYTHONS).isdisjoint(map(os.path.basename, words))
+    modules = _list_modules(job, sources)
+    if not (runs_program or runs_python or modules or sources.command):
+        return sources
+    interpreter = _find_python(job, sources)
+    imports = interpreter.select_installed(modules)
+    # Few jobs need all that a global installation has, or the environment of Trimast itself.
+    if runs_program or imports or is_dedicated(interpreter.prefix):
+        return sources._replace(requirements=(CURRENT,), interpreter=interpreter, imports=imports)
+    return sources
+
+
+def _find_python(job: JobRequest, sources: Sources) -> Interpreter:
+    """Prefer a virtual environment that the command names, as in `.venv/bin/python`."""
+    from trimast.jobs.environments.own_environment import list_environments
+
+    paths = (word.rpartition("/bin/")[0] for word in list_shell_words(job.command or ()))
+    named = [Path(path).absolute() for path in paths if os.path.isfile(f"{path}/pyvenv.cfg")]
+    directory = sources.project
+    if directory is None and can_be_project(Path.cwd()):
+        directory = Path.cwd()
+    return find_user_python([*named, *list_environments(directory)])
+
+
+def _list_modules(job: JobRequest, sources: Sources) -> set[str]:
+    """Return the top-level modules that the command and the files of a job import."""
+    runs_python = not set(PYTHONS).isdisjoint(_list_own_words(job))
+    if not (sources.project or job.files or runs_python):
+        return set()
+    from trimast.jobs.environments.imports import list_files, read_imports
+
+    files = []
+    for path in filter(None, [sources.project, *map(Path, job.files)]):
+        files += list_files(path.absolute(), job.exclusions) if path.is_dir() else [path]
+    names = [*_list_command_imports(job), *read_imports(files)]
+    return {name.partition(".")[0] for name in names}
+
+
+def _list_command_imports(job: JobRequest) -> list[str]:
+    """Return the modules in `python -m MODULE` and `python -c CODE`."""
+    from trimast.jobs.environments.imports import list_imports
+
+    words = _list_own_words(job)
+    names = [word for option, word in pairwise(words) if option == "-m"]
+    return [*names, *list_imports("\n".join(job.words).replace("'", "\n").replace('"', "\n"))]
+
+
+def _list_own_words(job: JobRequest) -> list[str]:
+    return split_shell_words("\n".join(job.words))
