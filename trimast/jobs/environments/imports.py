@@ -13,15 +13,16 @@ from trimast.jobs.project_files import IMPLICIT_ENTRIES_MAX, ProjectWalk
 
 
 def list_imports(code: str) -> Iterator[str]:
-    """Yield the dotted names in the absolute imports of Python code, or of a notebook."""
+    """Yield the dotted names in the imports of Python code, or of a notebook."""
     for line in code.replace(";", "\n").replace("\\n", "\n").splitlines():
         if "import " not in line:
             continue
-        match line.partition("#")[0].removeprefix("try:").strip(' \t"').split():
-            case ["from", package, "import", *_] if not package.startswith("."):
-                yield package
-            case ["import", *words]:
-                yield from (name.strip().partition(" ")[0] for name in " ".join(words).split(","))
+        statement = line.partition("#")[0].removeprefix("try:").strip(' \t"')
+        keyword, _, rest = statement.partition(" ")
+        if keyword == "from":
+            yield rest.strip().partition(" ")[0]
+        elif keyword == "import":
+            yield from (name.strip().partition(" ")[0] for name in rest.split(","))
 
 
 def list_files(directory: Path, exclude: Sequence[str] = ()) -> list[Path]:

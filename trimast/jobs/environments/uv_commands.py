@@ -122,12 +122,13 @@ class Uv:
             command = ["build", "--wheel", "--python", python, "--out-dir", output, str(source)]
             try:
                 self._run(command, directory, f"build {original}")
-            except CannotDescribe as error:
+            except CannotDescribe:
+                if python != self._user_python.executable:
+                    raise
                 # An old setup.py imports NumPy or Cython, and counts on the user to install them.
-                with suppress(CannotDescribe):
-                    self._run([*command, "--no-build-isolation"], directory, f"build {original}")
-                if not any(Path(output).glob("*.whl")):
-                    raise error
+                installed = [path for path in self._user_python.paths if path.endswith("-packages")]
+                variables = {"PYTHONPATH": os.pathsep.join(installed)}
+                self._run(command, directory, f"build {original}", variables)
             [wheel] = Path(output).glob("*.whl")
             # This drops its timestamps. SOURCE_DATE_EPOCH would change a version from Git.
             return rewrite_wheel(read_members(read_wheel(wheel)))
