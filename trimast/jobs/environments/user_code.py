@@ -9,7 +9,7 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Final
 
-from trimast.jobs.environments.declarations import CURRENT, is_lock, is_unlocked
+from trimast.jobs.environments.declarations import CURRENT, SETUP_SCRIPT, is_lock, is_unlocked
 from trimast.jobs.environments.interpreters import (
     Interpreter,
     find_user_python,
@@ -111,7 +111,8 @@ def _list_modules(job: JobRequest, sources: Sources) -> set[str]:
     files = []
     for path in filter(None, [sources.project, *map(Path, job.files)]):
         files += list_files(path.absolute(), job.exclusions) if path.is_dir() else [path]
-    names = [*_list_command_imports(job), *read_imports(files)]
+    code = [file for file in files if file.name != SETUP_SCRIPT]  # Only a build runs that.
+    names = [*_list_command_imports(job), *read_imports(code)]
     return {name.partition(".")[0] for name in names}
 
 

@@ -265,10 +265,8 @@ def test_no_upload_has_a_token_from_the_path_of_a_source(
     elif source == "option":
         fields["requirements"] = [direct]
     elif source == "current":
-        JobApi(UploadSink()).prepare(fields)  # This imports modules while `sys.path` is complete.
-        site = project.parent / "site"
-        run_uv("pip", "install", "--target", site, direct)
-        monkeypatch.setattr(sys, "path", [str(site), os.path.dirname(os.__file__)])
+        run_uv("venv")
+        run_uv("pip", "install", "--prefix", ".venv", direct)
         fields["requirements"] = ["current"]
     elif source == "direct":
         files = {

@@ -43,6 +43,7 @@ def project(
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
     if not request.node.get_closest_marker("long"):
         monkeypatch.setenv("UV_NO_BUILD_ISOLATION", "1")
+        monkeypatch.setenv("PATH", os.path.dirname(sys.executable), prepend=os.pathsep)
     (tmp_path / "kit").mkdir()
     monkeypatch.chdir(tmp_path / "kit")
     return tmp_path / "kit"

@@ -1,0 +1,36 @@
+"""Code without any declaration runs on agents that lack the user's files. This needs the index."""
+
+import shutil
+
+import pytest
+
+from tests.harness.cluster.remote_cluster import start_remote_cluster
+from tests.harness.faults.loop_disk import needs_file_system
+from tests.harness.wheel import build_wheel
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(600), needs_file_system("ext4")]
+
+SQUARES = """
+import trimast.jobs
+
+print(trimast.jobs.map(lambda number: number**2, range(3)))
+"""
+
+
+def test_scripts_and_maps_get_what_pip_has_installed(
+    tmp_path_factory: pytest.TempPathFactory,
+) -> None:
+    with start_remote_cluster() as remote:
+        laptop = remote.laptop
+        shutil.copy(build_wheel(tmp_path_factory), laptop.home)
+        # The pip of Debian 12 writes no RECORD for pysyncobj.
+        laptop.run("/usr/bin/python3 -m venv .venv; .venv/bin/pip install -q --no-compile ../*.whl")
+        laptop.run("uv venv -q ../paper; uv pip install -q --python ../paper six==1.15.0")
+        remote.log_in("ada")
+        laptop.write("squares.py", SQUARES)
+        assert laptop.run("python squares.py", "ada") == "[0, 1, 4]\n"
+
+        laptop.write("fit.py", "import model")
+        laptop.write("model.py", "import six; print(six.__version__)")
+        script = ". ../paper/bin/activate; trimast run python fit.py"
+        assert laptop.run(script, "ada") == "1.15.0\n"
