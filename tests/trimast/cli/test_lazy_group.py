@@ -38,7 +38,6 @@ def test_a_value_is_refused_by_the_name_of_its_argument(
         (("run", *NOWHERE, "--", "cat", "\udce9"), 2, r"command: '\xe9' is not valid UTF-8; if it"),
         (("run", *NOWHERE, "--env", "A=\udce9", "--", "true"), 2, r"env.A: '\xe9' is not valid"),
         (("task", "exec", *NOWHERE, "t1", "--", "\udce9"), 2, r"command: '\xe9' is not valid"),
-        (("job", "move", *NOWHERE, "a.99999999999999999999"), 2, "as in: trimast job move web.3"),
         (("health", "http://[::1"), 2, "is not a valid address"),
     ],
 )

@@ -139,9 +139,10 @@ def test_invalid_fields_are_refused(fields: dict[str, Any], message: str) -> Non
 
 
 def test_the_defaults_of_an_engine(project: Path) -> None:
-    def choose_for(main: MainProgram | None, **changes: bool) -> str:
+    def choose_for(main: MainProgram | None, is_local: bool = False, **changes: bool) -> str:
         usual = {"has_python": False, "sends_project": True}
-        return summarize(choose_for_engine(parse_job({}), main, **usual | changes))
+        job = parse_job({}, is_local=is_local)
+        return summarize(choose_for_engine(job, main, **usual | changes))
 
     notebook = MainProgram(project / "tools", None)
     assert choose_for(notebook) == ". current"

@@ -77,7 +77,7 @@ def test_exclude_needs_something_to_upload() -> None:
 @pytest.mark.usefixtures("main")
 def test_local_workers_need_nothing() -> None:
     client = JobApi(AcceptingApi(), is_local=True)
-    fields = {"masters": "a:1", "project": "none", "requirements": "none"}
+    fields = {"masters": "a:1", "project": "none", "requirements": ["none"]}
     setup = prepare(client, masters="a:1")
     assert setup.fields.pop("provenance")["program"] == "train.py"
     assert setup == WorkerSetup([sys.executable], fields, (), "")
