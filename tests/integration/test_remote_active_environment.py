@@ -1,20 +1,22 @@
 """Code without any declaration runs on agents that lack the user's files. This needs the index."""
 
+import re
 import shutil
 
 import pytest
 
 from tests.harness.cluster.remote_cluster import start_remote_cluster
 from tests.harness.faults.loop_disk import needs_file_system
+from tests.harness.sources import ROOT
 from tests.harness.wheel import build_wheel
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(600), needs_file_system("ext4")]
 
-SQUARES = """
-import trimast.jobs
-
-print(trimast.jobs.map(lambda number: number**2, range(3)))
-"""
+SQUARES = next(
+    block
+    for block in re.findall(r"(?s)```python\n(.*?)```", (ROOT / "README.md").read_text())
+    if "jobs.map" in block
+)
 
 
 def test_scripts_and_maps_get_what_pip_has_installed(
@@ -27,7 +29,7 @@ def test_scripts_and_maps_get_what_pip_has_installed(
         laptop.run("/usr/bin/python3 -m venv .venv; .venv/bin/pip install -q --no-compile ../*.whl")
         laptop.run("uv venv -q ../paper; uv pip install -q --python ../paper six==1.15.0")
         remote.log_in("ada")
-        laptop.write("squares.py", SQUARES)
+        laptop.write("squares.py", f"{SQUARES}print(squares[:3])")
         assert laptop.run("python squares.py", "ada") == "[0, 1, 4]\n"
 
         laptop.write("fit.py", "import model")
