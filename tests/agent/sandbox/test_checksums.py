@@ -218,3 +218,20 @@ def test_the_recovery_does_not_wait_for_a_missing_checksum(disk: Disk) -> None:
     assert not Path(f"{sandbox}{Note.CHECKSUM}").is_symlink()
     asyncio.run(record_missing())
     assert disk.start("second").verify(sandbox) is Integrity.INTACT
+
+
+def test_a_tool_may_change_its_hidden_files_after_the_exit(disk: Disk) -> None:
+    checksums = disk.start("first")
+    sandbox = disk.run(".history")
+    checksums.record(sandbox)
+    (sandbox / ".history").unlink()
+    assert disk.start("second").verify(sandbox) is Integrity.INTACT
+
+
+def test_a_checksum_of_release_1_2_covers_hidden_files(disk: Disk) -> None:
+    disk.start("first")
+    sandbox = disk.run(".history")
+    Path(f"{sandbox}{Note.CHECKSUM}").symlink_to("contents:2d43d728")
+    assert disk.start("second").verify(sandbox) is Integrity.INTACT
+    (sandbox / ".history").unlink()
+    assert disk.start("third").verify(sandbox) is Integrity.DAMAGED
