@@ -118,8 +118,8 @@ IMPURE_MODULES = {
 }
 NEVER = {"cloudpickle", "dill", "joblib", "jsonpickle", "marshal", "pickle", "shelve"}
 """Reading these formats from a disk or a network can run foreign code."""
-MAY_RUN_CODE = {("trimast", "jobs", "calls")}
-"""There, running the code of a user is the purpose."""
+MAY_RUN_CODE = {("trimast", "jobs", "calls"), ("agent", "environments", "compile_bytecode.py")}
+"""These run as a user, and running or compiling that user's code is their purpose."""
 
 RETIRED_WORDS = (
     *("reign", "doorkeeper", "door", "happenings", "succession", "pretended", "heard of"),

@@ -1,13 +1,20 @@
 """The variables with which a task and its health checks use a built environment."""
 
 import os
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import Path
+from typing import Final
 
-from msgspec import msgpack
+from msgspec import DecodeError, json, msgpack
 
+from trimast.agent.environments.failures import BuildFailed
 from trimast.agent.sandbox.contents import Note, read_note, write_note
 from trimast.model.value import Value
+from trimast.process.user_paths import open_task_file
+
+VARIABLES_FILE: Final = "variables.json"
+"""The file beside a conda prefix with the variables that its activation has set in the build."""
+VARIABLES_BYTES_MAX: Final = 64 * 1024
 
 
 class Activation(Value):
@@ -16,24 +23,60 @@ class Activation(Value):
     Attributes:
         name: That of its directory in the cache of the user.
         venv, import_paths: Absolute paths.
+        conda_variables: The result of `read_variables`.
     """
 
     name: str
     venv: str
     import_paths: tuple[str, ...]
+    conda_variables: tuple[tuple[str, str], ...] = ()
 
     def apply(self, variables: Mapping[str, str]) -> dict[str, str]:
         """Return a task's variables with the environment activated."""
-        activated = dict(variables)
+        if self.conda_variables:
+            activated = add_variables(variables, self.conda_variables)
+            activated["CONDA_PREFIX"] = self.venv
+            activated.pop("VIRTUAL_ENV", None)
+        else:
+            activated = add_variables(variables, [("PATH", f"{self.venv}/bin")])
+            activated["VIRTUAL_ENV"] = self.venv
         activated.pop("PYTHONHOME", None)
-        activated["VIRTUAL_ENV"] = self.venv
         activated["TRIMAST_PYTHON"] = f"{self.venv}/bin/python"
-        activated["PATH"] = join_paths(f"{self.venv}/bin", variables.get("PATH", ""))
         if self.import_paths:
             # They stand for an editable installation, which Python searches after PYTHONPATH.
-            own_path = variables.get("PYTHONPATH", "")
+            own_path = activated.get("PYTHONPATH", "")
             activated["PYTHONPATH"] = join_paths(own_path, *self.import_paths)
         return activated
+
+
+def add_variables(variables: Mapping[str, str], added: Iterable[tuple[str, str]]) -> dict[str, str]:
+    """Return variables with those of an activation, which extend search paths and replace none."""
+    combined = dict(variables)
+    for name, value in added:
+        if name.endswith("PATH"):
+            combined[name] = join_paths(value, variables.get(name, ""))
+        else:
+            combined.setdefault(name, value)
+    return combined
+
+
+def read_variables(prefix: Path) -> tuple[tuple[str, str], ...]:
+    """Return the variables of a conda prefix, or () for a virtual environment.
+
+    Raises BuildFailed, OSError.
+    """
+    try:
+        # The user has written this file, and may have replaced it.
+        with open(open_task_file(prefix.with_name(VARIABLES_FILE), os.O_RDONLY), "rb") as file:
+            variables = json.decode(file.read(VARIABLES_BYTES_MAX), type=dict[str, str])
+    except FileNotFoundError:
+        return ()
+    except DecodeError:
+        raise BuildFailed(f"its variables exceed {VARIABLES_BYTES_MAX} bytes") from None
+    for name, value in variables.items():
+        if not name or "=" in name or "\0" in name + value:
+            raise BuildFailed(f"it sets the invalid variable {name[:40]!r}")
+    return tuple(variables.items())
 
 
 def record_activation(sandbox: Path, activation: Activation) -> None:

@@ -1,7 +1,8 @@
-"""Builds an environment with uv, as the Unix user of a task and within limits.
+"""Builds an environment with uv and rattler, as the Unix user of a task and within limits.
 
 Installing a package runs its code, so a build has no right that the task lacks. It imports none of
-our modules, since users may be unable to read the agent's installation.
+our modules, since users may be unable to read the agent's installation. It gets copies of its
+tools instead.
 """
 
 import asyncio
@@ -17,6 +18,7 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
 from functools import partial
+from importlib.util import find_spec
 from itertools import islice
 from pathlib import Path
 from typing import Final
@@ -26,6 +28,7 @@ from msgspec.structs import replace
 from trimast.agent.config import AgentConfig
 from trimast.agent.core.container_ids import cgroup_name
 from trimast.agent.core.limits import OOM_SCORE_WITHOUT_REQUEST
+from trimast.agent.environments.activation import VARIABLES_FILE, add_variables, read_variables
 from trimast.agent.environments.caches import (
     CACHE_VARIABLE,
     UserCache,
@@ -41,6 +44,7 @@ from trimast.agent.sandbox.fetcher.sandbox_tree import Owner
 from trimast.agent.sandbox.fetcher.settings import FetchFailed, Unavailable
 from trimast.agent.sandbox.steps import INTERRUPTED, StepRunner, new_step_id, plan_step_bounds
 from trimast.model.command import Uri
+from trimast.model.jobs.environments import CONDA_DIRECTORY, CONDA_PACKAGES
 from trimast.model.jobs.info import InstanceId
 from trimast.model.jobs.process_options import Environment
 from trimast.model.units import MIB
@@ -51,6 +55,7 @@ from trimast.process.uv import find_uv
 LOG_BYTES_MAX: Final = 64 * 1024
 COMPILERS_MAX: Final = 8
 WHEELS_MAX: Final = 1_000
+_RATTLER_PYTHON: Final = ">=3.10"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -139,6 +144,11 @@ class _Workspace:
         path.write_bytes(content)
         os.chown(path, *self.request.owner)
 
+    def add_program(self, name: str) -> str:
+        """Copy a program of this package to where the user can read it, and return its path."""
+        self.write(self.path / name, Path(__file__).with_name(name).read_bytes())
+        return str(self.path / name)
+
     def list_wheels(self) -> list[str]:
         """Return the paths of the wheels in the unpacked archive. Raises BuildFailed."""
         entries = walk_tree(self.archive, enters=lambda path: path == "wheels")
@@ -161,8 +171,8 @@ class Builder:
         self._rules = rules
         self._steps = steps
         self._fetcher = fetcher
-        self._uv_lock = threading.Lock()
-        self._has_copied_uv = False
+        self._tools_lock = threading.Lock()
+        self._copied_tools: set[Path] = set()
 
     async def has_shared_python(self, request: BuildRequest) -> bool:
         """Return whether the task can use the submitter's interpreter, and so needs no build.
@@ -212,13 +222,31 @@ class Builder:
         )
         workspace.began_s = time.monotonic()  # Waiting for the masters does not count.
         wheels = await asyncio.to_thread(workspace.list_wheels)
-        uv = await asyncio.to_thread(self._provide_uv, request)
+        uv = await asyncio.to_thread(self._provide_tool, request, Path(find_uv()))
         directory = request.cache.environments / name
         variables = await asyncio.to_thread(self._configure_uv, workspace, directory)
-        venv = str(request.cache.venv_of(name))
-        python = request.environment.python
+        venv = request.cache.venv_of(name)
+        pins = workspace.archive / CONDA_DIRECTORY
+        is_conda = await asyncio.to_thread(os.path.lexists, pins)
+        if is_conda:
+            variables = await self._create_conda_prefix(workspace, str(uv), venv, variables)
+        else:
+            pins = workspace.archive
+            await self._create_venv(workspace, str(uv), venv, variables)
+        if not await asyncio.to_thread(os.path.lexists, venv / "bin" / "python"):
+            return  # A conda environment may have only R or compilers.
+        # An old conda environment may have a Python that uv refuses, even with nothing to install.
+        has_pins = await asyncio.to_thread(os.path.lexists, pins / "requirements.txt")
+        if has_pins or not is_conda:
+            install = (str(uv), "pip", "install", f"--python={venv}", "--no-deps", *wheels)
+            await self._install_packages(workspace, install, pins, variables)
+        await self._compile(workspace, venv, variables)
 
-        create = (uv, "venv", "--no-project", f"--python={python}", venv)
+    async def _create_venv(
+        self, workspace: _Workspace, uv: str, venv: Path, variables: dict[str, str]
+    ) -> None:
+        python = workspace.request.environment.python
+        create = (uv, "venv", "--no-project", f"--python={python}", str(venv))
         output = await self._run_step(workspace, create, variables)
         if output is not None:
             reason = (
@@ -229,21 +257,48 @@ class Builder:
             )
             raise BuildFailed(reason, output)
 
-        install = (uv, "pip", "install", f"--python={venv}", "--no-deps", *wheels)
-        await self._install_packages(workspace, install, variables)
+    async def _create_conda_prefix(
+        self, workspace: _Workspace, uv: str, prefix: Path, variables: dict[str, str]
+    ) -> dict[str, str]:
+        """Install the conda packages, and return the variables with their activation."""
+        request = workspace.request
+        rattler = await asyncio.to_thread(self._provide_tool, request, _find_rattler())
+        program = await asyncio.to_thread(workspace.add_program, "install_conda.py")
+        command = (
+            *(uv, "run", "--no-project", f"--python={_RATTLER_PYTHON}", "python", "-I", program),
+            str(rattler.parent),
+            str(workspace.archive / CONDA_DIRECTORY / CONDA_PACKAGES),
+            str(prefix),
+            str(request.cache.downloads / "conda"),
+            str(prefix.with_name(VARIABLES_FILE)),
+        )
+        output = await self._run_step(workspace, command, variables)
+        if output is not None:
+            check_index(output)
+            raise BuildFailed(summarize(output) or "rattler has failed", output)
+        # A package that is built from source may need the compilers of the environment.
+        return add_variables(variables, await asyncio.to_thread(read_variables, prefix))
 
-        # uv has compiled the packages, but not a downloaded interpreter. Like pip, this ignores
-        # files with syntax errors, which many packages have as templates or test data.
-        compile_rest = (f"{venv}/bin/python", "-IS", "-m", "compileall", "-qq", str(directory))
-        await self._run_step(workspace, compile_rest, variables)
+    async def _compile(self, workspace: _Workspace, venv: Path, variables: dict[str, str]) -> None:
+        """Compile the packages, and an interpreter that was downloaded for them."""
+        python = (f"{venv}/bin/python", "-EsS")
+        program = await asyncio.to_thread(workspace.add_program, "compile_bytecode.py")
+        cache = workspace.request.cache.downloads / "bytecode"
+        # Each compiler is a process, and all must fit into the memory of a build.
+        process_count = min(COMPILERS_MAX, os.cpu_count() or 1)
+        command = (*python, program, str(venv.parent), str(cache), str(process_count))
+        if await self._run_step(workspace, command, variables) is not None:
+            # Conda also has versions of Python that are too old for that program.
+            command = (*python, "-m", "compileall", "-qq", str(venv.parent))
+            await self._run_step(workspace, command, variables)
 
     async def _install_packages(
-        self, workspace: _Workspace, install: Sequence[str], variables: dict[str, str]
+        self, workspace: _Workspace, install: Sequence[str], pins: Path, variables: dict[str, str]
     ) -> None:
         """Install from the agent's index, or else from the open sources that the client names."""
-        command = (*install, f"--requirements={workspace.archive}/requirements.txt")
+        command = (*install, f"--requirements={pins}/requirements.txt")
         output = await self._run_step(workspace, command, variables)
-        fallback = workspace.archive / "fallback.txt"
+        fallback = pins / "fallback.txt"
         if output is not None and await asyncio.to_thread(os.path.lexists, fallback):
             command = (*install, f"--requirements={fallback}")
             output = await self._run_step(workspace, command, variables)
@@ -265,20 +320,20 @@ class Builder:
                 " allow programs to run there"
             )
 
-    def _provide_uv(self, request: BuildRequest) -> str:
-        """Return a path of uv that the task's user can execute."""
+    def _provide_tool(self, request: BuildRequest, tool: Path) -> Path:
+        """Return a path of a program or a Python package that the task's user can run."""
         if request.task.user is None:
-            return find_uv()
-        copy = request.cache.path.with_name("uv")
-        with self._uv_lock:
+            return tool
+        copy = request.cache.path.with_name("tools") / tool.name
+        with self._tools_lock:
             # The copy of an earlier agent may be of another version, or truncated by a power cut.
-            if not self._has_copied_uv or not copy.exists():
-                self._has_copied_uv = False
-                copy.unlink(missing_ok=True)
-                shutil.copyfile(find_uv(), copy)
-                copy.chmod(0o755)
-                self._has_copied_uv = True
-        return str(copy)
+            if tool not in self._copied_tools or not copy.exists():
+                self._copied_tools.discard(tool)
+                copy.parent.mkdir(exist_ok=True)
+                copy.parent.chmod(0o755)  # An import lists the directory.
+                _copy_for_all(tool, copy)
+                self._copied_tools.add(tool)
+        return copy
 
     def _configure_uv(self, workspace: _Workspace, directory: Path) -> dict[str, str]:
         """Return the variables of uv. Jobs share environments, so a job contributes only PATH."""
@@ -297,9 +352,6 @@ class Builder:
             "TMPDIR": str(workspace.tmp),
             CACHE_VARIABLE: str(cache.downloads),
             "UV_CACHE_DIR": str(cache.downloads / "uv"),
-            "UV_COMPILE_BYTECODE": "1",
-            # Each compiler is a process, and all must fit into the memory of a build.
-            "UV_CONCURRENT_INSTALLS": str(min(COMPILERS_MAX, os.cpu_count() or 1)),
             "UV_LINK_MODE": "copy",  # Through a hard link, a write would reach other environments.
             "UV_CONFIG_FILE": str(workspace.uv_settings),
             "UV_NO_WRAP": "1",
@@ -311,7 +363,7 @@ class Builder:
     async def _run_step(
         self, workspace: _Workspace, command: Sequence[str], variables: dict[str, str]
     ) -> str | None:
-        """Run uv, and return None if it succeeds, or the log if it reports an error."""
+        """Run a tool, and return None if it succeeds, or the log if it reports an error."""
         step = self._plan_step(workspace, command, variables)
         try:
             report = await self._steps.run(step, partial(self._check_limits, workspace))
@@ -380,6 +432,27 @@ class Builder:
             oom_score_adj=OOM_SCORE_WITHOUT_REQUEST,  # Nobody has reserved its memory.
             passwd=str(workspace.passwd) if task.passwd else "",
         )
+
+
+def _find_rattler() -> Path:
+    """Return the directory of py-rattler, which the agent itself need not load."""
+    spec = find_spec("rattler")
+    if spec is None or spec.origin is None:
+        raise BuildFailed("an operator must install py-rattler beside the agent")
+    return Path(spec.origin).parent
+
+
+def _copy_for_all(source: Path, copy: Path) -> None:
+    """Copy a file or a directory so that all users can run it, whatever the umask."""
+    if source.is_dir():
+        shutil.rmtree(copy, ignore_errors=True)
+        copy.mkdir()
+        for entry in source.iterdir():
+            _copy_for_all(entry, copy / entry.name)
+    else:
+        copy.unlink(missing_ok=True)
+        shutil.copyfile(source, copy)
+    copy.chmod(0o755)
 
 
 @asynccontextmanager

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from prometheus_client import CollectorRegistry, Counter
 
 from trimast.agent.core.effects import StartProcess
-from trimast.agent.environments.activation import Activation, record_activation
+from trimast.agent.environments.activation import Activation, read_variables, record_activation
 from trimast.agent.environments.builds import Builder, BuildRequest, BuildRules
 from trimast.agent.environments.caches import UserCaches
 from trimast.agent.environments.failures import BuildFailed
@@ -131,7 +131,9 @@ class EnvironmentProvider:
             # The run of a cron job has a colon in its name, and PYTHONPATH cannot escape that.
             import_root = await asyncio.to_thread(cache.link_to, sandbox)
         import_paths = tuple(str(import_root / path) for path in environment.import_paths)
-        activation = Activation(name, str(cache.venv_of(name)), import_paths)
+        venv = cache.venv_of(name)
+        conda_variables = await asyncio.to_thread(read_variables, venv)
+        activation = Activation(name, str(venv), import_paths, conda_variables)
         await asyncio.to_thread(record_activation, sandbox, activation)
         read_only = (str(cache.environments), str(cache.builds))
         return replace(task, environment=activation.apply(task.environment), read_only=read_only)

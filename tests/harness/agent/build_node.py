@@ -157,6 +157,7 @@ class BuildNode:
         requirements: str = "tiny==1",
         fallback: str = "",
         wheel: bytes = b"",
+        conda: bytes = b"",
         python: str = ">=3.9",
         job: str = "job",
         attempt: int = 0,
@@ -167,6 +168,8 @@ class BuildNode:
         files = {"requirements.txt": requirements.encode(), "python": python.encode()}
         if fallback:
             files["fallback.txt"] = fallback.encode()
+        if conda:
+            files["conda/packages.json"] = conda
         if wheel:
             files["wheels/local-1-py3-none-any.whl"] = wheel
         archive = make_tar(files)

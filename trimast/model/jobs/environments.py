@@ -6,6 +6,9 @@ from typing import Final
 NOT_WITH_IMAGE: Final = (
     "cannot be combined with `image`; install the packages in the image, or run `uv run` in it"
 )
+CONDA_DIRECTORY: Final = "conda"
+"""The directory of an archive that has `CONDA_PACKAGES`, and the pins to install after them."""
+CONDA_PACKAGES: Final = "packages.json"
 _REQUEST_CHARS_MAX: Final = 200
 _VERSION: Final = re.compile(r"[0-9]{1,2}(\.[0-9]{1,3}){1,2}")
 _COMPARISON: Final = re.compile(r"([<>]=?|[=!~]=)[0-9][0-9a-z.*]{0,20}")
