@@ -127,9 +127,6 @@ LOCK_TOOLS := poetry1:poetry==1.8.5 poetry2:poetry==2.5.4 'pdm:pdm==2.29.4 hishe
 	tests/unpack_packages.sh $(@D) unstable promtool victoria-metrics
 	@touch $@
 
-.venv/pixi: | .venv/ready
-	-micromamba create -qy -p $(CURDIR)/$@ -c conda-forge pixi
-
 .venv/traefik: | .venv/ready
 	-micromamba create -qy -p $@ -c conda-forge traefik
 
@@ -205,7 +202,7 @@ rest-tier: test-unprivileged
 test-unprivileged: setup bytecode
 	$(BIN)/python -m tests.unprivileged -q $(CI_TIERS)
 
-long-tools: setup .venv/pymesos/ready test-tools $(CLIENTS) .venv/helm .venv/pixi .venv/traefik .venv/monitoring/ready .venv/moto/ready .venv/stores/ready .venv/lock-tools/ready
+long-tools: setup .venv/pymesos/ready test-tools $(CLIENTS) .venv/helm .venv/traefik .venv/monitoring/ready .venv/moto/ready .venv/stores/ready .venv/lock-tools/ready
 	@$(call install_tools,ip prometheus-alertmanager vmagent ssh openssl,iproute2 prometheus-alertmanager victoria-metrics openssh-client openssl)
 	@$(call install_tools,munged slurmctld slurmd sbatch,munge slurmctld slurmd slurm-client)
 	@$(call install_tools,fusermount3,fuse3)

@@ -1,6 +1,7 @@
 """Interprets the output of uv, which reports its errors only as text."""
 
 import os
+import re
 from typing import Final
 
 from trimast.process.durable_files import DISK_FULL_ERRNOS
@@ -49,6 +50,11 @@ def is_unsatisfiable(output: str) -> bool:
 def has_conflicting_urls(output: str) -> bool:
     """Return whether the requirements name two sources for one package."""
     return "conflicting URLs" in output
+
+
+def list_words(output: str) -> set[str]:
+    """Return the words of an explanation, among which are the packages of a conflict."""
+    return set(re.findall(r"[a-z0-9]+(?:-[a-z0-9]+)*(?![\w/])", output))
 
 
 def is_hash_mismatch(output: str) -> bool:

@@ -144,7 +144,7 @@ _install_commands() {
     {
         [[ ! -r $BASH_ENV ]] || printf 'source %q\n' "$BASH_ENV"
         if [[ $TRIMAST_PYTHON ]]; then
-            printf '[[ $PATH == *%q* ]] || PATH=%q:$PATH\n' "$VIRTUAL_ENV" "$MESOS_SANDBOX/.trimast-bin:$VIRTUAL_ENV/bin"
+            printf '[[ $PATH == *%q* ]] || PATH=%q:$PATH\n' "${TRIMAST_PYTHON%/*}" "$MESOS_SANDBOX/.trimast-bin:${TRIMAST_PYTHON%/*}"
         fi
         echo '[[ $PATH == *"$TRIMAST_SLURM_STATE/bin"* ]] || PATH=$TRIMAST_SLURM_STATE/bin:$PATH'
         echo 'command_not_found_handle() {'

@@ -18,6 +18,8 @@ from trimast.net.client.uploads import CHUNK_BYTES, ContentChanged, Upload
 LIFETIME_S: Final = 24 * 3600
 """The time after which requirements without a lock file get newer versions."""
 ENTRIES_MAX: Final = 32
+_SETTINGS: Final = ("UV_", "PIP_", "CONDA_OVERRIDE_", "CONDARC")
+"""The prefixes of the variables that affect a resolution."""
 
 
 class Archive(NamedTuple):
@@ -30,7 +32,7 @@ class Archive(NamedTuple):
         generated_files: A tar file with what their builds add to the project, or b"".
         generated_paths: The names in that tar file, which are relative to the project.
         expires_at_s: In seconds since the Unix epoch; None if it does not expire.
-        packages, is_locked: See `Summary`.
+        packages, is_locked, is_conda: See `Summary`.
         files, warnings: See `Contents`.
     """
 
@@ -43,6 +45,7 @@ class Archive(NamedTuple):
     expires_at_s: float | None
     packages: list[str]
     is_locked: bool
+    is_conda: bool
     files: list[str] | None
     warnings: list[str]
 
@@ -119,13 +122,14 @@ def _resolve(request: Request) -> Archive:
         expires_at_s=expires_at_s,
         packages=contents.list_packages(),
         is_locked=contents.is_locked,
+        is_conda=contents.conda is not None,
         files=contents.files,
         warnings=contents.warnings,
     )
 
 
 def _choose_path(request: Request) -> Path:
-    settings = sorted(item for item in os.environ.items() if item[0].startswith(("UV_", "PIP_")))
+    settings = sorted(item for item in os.environ.items() if item[0].startswith(_SETTINGS))
     # Jobs often differ only in their `files`, on which few archives depend.
     key = ascii((VERSION, request._replace(files=()), os.getcwd(), sys.version, sys.path, settings))
     if request.keeps_versions:  # Other jobs must not displace these entries.

@@ -13,10 +13,15 @@ from typing import Final, NamedTuple
 from packaging.markers import Marker
 from packaging.requirements import Requirement
 
+from trimast.jobs.environments.conda.packages import CondaPackages
 from trimast.jobs.environments.declarations import normalize_name
 from trimast.jobs.environments.inputs import Aspect, Fingerprint, take_fingerprint
 from trimast.jobs.environments.python_versions import minor_of
 from trimast.jobs.environments.wheels import Member, Wheel, check_size
+from trimast.model.jobs.environments import CONDA_DIRECTORY, CONDA_PACKAGES
+
+_REFUSAL: Final = b"-r conda-packages-need-an-agent-of-trimast-2.0-or-later\n"
+"""The requirements.txt with which an agent of release 1.2 fails, and names the reason."""
 
 MACHINE: Final = os.uname().machine if sys.platform == "linux" else "x86_64"
 """The processor that agents are assumed to have."""
@@ -53,6 +58,7 @@ class Contents:
     """The result of a resolution; see also `Archive`.
 
     Attributes:
+        conda: The packages that are installed first, or None for a virtual environment.
         pins: By normalized name. Several pins of one name have different markers.
         wheels: By normalized name.
         fallback_index: An open index for agents whose own index lacks a pin, or "".
@@ -65,6 +71,7 @@ class Contents:
     """
 
     python: str = ""
+    conda: CondaPackages | None = None
     pins: dict[str, list[Pin]] = field(default_factory=dict)
     wheels: dict[str, Wheel] = field(default_factory=dict)
     import_paths: list[str] = field(default_factory=list)
@@ -96,6 +103,12 @@ class Contents:
         self.wheels[wheel.name] = wheel
         check_size(wheel.name, sum(len(added.data) for added in self.wheels.values()))
 
+    def find_conda_version(self, name: str) -> str | None:
+        """Return the version of a Python package if conda provides it. Raises CannotDescribe."""
+        if self.conda is None:
+            return None
+        return self.conda.distributions.get(name)
+
     def list_pins(self) -> list[Pin]:
         return [pin for name in sorted(self.pins) for pin in self.pins[name]]
 
@@ -119,6 +132,8 @@ class Contents:
             platform["python_version"] = ".".join(self.python.split(".")[:2])
             platform["python_full_version"] = self.python
         packages = {}
+        if self.conda is not None:
+            packages = {name: f"{name}=={version}" for name, version in self.conda.versions.items()}
         for name, pins in self.pins.items():
             for pin in pins:
                 marker = pin.requirement.marker
@@ -131,10 +146,17 @@ class Contents:
     def pack(self) -> bytes:
         """Return the archive. Equal contents give equal bytes, so that agents build them once."""
         files = {f"wheels/{wheel.filename}": wheel.data for wheel in self.wheels.values()}
-        if self.fallback_index or self.fallback_urls:
-            files["fallback.txt"] = self._format_fallback().encode()
         files["python"] = self.python.encode()
-        files["requirements.txt"] = self.format_pins().encode()
+        pins = {"requirements.txt": self.format_pins().encode()}
+        if self.fallback_index or self.fallback_urls:
+            pins["fallback.txt"] = self._format_fallback().encode()
+        if self.conda is None:
+            files |= pins
+        else:
+            files["requirements.txt"] = _REFUSAL
+            files[f"{CONDA_DIRECTORY}/{CONDA_PACKAGES}"] = self.conda.pack()
+            if self.pins or self.wheels:
+                files |= {f"{CONDA_DIRECTORY}/{name}": data for name, data in pins.items()}
         return _write_tar({name: Member(data) for name, data in files.items()})
 
     def pack_generated_files(self) -> bytes:

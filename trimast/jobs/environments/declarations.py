@@ -14,8 +14,11 @@ PIPFILE: Final = "Pipfile"
 SETUP_SCRIPT: Final = "setup.py"
 PYLOCK: Final = "pylock.toml"
 TOOL_LOCKS: Final = (LOCK, "poetry.lock", "pdm.lock", "Pipfile.lock")
-PIXI_FILES: Final = ("pixi.lock", "pixi.toml")
-CONDA_FILES: Final = ("conda-lock.yml", "environment.yml", "environment.yaml")
+PIXI_LOCK: Final = "pixi.lock"
+PIXI_MANIFEST: Final = "pixi.toml"
+PIXI_FILES: Final = (PIXI_LOCK, PIXI_MANIFEST)
+CONDA_LOCK: Final = "conda-lock.yml"
+CONDA_FILES: Final = ("environment.yml", "environment.yaml", CONDA_LOCK)
 CURRENT: Final = "current"
 """The entry of `requirements` that stands for the packages of the user's Python."""
 
@@ -95,6 +98,12 @@ def parse_toml(text: str, origin: Path) -> dict[str, Any]:
         raise CannotDescribe(f"{origin} has invalid TOML: {error}") from None
 
 
+def read_pixi_manifest(directory: Path) -> dict[str, Any]:
+    """Return the settings of pixi, or {} if there are none. Raises CannotDescribe."""
+    manifest = read_toml(directory / PIXI_MANIFEST)
+    return manifest or dict(read_toml(directory / PYPROJECT).get("tool", {}).get("pixi", {}))
+
+
 def read_inline_metadata(script: Path) -> str | None:
     """Return the TOML in the `script` block of PEP 723, or None if the file has no such block."""
     lines = [line.rstrip() for line in read_text(script).splitlines()]
@@ -138,7 +147,9 @@ def find_declaration(directory: Path) -> Path | None:
         return directory / PYPROJECT  # `find_lock` asks the user to choose.
     if locks:
         return locks[0]
-    for name in (*PIXI_FILES, REQUIREMENTS, PIPFILE, *CONDA_FILES):
+    # A requirements.txt is usually an alternative to conda, unless it is the pip section.
+    including = [name for name in CONDA_FILES if REQUIREMENTS in read_text(directory / name)]
+    for name in (*PIXI_FILES, *including, REQUIREMENTS, PIPFILE, *CONDA_FILES):
         if (directory / name).is_file():
             is_workspace_member = declares_project(directory) and _find_workspace_lock(directory)
             return directory / (PYPROJECT if is_workspace_member else name)

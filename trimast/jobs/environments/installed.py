@@ -48,10 +48,11 @@ class InstalledPackages:
     def add_all(self) -> None:
         """Add all packages. Those of the operating system are added only if others require them."""
         for name, distribution in self._installed.items():
-            if _read_installer(distribution) == "conda" and name not in _CONDA_BASICS:
+            is_from_conda = _read_installer(distribution) == "conda"
+            if is_from_conda and self._contents.conda is None and name not in _CONDA_BASICS:
                 raise CannotDescribe(
-                    f"{name} was installed by conda, which agents cannot repeat; name the packages"
-                    " in `requirements`, or use an `image`"
+                    f"{name} was installed by conda, outside of the active environment; activate"
+                    " its conda environment, or name the packages in `requirements`"
                 )
             if self._is_from_user(distribution):
                 self._add_missing(Requirement(name))
@@ -64,6 +65,10 @@ class InstalledPackages:
             tops = {file.partition("/")[0].partition(".")[0] for file in files}
             if name.replace("-", "_") in modules or not tops.isdisjoint(modules):
                 self._add_missing(Requirement(name))
+        for name, (pin, *_) in self._contents.pins.items():
+            # The builds of conda need its libraries, so they cannot be sent as wheels.
+            if pin.installed and _read_installer(pin.installed) == "conda":
+                raise CannotDescribe(f"the job needs {name}, which conda has installed")
 
     def add_local_builds(self) -> None:
         """Add packages such as torch 2.4+cpu, which no requirement finds on the default index."""
@@ -110,7 +115,7 @@ class InstalledPackages:
         if key in self._visited or name not in self._installed:
             return
         self._visited.add(key)
-        if self._find_pin(name) is None:
+        if self._find_pin(name) is None and self._contents.find_conda_version(name) is None:
             self.add(name)
         elif not self._has_installed_version(name):
             return
@@ -168,7 +173,7 @@ class InstalledPackages:
     def _find_pinned_version(self, name: str) -> str | None:
         pin = self._find_pin(name)
         if pin is None:
-            return None
+            return self._contents.find_conda_version(name)
         return pin.version or None
 
     def _has_installed_version(self, name: str) -> bool:

@@ -12,19 +12,29 @@ from pathlib import Path
 from typing import Final
 
 from trimast.jobs.description import NONE, BadDescription
-from trimast.jobs.environments.declarations import PIPFILE, PYPROJECT, read_toml
+from trimast.jobs.environments.declarations import (
+    CONDA_FILES,
+    PIPFILE,
+    PYPROJECT,
+    read_pixi_manifest,
+    read_text,
+    read_toml,
+)
 from trimast.jobs.environments.own_environment import list_managed_environments
 from trimast.jobs.script_files import SHELLS, is_comment_or_empty, read_script
 
-_TOOLS: Final = ("uv", "poetry", "pdm", "pipenv")
-_CONDA_TOOLS: Final = ("conda", "mamba", "micromamba", "pixi")
+_TOOLS: Final = ("uv", "poetry", "pdm", "pipenv", "pixi")
+_CONDA_TOOLS: Final = ("conda", "mamba", "micromamba")
+_CONDA_FLAGS: Final = ("--", "--live-stream", "--no-capture-output")
+_CONDA_SELECTORS: Final = ("-n", "--name", "-p", "--prefix")
+"""The options of `conda run` whose value is an environment."""
 _NEUTRAL_OPTIONS: Final = ("--", "--active", "--frozen", "--locked", "--no-sync", "--quiet", "-q")
 """The options of `uv run` that select no other packages."""
 _SELECTING_OPTIONS: Final = {"--extra": "extras", "--group": "groups"}
 _SHIM_DIRECTORY: Final = ".trimast-bin"
 _EXTEND_PATH: Final = f'export PATH="$MESOS_SANDBOX/{_SHIM_DIRECTORY}:$PATH"'
-_PROGRAM_SHIM: Final = '#!/bin/sh\nexec "$VIRTUAL_ENV/bin/${0##*/}" "$@"\n'
-_ACTIVATE_SHIM: Final = 'PATH="$VIRTUAL_ENV/bin:$PATH"\ndeactivate() { :; }\n'
+_PROGRAM_SHIM: Final = '#!/bin/sh\nexec "${TRIMAST_PYTHON%/*}/${0##*/}" "$@"\n'
+_ACTIVATE_SHIM: Final = 'PATH="${TRIMAST_PYTHON%/*}:$PATH"\ndeactivate() { :; }\n'
 _TOOL_SHIM: Final = f"""#!/bin/sh
 action=$1
 shift
@@ -37,11 +47,36 @@ esac
 echo "trimast: ${{0##*/}} $action $1: to use the agent's own tool, pass --requirements none" >&2
 exit 2
 """
+_CONDA_SHIM: Final = f"""#!/bin/sh
+case $1 in
+activate | deactivate | init | shell | shell.*) exit ;;
+info) exec dirname "$0" ;;
+run) shift ;;
+*) echo "trimast: ${{0##*/}} $1: to use the agent's own tool, pass --requirements none" >&2
+exit 2 ;;
+esac
+while :; do
+case $1 in
+{"|".join(_CONDA_SELECTORS)}) shift 2 ;;
+{"|".join(_CONDA_FLAGS)}|--name=*|--prefix=*) shift ;;
+*) exec "$@" ;;
+esac
+done
+"""
+_CONDA_SHIMS: Final = {
+    **{f"{_SHIM_DIRECTORY}/{tool}": _CONDA_SHIM for tool in _CONDA_TOOLS},
+    f"{_SHIM_DIRECTORY}/activate": _ACTIVATE_SHIM,
+    f"{_SHIM_DIRECTORY}/etc/profile.d/conda.sh": "",  # It is found with `conda info --base`.
+}
 
 
 def strip_launcher(command: Sequence[str], project: Path | None) -> list[str]:
     """Return a command as one would type it in the activated environment of a project."""
     words = list(command)
+    if words[1:2] == ["run"] and os.path.basename(words[0]) in _CONDA_TOOLS:
+        _, launched = _split_conda_run(words[2:])
+        if launched and not launched[0].startswith("-"):
+            words = launched
     if words[1:2] == ["run"] and os.path.basename(words[0]) in _TOOLS:
         launched = _skip_neutral_options(words[2:])
         if launched[:1] == ["-m"]:
@@ -81,8 +116,10 @@ def plan_shims(command: str | Sequence[str], project: Path) -> dict[str, str]:
     Raises:
         BadDescription: A launcher has an option that may select other packages.
     """
-    shims = {}
+    shims: dict[str, str] = {}
     words = list_shell_words(command)
+    if _list_conda_environments(words):
+        shims |= _CONDA_SHIMS
     for position, word in enumerate(words):
         if word in _TOOLS and words[position + 1 : position + 2] == ["run"]:
             _check_options(word, words[position + 2 :])
@@ -99,14 +136,19 @@ def plan_shims(command: str | Sequence[str], project: Path) -> dict[str, str]:
 
 
 def list_launcher_warnings(command: str | Sequence[str], project: Path) -> list[str]:
-    """Return a warning for each `pipenv run` or `pdm run` that sets variables on this machine.
+    """Return a warning for each launcher that sets variables or selects other packages here.
 
     Raises:
         BadDescription: The launcher would expand the name of a script. A job might instead run a
             program of that name, such as `test`.
     """
     words = list_shell_words(command)
-    warnings = []
+    warnings = [
+        f"the job has its own packages instead of the conda environment {name}; to send that one,"
+        " activate it and pass --requirements current"
+        for name in _list_conda_environments(words)
+        if not _is_expected_environment(name, project)
+    ]
     for position, (tool, action) in enumerate(pairwise(words)):
         if (tool, action) == ("pipenv", "run"):
             scripts = read_toml(project / PIPFILE).get("scripts", {})
@@ -115,6 +157,9 @@ def list_launcher_warnings(command: str | Sequence[str], project: Path) -> list[
             settings = read_toml(project / PYPROJECT).get("tool", {}).get("pdm", {})
             scripts = settings.get("scripts", {})
             sets_variables = any(key in scripts.get("_", {}) for key in ("env", "env_file"))
+        elif (tool, action) == ("pixi", "run"):
+            scripts = read_pixi_manifest(project).get("tasks", {})
+            sets_variables = False
         else:
             continue
         program = next(iter(_skip_neutral_options(words[position + 2 :])), "")
@@ -133,7 +178,7 @@ def list_launcher_warnings(command: str | Sequence[str], project: Path) -> list[
 
 def put_shims_on_path(command: str | Sequence[str], shims: dict[str, str]) -> str | Sequence[str]:
     """Return a command that finds the shims of tools, if there are any."""
-    if _TOOL_SHIM not in shims.values():
+    if not any(path.startswith(f"{_SHIM_DIRECTORY}/") for path in shims):
         return command
     if isinstance(command, str):
         return f"{_EXTEND_PATH}\n{command}"
@@ -147,7 +192,7 @@ def find_foreign_python(command: str | Sequence[str]) -> str | None:
         is_login_shell = os.path.basename(word) in SHELLS and following in ("-l", "-lc", "--login")
         # The runtime for Slurm scripts repairs the PATH that a login shell resets.
         resets_path = is_login_shell and "$TRIMAST_SLURM_RUNTIME" not in words
-        if resets_path or (word in _CONDA_TOOLS and following in ("activate", "run")):
+        if resets_path:
             return f"{word} {following}"
         is_python = re.fullmatch(r"python[0-9.]{0,5}|activate", os.path.basename(word))
         is_absolute = word.startswith(("/", "~", "$HOME")) and "/bin/" in word
@@ -177,6 +222,36 @@ def list_shell_words(command: str | Sequence[str]) -> list[str]:
 
 def _skip_neutral_options(words: list[str]) -> list[str]:
     return list(dropwhile(lambda word: word in _NEUTRAL_OPTIONS, words))
+
+
+def _split_conda_run(arguments: list[str]) -> tuple[str, list[str]]:
+    """Return the environment that the arguments of `conda run` name, or "", and the command."""
+    name = ""
+    words = list(arguments)
+    while words and words[0].partition("=")[0] in (*_CONDA_FLAGS, *_CONDA_SELECTORS):
+        option, _, value = words.pop(0).partition("=")
+        if option in _CONDA_SELECTORS and words:
+            name = value or words.pop(0)
+    return name, words
+
+
+def _list_conda_environments(words: list[str]) -> list[str]:
+    """Return the environment of each `conda run`, `conda activate` and `source activate`."""
+    names = []
+    for position, (tool, action) in enumerate(pairwise(words)):
+        arguments = words[position + 2 :]
+        if action == "run" and os.path.basename(tool) in _CONDA_TOOLS:
+            names.append(_split_conda_run(arguments)[0])
+        elif action == "activate" and tool in (*_CONDA_TOOLS, "source", "."):
+            names.append(next(iter(arguments), ""))
+    return names
+
+
+def _is_expected_environment(name: str, project: Path) -> bool:
+    """Return whether a conda environment is the one that the project declares, or else active."""
+    if declared := "\n".join(filter(None, (read_text(project / file) for file in CONDA_FILES))):
+        return not name or name in split_shell_words(declared)
+    return os.path.basename(name) in ("", os.path.basename(os.environ.get("CONDA_PREFIX", "")))
 
 
 def _check_options(tool: str, arguments: list[str]) -> None:

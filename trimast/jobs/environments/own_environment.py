@@ -13,7 +13,7 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from trimast.jobs.environments.declarations import TOOL_LOCKS, normalize_name
+from trimast.jobs.environments.declarations import TOOL_LOCKS, normalize_name, read_text
 from trimast.jobs.environments.interpreters import find_active_prefix, is_dedicated
 
 _TOOLS: Final = ("pip", "trimast", "uv", "wheel")
@@ -73,23 +73,29 @@ def list_managed_environments(project: Path) -> Iterator[Path]:
         yield from _find_by_digest(parent, project / "Pipfile")
 
 
-def compare_environment(directory: Path, packages: Sequence[str]) -> Comparison | None:
+def compare_environment(
+    directory: Path, packages: Sequence[str], *, is_conda: bool
+) -> Comparison | None:
     """Compare an environment with `Summary.packages`. Return None if there is no environment."""
     site = max(directory.glob("lib/python3.*/site-packages"), default=None)
-    if site is None:
+    if site is None or (is_conda and not (directory / "conda-meta").is_dir()):
         return None
     records = _index_records([site])
+    own = {name: path.stem.partition("-")[2].partition("-py")[0] for name, path in records.items()}
+    if is_conda:
+        own = {name: own[name] for name in own if _is_from_pip(records[name])}
+        own = _list_conda_versions(directory) | own
     versions = {}
     for package in packages:
         name, _, version = package.partition("==")
         versions[name] = version
     changed = []
-    for name in sorted(records.keys() & versions.keys()):
-        installed = records[name].stem.partition("-")[2].partition("-py")[0]
+    for name in sorted(own.keys() & versions.keys()):
+        installed = own[name]
         has_versions = installed[:1].isdecimal() and versions[name]
         if has_versions and not _is_same_version(installed, versions[name]):
             changed.append((name, installed, versions[name]))
-    only_here = records.keys() - versions.keys() - set(_TOOLS)
+    only_here = own.keys() - versions.keys() - set(_TOOLS)
     if only_here:
         only_here -= _list_dependencies("trimast", records)
     return Comparison(
@@ -97,8 +103,17 @@ def compare_environment(directory: Path, packages: Sequence[str]) -> Comparison 
         python=site.resolve().parent.name.removeprefix("python"),
         changed=changed,
         only_here=sorted(only_here),
-        only_in_job=sorted(versions.keys() - records.keys() - set(_TOOLS)),
+        only_in_job=sorted(versions.keys() - own.keys() - set(_TOOLS)),
     )
+
+
+def _is_from_pip(record: Path) -> bool:
+    return read_text(record / "INSTALLER").strip() not in ("", "conda")
+
+
+def _list_conda_versions(prefix: Path) -> dict[str, str]:
+    names = (path.stem.rsplit("-", 2) for path in prefix.glob("conda-meta/*-*-*.json"))
+    return {name: version for name, version, _build in names}
 
 
 def list_trimast_dependencies() -> set[str]:

@@ -10,7 +10,7 @@ from trimast.jobs.description import BadDescription
 
 AGENT_MINOR: Final = 11
 """Every agent has at least Python 3.11, since it runs with one."""
-_MINORS: Final = range(8, 40)
+_MINORS: Final = range(6, 40)
 _PATCHES: Final = range(40)
 
 

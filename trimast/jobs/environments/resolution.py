@@ -15,12 +15,17 @@ from packaging.requirements import InvalidRequirement, Requirement
 from packaging.version import Version
 
 from trimast.jobs.description import BadDescription
+from trimast.jobs.environments.conda.packages import CondaPackages
+from trimast.jobs.environments.conda.prefixes import read_prefix
+from trimast.jobs.environments.conda.stand_ins import resolve_around
 from trimast.jobs.environments.contents import Contents, applies_on_agents
 from trimast.jobs.environments.credentials import redact
 from trimast.jobs.environments.declarations import (
     CURRENT,
     LOCK,
     PIPFILE,
+    PIXI_FILES,
+    PIXI_LOCK,
     PYLOCK,
     PYPROJECT,
     REQUIREMENTS,
@@ -55,8 +60,12 @@ from trimast.jobs.environments.uv_commands import Uv
 from trimast.jobs.environments.wheels import read_metadata, write_wheel
 
 _PACKAGE_SUFFIXES: Final = (".whl", ".tar.gz", ".zip")
-_FILE_SUFFIXES: Final = (".txt", ".in", ".toml", ".lock", ".yml", *_PACKAGE_SUFFIXES)
+_CONDA_SUFFIXES: Final = (".yml", ".yaml")
+_FILE_SUFFIXES: Final = (".txt", ".in", ".toml", ".lock", *_CONDA_SUFFIXES, *_PACKAGE_SUFFIXES)
 _INCLUDE_OPTIONS: Final = ("-r", "-c", "--requirement", "--constraint")
+_INCLUDE_LINE: Final = re.compile(
+    rf"(?P<option>{'|'.join(_INCLUDE_OPTIONS)})[ =]*(?:file:(?://)?)?(?P<name>[^:]+)"
+)
 _MINOR_VERSION: Final = re.compile(r"(?m)^(?:c?python[-@]?)?(3\.[0-9]{1,2})")
 _INTERPRETER_ABI: Final = re.compile(r"-cp3[0-9]{1,2}-cp3([0-9]{1,2})-")
 
@@ -132,7 +141,11 @@ class _Resolution:
                 " --requirements, or omit them"
             )
         may_conflict = len(self._request.requirements) > 1 and bool(contents.pins)
-        if self._unresolved_files or self._unresolved_lines or may_conflict:
+        is_unresolved = bool(self._unresolved_files or self._unresolved_lines)
+        lacks_python = contents.conda is not None and not contents.conda.python
+        if lacks_python and (is_unresolved or contents.pins or self._request.needs):
+            raise CannotDescribe("the conda environment has no Python for the other packages")
+        if is_unresolved or may_conflict:
             self._compile()
         if self._request.imports:
             self._complete()
@@ -152,7 +165,11 @@ class _Resolution:
 
     def _add_entry(self, entry: str) -> None:
         if entry == CURRENT:
-            self._require_python(self._request.python or self._user_python.minor)
+            prefix = self._user_python.prefix
+            if (prefix / "conda-meta").is_dir():
+                self._add_conda(read_prefix(prefix, self._contents))
+            else:
+                self._require_python(self._request.python or self._user_python.minor)
             self._installed.add_all()
             return
         path = Path(os.path.abspath(os.path.expanduser(entry)))
@@ -171,16 +188,18 @@ class _Resolution:
         """Add what the user has installed beyond the declaration, since few are complete."""
         # Code also needs packages that it does not import, as pandas needs openpyxl. But a global
         # installation has those of all projects.
-        prefix = self._user_python.prefix
-        if (prefix / "pyvenv.cfg").is_file():
+        if (self._user_python.prefix / "pyvenv.cfg").is_file():
             self._installed.add_all()
-        if not (prefix / "conda-meta").is_dir():  # Its packages need libraries of conda.
-            self._installed.add_imported(self._request.imports)
+        self._installed.add_imported(self._request.imports)
 
     def _add_file(self, path: Path) -> None:
         check_supported(path)
         directory = path.parent
-        if is_lock(path):
+        if path.name in PIXI_FILES:
+            self._add_pixi_lock(directory / PIXI_LOCK)
+        elif path.suffix in _CONDA_SUFFIXES:
+            self._add_environment_file(path)
+        elif is_lock(path):
             self._add_project(directory, path)
         elif path.name in (PYPROJECT, SETUP_SCRIPT):
             self._contents.depend_on("presence", *(parent / LOCK for parent in directory.parents))
@@ -190,11 +209,55 @@ class _Resolution:
             self._add_script(path)
         else:
             self._add_requirements_file(path)
-            project = self._request.project
-            if path.name == REQUIREMENTS and project and directory.is_relative_to(project):
-                self._contents.depend_on("text", directory / PYPROJECT, directory / SETUP_SCRIPT)
-                if find_project_file(directory):
-                    self._add_project(directory, None)
+            if path.name == REQUIREMENTS:
+                self._add_project_beside(path)
+
+    def _add_project_beside(self, declaration: Path) -> None:
+        """Add the project whose users would run `pip install -e .` after installing this file."""
+        directory = declaration.parent
+        project = self._request.project
+        if project and directory.is_relative_to(project):
+            self._contents.depend_on("text", directory / PYPROJECT, directory / SETUP_SCRIPT)
+            if find_project_file(directory):
+                self._add_project(directory, None)
+
+    def _add_conda(self, packages: CondaPackages) -> None:
+        contents = self._contents
+        if contents.conda is not None:
+            raise CannotDescribe("a job can have only one conda environment; name only one")
+        contents.conda = packages
+        contents.warnings += packages.check_portable()
+        version = packages.versions.get("python")
+        if version and contents.python:
+            intersect([contents.python, version])  # This raises if they contradict each other.
+        contents.python = packages.python
+
+    def _add_environment_file(self, path: Path) -> None:
+        # This module is slow to import.
+        from trimast.jobs.environments.conda.environment_files import EnvironmentFile
+
+        file = EnvironmentFile(path, self._contents)
+        packages = file.solve(self._contents.python, self._user_python.prefix)
+        self._add_conda(packages)
+        self._directory = path.parent
+        for line in file.pip_lines:
+            include = _INCLUDE_LINE.fullmatch(line)
+            if include is None:
+                self._unresolved_lines.append(line)
+                continue
+            included = path.parent / include["name"]
+            self._depend_on_requirements(included)
+            self._unresolved_lines.append(f"{include['option']} {included}")
+        if packages.python.startswith("3."):
+            self._add_project_beside(path)
+
+    def _add_pixi_lock(self, path: Path) -> None:
+        from trimast.jobs.environments.conda.pixi import PixiLock  # It is slow to import.
+
+        lock = PixiLock(path, self._contents)
+        self._add_conda(lock.packages)
+        self._directory = path.parent
+        self._add_pylock(lock.pylock, path.parent)
 
     def _add_project(self, directory: Path, lock: Path | None) -> None:
         pyproject = directory / PYPROJECT
@@ -235,7 +298,7 @@ class _Resolution:
         except BadDescription:
             raise CannotDescribe(
                 f"{lock} is for Python {python}, but the job needs"
-                f" {self._contents.python or '3.8 or later'}; lock again with that version, or"
+                f" {self._contents.python or '3.6 or later'}; lock again with that version, or"
                 " change --python-version or .python-version"
             ) from None
         if len(self._request.requirements) > 1:
@@ -263,6 +326,9 @@ class _Resolution:
         self._apply_version_file(path.parent)
         if path.parent == self._request.project:
             self._directory = path.parent
+        self._depend_on_requirements(path)
+
+    def _depend_on_requirements(self, path: Path) -> None:
         files = [path]
         for file in files:  # The list grows by the files that are included.
             self._contents.depend_on("text", file)
@@ -271,7 +337,7 @@ class _Resolution:
 
     def _apply_version_file(self, *directories: Path) -> None:
         """Use the minor version in the first .python-version, unless the job has its own."""
-        if self._request.python:
+        if self._request.python or self._contents.conda is not None:
             return
         for directory in directories:
             path = directory / ".python-version"
@@ -313,10 +379,15 @@ class _Resolution:
             output = Path(temporary).resolve()
             preferred = [(name, version.public) for name, version in installed.items()]
             compile_lock = partial(self._uv.compile, output=output, preferred=preferred)
-            try:
-                lock = compile_lock([*arguments, *_offer_trimast(output)], self._directory, python)
-            except ConflictingUrls:  # They say where Trimast is.
-                lock = compile_lock(arguments, self._directory, python)
+
+            def compile_with(options: list[str]) -> dict[str, Any]:
+                given = [*arguments, *options]
+                try:
+                    return compile_lock([*given, *_offer_trimast(output)], self._directory, python)
+                except ConflictingUrls:  # They say where Trimast is.
+                    return compile_lock(given, self._directory, python)
+
+            lock = resolve_around(contents.conda, compile_with, output)
             # The pins so far know their sources, which uv was not told.
             added = [entry for entry in lock.get("packages", ()) if not self._is_pinned(entry)]
             self._add_pylock({"packages": map(self._releases.restrict, added)}, output)

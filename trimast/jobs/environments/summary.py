@@ -28,6 +28,7 @@ class Summary(NamedTuple):
         packages: Each as `name==version`, or else as `name`, for the platform of this machine.
         python: The version of Python, or a range; "" for any.
         is_locked: The versions were given, and not chosen at the submission.
+        is_conda: The packages include those of conda, by their names there.
         comparison: The differences from the user's own environment, if one was found.
         unsent: The arguments that name files of this machine which the job will not find.
         lacks_declaration: The project has Python code, and nothing says which packages it needs.
@@ -40,6 +41,7 @@ class Summary(NamedTuple):
     packages: Sequence[str] = ()
     python: str = ""
     is_locked: bool = True
+    is_conda: bool = False
     comparison: "Comparison | None" = None
     unsent: Sequence[str] = ()
     lacks_declaration: bool = False
@@ -48,7 +50,10 @@ class Summary(NamedTuple):
         """Return the summary with a comparison to the first of these environments that exists."""
         from trimast.jobs.environments.own_environment import compare_environment
 
-        comparisons = (compare_environment(path, self.packages) for path in environments)
+        comparisons = (
+            compare_environment(path, self.packages, is_conda=self.is_conda)
+            for path in environments
+        )
         try:
             return self._replace(comparison=next(filter(None, comparisons), None))
         except OSError:  # The user cannot run an environment that is not readable.
@@ -73,6 +78,7 @@ def summarize(sources: Sources, selection: Selection, archive: "Archive | None")
         packages=archive.packages,
         python=archive.python,
         is_locked=archive.is_locked,
+        is_conda=archive.is_conda,
     )
 
 

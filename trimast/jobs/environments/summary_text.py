@@ -151,7 +151,10 @@ def _describe_packages(summary: Summary, limit: int | None, *, is_python: bool) 
         if not summary.is_locked:
             source += " (not locked)"
         python = summary.python or "of the agent"
-        parts = [f"packages: {len(summary.packages)} from {source}, with Python {python}"]
+        parts = [f"packages: {len(summary.packages)} from {source}"]
+        # A conda environment has an exact version of Python, or none at all.
+        if not summary.is_conda or _find_minor_version(python):
+            parts[0] += f", with Python {python}"
     comparison = summary.comparison
     if comparison is None:
         return "; ".join(parts)

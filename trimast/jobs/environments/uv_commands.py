@@ -110,10 +110,17 @@ class Uv:
         Args:
             indexes: Variables of uv. Other users could read a password in its arguments.
         """
-        interpreter = self.find_python(python) or minor_of(python)
-        command = ["pip", "install", "--no-deps", "--prefix", str(prefix), "--python", interpreter]
+        command = ["pip", "install", "--no-deps", "--prefix", str(prefix), "-r", str(requirements)]
         command += _FOR_LINUX
-        self._run([*command, "-r", str(requirements)], directory, "download it", indexes)
+        interpreter = self.find_python(python)
+        if interpreter is None:
+            # Only the build of an extension module needs the job's Python, which is a download.
+            target = ["--python", sys.executable, "--python-version", python]
+            with suppress(CannotDescribe, Unsatisfiable):
+                self._run([*command, *target], directory, "download it", indexes)
+                return
+        command += ["--python", interpreter or minor_of(python)]
+        self._run(command, directory, "download it", indexes)
 
     def build(self, source: Path, python: str, *, original: Path) -> Wheel:
         """Return the wheel of a directory or a source distribution, with settings of `original`."""

@@ -229,8 +229,9 @@ def test_the_hashes_of_a_requirements_file_are_obeyed(project: Path, index: Path
         ({"uv.lock": "", "pdm.lock": ""}, "--requirements .*pdm.lock"),
         ({"Pipfile": ""}, "run: pipenv lock"),
         ({"Pipfile.lock": "{}"}, "write it again"),
-        ({"environment.yml": ""}, "which micromamba"),
-        ({"pixi.lock": ""}, "which pixi"),
+        ({"environment.yml": ""}, "lacks a list `dependencies`"),
+        ({"pixi.lock": ""}, "run: pixi lock"),
+        ({"pixi.toml": ""}, "run: pixi lock"),
         ({"pylock.toml": 'lock-version = "2.0"'}, "write it again"),
     ],
 )

@@ -309,6 +309,7 @@ def test_an_archive_expires_whichever_way_the_clock_moves(
         expires_at_s=expires_at_s,
         packages=[],
         is_locked=False,
+        is_conda=False,
         files=None,
         warnings=[],
     )

@@ -1,13 +1,12 @@
-"""Refuses the declarations that uv cannot obey, each with what to do instead."""
+"""Refuses the declarations that cannot be obeyed, each with what to do instead."""
 
-import os
-import shlex
 from pathlib import Path
 
 from trimast.jobs.environments.declarations import (
-    CONDA_FILES,
+    CONDA_LOCK,
     PIPFILE,
-    PIXI_FILES,
+    PIXI_LOCK,
+    PIXI_MANIFEST,
     PYPROJECT,
     CannotDescribe,
     read_toml,
@@ -15,23 +14,15 @@ from trimast.jobs.environments.declarations import (
 
 
 def check_supported(path: Path) -> None:
-    """Raise CannotDescribe for a file of conda or pixi, and for a Pipfile."""
+    """Raise CannotDescribe for a manifest that needs its lock, and for the lock of conda-lock."""
     if path.name == PIPFILE:
         raise CannotDescribe(f"only the lock of {path} can be used; run: pipenv lock")
-    if path.name in PIXI_FILES:
-        tool = "pixi"
-        script = "./pixi run --locked COMMAND"
-    elif path.name in CONDA_FILES or path.suffix in (".yml", ".yaml"):
-        tool = "micromamba"
-        file = shlex.quote(os.path.relpath(path))
-        script = f"./{tool} create -qy -p ./.mamba -f {file} && ./{tool} run -p ./.mamba COMMAND"
-    else:
-        return
-    raise CannotDescribe(
-        f"{path} has conda packages, which agents do not install. Name other --requirements, use an"
-        f" --image, or send {tool} along and let the task install them:\n"
-        f'  trimast run --requirements none --file "$(which {tool})" -- sh -c {shlex.quote(script)}'
-    )
+    if path.name == PIXI_MANIFEST and not path.with_name(PIXI_LOCK).is_file():
+        raise CannotDescribe(f"only the lock of {path} can be used; run: pixi lock")
+    if path.name.endswith(CONDA_LOCK):
+        raise CannotDescribe(
+            f"{path} cannot be read; activate its environment, and pass --requirements current"
+        )
 
 
 def find_required_tool(directory: Path) -> str | None:
