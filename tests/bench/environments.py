@@ -1,10 +1,13 @@
 """Times jobs with a project and an environment, beside a plain job, `uv sync` and Ray.
 
-python -m tests.bench.environments [--rounds 5] [--only cached|first|edit] [--against BUILD]
+python -m tests.bench.environments [--rounds 5] [--only NAME] [--against BUILD]
 
 Each sample is a whole command, from its start to its exit. The rivals alternate. `cached` and
 `first` need a package index, and `edit` needs Ray. With `--against`, the only rival is another
 build, with a cluster of its own.
+
+`conda` compares a cached environment of conda-forge with one of uv. `add` needs `--against`, and
+compares the CPU time of an agent for a job that adds one small package to 500 MB of others.
 """
 
 import argparse
@@ -19,6 +22,8 @@ from pathlib import Path
 from random import Random
 from tempfile import TemporaryDirectory
 from typing import Final
+
+import psutil
 
 from tests.bench.commands import open_cluster
 from tests.bench.other_build import AGAINST, checkouts
@@ -40,6 +45,9 @@ version = "0.1.0"
 requires-python = ">=3.11"
 dependencies = ["numpy", "onnxruntime", "tokenizers"]
 """
+
+_LARGE_PACKAGES: Final = ("matplotlib", "pandas", "pyarrow", "scikit-learn", "scipy", "seaborn")
+_SMALL_PACKAGES: Final = ("iniconfig", "mdurl", "sniffio", "tomli-w", "zipp")
 
 _RAY_CLUSTER: Final = """
 import sys, ray
@@ -66,6 +74,7 @@ class Workstation:
 
     def __init__(self, directory: Path, checkout: str = IMPORT_ROOT) -> None:
         self._checkout = checkout
+        self._cluster_directory = ""
         self.project = directory / "project"
         self.project.mkdir()
         self._variables = {
@@ -87,10 +96,20 @@ class Workstation:
             open_cluster(Path(directory), self._checkout) as variables,
         ):
             self._variables |= variables
+            self._cluster_directory = directory
             self._variables["XDG_CACHE_HOME"] = f"{directory}/cache"
             self._variables["UV_CACHE_DIR"] = f"{directory}/cache/uv"
             self.time_ms(*_PLAIN_JOB)
             yield
+
+    def read_agent_cpu_s(self) -> float:
+        """Return the CPU time of the agent and its launcher, with their finished children."""
+        total_s = 0.0
+        for process in psutil.process_iter(["cmdline", "cpu_times"]):
+            command = " ".join(process.info["cmdline"] or ())
+            if self._cluster_directory in command and "trimast.master" not in command:
+                total_s += sum(process.info["cpu_times"][:4])
+        return total_s
 
     def lock_packages(self) -> None:
         (self.project / "pyproject.toml").write_text(_PYPROJECT)
@@ -144,6 +163,39 @@ def time_first_starts(workstation: Workstation, rounds: int) -> _Samples:
             shutil.rmtree(workstation.project / ".venv")
             workstation.time_ms(*_IN_PROJECT, "import onnxruntime")
         yield job_ms, sync_ms
+
+
+def time_conda_starts(workstation: Workstation, rounds: int) -> _Samples:
+    workstation.lock_packages()
+    declaration = "channels: [conda-forge, nodefaults]\ndependencies: [python=3.12, numpy]\n"
+    (workstation.project / "conda.yml").write_text(declaration)
+    with_conda = (*_RUN, "--requirements", "conda.yml", *_IN_PROJECT[len(_RUN) :])
+    with workstation.with_new_cluster():
+        for _ in range(rounds):
+            yield (
+                workstation.time_ms(*with_conda, "pass"),
+                workstation.time_ms(*_IN_PROJECT, "pass"),
+            )
+
+
+def measure_additions(build: str, rounds: int) -> Iterator[float]:
+    """Yield the CPU seconds of an agent for each job that has one more small package."""
+    with TemporaryDirectory(prefix="trimast-bench-") as directory:
+        workstation = Workstation(Path(directory), build)
+        with workstation.with_new_cluster():
+            for count in range(rounds + 1):
+                packages = (*_LARGE_PACKAGES, *_SMALL_PACKAGES[:count])
+                (workstation.project / "requirements.txt").write_text("\n".join(packages))
+                before_s = workstation.read_agent_cpu_s()
+                workstation.time_ms(*_IN_PROJECT, "pass")
+                if count:
+                    yield workstation.read_agent_cpu_s() - before_s
+
+
+def compare_additions(builds: Sequence[str], rounds: int) -> None:
+    rounds = min(rounds, len(_SMALL_PACKAGES))
+    this_s, other_s = (Median(list(measure_additions(build, rounds))) for build in builds)
+    print(f"add     {this_s:.1f} s  other {other_s:.1f} s  {this_s / other_s:.2f} x (target: 0.25)")
 
 
 def time_edits(workstation: Workstation, rounds: int) -> _Samples:
@@ -203,6 +255,7 @@ _BENCHMARKS: Final[dict[str, tuple[Callable[[Workstation, int], _Samples], str, 
     "cached": (time_cached_starts, "plain job", 1.5),
     "first": (time_first_starts, "uv sync", 1.3),
     "edit": (time_edits, "Ray", 0.5),
+    "conda": (time_conda_starts, "uv", 1.5),
 }
 
 
@@ -211,12 +264,16 @@ def main() -> None:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--only", choices=_BENCHMARKS, action="append")
+    parser.add_argument("--only", choices=[*_BENCHMARKS, "add"], action="append")
     parser.add_argument("--against", metavar="BUILD", help=AGAINST)
     options = parser.parse_args()
+    has_add = "add" in (options.only or ())
+    if has_add and not options.against:
+        parser.error("add needs --against")
     if options.against:
+        compare = compare_additions if has_add else compare_builds
         with checkouts(options.against) as builds:
-            compare_builds(builds, options.rounds)
+            compare(builds, options.rounds)
         return
     for name in options.only or _BENCHMARKS:
         measure, rival, target = _BENCHMARKS[name]
