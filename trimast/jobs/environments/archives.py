@@ -18,7 +18,7 @@ from trimast.net.client.uploads import CHUNK_BYTES, ContentChanged, Upload
 LIFETIME_S: Final = 24 * 3600
 """The time after which requirements without a lock file get newer versions."""
 ENTRIES_MAX: Final = 32
-_SETTINGS: Final = ("UV_", "PIP_", "CONDA_OVERRIDE_", "CONDARC")
+_SETTINGS: Final = ("UV_", "PIP_", "CONDA_OVERRIDE_", "CONDA_PREFIX", "CONDARC")
 """The prefixes of the variables that affect a resolution."""
 
 

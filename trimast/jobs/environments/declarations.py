@@ -19,6 +19,7 @@ PIXI_MANIFEST: Final = "pixi.toml"
 PIXI_FILES: Final = (PIXI_LOCK, PIXI_MANIFEST)
 CONDA_LOCK: Final = "conda-lock.yml"
 CONDA_FILES: Final = ("environment.yml", "environment.yaml", CONDA_LOCK)
+CONDA_SUFFIXES: Final = (".yml", ".yaml")
 CURRENT: Final = "current"
 """The entry of `requirements` that stands for the packages of the user's Python."""
 
@@ -154,6 +155,10 @@ def find_declaration(directory: Path) -> Path | None:
             is_workspace_member = declares_project(directory) and _find_workspace_lock(directory)
             return directory / (PYPROJECT if is_workspace_member else name)
     return find_project_file(directory)
+
+
+def is_conda_file(path: Path) -> bool:
+    return path.name in PIXI_FILES or path.suffix in CONDA_SUFFIXES
 
 
 def is_lock(path: Path) -> bool:

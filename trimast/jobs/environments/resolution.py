@@ -21,6 +21,7 @@ from trimast.jobs.environments.conda.stand_ins import resolve_around
 from trimast.jobs.environments.contents import Contents, applies_on_agents
 from trimast.jobs.environments.credentials import redact
 from trimast.jobs.environments.declarations import (
+    CONDA_SUFFIXES,
     CURRENT,
     LOCK,
     PIPFILE,
@@ -44,7 +45,11 @@ from trimast.jobs.environments.declarations import (
 )
 from trimast.jobs.environments.inputs import Request
 from trimast.jobs.environments.installed import InstalledPackages, list_versions
-from trimast.jobs.environments.interpreters import describe_running_python
+from trimast.jobs.environments.interpreters import (
+    describe_running_python,
+    find_active_prefix,
+    find_user_python,
+)
 from trimast.jobs.environments.local_packages import LocalPackages
 from trimast.jobs.environments.locks.reader import read_lock
 from trimast.jobs.environments.locks.releases import RecordedReleases
@@ -60,8 +65,7 @@ from trimast.jobs.environments.uv_commands import Uv
 from trimast.jobs.environments.wheels import read_metadata, write_wheel
 
 _PACKAGE_SUFFIXES: Final = (".whl", ".tar.gz", ".zip")
-_CONDA_SUFFIXES: Final = (".yml", ".yaml")
-_FILE_SUFFIXES: Final = (".txt", ".in", ".toml", ".lock", *_CONDA_SUFFIXES, *_PACKAGE_SUFFIXES)
+_FILE_SUFFIXES: Final = (".txt", ".in", ".toml", ".lock", *CONDA_SUFFIXES, *_PACKAGE_SUFFIXES)
 _INCLUDE_OPTIONS: Final = ("-r", "-c", "--requirement", "--constraint")
 _INCLUDE_LINE: Final = re.compile(
     rf"(?P<option>{'|'.join(_INCLUDE_OPTIONS)})[ =]*(?:file:(?://)?)?(?P<name>[^:]+)"
@@ -197,7 +201,7 @@ class _Resolution:
         directory = path.parent
         if path.name in PIXI_FILES:
             self._add_pixi_lock(directory / PIXI_LOCK)
-        elif path.suffix in _CONDA_SUFFIXES:
+        elif path.suffix in CONDA_SUFFIXES:
             self._add_environment_file(path)
         elif is_lock(path):
             self._add_project(directory, path)
@@ -236,6 +240,8 @@ class _Resolution:
         # This module is slow to import.
         from trimast.jobs.environments.conda.environment_files import EnvironmentFile
 
+        if not self._request.needs and (prefix := find_active_prefix()):
+            self._user_python = find_user_python([prefix])  # Its versions are preferred.
         file = EnvironmentFile(path, self._contents)
         packages = file.solve(self._contents.python, self._user_python.prefix)
         self._add_conda(packages)

@@ -9,7 +9,13 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Final
 
-from trimast.jobs.environments.declarations import CURRENT, SETUP_SCRIPT, is_lock, is_unlocked
+from trimast.jobs.environments.declarations import (
+    CURRENT,
+    SETUP_SCRIPT,
+    is_conda_file,
+    is_lock,
+    is_unlocked,
+)
 from trimast.jobs.environments.interpreters import (
     Interpreter,
     find_user_python,
@@ -49,8 +55,9 @@ def add_user_python(job: JobRequest, sources: Sources) -> Sources:
         job: It has its local modules, and its command still has its launcher.
     """
     requirements = sources.requirements
-    if requirements and all(is_lock(Path(entry)) for entry in requirements):
-        return sources
+    paths = [Path(entry) for entry in requirements or ()]
+    if paths and all(is_lock(path) or is_conda_file(path) for path in paths):
+        return sources  # These choose their own Python, and starting the user's takes time.
     is_default = takes_default_packages(job)
     if requirements and is_default:
         is_default = is_unlocked(Path(requirements[0])) and not job.is_long_lived
