@@ -67,10 +67,10 @@ def test_a_cache_in_a_sandbox_is_a_result_only_by_its_name(
     tmp_path: Path, pattern: str, outputs: tuple[str, ...], cached: set[str]
 ) -> None:
     (tmp_path / ".cache").mkdir()
-    for path in (".cache/token.json", ".cache/model.json", ".cache.json"):
+    for path in (".cache/token.json", ".cache/model.json", "cache.json"):
         (tmp_path / path).touch()
     files = read_results(tmp_path, pattern, threading.Lock(), outputs)
-    assert {fields["path"] for fields, _ in files} == {".cache.json", *cached}
+    assert {fields["path"] for fields, _ in files} == {"cache.json", *cached}
     assert not Contents(outputs).covers(".cache/*")
 
 
