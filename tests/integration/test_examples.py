@@ -109,6 +109,7 @@ def run_round_trip(shell: Shell) -> None:
     line = "sh -c 'echo $0 > table; echo $0 > ../out/plot; touch ~/.history'"
     shell.run(f"cd exp; trimast run --project .. --fetch -- {line} 1")
     assert shell.run("cat exp/table out/plot; ls -A out") == "1\n1\nold\nplot\n"
+    assert shell.run("cat .trimast-replaced/*/exp/table") == "old"
     shell.run(f"cd exp; trimast run --project .. -- {line} 2; echo edited > table")
     shell.run("cd exp; trimast job fetch last --in-place", code=1)
     shell.run("cd exp; trimast job fetch last --in-place --overwrite")

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Final, NamedTuple, Self
 
 from trimast.jobs.locations import JobLocations
-from trimast.jobs.receipts import RECEIPT, Copy, read_receipt
+from trimast.jobs.receipts import RECEIPT, REPLACED, Copy, read_receipt
 from trimast.net.client.responses import JobRow
 
 PATHS_SHOWN: Final = 3
@@ -45,7 +45,8 @@ class Destination:
         overwrites: Also replace the files of other jobs, and those that the user has changed.
         may_mix: Accept other files that could be taken for results.
         is_in_place: The directory stands for the sandbox. Files from before the submission are
-            replaced, as if the job had run there. Later jobs get the copies, which have no receipt.
+            replaced, as if the job had run there, and kept in `REPLACED`. Later jobs get the
+            copies, which have no receipt.
 
     Attributes:
         staging: Where to write the new files. It exists inside the `with` statement.
@@ -88,7 +89,7 @@ class Destination:
     def commit(
         self, staged: Mapping[str, Origin], existing: Mapping[str, Origin | None]
     ) -> str | None:
-        """Move the staged files into place, and return a warning if they are mixed with others.
+        """Move the staged files into place, and return a warning about the files that were there.
 
         Args:
             staged: The attempt that has written each new file.
@@ -120,10 +121,25 @@ class Destination:
         for path in (superseded | obstacles) - staged.keys():
             (self.directory / path).unlink()
             self._receipt.pop(path, None)
+        warning = None
+        if self._replaces_before_ns is not None:
+            warning = self._set_aside(obstacles & staged.keys())
         self._move(staged)
         if foreign:
             return f"the output of {self._name} was copied, but is {mixture}"
-        return None
+        return warning
+
+    def _set_aside(self, paths: Iterable[str]) -> str | None:
+        """Keep the files that would change. The job has not seen those that Git ignores."""
+        changing = [path for path in paths if not self._is_identical(path)]
+        if not changing:
+            return None
+        place = self.directory / REPLACED / os.path.basename(self._name)
+        for path in changing:
+            (place / path).parent.mkdir(parents=True, exist_ok=True)
+            shutil.move(self.directory / path, place / path)
+        place.with_name(".gitignore").write_text("*\n", encoding="ascii")
+        return f"the earlier contents of {self._format(changing)} are in {place}"
 
     def _find_obstacles(self, staged: Iterable[str]) -> set[str]:
         """Return the files and links in the place of a new file, or of one of its parents."""
@@ -174,12 +190,17 @@ class Destination:
         if self._yields_to(path, origin):
             return True
         old = self.directory / path
+        limit_ns = self._replaces_before_ns
+        is_file = origin is not None and not old.is_symlink()
+        if limit_ns is not None and is_file and old.stat().st_mtime_ns < limit_ns:
+            return True
+        return self._is_identical(path)
+
+    def _is_identical(self, path: str) -> bool:
+        old = self.directory / path
         new = self.staging / path
         if old.is_symlink() or new.is_symlink():
             return old.is_symlink() and new.is_symlink() and old.readlink() == new.readlink()
-        limit_ns = self._replaces_before_ns
-        if limit_ns is not None and origin is not None and old.stat().st_mtime_ns < limit_ns:
-            return True
         return filecmp.cmp(old, new, shallow=False)
 
     def _move(self, staged: Mapping[str, Origin]) -> None:

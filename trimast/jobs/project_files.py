@@ -16,7 +16,7 @@ from trimast.jobs.description import BadDescription
 from trimast.jobs.gitignore import IgnoreRules, TrackedFiles, read_outer_rules
 from trimast.jobs.packs import Entry
 from trimast.jobs.project import can_be_project
-from trimast.jobs.receipts import RECEIPT, Copy, read_receipt
+from trimast.jobs.receipts import RECEIPT, REPLACED, Copy, read_receipt
 from trimast.jobs.selection import Cause, Omission, Selection
 from trimast.model.units import MIB, format_mib
 
@@ -142,7 +142,9 @@ class ProjectWalk:
             may_be_source = child.is_dir(follow_symlinks=False) or name.endswith(".py")
             if not may_be_source or child.name.startswith("."):
                 return False
-        if child.name in (".git", "__pycache__", RECEIPT) or is_excluded(name, self.exclude):
+        if child.name in (".git", "__pycache__", RECEIPT, REPLACED):
+            return False
+        if is_excluded(name, self.exclude):
             return False
         may_be_directory = child.is_symlink() or child.is_dir()
         if may_be_directory and _is_setuptools_output(child.path):

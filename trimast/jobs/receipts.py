@@ -6,6 +6,8 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 RECEIPT: Final = ".trimast-fetched"
+REPLACED: Final = ".trimast-replaced"
+"""The directory with the earlier contents of the files that were replaced in place."""
 
 
 class Copy(NamedTuple):

@@ -475,7 +475,8 @@ def fetch(
     files, or mix with them, such as those of another job.
 
     With --in-place, DIR is the top of your project. That replaces the files that the job has
-    written too, unless you have changed them since its submission.
+    written too, unless you have changed them since its submission. Their earlier contents are kept
+    in .trimast-replaced.
     """
     with _open_source(target, store) as source:
         found = source.locate(name)
@@ -521,7 +522,8 @@ def fetch_in_place(
         fetched, gaps = outputs.download(found, pattern, destination.staging, is_in_place=True)
         outputs.confirm_job(client, found)
         report_gaps(found, gaps, is_partial=False)
-        destination.commit(dict.fromkeys(fetched, Origin()), {})
+        if warning := destination.commit(dict.fromkeys(fetched, Origin()), {}):
+            print_message(warning)
     print_caveats(found)
     paths = [os.path.relpath(top / path) for path in fetched]
     print_message(f"copied {join_names(paths)}" if paths else f"{name} has written no files")
