@@ -16,6 +16,7 @@ from trimast.jobs.environments.layout import (
     is_reserved,
 )
 from trimast.jobs.environments.redacted_files import redact_files
+from trimast.jobs.mentions import list_mentioned_names, walk_mentioned
 from trimast.jobs.packs import Entry, count_bytes
 from trimast.jobs.progress import TransferBar
 from trimast.jobs.project_files import (
@@ -181,13 +182,17 @@ def _select(
     entries.update((entry.name, entry) for entry in named)
     _check_count(entries.values())
     check_reserved_paths(job, given, entries.keys())
-    if given is not None:
+    omissions = [omission for omission in omissions if not _is_empty_directory(omission)]
+    ignored = _list_ignored_directories(project.omissions)
+    if given is not None and ignored:
+        mentioned = list_mentioned_names(entries.values())
         # A program that works here may write to a directory such as results/ without creating it.
-        for path in _list_ignored_directories(project.omissions):
+        for path in (path for top in ignored for path in walk_mentioned(top, mentioned)):
             entry = describe_empty_directory(path, given.resolve())
             if names.validate(entry) is None and not is_reserved(job, given, entry.name):
                 entries.setdefault(entry.name, entry)
-    omissions = [omission for omission in omissions if not _is_empty_directory(omission)]
+        used = {path for path in ignored if os.path.basename(path) in mentioned}
+        omissions = [each._replace(is_mentioned=each.path in used) for each in omissions]
     selection = Selection(list(entries.values()), omissions)
     if checkpoint := entries.get(find_checkpoint_path(job, given)):
         selection = _without_checkpoint(selection, checkpoint, paths)

@@ -24,10 +24,15 @@ class Cause(Enum):
 
 
 class Omission(NamedTuple):
-    """A file or a whole directory that a job lacks, with its absolute path on this machine."""
+    """A file or a whole directory that a job lacks, with its absolute path on this machine.
+
+    Attributes:
+        is_mentioned: The job's code names this directory, and would find it empty.
+    """
 
     path: str
     cause: Cause
+    is_mentioned: bool = False
 
 
 class Selection(NamedTuple):

@@ -81,8 +81,8 @@ def _list_notices(summary: Summary, limit: int | None) -> list[_Notice]:
         notices.append(_Notice(line, (line, summary.packages)))
     if summary.omissions:
         line = _describe_omissions(summary, limit, is_python=False)
-        is_broken = any(omission.cause in _COMMANDS for omission in summary.omissions)
-        notices.append(_Notice(line, None if is_broken else summary.omissions))
+        is_missed = any(each.is_mentioned or each.cause in _COMMANDS for each in summary.omissions)
+        notices.append(_Notice(line, None if is_missed else summary.omissions))
     if summary.unsent:
         notices.append(_Notice(_describe_unsent(summary.unsent, limit)))
     return notices
@@ -145,7 +145,7 @@ def _describe_packages(summary: Summary, limit: int | None, *, is_python: bool) 
     if summary.requirements is None:
         parts = ["packages: those of the agent"]
         if summary.lacks_declaration:
-            parts.append("to choose them, add a requirements.txt or a lock file")
+            parts.append("to choose them, activate your environment, or add a requirements.txt")
     else:
         source = join_names(summary.requirements, limit) or "no requirements"
         if not summary.is_locked:
