@@ -109,6 +109,7 @@ def make_plan(job: JobRequest, sources: Sources) -> Plan:
     planned = _add_script(job, sources)
     if sources.project is None and sends_local_code(job):
         planned = add_local_modules(planned)
+    planned = _add_python_path(planned, sources.project)
     sources = add_user_python(job._replace(files=planned.files), sources)
     archive = _obtain_environment(job, sources)
     if archive is None:
@@ -125,6 +126,17 @@ def make_plan(job: JobRequest, sources: Sources) -> Plan:
             planned = planned._replace(command=put_shims_on_path(command, shims))
     plan = Plan(planned, sources, archive, shims).with_files()
     return plan._replace(unsent=_list_unsent_arguments(plan))
+
+
+def _add_python_path(job: JobRequest, project: Path | None) -> JobRequest:
+    """Return a job with those entries of the user's PYTHONPATH that lie in its project."""
+    if project is None or "PYTHONPATH" in job.env or not sends_local_code(job):
+        return job
+    entries = map(os.path.realpath, filter(None, os.environ.get("PYTHONPATH", "").split(":")))
+    inside = [entry for entry in entries if Path(entry).is_relative_to(project)]
+    if not inside:
+        return job
+    return job._replace(env={**job.env, "PYTHONPATH": ":".join(inside)})
 
 
 def _list_unsent_arguments(plan: Plan) -> list[str]:
@@ -172,6 +184,11 @@ def _obtain_environment(job: JobRequest, sources: Sources) -> "Archive | None":
     except BadDescription as error:
         if job.asks_for_environment or sources.requirements != (CURRENT,):
             raise
+        if sources.imports:
+            raise BadDescription(
+                f"{error}; the job imports {sources.imports[0]} from {request.user_python.prefix}."
+                " If the agents have all that it needs, pass --requirements none"
+            ) from None
         # The agents may have all that the job needs.
         warn_once(f"the job lacks the packages of {request.user_python.prefix}; {error}")
         return None

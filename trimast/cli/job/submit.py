@@ -35,7 +35,7 @@ from trimast.cli.job.task_input import (
 )
 from trimast.jobs.api import JobApi
 from trimast.jobs.description import new_name
-from trimast.jobs.environments.sources import choose_for_command
+from trimast.jobs.environments.sources import choose_for_command, sends_local_code
 from trimast.jobs.environments.summary import Summary
 from trimast.jobs.environments.summary_text import describe_news
 from trimast.jobs.request import JobRequest, parse_job
@@ -372,11 +372,22 @@ def run(
         exit_code = watch.wait()
         if as_json:
             print(json.dumps(watch.ended))
+        if exit_code and not as_json:
+            _note_missing_project(job)
         if fetches and not (exit_code or job.runs_here):
             _fetch_files(client, name, job)
         elif not (as_json or job.runs_here):
             _note_result_files(masters, client, name)
     click.get_current_context().exit(exit_code)
+
+
+def _note_missing_project(job: JobRequest) -> None:
+    """Name a likely cause of a failure: a script that lacks the rest of its directory."""
+    sources = choose_for_command(job)
+    is_loose = sources.script_position is not None and sources.project is None
+    if is_loose and sends_local_code(job) and any(path.is_dir() for path in Path().glob("[!._]*")):
+        note = "only the script and its modules were sent; for the whole directory: --project ."
+        click.echo(f"trimast: {note}", err=True)
 
 
 def _fetch_files(client: JobApi, name: str, job: JobRequest) -> None:

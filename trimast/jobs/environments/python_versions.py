@@ -33,6 +33,8 @@ def intersect(requests: Iterable[str]) -> str:
 def choose_python(request: str, preferred: str) -> str:
     """Return one minor version, with its oldest allowed release if the request excludes others."""
     releases = _list_oldest_releases(request)
+    if not releases:
+        raise BadDescription("requirements: the packages of pip need Python 3.6 or later")
     minor = int(preferred.split(".")[1])
     if minor not in releases:
         minor = min((minor for minor in releases if minor >= AGENT_MINOR), default=max(releases))

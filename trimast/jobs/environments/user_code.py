@@ -5,11 +5,13 @@ submission passes through here, so slow modules are imported only for jobs with 
 """
 
 import os
+import sys
 from itertools import pairwise
 from pathlib import Path
 from typing import Final
 
 from trimast.jobs.environments.declarations import (
+    CONDA_SUFFIXES,
     CURRENT,
     SETUP_SCRIPT,
     is_conda_file,
@@ -18,9 +20,11 @@ from trimast.jobs.environments.declarations import (
 )
 from trimast.jobs.environments.interpreters import (
     Interpreter,
+    find_active_prefix,
     find_user_python,
     is_dedicated,
     is_installed_program,
+    is_isolated,
 )
 from trimast.jobs.environments.launchers import list_shell_words, split_shell_words
 from trimast.jobs.environments.programs import PYTHONS
@@ -56,6 +60,8 @@ def add_user_python(job: JobRequest, sources: Sources) -> Sources:
     """
     requirements = sources.requirements
     paths = [Path(entry) for entry in requirements or ()]
+    if paths and (active := _prefer_active_conda(job, sources, paths[0])):
+        return active
     if paths and all(is_lock(path) or is_conda_file(path) for path in paths):
         return sources  # These choose their own Python, and starting the user's takes time.
     is_default = takes_default_packages(job)
@@ -71,6 +77,23 @@ def add_user_python(job: JobRequest, sources: Sources) -> Sources:
         imports = interpreter.select_installed(_list_modules(job, sources) - {"trimast"})
         return sources._replace(interpreter=interpreter, imports=imports)
     return _add_undeclared(job, sources)
+
+
+def _prefer_active_conda(job: JobRequest, sources: Sources, declaration: Path) -> Sources | None:
+    """Return the sources with the active conda environment, if the job's code imports from it.
+
+    No declaration without a lock has both its Python and all that was installed by hand.
+    """
+    is_default = takes_default_packages(job) and not (job.is_long_lived or job.has_selection)
+    is_open = is_unlocked(declaration) or declaration.suffix in CONDA_SUFFIXES
+    prefix = find_active_prefix() if is_default and is_open and sys.platform == "linux" else None
+    if prefix is None or not (is_isolated(prefix) and os.path.isdir(prefix / "conda-meta")):
+        return None
+    interpreter = _find_python(job, sources)
+    imports = interpreter.select_installed(_list_modules(job, sources) - {"trimast"})
+    if not imports or interpreter.prefix != prefix or job.python_version:
+        return None
+    return sources._replace(requirements=(CURRENT,), interpreter=interpreter, imports=imports)
 
 
 def _add_undeclared(job: JobRequest, sources: Sources) -> Sources:

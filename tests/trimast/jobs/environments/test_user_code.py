@@ -13,9 +13,11 @@ from tests.harness.clients.python_projects import (
     write_files,
 )
 from tests.harness.clients.submission import prepare_submission
+from trimast.jobs.description import BadDescription
 from trimast.jobs.environments.inputs import OWN_PYTHON
 from trimast.jobs.environments.sources import choose_for_command
 from trimast.jobs.environments.summary_text import describe_summary
+from trimast.jobs.environments.user_code import add_user_python
 from trimast.jobs.plan import Plan, make_plan
 
 SITE = f"lib/python{OWN_PYTHON}/site-packages"
@@ -136,5 +138,16 @@ def test_packages_without_a_record_are_sent(
     assert list_planned("main.py") == ["beta==1.0", "wheels/lab", "wheels/old"]
 
     write_files(venv / SITE, {"lost-1.egg-info/PKG-INFO": "Name: lost\nVersion: 1\n"})
+    with pytest.raises(BadDescription, match=r"imports beta .* --requirements none"):
+        plan("main.py")
+    Path("main.py").write_text("import os\n")
     assert list_planned("main.py") is None
     assert "the job lacks the packages of" in caplog.text
+
+
+@pytest.mark.parametrize("declaration", ["requirements.txt", "environment.yml"])
+def test_an_active_conda_environment_replaces_a_declaration(venv: Path, declaration: str) -> None:
+    (venv / "conda-meta").mkdir()
+    Path(declaration).touch()
+    job = prepare_submission("--project=.", "main.py", is_local=False).job
+    assert add_user_python(job, choose_for_command(job)).requirements == ("current",)
