@@ -114,6 +114,7 @@ def run_round_trip(shell: Shell) -> None:
     shell.run("cd exp; trimast job fetch last --in-place", code=1)
     shell.run("cd exp; trimast job fetch last --in-place --overwrite")
     assert shell.run("cat exp/table out/plot") == "2\n2\n"
+    assert shell.run("sort .trimast-replaced/*/exp/table") == "edited\nold\n"
     assert not (shell.directory / ".history").exists()
 
 

@@ -185,7 +185,7 @@ def _select(
     omissions = [omission for omission in omissions if not _is_empty_directory(omission)]
     ignored = _list_ignored_directories(project.omissions)
     if given is not None and ignored:
-        mentioned = list_mentioned_names(entries.values())
+        mentioned = list_mentioned_names(job.words, entries.values())
         # A program that works here may write to a directory such as results/ without creating it.
         for path in (path for top in ignored for path in walk_mentioned(top, mentioned)):
             entry = describe_empty_directory(path, given.resolve())

@@ -118,12 +118,12 @@ class Destination:
                 f" of your own: {self._format(precious)}; use another directory, or pass"
                 " --overwrite (in Python: overwrite=True)"
             )
-        for path in (superseded | obstacles) - staged.keys():
-            (self.directory / path).unlink()
-            self._receipt.pop(path, None)
         warning = None
         if self._replaces_before_ns is not None:
-            warning = self._set_aside(obstacles & staged.keys())
+            warning = self._set_aside(obstacles)
+        for path in (superseded | obstacles) - staged.keys():
+            (self.directory / path).unlink(missing_ok=True)
+            self._receipt.pop(path, None)
         self._move(staged)
         if foreign:
             return f"the output of {self._name} was copied, but is {mixture}"
@@ -134,7 +134,9 @@ class Destination:
         changing = [path for path in paths if not self._is_identical(path)]
         if not changing:
             return None
-        place = self.directory / REPLACED / os.path.basename(self._name)
+        (self.directory / REPLACED).mkdir(exist_ok=True)
+        prefix = f"{os.path.basename(self._name)}."
+        place = Path(tempfile.mkdtemp(prefix=prefix, dir=self.directory / REPLACED))
         for path in changing:
             (place / path).parent.mkdir(parents=True, exist_ok=True)
             shutil.move(self.directory / path, place / path)

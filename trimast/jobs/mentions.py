@@ -16,11 +16,12 @@ _FILE_BYTES_MAX: Final = 256 * 1024
 _NAME: Final = re.compile(rb"""["'/ =]([\w.-]{1,100})(?=["'/])""")
 
 
-def list_mentioned_names(entries: Iterable[Entry]) -> set[str]:
-    """Return the words before a quote or a slash in the code among these files."""
+def list_mentioned_names(command: Iterable[str], entries: Iterable[Entry]) -> set[str]:
+    """Return the words before a quote or a slash in a command, and in the code among files."""
     code = (entry for entry in entries if entry.name.endswith(_SUFFIXES))
     small = (entry for entry in code if 0 < entry.size <= _FILE_BYTES_MAX)
-    names: set[bytes] = set()
+    paths = (word for word in command if "/" in word)
+    names = set(_NAME.findall(os.fsencode(f" {'/ '.join(paths)}/")))
     for entry in islice(small, _FILES_MAX):
         with suppress(OSError):  # The upload reports that.
             names.update(_NAME.findall(Path(entry.path).read_bytes()))

@@ -187,7 +187,7 @@ def _obtain_environment(job: JobRequest, sources: Sources) -> "Archive | None":
         if sources.imports:
             raise BadDescription(
                 f"{error}; the job imports {sources.imports[0]} from {request.user_python.prefix}."
-                " If the agents have all that it needs, pass --requirements none"
+                " Name a file with --requirements, or `none` if the agents have all that it needs"
             ) from None
         # The agents may have all that the job needs.
         warn_once(f"the job lacks the packages of {request.user_python.prefix}; {error}")

@@ -138,7 +138,7 @@ def test_packages_without_a_record_are_sent(
     assert list_planned("main.py") == ["beta==1.0", "wheels/lab", "wheels/old"]
 
     write_files(venv / SITE, {"lost-1.egg-info/PKG-INFO": "Name: lost\nVersion: 1\n"})
-    with pytest.raises(BadDescription, match=r"imports beta .* --requirements none"):
+    with pytest.raises(BadDescription, match=r"imports beta .* --requirements"):
         plan("main.py")
     Path("main.py").write_text("import os\n")
     assert list_planned("main.py") is None
