@@ -6,7 +6,7 @@ recognized again, so its response only needs the confirmation that any read need
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Hashable
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, replace
 from hashlib import blake2b
@@ -81,15 +81,14 @@ def identify_request(request: web.Request, options: ChangeOptions, body: bytes) 
     )
 
 
-class AttemptLocks:
-    """Lets one attempt of a request run at a time, so that the next one finds its outcome."""
+class KeyedLocks:
+    """Lets one request with each key run at a time, so that the next one finds its outcome."""
 
     def __init__(self) -> None:
-        self._running: dict[tuple[str, bytes], asyncio.Event] = {}
+        self._running: dict[Hashable, asyncio.Event] = {}
 
     @asynccontextmanager
-    async def hold(self, request: ClientRequest) -> AsyncIterator[None]:
-        key = (request.user, request.key)
+    async def hold(self, key: Hashable) -> AsyncIterator[None]:
         while key in self._running:
             await self._running[key].wait()
         self._running[key] = asyncio.Event()

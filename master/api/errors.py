@@ -35,12 +35,10 @@ class ApiError(Exception):
         self.status = status
         self.code = code
         self.reason = reason
-        self.refusal: Refused | None = None
 
     @classmethod
     def from_refusal(cls, refusal: Refused) -> "ApiError":
         error = cls(http_status_of(refusal.reason), refusal.detail, _CODES.get(refusal.reason))
-        error.refusal = refusal
         error.reason = _REASONS.get(refusal.reason)
         return error
 

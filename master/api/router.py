@@ -24,7 +24,7 @@ from aiohttp import web
 
 from trimast.auth.identity_directory import MASTERS_HEADER
 from trimast.auth.principal import current_user
-from trimast.master.api.changes import AttemptLocks, Change, ChangeOptions, identify_request
+from trimast.master.api.changes import Change, ChangeOptions, KeyedLocks, identify_request
 from trimast.master.api.errors import ApiError, NotLeader
 from trimast.master.api.forwarder import RequestForwarder
 from trimast.master.api.pages import Listing, PageRequest, encode_page
@@ -336,7 +336,7 @@ class Router:
         self._leader_check = leader_check
         self._registry = registry
         self._requests = requests
-        self._attempts = AttemptLocks()
+        self._attempts = KeyedLocks()
         self._forwarder = RequestForwarder(leader_check, has_just_resumed)
         # One listing runs at a time, which bounds both their memory and each loop iteration.
         self._listing_turn = FairSlots("listings", 1)
@@ -445,7 +445,7 @@ class Router:
         if declared.has_secret:
             data = b""
         identity = identify_request(request, options, data)
-        async with self._attempts.hold(identity):
+        async with self._attempts.hold((identity.user, identity.key)):
             leader = self._leader_check.leadership.leader
             if leader is None:
                 raise NotLeader

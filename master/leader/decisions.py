@@ -47,6 +47,7 @@ from trimast.master.leader.services.rolling_updates import on_job_changed, on_ro
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.access.auth import AccessCommand
 from trimast.master.registry.access.handover import HandOverJobs
+from trimast.master.registry.access.teams import choose_owner
 from trimast.master.registry.cluster.agents import (
     AdmitAgent,
     DrainAgent,
@@ -79,9 +80,9 @@ from trimast.master.registry.frameworks.tasks import (
     UpdateTaskStatus,
 )
 from trimast.master.registry.jobs.cron import RunCronJob
-from trimast.master.registry.jobs.records import size_of_info
 from trimast.master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
 from trimast.master.registry.jobs.retries import RetryWithVersion
+from trimast.master.registry.jobs.sizes import size_of_info
 from trimast.master.registry.jobs.starts import PrefetchInstances, RecordReservation, StartInstances
 from trimast.master.registry.jobs.submission import (
     ControlJob,
@@ -127,7 +128,7 @@ def on_command_requested(
         grant = access.grant_of(by) if is_enrolled else FULL_ACCESS
         budget = budget_for(state.settings, grant)
     if isinstance(command, SubmitJob):
-        user = state.registry.owner_name(by)
+        user = choose_owner(state.registry, command.info, state.registry.owner_name(by))
         error = command.validate_capacity(state.registry, user, budget, size_of_info(command.info))
         if error is not None:  # It would only fill the log.
             refusal = Refused(RefusalReason.OVERLOADED, error)

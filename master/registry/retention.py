@@ -7,7 +7,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from trimast.master.registry.jobs.records import size_of_strings
+from trimast.master.registry.jobs.sizes import size_of_strings
 from trimast.master.registry.records import FrameworkRecord, OperationRecord, TaskRecord
 from trimast.model.command import CommandInfo
 from trimast.model.container import ContainerInfo, ImageInfo

@@ -55,6 +55,7 @@ from trimast.model.agent import VolumeRecord
 from trimast.model.identity import is_master_name
 from trimast.model.ids import AgentId, FrameworkId, JobName, MasterId, OperationId, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, task_id_of
+from trimast.model.jobs.names import name_of
 from trimast.model.jobs.volumes import VolumeKey
 from trimast.model.resource_kind import plain
 from trimast.model.resources import NOTHING, Resources, total_of, total_scalars
@@ -324,7 +325,7 @@ class RegistryState:
     def usage_key_of(self, task: TaskRecord) -> UsageKey:
         """Return the key under which the task's usage is recorded."""
         if task.framework_id == JOBS:
-            name = str(task.instance_id.job).partition("@")[0]  # Runs count toward their cron job.
+            name = name_of(task.instance_id.job).partition("@")[0]  # A run is of its cron job.
         else:
             framework = self.frameworks.get(task.framework_id)
             name = task.framework_id if framework is None else framework.info.name

@@ -12,10 +12,13 @@ from time import process_time
 from typing import Any, Final, TypeVar
 
 from trimast.auth.principal import current_user
+from trimast.master.registry.access.ownership import name_of_job
 from trimast.master.registry.collections import add_key, drop_key
+from trimast.master.registry.jobs.names import find_named
+from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.state import RegistryState
-from trimast.model.ids import JobName
+from trimast.model.ids import JobName, TaskId
 from trimast.model.jobs.info import JOBS
 from trimast.process.fair_slots import FairSlots
 
@@ -155,9 +158,10 @@ def find_subject(registry: RegistryState, segments: Sequence[str]) -> Subject:
         case (_, _, "explanation"):
             return CLUSTER
         case ("jobs", name, *_):
-            return _find_job_subject(registry, name)
+            user = registry.owner_name(current_user())
+            return _find_job_subject(find_named(registry, user, name))
         case ("tasks", framework_id, task_id) if framework_id == JOBS:
-            return _find_job_subject(registry, task_id.rsplit(".", 2)[0])
+            return _find_job_subject(registry.jobs.find(name_of_job(TaskId(task_id))))
         case ("tasks", framework_id, task_id):
             return ("tasks", framework_id, task_id)
         case ("agents", agent_id) if agent_id in registry.agents:
@@ -168,11 +172,10 @@ def find_subject(registry: RegistryState, segments: Sequence[str]) -> Subject:
             return CLUSTER
 
 
-def _find_job_subject(registry: RegistryState, name: str) -> Subject:
-    job = registry.jobs.find(JobName(name))
+def _find_job_subject(job: JobRecord | None) -> Subject:
     if job is None or job.schedule is not None:  # A cron job shows its runs, which are other jobs.
         return CLUSTER
-    return job_subject(name)
+    return job_subject(job.info.name)
 
 
 def _list_changed(registry: RegistryState) -> Iterator[Subject]:

@@ -17,6 +17,7 @@ from trimast.jobs.request import JobRequest, parse_job
 from trimast.jobs.script_files import find_copied_script, refuse_directives
 from trimast.jobs.uploads import upload_plan
 from trimast.model.identity import IdentityKind
+from trimast.model.ids import JobName
 from trimast.model.jobs.items import JobItems
 from trimast.model.jobs.names import LAST
 from trimast.net.client.api_client import (
@@ -352,6 +353,11 @@ class JobApi:
         if name == LAST:
             return self.show(name)["job"]["name"]
         return name
+
+
+def key_of(job: JobRow) -> JobName:
+    """Return the job's part of its task ids, by which agents know it."""
+    return JobName(job.get("key", job["name"]))
 
 
 def has_finished(job: JobRow) -> bool:

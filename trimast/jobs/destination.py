@@ -64,7 +64,7 @@ class Destination:
         self._replaces_before_ns = job["submitted_at_ms"] * 10**6 if is_in_place else None
         self.directory: Final = directory
         self._name = job["name"]
-        self._job = f"{job['name']} {job['index']} {job['submitted_at_ms']}"
+        self._job = f"{os.path.basename(job['name'])} {job['index']} {job['submitted_at_ms']}"
         self._overwrites = overwrites
         self._may_mix = may_mix or job["is_service"]
         self._receipt: dict[str, Copy] = {}

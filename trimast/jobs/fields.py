@@ -237,6 +237,9 @@ class _CommonFields(TypedDict, total=False):
     Default: `0`."""
     role: str | None
     """Role whose share of the cluster the job uses. Default: `*`."""
+    shared: bool | None
+    """Let the members of the role read, control and update the job. It runs as the role's Unix
+    user, with the role's secrets and volumes. Default: `false`."""
     constraints: list[str] | tuple[str, ...] | None
     """Constraints on the attributes of agents. All of them must hold. Example: `["rack=r1",
     "os!=old", "ssd"]`."""

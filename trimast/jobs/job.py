@@ -300,7 +300,7 @@ class Job:
         found = self._locate()
         if not self.results:
             found = found.with_items(self._client)
-        target = Path(directory or found.job["name"])
+        target = Path(directory or Path(found.job["name"]).name)
         decided = self._select_decided(found, is_partial=partial)
         with Destination(target, found.job, overwrites=overwrite, may_mix=partial) as destination:
             fetched, gaps = outputs.download(decided, pattern, destination.staging)
@@ -618,7 +618,7 @@ def submit(
 
     Raises:
         ValueError: Names the invalid field.
-        Conflict: The name belongs to a finished job, to another user's, or to one that cannot be
+        Conflict: The name belongs to a finished job, to another's service, or to one that cannot be
             updated, or `check_index` does not match.
         ClusterError: The cluster cannot be reached, or refuses the job.
 
@@ -631,7 +631,7 @@ def submit(
     described = description(command, name=name, **fields)
     submission = connect(masters).submit(described, check_index=check_index, owner=owner)
     warn_about(submission)
-    return Job(described["name"], as_addresses(masters), submission["index"])
+    return Job(submission["name"], as_addresses(masters), submission["index"])
 
 
 def expand_signature(function: Callable[..., object], reserved: Container[str] = ()) -> None:

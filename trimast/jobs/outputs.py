@@ -13,7 +13,7 @@ from fnmatch import fnmatchcase
 from pathlib import Path, PurePosixPath
 from typing import Final
 
-from trimast.jobs.api import JobApi
+from trimast.jobs.api import JobApi, key_of
 from trimast.jobs.destination import Destination, Origin, find_origins
 from trimast.jobs.locations import Gaps, JobLocations, Location, locate, require_same_job
 from trimast.model.jobs.items import JobItems
@@ -49,7 +49,7 @@ def reader_for(job: JobRow, location: Location, pool: ConnectionPool | None = No
         agent=agent,
         agent_id=location.agent_id,
         agent_state=location.agent_state,
-        attempts=Attempts(job["name"], job["index"], location.numbers, location.attempt),
+        attempts=Attempts(key_of(job), job["index"], location.numbers, location.attempt),
         store=store,
         has_output=location.has_output,
         is_retryable=location.is_decided and not job["is_service"],

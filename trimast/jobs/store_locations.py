@@ -24,7 +24,7 @@ from trimast.model.jobs.manifest import (
     find_newest_revision,
     manifest_key,
 )
-from trimast.model.jobs.results import normalize_store, parse_job_directory
+from trimast.model.jobs.results import normalize_store, owner_directory, parse_job_directory
 from trimast.net.client.responses import JobRow
 from trimast.net.errors import Conflict, InvalidRequest, NotFound
 from trimast.stores.errors import StoreError
@@ -80,10 +80,12 @@ def _find_job(url: str, name: str) -> str:
         raise InvalidRequest(f"results: {error}") from None
     unreadable: list[str] = []
     urls = [url] if is_job else _list_jobs(url, unreadable)
+    user, _, bare_name = name.rpartition("/")
     candidates: list[tuple[int, str]] = []
     for job_url in urls:
         directory = parse_job_directory(job_url)
-        if directory is not None and directory.name == name:
+        is_of_user = not user or job_url.split("/")[-2] == owner_directory(user)
+        if directory is not None and directory.name == bare_name and is_of_user:
             candidates.append((directory.submitted_at_ms, job_url))
     if not candidates:
         delay = describe_listing_delay(url)

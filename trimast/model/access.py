@@ -70,7 +70,7 @@ class PossessionKind(StrEnum):
 class Extent(IntEnum):
     NONE = 0
     OWN = 1
-    """Only for the frameworks and jobs that this user has started."""
+    """Only for the frameworks and jobs that this user has started, and those of their teams."""
     ALL = 2
 
 
@@ -185,6 +185,20 @@ other users have exhausted the rest.
 """
 
 
+_TEAM: Final = "role:"
+"""The name of a user has no colon."""
+
+
+def team_of(role: str) -> str:
+    """Return the owner of the shared jobs of a role."""
+    return f"{_TEAM}{role}"
+
+
+def role_of_team(owner: str) -> str | None:
+    """Return the role whose team an owner is, or None for a user."""
+    return owner.removeprefix(_TEAM) if owner.startswith(_TEAM) else None
+
+
 def validate_permission(
     client: str, grant: Grant | None, verb: Verb, owner: str | None = None
 ) -> str | None:
@@ -192,11 +206,15 @@ def validate_permission(
 
     Args:
         grant: The user's permissions; None if there are none.
-        owner: The user who started the affected framework or job; None for other objects.
+        owner: The user or team that owns the affected framework or job; None for other objects.
     """
     extent = Extent.NONE if grant is None else grant.extent(verb)
     if extent is Extent.ALL or (extent is Extent.OWN and owner == client):
         return None
+    if grant is not None and extent is Extent.OWN and (role := role_of_team(owner or "")):
+        if grant.names_role(role):
+            return None
+        return f"{client} is not a member of the role {role}, whose shared work this is"
     if extent is Extent.OWN:
         whose = f"that of {owner}" if owner else "that"
         return f"{client} has the permission {verb} only for its own work, not for {whose}"

@@ -11,6 +11,7 @@ from urllib.parse import unquote, urlsplit
 from trimast.agent.sandbox.fetcher.sandbox_tree import SandboxTree
 from trimast.agent.sandbox.fetcher.settings import FetchFailed, Unavailable
 from trimast.agent.sandbox.fetcher.transfer import CheckedWriter, StopFlag
+from trimast.model.jobs.names import name_of
 from trimast.model.jobs.results import (
     BUCKET_SCHEMES,
     INPUTS_DIRECTORY,
@@ -101,7 +102,7 @@ class InputDownload:
             raise Unavailable(wanted.error)
         if wanted.error:
             raise FetchFailed(wanted.error)
-        self.tree.directory(f"{INPUTS_DIRECTORY}/{wanted.job}")
+        self.tree.directory(f"{INPUTS_DIRECTORY}/{name_of(wanted.job)}")
         pool = ThreadPoolExecutor(_THREADS, thread_name_prefix="input")
         try:
             numbers = self._select_missing(range(len(wanted.attempts)))
@@ -120,7 +121,7 @@ class InputDownload:
         return [number for number in numbers if number not in self.copied]
 
     def _directory_of(self, number: int) -> str:
-        return f"{INPUTS_DIRECTORY}/{self.wanted.job}/{number}"
+        return f"{INPUTS_DIRECTORY}/{name_of(self.wanted.job)}/{number}"
 
     def _copy_from_store(self, number: int) -> None:
         self.stop.check()

@@ -9,6 +9,7 @@ import msgspec
 
 from trimast.auth.principal import current_principal
 from trimast.master.api.errors import ApiError
+from trimast.master.api.jobs.names import show_name
 from trimast.master.api.pages import Listing
 from trimast.master.api.router import Body, Call, Count, route
 from trimast.master.auth.guard import MasterAccess
@@ -34,13 +35,16 @@ from trimast.model.access import (
     Grant,
     IdentityRecord,
     Level,
+    PossessionKind,
     TemplateTerms,
     TokenRecord,
     Verb,
+    role_of_team,
     validate_granted_roles,
 )
 from trimast.model.addresses import split_host_port
 from trimast.model.agent import parse_agent_limits
+from trimast.model.framework import validate_role
 from trimast.model.identity import MASTERS_ROOT, IdentityKind, is_name
 from trimast.model.token_limits import (
     SPARES_MAX,
@@ -55,6 +59,12 @@ if TYPE_CHECKING:  # See `master/auth/guard.py`.
     from trimast.master.auth.certificates import Signer
 
 LOGIN_MAX_MS: Final = 3_650 * DAY_MS
+_JOB_KINDS: Final = (
+    PossessionKind.JOB,
+    PossessionKind.CRON_JOB,
+    PossessionKind.FINISHED_JOB,
+    PossessionKind.JOB_UPLOAD,
+)
 
 
 class Permissions(Body, frozen=True):
@@ -346,7 +356,7 @@ class AccessRoutes:
         return Listing(
             list_possessions(call.registry),
             key=lambda possession: f"{possession.kind} {possession.name}",
-            row=lambda possession: possession,
+            row=lambda possession: _name_for_caller(call, possession),
             matches=lambda possession: possession.owner == user,
         )
 
@@ -377,9 +387,12 @@ class AccessRoutes:
         """Choose the Unix account with which the new tasks of a user run.
 
         Args:
-            user: The name of the user.
+            user: The name of the user, or `role:ROLE` for the shared jobs of a role.
         """
-        if user != MASTERS_ROOT:
+        if role := role_of_team(user):
+            if error := validate_role(role):
+                raise ApiError(400, f"the role {role!r:.80} {error}")
+        elif user != MASTERS_ROOT:
             _check_name(user)
         if body.login.isdecimal() or body.login == "root" or not body.login.isprintable():
             raise ApiError(400, f"login: must be the name of a login account, not {body.login!r}")
@@ -503,3 +516,9 @@ def _parse_digest(text: str) -> bytes:
         return bytes.fromhex(text)
     except ValueError:
         raise ApiError(400, "digest: is not hexadecimal") from None
+
+
+def _name_for_caller(call: Call, possession: Possession) -> Possession:
+    if possession.kind not in _JOB_KINDS:
+        return possession
+    return Possession(possession.owner, possession.kind, show_name(call.registry, possession.name))

@@ -4,11 +4,13 @@ The message of a task is free text. It may quote an item, a path, a URL or a lin
 """
 
 from dataclasses import replace
+from functools import partial
 from typing import TypeVar
 
 from msgspec import structs
 
 from trimast.auth.principal import current_principal
+from trimast.master.api.jobs.names import show_name
 from trimast.master.leader.scheduler.memory.failing_agents import FailedStart
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.state import RegistryState
@@ -60,7 +62,9 @@ def redact_task(row: TaskRow, owner: str) -> TaskRow:
 
 
 def redact_job(registry: RegistryState, job: JobRecord, row: JobRow) -> JobRow:
-    """Hide how a service or a cron job fails. Why a job is held or cancelled stays visible."""
+    """Name a job for the caller, and hide how it fails. Why it is held or cancelled stays."""
+    if (name := show_name(registry, row.key)) != row.name:
+        row = structs.replace(row, name=name)
     if not row.reason or may_read_output(job.owner):
         return row
     reason = describe_state(
@@ -70,6 +74,10 @@ def redact_job(registry: RegistryState, job: JobRecord, row: JobRow) -> JobRow:
 
 
 def redact_details(registry: RegistryState, job: JobRecord, details: JobDetails) -> JobDetails:
+    details = replace(details, job=redact_job(registry, job, details.job))
+    if schedule := details.schedule:
+        runs = [structs.replace(run, name=show_name(registry, run.key)) for run in schedule.runs]
+        details = replace(details, schedule=replace(schedule, runs=runs))
     if may_read_output(job.owner):
         return details
     rollout = details.rollout
@@ -77,7 +85,6 @@ def redact_details(registry: RegistryState, job: JobRecord, details: JobDetails)
         rollout = replace(rollout, reason=_hide(rollout.reason), error=_hide(rollout.error))
     return replace(
         details,
-        job=redact_job(registry, job, details.job),
         instances=without_output(job, details.instances),
         failures=without_output(job, details.failures),
         successes=without_output(job, details.successes),
@@ -97,14 +104,21 @@ def redact_report(job: JobRecord, report: JobReport) -> JobReport:
     return replace(report, failure_groups=groups, durations=durations)
 
 
-def redact_summary(summary: JobSummary) -> JobSummary:
+def redact_summary(registry: RegistryState, summary: JobSummary) -> JobSummary:
+    """Name the jobs for the caller, and hide the messages of those that the caller may not read."""
+    show = partial(show_name, registry)
     failing = []
     for job in summary.failing:
-        if may_read_output(job.owner):
-            failing.append(job)
-        else:
-            failing.append(job.without_message())
-    return replace(summary, failing=failing)
+        named = replace(job, name=show(job.name), failed_job=show(job.failed_job))
+        failing.append(named if may_read_output(job.owner) else named.without_message())
+    waiting = summary.longest_waiting
+    return replace(
+        summary,
+        failing=failing,
+        longest_waiting=waiting and replace(waiting, name=show(waiting.name)),
+        set_aside=tuple(map(show, summary.set_aside)),
+        forbidden=tuple(map(show, summary.forbidden)),
+    )
 
 
 def describe_failed_start(start: FailedStart) -> str:

@@ -13,6 +13,7 @@ from trimast.auth.principal import current_principal
 from trimast.master.api.access.redaction import describe_failed_start, redact_summary
 from trimast.master.api.cluster.drill_routes import is_owner
 from trimast.master.api.errors import ApiError, NotLeader
+from trimast.master.api.jobs.names import show_name
 from trimast.master.api.router import Call, route
 from trimast.master.autopilot.driver import AutopilotDriver
 from trimast.master.config import MasterConfig
@@ -200,12 +201,14 @@ class StatusRoutes:
         paused = {name: pool.error for name, pool in registry.pools.items() if pool.is_paused}
         return ClusterSummary(
             agents=agents,
-            jobs=redact_summary(summarize_jobs(registry, self._clock_ms())),
+            jobs=redact_summary(registry, summarize_jobs(registry, self._clock_ms())),
             backup=backups,
             paused_pools=paused,
             master_tokens=self._list_master_tokens(),
             master_identities=registry.access.master_ids,
-            lost_results=registry.jobs.list_lost(),
+            lost_results={
+                show_name(registry, key): count for key, count in registry.jobs.list_lost().items()
+            },
             underreplicated_jobs=dict(self._content_quorum.scarce_jobs),
             orphans=count_orphans(registry),
             is_locking_out=registry.access.is_locking_out,

@@ -8,6 +8,7 @@ from typing import Final
 from trimast.auth.principal import current_principal
 from trimast.master.api.access.redaction import may_read_output, redact_task, without_output
 from trimast.master.api.errors import ApiError
+from trimast.master.api.jobs.names import look_up
 from trimast.master.api.pages import Listing, PageRequest
 from trimast.master.api.router import Body, Call, Count, has_labels, route
 from trimast.master.leader.events import PauseRequested
@@ -22,7 +23,7 @@ from trimast.master.views.jobs.attempts import AttemptRow, attempt_row, deciding
 from trimast.master.views.jobs.finished_tasks import FinishedTask, find_finished_task, seek_tasks
 from trimast.master.views.rows import TaskRow, task_row
 from trimast.model.access import Verb
-from trimast.model.ids import FrameworkId, JobName, TaskId, TaskKey
+from trimast.model.ids import FrameworkId, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, InstanceId, task_id_of
 from trimast.model.task_lifecycle import TaskState
 
@@ -194,7 +195,7 @@ class TaskRoutes:
         """
         registry = call.registry
         if framework_id == JOBS:
-            task_id = _find_latest_task_id(registry, task_id) or task_id
+            task_id = _find_latest_task_id(call, task_id) or task_id
         key = TaskKey(FrameworkId(framework_id), TaskId(task_id))
         task = _find_launch(registry, key, fence)
         is_of_job = task is None and framework_id == JOBS
@@ -304,12 +305,14 @@ class TaskRoutes:
         await call.submit(lambda number: PauseRequested(number, *key, paused=False))
 
 
-def _find_latest_task_id(registry: RegistryState, instance_name: str) -> TaskId | None:
+def _find_latest_task_id(call: Call, instance_name: str) -> TaskId | None:
     """Return the id of the latest task of an instance such as `web.0`, or None if it has none."""
-    name, _, digits = instance_name.partition(".")
-    if not re.fullmatch("[0-9]{1,9}", digits):
+    registry = call.registry
+    name, _, digits = instance_name.rpartition(".")
+    named = look_up(call, name)
+    if named is None or not re.fullmatch("[0-9]{1,9}", digits):
         return None
-    job = JobName(name)
+    job = named.info.name
     number = int(digits)
     instance = registry.jobs.instance(job, number)
     if instance is not None and instance.is_running:

@@ -14,6 +14,7 @@ from trimast.master.registry.jobs.records import JobRecord, JobState
 from trimast.master.registry.jobs.state import INDEXES_PER_BLOCK
 from trimast.master.registry.state import RegistryState
 from trimast.master.views.jobs.rows import JobRow, job_row
+from trimast.model.jobs.names import name_of
 
 _INDEX_DIGITS: Final = 16
 _ORDER: Final = attrgetter("index", "info.name")
@@ -36,15 +37,19 @@ def select_jobs(
     words = search.lower().split()
 
     def has_words(job: JobRecord) -> bool:
-        text = f"{job.info.name} {job.owner} {registry.jobs.state_of(job)}".lower()
+        text = f"{job.user}/{name_of(job.info.name)} {registry.jobs.state_of(job)}".lower()
         return all(map(text.__contains__, words))
+
+    def has_name(job: JobRecord) -> bool:
+        name = name_of(job.info.name)
+        return fnmatchcase(f"{job.user}/{name}" if "/" in pattern else name, pattern)
 
     def matches(job: JobRecord) -> bool:
         return (
             (includes_finished or job.ended_at_ms is None)
-            and (not owner or owner == job.owner)
+            and (not owner or owner == job.user)
             and (state is None or state is registry.jobs.state_of(job))
-            and (not pattern or fnmatchcase(job.info.name, pattern))
+            and (not pattern or has_name(job))
             and (not words or has_words(job))
             and (not labels or has_labels(job.info.run.template.labels, labels))
         )

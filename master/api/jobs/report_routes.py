@@ -13,7 +13,8 @@ import msgspec
 from trimast.auth.principal import current_principal, current_user
 from trimast.master.api.access.redaction import may_read_output, redact_report, without_output
 from trimast.master.api.errors import ApiError
-from trimast.master.api.jobs.routes import find_job, find_like, refresh_job
+from trimast.master.api.jobs.names import find_job, show_name
+from trimast.master.api.jobs.routes import find_like, refresh_job
 from trimast.master.api.pages import Listing, PageRequest
 from trimast.master.api.router import Call, Count, route
 from trimast.master.registry.jobs.records import JobRecord
@@ -148,7 +149,10 @@ class ReportRoutes:
         job = find_job(call, name)
         may_read = may_read_output(job.owner)
         may_control = current_principal().validate_permission(Verb.CONTROL, job.owner) is None
-        return JobDefinition(define_job(job, may_read_output=may_read), may_read, may_control)
+        show = partial(show_name, call.registry)
+        return JobDefinition(
+            define_job(job, may_read_output=may_read, show=show), may_read, may_control
+        )
 
     @route("GET", "/v1/jobs/{name}/items", Verb.VIEW)
     async def show_job_items(self, call: Call, name: str) -> JobItems:

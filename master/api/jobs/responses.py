@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass
 
+from trimast.master.api.jobs.names import show_name
 from trimast.master.api.router import Call
 from trimast.master.registry.request_outcomes import JobRevision, RequestOutcome
 from trimast.master.views.jobs.explanations import warnings_about
@@ -50,7 +51,7 @@ def describe_submission(
     call: Call, job: JobRevision, *, is_changed: bool, notes: tuple[str, ...] = ()
 ) -> Submission:
     return Submission(
-        name=job.name,
+        name=show_name(call.registry, job.name),
         index=job.index,
         version=job.version,
         modify_index=job.modify_index,
@@ -73,4 +74,5 @@ async def replay_action(_routes: object, call: Call, outcome: RequestOutcome) ->
     item = ""
     if "number" in path and job is not None and job.index == outcome.job.index:
         item = item_of(job, int(path["number"]))
-    return JobActionResult(outcome.job.name, is_changed=outcome.refusal is None, item=item)
+    name = show_name(call.registry, outcome.job.name)
+    return JobActionResult(name, is_changed=outcome.refusal is None, item=item)

@@ -5,12 +5,14 @@ from typing import Annotated, Any
 
 import msgspec
 import structlog
+from msgspec.structs import replace
 
 from trimast.auth.principal import current_principal
 from trimast.master.api.access.redaction import may_read_output
 from trimast.master.api.errors import ApiError
+from trimast.master.api.jobs.names import find_job, show_name
 from trimast.master.api.jobs.parser import check_launchable
-from trimast.master.api.jobs.routes import JobActionRequest, find_job, find_like, find_revision
+from trimast.master.api.jobs.routes import JobActionRequest, find_like, find_revision
 from trimast.master.api.jobs.stored_files import HoldFiles, require_files
 from trimast.master.api.router import Body, Call, Count, route
 from trimast.master.registry.access.ownership import bind_stored_files
@@ -25,10 +27,12 @@ from trimast.master.registry.request_outcomes import JobRevision, RequestOutcome
 from trimast.master.views.jobs.definition import define_job
 from trimast.master.views.jobs.explanations import warnings_about
 from trimast.model.access import Verb
+from trimast.model.ids import JobName
 from trimast.model.jobs import changes
 from trimast.model.jobs.choices import LOST_MAX
 from trimast.model.jobs.image_reference import is_tag
 from trimast.model.jobs.info import JobInfo
+from trimast.model.jobs.names import name_of
 from trimast.model.jobs.validation import check_job
 from trimast.model.refusal import Refused
 from trimast.model.task import image_name_of
@@ -141,7 +145,7 @@ class RetryRoutes:
         _check_changeable(call, job, has_new_code=update)
         uploaders = {uri.uploader for uri in job.info.run.template.command.uris if uri.is_stored}
         return RetryBase(
-            name=job.info.name,
+            name=show_name(call.registry, job.info.name),
             version=job.version,
             modify_index=job.modify_index,
             fields=define_job(job, may_read_output=may_read_output(job.owner)),
@@ -195,7 +199,7 @@ def _build_command(
 
 def _describe(call: Call, job: JobRevision, *, is_changed: bool) -> RetryResult:
     warnings = warnings_about(call.leader.state, job.name) if is_changed else []
-    return RetryResult(job.name, is_changed, job.version, warnings)
+    return RetryResult(show_name(call.registry, job.name), is_changed, job.version, warnings)
 
 
 def _find_listed(call: Call, name: str) -> JobRecord:
@@ -210,7 +214,7 @@ def _find_listed(call: Call, name: str) -> JobRecord:
 
 
 def _check_changeable(call: Call, job: JobRecord, *, has_new_code: bool) -> None:
-    if error := validate_new_version(job, call.user, has_new_code=has_new_code):
+    if error := validate_new_version(call.registry, job, call.user, has_new_code=has_new_code):
         raise ApiError(409, error)
 
 
@@ -261,6 +265,6 @@ def _apply_changes(info: JobInfo, body: RetryRequest) -> JobInfo:
         info = changes.with_memory(info, body.memory)
     if body.time_limit is not None:
         info = changes.with_time_limit(info, body.time_limit)
-    check_job(info)
+    check_job(replace(info, name=JobName(name_of(info.name))))
     check_launchable(info)
     return info

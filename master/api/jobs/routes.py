@@ -2,8 +2,7 @@
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from itertools import islice
-from typing import Annotated, Final, Literal
+from typing import Annotated, Literal
 
 import msgspec
 import structlog
@@ -15,8 +14,10 @@ from trimast.master.api.access.redaction import (
     redact_job,
     without_output,
 )
+from trimast.master.api.changes import KeyedLocks
 from trimast.master.api.errors import ApiError
 from trimast.master.api.jobs.listing import select_jobs
+from trimast.master.api.jobs.names import bind_names, find_job, look_up, show_name
 from trimast.master.api.jobs.parser import keep_grace_of_1_0, keep_strategy_of_1_1, parse_job
 from trimast.master.api.jobs.responses import (
     JobActionResult,
@@ -32,7 +33,6 @@ from trimast.master.api.router import WAIT_MAX_MS, Body, Call, Count, route
 from trimast.master.discovery.catalog import read_addresses
 from trimast.master.leader.services.replacements import can_move
 from trimast.master.registry.access.ownership import bind_stored_files
-from trimast.master.registry.jobs.dependencies import MissingDependency
 from trimast.master.registry.jobs.records import JobRecord, JobState, StopReason
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, ScaleJob, SubmitJob
@@ -63,7 +63,8 @@ from trimast.master.views.jobs.rows import (
 from trimast.model.access import Verb
 from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.ids import JobName
-from trimast.model.jobs.names import LAST, NAME_CHARS_MAX, TIME_CHARS
+from trimast.model.jobs.info import JobInfo
+from trimast.model.jobs.names import KEY_MARK, NAME_CHARS_MAX
 from trimast.model.jobs.notes import list_notes
 from trimast.model.jobs.patterns import validate_pattern
 from trimast.model.jobs.spec import JobSpec
@@ -76,9 +77,8 @@ from trimast.process.event_loop import Slice, rest, run_in_slices
 
 log = structlog.get_logger()
 
-_Name = Annotated[str, msgspec.Meta(max_length=NAME_CHARS_MAX + TIME_CHARS)]
+_Name = Annotated[str, msgspec.Meta(max_length=2 * NAME_CHARS_MAX)]
 _User = Annotated[str, msgspec.Meta(max_length=256)]
-_SUGGESTED_JOBS_MAX: Final = 1_000
 
 
 class JobActionRequest(Body, frozen=True):
@@ -150,6 +150,7 @@ class JobRoutes:
         self._hold_files = hold_files
         self._policy = policy
         self._changes = changes
+        self._names = KeyedLocks()
 
     @route("GET", "/v1/jobs", Verb.VIEW)
     async def list_jobs(
@@ -167,7 +168,7 @@ class JobRoutes:
 
         Args:
             completed: Include finished jobs.
-            name: Only jobs with this name, in which `*` stands for any text.
+            name: Only jobs with this `NAME` or `USER/NAME`, in which `*` stands for any text.
             label: Only jobs with all these labels, each given as `KEY` or `KEY=VALUE`.
             state: Only jobs in this state. The state of a finished job implies `completed`.
             owner: Only the jobs of this user.
@@ -202,8 +203,8 @@ class JobRoutes:
         Args:
             check_index: Respond with 412 unless the job has this `modify_index`. With 0, the job
                 must not exist.
-            owner: The user whose job this updates; by default, you. If the job belongs to somebody
-                else, the response is 409.
+            owner: The user whose job this updates; by default, you. If a service of somebody
+                else has the name, the response is 409.
         """
         try:
             job = await read_input(len(body), parse_job, body, self._policy().default_store)
@@ -212,12 +213,17 @@ class JobRoutes:
         principal = current_principal()
         if job.policy.role == DEFAULT_ROLE and principal.grant is not None:
             job = job.with_policy(role=principal.grant.default_role(principal.name))
-        job = bind_stored_files(call.registry, job, principal.uploader)
-        if known := call.registry.jobs.records.get(job.name):
-            job = await keep_grace_of_1_0(job, known.info, body)
-            job = await keep_strategy_of_1_1(job, known.info, body)
-        command = SubmitJob(job, call.request_id, check_index=check_index, owner=owner)
-        return await commit_job(call, command, self._hold_files)
+        _check_team(call, job)
+        async with self._names.hold(job.name):  # Otherwise two users could choose the same key.
+            job = bind_names(call, job, owner or call.user)
+            job = bind_stored_files(call.registry, job, principal.uploader)
+            if known := call.registry.jobs.records.get(job.name):
+                job = await keep_grace_of_1_0(job, known.info, body)
+                job = await keep_strategy_of_1_1(job, known.info, body)
+            command = SubmitJob(job, call.request_id, check_index=check_index, owner=owner)
+            if taken := command.validate_owner(call.registry, call.user):
+                raise ApiError(409, taken)  # The commit would speak of permissions.
+            return await commit_job(call, command, self._hold_files)
 
     @route("POST", "/v1/job-states", Verb.VIEW, is_read=True)
     async def get_job_states(
@@ -232,11 +238,10 @@ class JobRoutes:
         Args:
             wait_ms: How long to wait for `until`. An unknown job counts as finished.
         """
-        names = [JobName(name) for name in body.names]
-        if LAST in body.names:
-            # The search for the newest job is linear, so it runs once for all names.
-            aliases: dict[str, JobName] = {LAST: JobName(_newest_own(call))}
-            names = [aliases.get(name, name) for name in names]
+        # The search for the newest job is linear, so it runs once for all names.
+        found = {name: look_up(call, name) for name in dict.fromkeys(body.names)}
+        keys = {name: job.info.name for name, job in found.items() if job is not None}
+        names = [keys.get(name, JobName("")) for name in body.names]
         await wait_for_jobs(
             self._changes, call.registry, names, wait_ms / 1000, for_all=body.until == "all"
         )
@@ -269,8 +274,7 @@ class JobRoutes:
             return redact_details(
                 call.registry, job, brief_details(call.leader.state, job, call.leader.clock_ms())
             )
-        name = find_job(call, name).info.name
-        addresses = await read_addresses(call.registry, name)
+        addresses = await read_addresses(call.registry, find_job(call, name).info.name)
         job = find_job(call, name)
         number: int | None = None
         if instance is not None:
@@ -391,12 +395,12 @@ class JobRoutes:
             name: The name of the job, or `last`.
             check_index: Respond with 412 unless the job has this `modify_index`.
         """
-        name = find_job(call, name).info.name
-        command = ScaleJob(name, body.count, check_index=check_index)
+        key = find_job(call, name).info.name
+        command = ScaleJob(key, body.count, check_index=check_index)
         async with require_files(self._hold_files, call, command):
             response = await call.commit(command)
         is_changed = not isinstance(response.outcome, Refused)
-        return describe_submission(call, find_revision(call, name), is_changed=is_changed)
+        return describe_submission(call, find_revision(call, key), is_changed=is_changed)
 
     @route("POST", "/v1/jobs/{name}/forget", Verb.CONTROL, replay=replay_action)
     async def forget_job(self, call: Call, name: str, body: JobActionRequest) -> JobActionResult:
@@ -427,7 +431,7 @@ class JobRoutes:
             number: The number of the instance, from 0.
         """
         job = find_job(call, name)
-        name = job.info.name
+        name = show_name(call.registry, job.info.name)
         index = parse_number(job, number)
         if job.info.policy.is_service or job.info.policy.is_gang or job.schedule is not None:
             raise ApiError(
@@ -438,7 +442,7 @@ class JobRoutes:
             )
         if instance_row(call.registry, job, index).state in ("done", "failed", "cancelled"):
             return JobActionResult(name, is_changed=False, item=item_of(job, index))
-        await call.commit(StopInstances(name, (index,), StopReason.WITHDRAWN))
+        await call.commit(StopInstances(job.info.name, (index,), StopReason.WITHDRAWN))
         return JobActionResult(name, is_changed=True, item=item_of(job, index))
 
     @route("POST", "/v1/jobs/{name}/instances/{number}/move", Verb.CONTROL, replay=replay_action)
@@ -450,9 +454,9 @@ class JobRoutes:
             number: The number of the instance, from 0.
         """
         job = find_job(call, name)
-        name = job.info.name
+        name = show_name(call.registry, job.info.name)
         index = parse_number(job, number)
-        instance = call.registry.jobs.instance(name, index)
+        instance = call.registry.jobs.instance(job.info.name, index)
         is_running = instance is not None and instance.is_running and not instance.stopping
         if is_running and job.info.run.claims:
             raise ApiError(
@@ -464,7 +468,7 @@ class JobRoutes:
                 f"no other agent can take {name}.{index} now, so it keeps running; to restart the "
                 f"job where it can run: trimast job restart {name}",
             )
-        response = await call.commit(StopInstances(name, (index,), StopReason.MOVED))
+        response = await call.commit(StopInstances(job.info.name, (index,), StopReason.MOVED))
         is_changed = not isinstance(response.outcome, Refused) and bool(response.outcome.tasks)
         return JobActionResult(name, is_changed, item_of(job, index))
 
@@ -478,10 +482,8 @@ async def commit_job(call: Call, command: SubmitJob, hold_files: HoldFiles) -> S
         async with require_files(hold_files, call, command):
             response = await call.commit(command)
     except ApiError as error:
-        # The registry knows that a dependency is missing, but not what the caller may have meant.
-        refusal = error.refusal
-        if isinstance(refusal, MissingDependency) and (advice := _suggest_name(call, refusal.name)):
-            raise ApiError(error.status, f"{error}; {advice}") from None
+        if KEY_MARK in job.name:  # The registry knows only the key.
+            error.args = (str(error).replace(job.name, show_name(call.registry, job.name)),)
         raise
     stored = call.registry.jobs.find(job.name)
     notes = list(list_notes(job))
@@ -495,10 +497,18 @@ async def commit_job(call: Call, command: SubmitJob, hold_files: HoldFiles) -> S
     return describe_submission(call, revision, is_changed=is_changed, notes=tuple(notes))
 
 
+def _check_team(call: Call, job: JobInfo) -> None:
+    has_no_team = job.policy.role == DEFAULT_ROLE and call.registry.access.has_authority
+    if job.policy.is_shared and has_no_team:
+        raise ApiError(400, "shared: needs the role whose members share the job; pass --role")
+
+
 def find_revision(call: Call, name: JobName) -> JobRevision:
     """Return the job as this request has left it. A later command may be applied already."""
     if call.outcome is None or call.outcome.job is None:  # The registry keeps no revision.
-        job = find_job(call, name)
+        job = call.registry.jobs.find(name)
+        if job is None:
+            raise ApiError(404, f"{name} was forgotten meanwhile", reason=ErrorReason.JOB_UNKNOWN)
         return JobRevision(name, job.index, job.version, modify_index=0)
     return call.outcome.job
 
@@ -507,16 +517,16 @@ async def _control(
     call: Call, name: str, action: JobAction, body: JobActionRequest
 ) -> JobActionResult:
     job = find_job(call, name)
-    name = job.info.name
+    name = show_name(call.registry, job.info.name)
     if action in (JobAction.RESTART, JobAction.HOLD) and job.ended_at_ms is not None:
         raise ApiError(409, f"cannot {action} {name}: it has finished; see: trimast job retry")
     if action is JobAction.FORGET and job.ended_at_ms is None:
         raise ApiError(409, f"{name} has not finished; first run: trimast cancel {name}")
-    if name not in call.registry.jobs.records:
+    if job.info.name not in call.registry.jobs.records:
         return JobActionResult(name, is_changed=False)
     if action is JobAction.RELEASE and (error := validate_job_release(call.leader.state, job)):
         raise ApiError(409, f"{name} was not released: {error}")
-    response = await call.commit(ControlJob(name, action, body.reason))
+    response = await call.commit(ControlJob(job.info.name, action, body.reason))
     log.info("job_action_requested", job=name, action=action, reason=body.reason)
     return JobActionResult(name, not isinstance(response.outcome, Refused))
 
@@ -530,16 +540,6 @@ async def find_like(call: Call, job: JobRecord, number: int) -> list[int]:
         raise ApiError(409, f"{name}.{number} has not failed; see: trimast job show {name}")
     letters = InstanceStates(registry, job, 0, job.next).letters
     return await run_in_slices(select_like(registry.jobs.attempts.of(name), letters, example))
-
-
-def find_job(call: Call, name: str) -> JobRecord:
-    job = call.registry.jobs.find(_resolve_name(call, name))
-    if job is not None:
-        return job
-    if name == LAST:
-        raise ApiError(404, f"`{LAST}` is your newest job, but you have none; see: trimast jobs")
-    advice = _suggest_name(call, name) or "see: trimast jobs --completed"
-    raise ApiError(404, f"there is no job {name:.250}; {advice}", reason=ErrorReason.JOB_UNKNOWN)
 
 
 def refresh_job(call: Call, job: JobRecord) -> JobRecord:
@@ -556,7 +556,9 @@ def find_with_attempts(call: Call, name: str) -> JobRecord:
     name = job.info.name
     if job.schedule is not None:
         runs = job.schedule.runs
-        latest = f"the latest is {runs[-1]}" if runs else "none has started yet"
+        latest = "none has started yet"
+        if runs:
+            latest = f"the latest is {show_name(call.registry, runs[-1])}"
         raise ApiError(409, f"{name} is a cron job, so name one of its runs; {latest}")
     if name not in jobs.records and name not in jobs.attempts.pages and job.next:
         stored = ""
@@ -575,39 +577,6 @@ def _numbers_of(job: JobRecord, instance: int | None) -> range:
     if instance is None:
         return range(job.next)
     return range(parse_number(job, str(instance)), instance + 1)
-
-
-def _suggest_name(call: Call, name: str) -> str | None:
-    """Recognize Slurm's JOB_INDEX, and the name of a recent job without its random suffix."""
-    stem, _, index = name.rpartition("_")
-    array = call.registry.jobs.find(_resolve_name(call, stem))
-    if array is not None and index.isdecimal():
-        items = array.info.run.items
-        if not items or index in items:
-            number = items.index(index) if items else index
-            return f"the instance with the index {index:.20} is {array.info.name}.{number}"
-    user = call.user
-    recent = islice(reversed(call.registry.jobs.records.values()), _SUGGESTED_JOBS_MAX)
-    for job in recent:
-        if job.owner == user and job.info.name.startswith(f"{name}-"):
-            return f"did you mean {job.info.name}?"
-    return None
-
-
-def _resolve_name(call: Call, name: str) -> JobName:
-    """Return the name, with `last` replaced by the name of the caller's newest job."""
-    if name == LAST:
-        return JobName(_newest_own(call))
-    return JobName(name)
-
-
-def _newest_own(call: Call) -> str:
-    """Return the name of the caller's newest job that is not a run of a cron job, or `last`."""
-    user = call.user
-    for name, job in reversed(call.registry.jobs.records.items()):
-        if job.owner == user and not job.is_run:
-            return name
-    return LAST
 
 
 def parse_number(job: JobRecord, text: str) -> int:

@@ -25,7 +25,7 @@ ADDED_KEYS: Final[Mapping[str, set[str]]] = {
     "AuditCheck": {"copy_error", "is_partial"},
     "ClusterSummary": {"policy_conflicts", "spares_max", "unstarted_masters"},
     "FailingJob": {"skipped_runs"},
-    "JobRow": {"has_checkpoints"},
+    "JobRow": {"has_checkpoints", "is_shared", "key"},
     "KnownName": {"template"},
     "MasterStatus": {"ignored_settings"},
 }

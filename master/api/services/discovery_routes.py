@@ -12,6 +12,7 @@ from aiohttp import web
 
 from trimast.master.api.cluster.status_routes import TargetGroup
 from trimast.master.api.errors import ApiError
+from trimast.master.api.jobs.names import look_up
 from trimast.master.api.router import WAIT_MAX_MS, Call, route
 from trimast.master.discovery.catalog import AddressReader, ServiceAddresses, StaleRegistry
 from trimast.master.registry.jobs.records import JobRecord
@@ -99,14 +100,18 @@ class ServiceRoutes:
             wait: Wait at most a minute for `version` to differ from this value.
             format: `prometheus` selects the format of `http_sd_configs`.
         """
+        job = look_up(call, name)
+        # A service may be submitted during the wait.
+        key = JobName(name) if job is None else job.info.name
         try:
-            found = await self._wait_for_change(JobName(name), wait)
+            found = await self._wait_for_change(key, wait)
         except StaleRegistry as error:
             raise ApiError(503, str(error)) from None
-        if name not in call.registry.jobs.records:
+        job = look_up(call, name)
+        if job is None or job.info.name != key or key not in call.registry.jobs.records:
             raise ApiError(404, f"there is no job {name}", reason=ErrorReason.JOB_UNKNOWN)
         if format == "prometheus":
-            return prometheus_targets(JobName(name), found)
+            return prometheus_targets(key, found)
         return Addresses(found.version, [Address(address.first, *address) for address in found])
 
     async def _wait_for_change(self, name: JobName, known: str) -> ServiceAddresses:

@@ -9,8 +9,9 @@ from msgspec.structs import replace
 from trimast.auth.principal import current_principal
 from trimast.master.api.access.redaction import may_read_output, without_output
 from trimast.master.api.errors import ApiError
+from trimast.master.api.jobs.names import find_job, show_name
 from trimast.master.api.jobs.responses import Submission, replay_submission
-from trimast.master.api.jobs.routes import commit_job, find_job
+from trimast.master.api.jobs.routes import commit_job
 from trimast.master.api.jobs.stored_files import HoldFiles
 from trimast.master.api.router import Body, Call, Count, route
 from trimast.master.registry.jobs.history import find_rollback_target, find_version, history_of
@@ -103,7 +104,9 @@ class VersionRoutes:
         """
         job = find_job(call, name)
         rows = [_version_row(call.registry, job, version) for version in reversed(history_of(job))]
-        return ServiceVersions(job.info.name, rows, find_rollback_target(job))
+        return ServiceVersions(
+            show_name(call.registry, job.info.name), rows, find_rollback_target(job)
+        )
 
     @route("POST", "/v1/jobs/{name}/rollback", Verb.CONTROL, replay=replay_submission)
     async def roll_back_job(
@@ -124,7 +127,7 @@ class VersionRoutes:
         if version is None:
             advice = f"see: trimast job versions {job.info.name}"
             raise ApiError(404, f"{job.info.name} has no version {body.version}; {advice}")
-        info = _definition_of(job, version)
+        info = _definition_of(job, version).with_policy(role=job.info.policy.role)
         if not info.run.items:  # Otherwise there is one instance for each item.
             info = replace(info, count=job.info.count)
         command = SubmitJob(
@@ -132,7 +135,7 @@ class VersionRoutes:
             keeps_count=True,
             pinned_image=pinned_image_of(job, version.number),
             check_index=check_index,
-            owner=job.owner,
+            owner=job.user,
         )
         submission = await commit_job(call, command, self._hold_files)
         warnings = [*submission.warnings, *warn_about_unpinned_rollback(job, version)]
@@ -157,7 +160,7 @@ class VersionRoutes:
             keeps_count=True,
             pulls=True,
             check_index=job.modify_index,
-            owner=job.owner,
+            owner=job.user,
         )
         return await commit_job(call, command, self._hold_files)
 

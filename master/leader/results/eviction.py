@@ -18,7 +18,8 @@ from trimast.master.leader.state import LeaderState
 from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.command import Command
 from trimast.master.registry.jobs.cron import is_pruned
-from trimast.master.registry.jobs.records import JobRecord, size_of_history
+from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.jobs.sizes import size_of_history
 from trimast.master.registry.jobs.state import FINISHED_JOBS_MAX, PAST_JOBS_MAX
 from trimast.master.registry.results.eviction import EvictJobs, EvictTombstones
 from trimast.master.registry.results.needs import awaits_retry, is_needed

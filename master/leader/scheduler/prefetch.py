@@ -169,6 +169,8 @@ def _is_next(state: LeaderState, job: JobRecord, task: TaskRecord, now_ms: int) 
     """Return whether the job would get the resources of its running task back if that exited."""
     info = job.info
     agent_id = task.agent_id
+    if task.role != info.policy.role:  # Its resources count toward the job's former role.
+        return False
     # One failure is enough: a broken agent would fail a whole queue before any backoff.
     if agent_id in state.jobs.failing.streaks.get(info.name, {}):
         return False

@@ -130,10 +130,13 @@ def requeue(state: LeaderState, name: JobName, now_ms: int) -> None:
         if name not in scheduler.waiting.unschedulable:
             scheduler.queue.remove(name)
         scheduler.waiting.end_wait(name)
-        if role is not None and not scheduler.queue.has_role(role):
-            withdraw(state, role, now_ms)
+    if role is not None and not scheduler.queue.has_role(role):  # Its role may have changed.
+        withdraw(state, role, now_ms)
     reservation = scheduler.reservations.by_job.get(name)
     if reservation is None:
+        return
+    if job is not None and reservation.role != job.info.policy.role:
+        scheduler.reservations.drop(name)
         return
     if reservation.awaits_agents and name in scheduler.waiting.unschedulable:
         return  # The job may only lack the agents that have yet to connect to this leader.

@@ -14,6 +14,7 @@ from trimast.master.registry.access.auth_state import (
     LoginRecord,
     TemplateOrigin,
 )
+from trimast.master.registry.access.teams import hold_jobs_of_leavers
 from trimast.master.registry.command import Command, Commit
 from trimast.master.registry.jobs.cron import format_utc_time
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
@@ -25,6 +26,7 @@ from trimast.model.access import (
     Level,
     TemplateTerms,
     TokenRecord,
+    role_of_team,
 )
 from trimast.model.identity import IdentityKind, audit_name
 from trimast.model.refusal import RefusalReason, Refused
@@ -58,7 +60,10 @@ class AccessCommand(Command):
                 access.assign_uids()
                 if state.has_rules_of_2_0:
                     access.separate_root()
+            earlier = state.access.grants
             state.access = access
+            if state.has_rules_of_2_0:
+                hold_jobs_of_leavers(state, earlier, commit.at_ms)
         return outcome
 
     def _read_time(self, commit: Commit) -> int:
@@ -428,8 +433,12 @@ class MapAccount(AccessCommand):
     user: str
     login: str
 
+    @property
+    def since(self) -> int:
+        return 4 if role_of_team(self.user) else self.SINCE
+
     def _change(self, access: AccessState, _at_ms: int) -> Outcome:
-        access.assign_uids()
+        access.assign_uids(teams=filter(role_of_team, [self.user]))
         if self.user not in access.accounts:
             return invalid(f"there is no user {self.user}: see trimast access")
         for other in access.accounts.values():

@@ -21,6 +21,7 @@ from trimast.model.access import (
     Level,
     TemplateTerms,
     TokenRecord,
+    role_of_team,
 )
 from trimast.model.accounts import UnixAccount, choose_uid
 from trimast.model.agent import AgentTraits
@@ -248,6 +249,8 @@ class AccessState:
         """Return the user's permissions, which are unrestricted without an authority."""
         if not self.has_authority or self._is_separate_root(user):
             return FULL_ACCESS
+        if role := role_of_team(user):
+            return Grant(Level.DEVELOPER, roles=(role,))
         return self.grants.get(user)
 
     def is_administrator(self, author: str) -> bool:
@@ -287,10 +290,10 @@ class AccessState:
             )
         return self._rules
 
-    def assign_uids(self) -> None:
-        """Give a uid to each user who has permissions, and no uid yet."""
+    def assign_uids(self, teams: Iterable[str] = ()) -> None:
+        """Give a uid to these teams and to each user who has permissions, unless they have one."""
         taken = {account.uid for account in self.accounts.values()}
-        for user in self.grants:
+        for user in (*self.grants, *teams):
             if user not in self.accounts:
                 uid = choose_uid(user, taken)
                 taken.add(uid)

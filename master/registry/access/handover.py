@@ -1,17 +1,20 @@
 """Gives jobs to another user, with all that they need. See docs/decisions/0130-handovers.md."""
 
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass
+from itertools import chain
 from typing import Final
 
 from msgspec.structs import replace
 
 from trimast.master.registry.access.secrets import SECRETS_MAX, find_secret, validate_member
+from trimast.master.registry.access.teams import validate_sharing
 from trimast.master.registry.command import EXCLUSIVE_WEIGHT, Commit
 from trimast.master.registry.jobs.command import JobCommand, validate_start
 from trimast.master.registry.jobs.dependencies import find_input
 from trimast.master.registry.jobs.limits import JobBudget
+from trimast.master.registry.jobs.names import find_job_of
 from trimast.master.registry.jobs.records import HoldCause, JobRecord
 from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, uses_rolling_restart
@@ -20,10 +23,11 @@ from trimast.master.registry.outcome import APPLIED, Outcome, refused
 from trimast.master.registry.records import JobVolume, SecretKey
 from trimast.master.registry.services.routes import validate_route_labels
 from trimast.master.registry.state import RegistryState
-from trimast.model.access import Handover
+from trimast.model.access import Handover, role_of_team, team_of
 from trimast.model.identity import is_master_name
 from trimast.model.ids import JobName
 from trimast.model.jobs.info import JobInfo, host_volumes_of
+from trimast.model.jobs.names import name_of
 from trimast.model.jobs.results import owner_directory, owners_in
 from trimast.model.refusal import RefusalReason
 from trimast.model.task import has_image
@@ -56,26 +60,72 @@ class HandOverJobs(JobCommand):
 
     Attributes:
         uses_existing_secrets: A secret of the recipient may replace one of the same name.
+        role: The new role of the jobs, or "" to keep theirs.
     """
 
     user: str
     recipient: str
     jobs: tuple[JobName, ...]
     uses_existing_secrets: bool = False
+    role: str = ""
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
         if error := self._validate_names(state):
             return refused(RefusalReason.INVALID, error)
-        plan = self._plan(state)
-        if error := next(self._find_obstacles(state, plan, commit.budget), None):
+        named = _collect_jobs(state.jobs, self.jobs).values()
+        moves = [(move, move._plan(state)) for move in self._divide(state)]
+        obstacles = chain(
+            self._find_personal_obstacles(state, named),
+            *(move._find_obstacles(state, plan, commit.budget) for move, plan in moves),
+        )
+        if error := next(obstacles, None):
             return refused(RefusalReason.INVALID, f"nothing was handed over: {error}")
-        self._move_secrets(state, plan)
-        self._move_volumes(state, plan.volumes)
-        for job in plan.moving.values():
+        for move, plan in moves:
+            move._move_secrets(state, plan)
+            move._move_volumes(state, plan.volumes)
+        for job in named:
             self._move_job(state, job, commit)
-            self._resume_job(state, job.info.name, commit)
-        self._update_access(state, plan, commit.index)  # It has no undo log, so it comes last.
+            self._resume_job(state, job, commit)
+        _update_access(state, named, commit.index)  # It has no undo log, so it comes last.
         return APPLIED
+
+    def _divide(self, state: RegistryState) -> list["HandOverJobs"]:
+        """Return a handover for each owner that changes. Shared jobs change it with their role."""
+        names: dict[tuple[str, str], list[JobName]] = {}
+        for job in map(state.jobs.records.__getitem__, self.jobs):
+            names.setdefault((job.owner, self._choose_owner(job)), []).append(job.info.name)
+        return [
+            replace(self, user=before, recipient=after, jobs=tuple(jobs))
+            for (before, after), jobs in names.items()
+            if before != after
+        ]
+
+    def _choose_owner(self, job: JobRecord) -> str:
+        if not job.submitter:
+            return self.recipient
+        return team_of(self.role) if self.role else job.owner
+
+    def _with_role(self, job: JobRecord) -> JobRecord:
+        return replace(job, info=job.info.with_policy(role=self.role)) if self.role else job
+
+    def _find_personal_obstacles(
+        self, state: RegistryState, jobs: Collection[JobRecord]
+    ) -> Iterator[str]:
+        """Yield the errors that concern the recipient, who does not own the shared jobs."""
+        if len(jobs) > JOBS_MAX:
+            yield f"with runs and inputs, these are over {JOBS_MAX} jobs; name fewer at a time"
+        if self.role and len({job.owner for job in jobs if job.submitter}) > 1:
+            yield "these jobs are shared in several roles; name those of one role at a time"
+        for job in jobs:
+            key = job.info.name
+            if job.ended_at_ms is None and (error := self._validate_permissions(state, job)):
+                yield f"{self.recipient} may not run {key} (see `trimast grant`): {error}"
+            namesake = find_job_of(state.jobs, self.recipient, name_of(key))
+            if namesake and namesake is not job and namesake.info.name in state.jobs.records:
+                yield (
+                    f"{self.recipient} has another job {name_of(key)}; cancel and forget one of the"
+                    " two, or choose another user"
+                )
 
     def move_everything(self, state: RegistryState, commit: Commit) -> None:
         """Move the jobs, and all secrets and volumes of the user, without restarting a task.
@@ -102,13 +152,19 @@ class HandOverJobs(JobCommand):
         self._move_volumes(state, plan.volumes)
         for job in plan.moving.values():
             self._move_job(state, job, commit)
-        self._update_access(state, plan, commit.index)
+        _update_access(state, plan.moving.values(), commit.index)
 
     def __str__(self) -> str:
         description = f"hand over jobs of {self.user} to {self.recipient}: {', '.join(self.jobs)}"
+        if self.role:
+            description += f" (in the role {self.role})"
         if self.uses_existing_secrets:
             description += " (with existing secrets)"
         return description
+
+    @property
+    def since(self) -> int:
+        return 4 if self.role else self.SINCE
 
     @property
     def weight(self) -> int:
@@ -117,13 +173,13 @@ class HandOverJobs(JobCommand):
     def _validate_names(self, state: RegistryState) -> str | None:
         if not state.access.has_authority:
             return "a handover needs a cluster with users, as `trimast init` creates it"
-        if self.user == self.recipient:
-            return f"{self.user} is the owner already; name another user with --to"
-        if state.access.grant_of(self.recipient) is None:
+        if self.user == self.recipient and not self.role:
+            return f"{self.user} is the owner already; name another user with --to, or a --role"
+        if role_of_team(self.recipient) or state.access.grant_of(self.recipient) is None:
             return f"{self.recipient} is not a user with permissions; see: trimast access"
         for name in self.jobs:
             job = state.jobs.records.get(name)
-            if job is None or job.owner != self.user:
+            if job is None or job.user != self.user:
                 return f"{self.user} has no job {name}; see: trimast jobs"
         return None
 
@@ -142,12 +198,7 @@ class HandOverJobs(JobCommand):
         self, state: RegistryState, plan: _Plan, budget: JobBudget | None
     ) -> Iterator[str]:
         """Yield errors with their remedies, in the same order on every master."""
-        if len(plan.moving) > JOBS_MAX:
-            yield f"with runs and inputs, these are over {JOBS_MAX} jobs; name fewer at a time"
         unfinished = [job for job in plan.moving.values() if job.ended_at_ms is None]
-        for job in unfinished:
-            if error := self._validate_permissions(state, job):
-                yield f"{self.recipient} may not run {job.info.name} (see `trimast grant`): {error}"
         if budget is not None and not self._has_room(state.jobs, plan, unfinished, budget):
             yield (
                 f"{self.recipient} would exceed the limits on the jobs of one user; name fewer"
@@ -160,9 +211,14 @@ class HandOverJobs(JobCommand):
     def _validate_permissions(self, state: RegistryState, job: JobRecord) -> str | None:
         grant = state.access.grant_of(self.recipient)
         assert grant is not None
+        job = self._with_role(job)
         role = job.info.policy.role
+        if error := validate_sharing(state, job.info, self.recipient):
+            return error
         for use in job.info.run.secrets:
-            secret = find_secret(state, self.user, role, use.name)
+            secret = find_secret(state, job.owner, role, use.name)
+            if secret is None and self.role:
+                return f"the role {role} has no secret {use.name}; set it first"
             is_of_role = secret is not None and bool(secret.key.role)
             if is_of_role and (error := validate_member(state, self.recipient, role)):
                 return error
@@ -270,8 +326,12 @@ class HandOverJobs(JobCommand):
 
     def _move_job(self, state: RegistryState, job: JobRecord, commit: Commit) -> None:
         name = job.info.name
-        moved = replace(job, owner=self.recipient, is_enrolled=not job.is_run)
-        if job.next and not job.info.policy.is_service and job.store_owner is None:
+        moved = replace(self._with_role(job), owner=self._choose_owner(job))
+        moved = replace(moved, is_enrolled=not job.is_run)
+        if job.submitter and job.submitter == self.user:
+            moved = replace(moved, submitter=self.recipient)
+        has_results = job.next and not job.info.policy.is_service
+        if has_results and job.store_owner is None and moved.owner != job.owner:
             moved = replace(moved, store_owner=job.owner)
         if name in state.jobs.past:
             state.jobs.put_past(moved)
@@ -279,26 +339,32 @@ class HandOverJobs(JobCommand):
         state.jobs.put(moved, commit.at_ms)
 
     @staticmethod
-    def _resume_job(state: RegistryState, name: JobName, commit: Commit) -> None:
+    def _resume_job(state: RegistryState, before: JobRecord, commit: Commit) -> None:
         """Let a job that has moved run with the permissions and the Unix user of its new owner."""
+        name = before.info.name
         job = state.jobs.records.get(name)
         if job is None:
             return
         if job.hold_cause is HoldCause.PERMISSIONS:
             ControlJob(name, JobAction.RELEASE).apply(state, commit)
-        if _can_restart_unnoticed(job, state.jobs.number_running(name)):
+        if job.owner != before.owner and _can_restart_unnoticed(
+            job, state.jobs.number_running(name)
+        ):
             ControlJob(name, JobAction.RESTART).apply(state, commit)
 
-    def _update_access(self, state: RegistryState, plan: _Plan, index: int) -> None:
-        access = state.access.copy()
-        for name, handover in state.access.handovers.items():
-            known = state.jobs.find(name)
-            if known is None or known.index != handover.job_index:
-                del access.handovers[name]
-        for name, job in plan.moving.items():
-            access.handovers[name] = Handover(name, job.index, index, self.recipient)
-        access.version += 1
-        state.access = access
+
+def _update_access(state: RegistryState, moved: Iterable[JobRecord], index: int) -> None:
+    access = state.access.copy()
+    for name, handover in state.access.handovers.items():
+        known = state.jobs.find(name)
+        if known is None or known.index != handover.job_index:
+            del access.handovers[name]
+    for name in (job.info.name for job in moved):
+        job = state.jobs.find(name)
+        assert job is not None
+        access.handovers[name] = Handover(name, job.index, index, job.owner)
+    access.version += 1
+    state.access = access
 
 
 def unite_masters_work(state: RegistryState, commit: Commit) -> None:

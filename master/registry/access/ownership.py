@@ -10,6 +10,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from trimast.master.registry.access.secrets import DeleteSecret, SetSecret, validate_secret_access
+from trimast.master.registry.access.teams import validate_sharing
 from trimast.master.registry.command import Command
 from trimast.master.registry.frameworks.registration import RemoveFramework
 from trimast.master.registry.frameworks.tasks import RequestKill
@@ -58,6 +59,7 @@ def validate_access(
                 error = validate_permission(
                     user, grant, Verb.CONTROL, owner_of_job(state, info.name)
                 )
+            error = error or validate_sharing(state, info, user)
             return error or validate_stored_files(state, info, user)
         case ControlJob() | ScaleJob() | StopInstances():
             error = validate_permission(user, grant, Verb.CONTROL, owner_of_job(state, command.job))

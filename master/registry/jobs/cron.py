@@ -13,14 +13,8 @@ from trimast.master.registry.command import Commit
 from trimast.master.registry.jobs.command import JobCommand, validate_start
 from trimast.master.registry.jobs.images import with_open_pin
 from trimast.master.registry.jobs.limits import validate_budget, validate_retention
-from trimast.master.registry.jobs.records import (
-    CronState,
-    DueSpan,
-    HoldCause,
-    JobRecord,
-    JobState,
-    size_of_info,
-)
+from trimast.master.registry.jobs.records import CronState, DueSpan, HoldCause, JobRecord, JobState
+from trimast.master.registry.jobs.sizes import size_of_info
 from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
 from trimast.master.registry.results.needs import is_needed
@@ -99,6 +93,7 @@ class RunCronJob(JobCommand):
         if name not in state.jobs.records:
             info = replace(job.info, name=name).with_policy(cron=None)
             run = JobRecord(info, commit.index, commit.at_ms, owner=job.owner, met=job.met)
+            run = replace(run, submitter=job.submitter)
             run = run.starting_at(state.restore.first_attempt)
             run = with_open_pin(run)
             state.jobs.put(replace(run, is_run=True, submit_skew_ms=commit.skew_ms), commit.at_ms)

@@ -31,20 +31,14 @@ def validate_dependencies(jobs: JobsState, job: JobRecord) -> str | None:
     return None
 
 
-class MissingDependency(Refused):
-    """The refusal of a job that depends on an unknown job."""
-
-    name: JobName
-
-
-def find_missing_dependency(jobs: JobsState, info: JobInfo) -> MissingDependency | None:
+def find_missing_dependency(jobs: JobsState, info: JobInfo) -> Refused | None:
     """Return the refusal for the first unknown job in `input_from` or `after`, or None."""
     after = tuple(dependency.job for dependency in info.policy.after)
     for field, names in (("input_from", info.policy.input_from), ("after", after)):
         for name in names:
             if jobs.find(name) is None:
                 detail = f"{field}: there is no job {name}"
-                return MissingDependency(RefusalReason.INVALID, detail, name)
+                return Refused(RefusalReason.INVALID, detail)
     return None
 
 
@@ -55,7 +49,7 @@ def validate_inputs(jobs: JobsState, info: JobInfo, owner: str) -> str | None:
         other = jobs.find(name)
         assert other is not None  # See `find_missing_dependency`.
         if other.owner != owner:
-            return f"{name} belongs to another user"
+            return f"{name} belongs to another user, or only one of the two jobs is shared"
         if other.info.policy.is_service or other.schedule is not None:
             return f"{name} is a service or cron job, which never finishes"
         if name not in jobs.records and name not in jobs.attempts.pages:

@@ -12,7 +12,8 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from trimast.master.registry.jobs.attempts import BLAME, Attempt, Blame
-from trimast.master.registry.jobs.records import JobRecord, VersionRecord, size_of_history
+from trimast.master.registry.jobs.records import JobRecord, VersionRecord
+from trimast.master.registry.jobs.sizes import size_of_history
 from trimast.master.registry.jobs.stored_sentences import UPDATE_STOPPED, without_update_stopped
 from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.services.targets import runs_other_version

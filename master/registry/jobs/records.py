@@ -1,28 +1,26 @@
-"""The immutable records of jobs, and estimates of their size in memory."""
+"""The immutable records of jobs."""
 
 from collections.abc import Iterable, Iterator
 from enum import StrEnum
 from struct import Struct
-from typing import Any, Final
+from typing import Final
 
 from msgspec.structs import astuple, replace
 
-from trimast.master.registry.checkpoints.table import LINEAGE_BYTES
 from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.jobs import stored_sentences
-from trimast.master.registry.jobs.attempts import BYTES_PER_INSTANCE, Attempt
+from trimast.master.registry.jobs.attempts import Attempt
 from trimast.model.command import CommandInfo, Uri
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import JobInfo
+from trimast.model.jobs.names import name_of
 from trimast.model.jobs.results import job_prefix
-from trimast.model.jobs.routes import Routes
-from trimast.model.resources import Resources
 from trimast.model.status_update import CallCounts
 from trimast.model.value import Value
 
 _SHOWN_CHARS: Final = 100
 """How many characters of the command are kept in a job's result."""
-_CALLS: Final = Struct("<II")
+CALLS: Final = Struct("<II")
 
 
 class HoldCause(StrEnum):
@@ -307,7 +305,8 @@ class JobRecord(Value):
         first_attempt: The attempt number of an instance that starts for the first time or after a
             retry of the job. No earlier task of the instance has had this number.
         ended_at_ms: The wall clock time at which the job finished, or None.
-        owner: The user who submitted the job or got it in a handover, or "" if unknown.
+        owner: The user who submitted the job or got it in a handover, or "" if unknown. The owner
+            of a shared job is a team, and that user is its `submitter`.
         version: The version that the instances should run, counted from 1.
         newest_version: The last version submitted. It differs from `version` after a rollback.
         good: The version to roll back to, or None if there is no update or no such version.
@@ -385,6 +384,12 @@ class JobRecord(Value):
     is_update_error_final: bool | None = None
     item_bytes: int = 0
     is_first_version_unproven: bool = False
+    submitter: str = ""
+
+    @property
+    def user(self) -> str:
+        """The user to whom the name of the job belongs."""
+        return self.submitter or self.owner
 
     @property
     def submitted_clock_ms(self) -> ClusterMs:
@@ -444,14 +449,14 @@ class JobRecord(Value):
         )
         info = self.info.with_run(template=template, items=(), routes=None)
         info = info.with_policy(after=(), constraints=())
-        counts = self.call_counts and _CALLS.pack(*astuple(self.calls))
+        counts = self.call_counts and CALLS.pack(*astuple(self.calls))
         small = replace(self, info=info, failures=self.failures[-1:], call_counts=counts)
         return replace(small, good=None, rejected=None, superseded=(), history=(), met=())
 
     @property
     def calls(self) -> CallCounts:
         """The calls of all instances that are done, have failed or were cancelled."""
-        sums = map(sum, zip(*_CALLS.iter_unpack(self.call_counts), strict=True))
+        sums = map(sum, zip(*CALLS.iter_unpack(self.call_counts), strict=True))
         return CallCounts(*(min(total, self.info.run.calls) for total in sums))
 
     def counting_calls(self, number: int, calls: CallCounts) -> "JobRecord":
@@ -459,26 +464,26 @@ class JobRecord(Value):
         if not self.info.run.calls:
             return self
         before = self.call_counts
-        begin = number * _CALLS.size
-        row = _CALLS.pack(calls.done, calls.failed)
-        counts = before[:begin].ljust(begin, b"\0") + row + before[begin + _CALLS.size :]
+        begin = number * CALLS.size
+        row = CALLS.pack(calls.done, calls.failed)
+        counts = before[:begin].ljust(begin, b"\0") + row + before[begin + CALLS.size :]
         return replace(self, call_counts=counts)
 
     def without_repeated_calls(self) -> "JobRecord":
         """Return the job without the counts of the instances that start `again`."""
         rows: list[bytes] = []
-        for number, counts in enumerate(_CALLS.iter_unpack(self.call_counts)):
+        for number, counts in enumerate(CALLS.iter_unpack(self.call_counts)):
             if self.again >> number & 1:
-                rows.append(_CALLS.pack(0, 0))
+                rows.append(CALLS.pack(0, 0))
             else:
-                rows.append(_CALLS.pack(*counts))
+                rows.append(CALLS.pack(*counts))
         return replace(self, call_counts=b"".join(rows))
 
     @property
     def store_prefix(self) -> str:
         """The directory of the job in a result store."""
         owner = self.owner if self.store_owner is None else self.store_owner
-        return job_prefix(owner, self.info.name, self.index, self.submitted_at_ms)
+        return job_prefix(owner, name_of(self.info.name), self.index, self.submitted_at_ms)
 
     @property
     def versions(self) -> list[JobInfo]:
@@ -628,67 +633,3 @@ def numbers_in(bits: int) -> Iterator[int]:
         lowest = bits & -bits
         bits ^= lowest
         yield lowest.bit_length() - 1
-
-
-_VERSION_BYTES: Final = 4_096
-_STRING_BYTES: Final = 56
-"""Python's overhead for a string, in addition to its characters."""
-_UNCOUNTED: Final = (str, Resources, Routes)
-"""Enum members need no extra memory. For the others, release 1.2 must arrive at the same size."""
-
-
-def size_of(record: JobRecord) -> int:
-    """Return the estimated memory of a job in bytes, including all of its versions."""
-    return (
-        size_of_info(record.info)
-        + size_of_strings(record.earlier_versions)
-        + size_of_strings(record.rejected)
-    )
-
-
-def size_of_history(history: Iterable[VersionRecord]) -> int:
-    """Return the estimated memory of these versions in bytes, with an allowance for failures."""
-    return sum(size_of_strings(version.info) + _VERSION_BYTES for version in history)
-
-
-def size_of_info(info: JobInfo) -> int:
-    """Return the estimated memory of a job specification and of its attempt records, in bytes.
-
-    The result affects `apply`, so a new job field may add to it only when the field is set.
-    """
-    instance_bytes = BYTES_PER_INSTANCE
-    if info.run.calls:
-        instance_bytes += _CALLS.size
-    if info.run.checkpoint:
-        instance_bytes += LINEAGE_BYTES
-    return size_of_strings(info) + instance_bytes * info.count
-
-
-def size_of_strings(value: Any) -> int:
-    """Return the estimated memory of the strings in any value, in bytes."""
-    size = 0
-    pending = [value]
-    # Most fields of a job are empty. The list grows during the loop.
-    for part in filter(None, pending):
-        kind = type(part)
-        if kind is int or kind is bool:
-            continue
-        if kind is str:
-            size += _STRING_BYTES + _length(part)
-        elif isinstance(part, _UNCOUNTED):
-            continue
-        elif isinstance(part, Value):
-            pending += astuple(part)
-        elif isinstance(part, tuple) and set(map(type, part)) == {str}:
-            size += _STRING_BYTES * len(part) + _length("".join(part))  # There may be 200,000.
-        elif isinstance(part, bytes):
-            size += len(part)
-        elif isinstance(part, Iterable):
-            pending += part
-    return size
-
-
-def _length(text: str) -> int:
-    if text.isascii():
-        return len(text)
-    return 4 * len(text)  # Python needs up to four bytes for each character.

@@ -8,11 +8,13 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from trimast.master.registry.access.teams import choose_owner, validate_sharing
 from trimast.master.registry.command import Commit
 from trimast.master.registry.jobs.history import note_retry
 from trimast.master.registry.jobs.images import pin_update
 from trimast.master.registry.jobs.limits import make_room, validate_budget
-from trimast.master.registry.jobs.records import JobRecord, StableVersion, size_of_strings
+from trimast.master.registry.jobs.records import JobRecord, StableVersion
+from trimast.master.registry.jobs.sizes import size_of_strings
 from trimast.master.registry.jobs.submission import ControlJob, validate_index
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
 from trimast.master.registry.state import RegistryState
@@ -42,7 +44,7 @@ class RetryWithVersion(ControlJob, kw_only=True):
             return refused(RefusalReason.JOB_UNKNOWN, f"there is no job {self.job}")
         if refusal := validate_index(self.job, job, self.check_index):
             return refusal
-        if error := validate_new_version(job, commit.by, has_new_code=self.has_new_code):
+        if error := validate_new_version(state, job, commit.by, has_new_code=self.has_new_code):
             return refused(RefusalReason.JOB_EXISTS, error)
         budget = commit.budget
         size = size_of_strings(self.info)
@@ -79,7 +81,9 @@ class RetryWithVersion(ControlJob, kw_only=True):
         return f"retry job {self.job} with a new version"
 
 
-def validate_new_version(job: JobRecord, user: str, *, has_new_code: bool) -> str | None:
+def validate_new_version(
+    state: RegistryState, job: JobRecord, user: str, *, has_new_code: bool
+) -> str | None:
     """Return an error if the user cannot give this job a new version with a retry."""
     name = job.info.name
     if job.info.policy.is_service or job.schedule is not None:
@@ -88,7 +92,9 @@ def validate_new_version(job: JobRecord, user: str, *, has_new_code: bool) -> st
         return f"{name} has reached the limit of {BATCH_VERSIONS_MAX} versions; submit a new job"
     if not has_new_code:
         return None
-    if job.owner and user not in ("", job.owner):
+    if error := validate_sharing(state, job.info, user):
+        return error
+    if job.owner and user and choose_owner(state, job.info, user) != job.owner:
         # The owner could read the user's files, and the user's code could read the owner's secrets.
         return f"only its owner {job.owner} may change the code of {name}; retry without --update"
     if job.info.run.calls:

@@ -19,15 +19,13 @@ from trimast.master.registry.jobs.records import (
     JobState,
     Survivor,
     VersionRecord,
-    size_of,
-    size_of_history,
-    size_of_strings,
 )
+from trimast.master.registry.jobs.sizes import size_of, size_of_history, size_of_strings
 from trimast.master.registry.results.manifests import ManifestQueue, describe_job
 from trimast.model.command import CommandInfo
 from trimast.model.ids import AgentId, JobName, TaskKey
 from trimast.model.jobs.info import InstanceId, JobInfo
-from trimast.model.jobs.names import cron_job_of
+from trimast.model.jobs.names import KEY_MARK, cron_job_of, name_of
 from trimast.model.jobs.provenance import summarize_command
 
 FINISHED_JOBS_MAX: Final = 1_000
@@ -55,9 +53,10 @@ class JobsState:
             query them, and other jobs can depend on them.
         dependents: The jobs that depend on each job.
         readers: The unfinished jobs that have each job in their `input_from`.
+        numbered: The keys in `records` and `past` that differ from their names, by name.
         past_of: The names in `past` by owner, oldest first.
         blocks: The names in `records` by `index // INDEXES_PER_BLOCK`, so that a listing can seek.
-        sizes: The memory of each job in `records`, in bytes; see `records.py`.
+        sizes: The memory of each job in `records`, in bytes; see `sizes.py`.
         bytes_of: The sum of `sizes` for each owner.
         open_of, finished_of: The number of unfinished and finished `records` of each owner.
         route_claims: The services with each claim of `Routes`, by owner.
@@ -80,6 +79,7 @@ class JobsState:
     dependents: dict[JobName, dict[JobName, None]] = field(default_factory=dict)
     readers: dict[JobName, dict[JobName, None]] = field(default_factory=dict)
     past: dict[JobName, JobRecord] = field(default_factory=dict)
+    numbered: dict[str, dict[JobName, None]] = field(default_factory=dict)
     past_of: dict[str, dict[JobName, None]] = field(default_factory=dict)
     blocks: dict[int, dict[JobName, None]] = field(default_factory=dict)
     sizes: dict[JobName, int] = field(default_factory=dict)
@@ -204,8 +204,8 @@ class JobsState:
         elif not has_finished and record.ended_at_ms is not None:
             record = replace(record, ended_at_ms=None)  # For example, the job was retried.
         if name not in self.records:
-            self._index_new(record)
             self.forget_past(name)
+            self._index_new(record)
         elif record.progress is not None and self.records[name].is_rollout_paused:
             # The time of a pause does not count toward the deadline.
             progress = replace(record.progress, at_ms=at_ms - self.skew_ms)
@@ -274,6 +274,8 @@ class JobsState:
         self._account(job, None)
         self.checkpoints.forget(job)
         record = self.records.pop(job)
+        if job not in self.past:
+            drop_key(self.numbered, name_of(job), job)
         drop_key(self.blocks, record.index // INDEXES_PER_BLOCK, job)
         self.finished.pop(job, None)
         for dependency in record.info.policy.after:
@@ -306,6 +308,7 @@ class JobsState:
         if earlier := self.past.pop(name, None):
             drop_key(self.past_of, earlier.owner, name)
         self.past[name] = record
+        self._index_name(name)
         self.past_of.setdefault(record.owner, {})[name] = None
 
     def forget_past(self, job: JobName) -> None:
@@ -313,9 +316,15 @@ class JobsState:
         record = self.past.pop(job, None)
         if record is not None:
             drop_key(self.past_of, record.owner, job)
+            drop_key(self.numbered, name_of(job), job)
             self.attempts.forget(job)
 
+    def _index_name(self, key: JobName) -> None:
+        if KEY_MARK in key:
+            add_key(self.numbered, name_of(key), key)
+
     def _index_new(self, record: JobRecord) -> None:
+        self._index_name(record.info.name)
         add_key(self.blocks, record.index // INDEXES_PER_BLOCK, record.info.name)
         for dependency in record.info.policy.after:
             self.dependents.setdefault(dependency.job, {})[record.info.name] = None

@@ -8,6 +8,7 @@ from typing import ClassVar
 from msgspec.structs import replace
 
 from trimast.master.registry.access.secrets import validate_secrets
+from trimast.master.registry.access.teams import choose_owner
 from trimast.master.registry.command import Commit
 from trimast.master.registry.jobs.attempt_numbers import choose_first_attempt
 from trimast.master.registry.jobs.command import JobCommand, validate_start
@@ -38,9 +39,9 @@ from trimast.master.registry.jobs.records import (
     JobState,
     RolloutProgress,
     numbers_in,
-    size_of_info,
 )
 from trimast.master.registry.jobs.reports import FAILURES_MAX
+from trimast.master.registry.jobs.sizes import size_of_info
 from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.jobs.volumes import validate_claims
 from trimast.master.registry.outcome import APPLIED, Applied, Outcome, refused
@@ -98,8 +99,10 @@ class SubmitJob(JobCommand):
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
         """Submit idempotently, so that a client can retry if the response was lost."""
         name = self.info.name
-        if error := self._validate_owner(state, commit.by):
+        user = commit.by
+        if error := self.validate_owner(state, user):
             return refused(RefusalReason.JOB_EXISTS, error)
+        commit = replace(commit, by=choose_owner(state, self.info, user))
         if self._is_repeated(state):
             return APPLIED
         known = state.jobs.records.get(name)
@@ -117,7 +120,7 @@ class SubmitJob(JobCommand):
         if error := validate_claims(state, self.info, commit.by):
             return refused(RefusalReason.INVALID, f"volumes: {error}")
         if known is None:
-            return self._add_job(state, commit, size)
+            return self._add_job(state, commit, size, user)
         info = self.info.inherit_provenance(known.info)
         if self.keeps_count and not info.run.items:
             info = replace(info, count=known.info.count)
@@ -131,7 +134,7 @@ class SubmitJob(JobCommand):
             state, known, info, commit.at_ms, pulls=pulls, pinned_image=self.pinned_image
         )
 
-    def _add_job(self, state: RegistryState, commit: Commit, size: int) -> Outcome:
+    def _add_job(self, state: RegistryState, commit: Commit, size: int, user: str) -> Outcome:
         """Add a job whose name is free, unless its inputs or dependencies are invalid."""
         name = self.info.name
         evicted = state.jobs.past.get(name)
@@ -165,6 +168,7 @@ class SubmitJob(JobCommand):
             commit.at_ms,
             submit_skew_ms=commit.skew_ms,
             owner=commit.by,
+            submitter="" if user == commit.by else user,
             schedule=schedule,
             met=tuple(met),
             is_enrolled=commit.is_enrolled,
@@ -188,7 +192,7 @@ class SubmitJob(JobCommand):
         known = state.jobs.find(self.info.name)
         return known is not None and known.request_id == self.request_id
 
-    def _validate_owner(self, state: RegistryState, user: str) -> str | None:
+    def validate_owner(self, state: RegistryState, user: str) -> str | None:
         """Return an error unless the job belongs to the user whom the submitter has in mind."""
         name = self.info.name
         known = state.jobs.records.get(name)
@@ -198,12 +202,19 @@ class SubmitJob(JobCommand):
             return f"{self.owner} has no job {name}; to submit it as your own, omit --owner"
         # Without authentication, a job or a request has no user to compare.
         intended = self.owner or user
-        if not known.owner or intended in ("", known.owner):
+        if not known.owner or intended in ("", known.user):
             return None
+        policy = known.info.policy
+        if policy.is_service and policy.is_shared and self.info.policy.is_shared:
+            return None
+        remedy = f"which {known.user} can then read, an operator passes --owner "
+        remedy += f"{shlex.quote(known.user)} (`owner` in Python and the HTTP API)"
+        if policy.is_shared:
+            remedy = f"a member of its role passes --shared --role {shlex.quote(policy.role)}"
+        reason = ", and those of services are global" if self.info.policy.is_service else ""
         return (
-            f"the job {name} belongs to {known.owner}, so nothing was submitted; choose another "
-            f"name. To change that job, whose files and variables {known.owner} can read, pass "
-            f"--owner {shlex.quote(known.owner)} (`owner` in Python and the HTTP API)"
+            f"the name {name} is taken by a job of {known.user}{reason}, so nothing was submitted;"
+            f" choose another name. To update that job with your files, {remedy}"
         )
 
     def validate_capacity(
@@ -455,7 +466,7 @@ def _apply_action(jobs: JobsState, job: JobRecord, command: ControlJob, index: i
 _FIXED = {
     "is_service": "service",
     "is_gang": "gang",
-    "role": "role",
+    "is_shared": "shared",
     "after": "after",
     "input_from": "input_from",
     "is_at_most_once": "at_most_once",
@@ -472,7 +483,7 @@ def change_job(
     pulls: bool = False,
     pinned_image: str = "",
 ) -> Outcome:
-    error = _validate_change(job, info)
+    error = _validate_role(state, job, info) or _validate_change(job, info)
     if error is not None:
         return refused(RefusalReason.JOB_EXISTS, error)
     if job.schedule is not None:
@@ -642,6 +653,17 @@ class FinishUpdate(JobCommand):
 
     def __str__(self) -> str:
         return f"end the update of job {self.job} to version {self.version}"
+
+
+def _validate_role(state: RegistryState, job: JobRecord, info: JobInfo) -> str | None:
+    """A shared job would get another owner with its role, which takes a handover."""
+    is_fixed = job.info.policy.is_shared or not state.has_rules_of_2_0
+    if not is_fixed or info.policy.role == job.info.policy.role:
+        return None
+    return (
+        f"there is a job {info.name} with another `role`; choose a new name, or have an"
+        " administrator move it with `trimast handover --role`"
+    )
 
 
 def _validate_change(job: JobRecord, info: JobInfo) -> str | None:

@@ -17,6 +17,7 @@ from trimast.master.registry.jobs.attempts import JobAttempts
 from trimast.master.registry.jobs.records import JobRecord, JobState
 from trimast.model.jobs.info import Constraint
 from trimast.model.jobs.manifest import UNFINISHED, InstanceResult, InstanceState, JobSummary
+from trimast.model.jobs.names import name_of
 from trimast.model.jobs.provenance import summarize_command
 from trimast.model.value import Value
 
@@ -110,7 +111,7 @@ def describe_job(
         state=state.value if has_finished else UNFINISHED,
         count=count,
         at_ms=job.ended_at_ms or at_ms,
-        mixed_inputs=tuple(sorted(mixed)),
+        mixed_inputs=tuple(sorted(map(name_of, mixed))),
     )
     never_started = -1 << job.next
     rows = JobAttempts(

@@ -1,5 +1,6 @@
 """Describes a stored job by the fields that users write."""
 
+from collections.abc import Callable
 from typing import Any, Final
 
 from msgspec.structs import asdict
@@ -9,6 +10,7 @@ from trimast.master.registry.jobs.records import JobRecord, VersionRecord
 from trimast.model.jobs.choices import COUNT_MAX, KILL_GRACE_S, OomPolicy
 from trimast.model.jobs.image_reference import is_tag
 from trimast.model.jobs.info import JobInfo, JobPolicy, items_of
+from trimast.model.jobs.names import name_of
 from trimast.model.jobs.parser import OPTION_FIELDS
 from trimast.model.jobs.process_options import DEFAULT_OPTIONS, ProcessOptions
 from trimast.model.jobs.provenance import decode_provenance
@@ -22,12 +24,15 @@ _PUBLIC_OPTIONS: Final = {"kill_signal"}
 """The options that cannot contain a secret."""
 
 
-def define_job(job: JobRecord, *, may_read_output: bool) -> dict[str, Any]:
+def define_job(
+    job: JobRecord, *, may_read_output: bool, show: Callable[[str], str] = name_of
+) -> dict[str, Any]:
     """Return the main fields of a job, without most of those that have their default value.
 
     Args:
         may_read_output: Include the fields that may contain secrets, as the output may. The
             values of `env` are never included.
+        show: Returns the name of a dependency, given its key.
     """
     info = job.info
     task = job.info.run.template
@@ -44,13 +49,14 @@ def define_job(job: JobRecord, *, may_read_output: bool) -> dict[str, Any]:
     dependencies: list[str] = []
     for dependency in info.policy.after:
         suffix = ":any" if dependency.may_fail else ""
-        dependencies.append(dependency.job + suffix)
+        dependencies.append(show(dependency.job) + suffix)
     # False and empty values are dropped below, so `condition and value` is an optional field.
     fields = {
         **command_fields,
         "image": current_image(job),
         "user": task.command.user,
         "role": info.policy.role,
+        "shared": info.policy.is_shared,
         "cpus": cpus,
         "memory": memory,
         "memory_limit": (dict(task.limits).get("mem") or 0) / 1000,
@@ -83,7 +89,7 @@ def define_job(job: JobRecord, *, may_read_output: bool) -> dict[str, Any]:
         "strategy": info.policy.strategy,
         "constraints": list(map(str, info.policy.constraints)),
         "after": dependencies,
-        "input_from": info.policy.input_from,
+        "input_from": tuple(map(show, info.policy.input_from)),
         "outputs": may_read_output and info.run.outputs,
         "checkpoint": may_read_output and info.run.checkpoint,
         "results": info.run.store,

@@ -61,7 +61,7 @@ class JobRow(Struct, frozen=True, gc=False):
     """One job in a listing.
 
     Attributes:
-        name: The name of the job.
+        name: The name of the job. That of another user is `USER/NAME`, unless it is a service.
         state: waiting, running, done, failed or cancelled.
         count: The number of instances.
         running: The number of running instances, excluding unreachable ones.
@@ -93,9 +93,11 @@ class JobRow(Struct, frozen=True, gc=False):
         done_on_full_disk: The number of successful instances during which the disk of their agent
             may have been full. `reason` then has the remedy.
         has_checkpoints: Whether its instances have left checkpoints, from which a retry resumes.
+        key: The job's part of its task ids. It is its name, or `NAME~2` if that was taken.
+        is_shared: Whether the members of its role may read, control and update it.
     """
 
-    name: JobName
+    name: str
     state: str
     count: int
     running: int
@@ -124,6 +126,8 @@ class JobRow(Struct, frozen=True, gc=False):
     mixed_inputs: tuple[JobName, ...] = ()
     done_on_full_disk: int = 0
     has_checkpoints: bool = False
+    key: JobName = JobName("")
+    is_shared: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -188,7 +192,7 @@ class InstanceRow:
 
 
 _QUEUED_ROW: Final = JobRow(
-    name=JobName(""),
+    name="",
     state=JobState.WAITING.value,
     count=0,
     running=0,
@@ -223,12 +227,14 @@ def job_row(registry: RegistryState, job: JobRecord, state: LeaderState | None =
     row = replace(
         _QUEUED_ROW,
         name=info.name,
+        key=info.name,
+        is_shared=info.policy.is_shared,
         count=info.count,
         waiting=info.count,
         priority=info.policy.priority,
         role=info.policy.role,
         index=job.index,
-        owner=job.owner,
+        owner=job.user,
         submitted_at_ms=job.submitted_at_ms,
         version=job.version,
         modify_index=job.modify_index,

@@ -13,6 +13,7 @@ from trimast.net.errors import ClusterError
 @click.argument("user")
 @click.argument("jobs", nargs=-1)
 @click.option("--to", "recipient", required=True, metavar="USER", help="The new owner.")
+@click.option("--role", default="", help="The new role of the jobs. With it, --to may name USER.")
 @click.option(
     "--use-existing-secrets",
     is_flag=True,
@@ -20,7 +21,12 @@ from trimast.net.errors import ClusterError
 )
 @masters_options
 def handover(
-    user: str, jobs: tuple[str, ...], recipient: str, use_existing_secrets: bool, target: Target
+    user: str,
+    jobs: tuple[str, ...],
+    recipient: str,
+    role: str,
+    use_existing_secrets: bool,
+    target: Target,
 ) -> None:
     """Give all unfinished jobs of USER, or the named JOBS, to another user.
 
@@ -33,13 +39,15 @@ def handover(
         "jobs": jobs,
         "use_existing_secrets": use_existing_secrets,
     }
+    if role:  # Masters of release 1.2 refuse the field.
+        request["role"] = role
     with open_api(target) as api:
         result: HandoverResult = api.write("POST", "/v1/handovers", request)
     for name in result["jobs"]:
         click.echo(f"{name} now belongs to {recipient}")
     for warning in result["warnings"]:
         click.echo(printable(f"warning: {warning}"), err=True)
-    if user:  # Jobs from before the cluster had users have no owner.
+    if user not in ("", recipient):  # Jobs from before the cluster had users have no owner.
         _print_rest(target, user)
 
 

@@ -105,8 +105,8 @@ def _note_unknown_user(masters: Masters, user: str) -> None:
 def account(user: str, login: str, assigned: bool, target: Target) -> None:
     """Run the tasks of a user as the existing Unix account LOGIN.
 
-    The account must exist on all agents. Running tasks do not change. `trimast access` shows the
-    account of each user.
+    USER may be role:ROLE, for shared jobs. The account must exist on all agents. Running tasks do
+    not change. `trimast access` shows the account of each user.
     """
     if bool(login) == assigned:
         raise InvalidUsage("give either the name of a Unix account or --assigned")

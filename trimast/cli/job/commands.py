@@ -146,7 +146,7 @@ def parse_instance(text: str) -> tuple[str, int | None]:
     name, dot, number = text.rpartition(".")
     if not (dot and number.isdecimal() and len(number) <= _NUMBER_DIGITS_MAX):
         return text, None
-    if "." in name:
+    if "." in name.rpartition("/")[2]:  # The name of a user may have dots.
         raise InvalidUsage(f"{text} is one attempt: use {name}, or see `trimast task --help`")
     return name, int(number)
 

@@ -64,7 +64,7 @@ OPTION_GROUPS: Final = {
         "--retries --final-exit-code --max-failed --checkpoint --at-most-once --lost-after "
         "--time-limit --kill-signal --kill-grace"
     ),
-    "Scheduling": "--after --priority --role --constraint --strategy --max-per-agent",
+    "Scheduling": "--after --priority --role --shared --constraint --strategy --max-per-agent",
     "Containers and volumes": "--image --arg --volume",
     "Network and health checks": "--ports --publish --network --health --health-grace",
     "Services": "--service --scale-min --scale-max --scale-cpu",

@@ -489,7 +489,7 @@ def fetch(
         undecided = Gaps() if found.job["is_service"] else found.undecided
         if not is_partial:
             report_gaps(found, undecided, is_partial=False)
-        out = out or Path(found.job["name"])
+        out = out or Path(Path(found.job["name"]).name)
         destination = Destination(out, found.job, overwrites=overwrites, may_mix=is_partial)
         with _open_destination(destination):
             fetched, gaps = outputs.download(found, pattern, destination.staging)

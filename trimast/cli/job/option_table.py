@@ -310,6 +310,13 @@ JOB_OPTIONS: Final = (
         metavar="ROLE",
     ),
     JobOption(
+        "--shared",
+        "shared",
+        "Let the members of the role read, control and update the job. It runs as the role's "
+        "Unix user, with the role's secrets and volumes.",
+        kind="flag",
+    ),
+    JobOption(
         "--constraint",
         "constraints",
         "Constraints on the attributes of agents. All of them must hold. Can be repeated.",

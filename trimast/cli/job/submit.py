@@ -124,7 +124,7 @@ def build_job_fields(command: Sequence[str], options: Mapping[str, Any]) -> dict
     metavar="N",
     help="Update the job only if its modify index is still N. With 0, only create it.",
 )
-@click.option("--owner", metavar="USER", help="Update the job of this user, as an operator.")
+@click.option("--owner", metavar="USER", help="Update a job of this user, like --name USER/NAME.")
 @_dry_run_option
 @masters_options
 @click.argument("command", nargs=-1, type=click.UNPROCESSED, metavar="-- CMD ...")
@@ -148,6 +148,8 @@ def submit(
     docker run, such as --mem, --time and -e, are accepted too, and override the #SBATCH lines of a
     script.
     """
+    if "/" in (options["name"] or ""):
+        owner, _, options["name"] = options["name"].rpartition("/")
     is_job_file = len(command) == 1 and command[0].endswith(".toml")
     if is_job_file:
         with cli_errors():

@@ -2,22 +2,23 @@
 
 import re
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import Any, Final, TypedDict
 
 import click
 
 from trimast.cli.connection import Masters
 from trimast.cli.errors import Failed, cli_errors
+from trimast.jobs.api import JobApi, key_of
 from trimast.jobs.locations import Location, locate
-from trimast.model.ids import JobName
 from trimast.model.jobs.choices import COUNT_MAX
 from trimast.model.jobs.info import JOBS, task_id_of
-from trimast.model.jobs.names import LAST, validate_job_name
+from trimast.model.jobs.names import KEY_MARK, LAST, validate_job_name
 from trimast.model.task_lifecycle import TERMINAL_STATES
 from trimast.net.client.api_client import ABSENT_AGENT_STATES, WAIT_MS, ApiClient
 from trimast.net.client.http_peer import HttpPeer
 from trimast.net.client.responses import AgentRow, JobRow, TaskRow
-from trimast.net.errors import Conflict, NotFound
+from trimast.net.errors import Conflict, InvalidRequest, NotFound
 
 _INSTANCE: Final = re.compile(r"(.+?)\.(\d+)(?:\.(\d+))?", re.ASCII)
 """Matches a job name, an instance number and an optional attempt number."""
@@ -54,6 +55,7 @@ def locate_task(masters: Masters, task_id: str, framework_id: str) -> tuple[Laun
     Args:
         task_id: A task id, or a job instance such as `sweep.3`, meaning its latest task.
     """
+    task_id = prefer_own_job(masters, task_id, framework_id)
     try:
         launches = find_launches(masters, task_id, framework_id)
     except Failed:
@@ -72,6 +74,17 @@ def locate_task(masters: Masters, task_id: str, framework_id: str) -> tuple[Laun
             err=True,
         )
     return row, find_agent(masters, task_id, row["agent_id"])
+
+
+def prefer_own_job(masters: Masters, text: str, framework_id: str) -> str:
+    """Return the task id for `NAME.NUMBER.ATTEMPT`. Another user's task may have that as its id."""
+    parsed = _INSTANCE.fullmatch(text)
+    if framework_id not in {"", JOBS} or parsed is None or parsed[3] is None:
+        return text
+    with cli_errors(), masters.jobs() as client, suppress(NotFound, InvalidRequest):
+        [job] = client.states([parsed[1]])
+        return f"{key_of(job)}.{parsed[2]}.{parsed[3]}"
+    return text
 
 
 def locate_attempt(
@@ -93,7 +106,7 @@ def locate_attempt(
 
 def _check_not_a_job(masters: Masters, text: str) -> None:
     """Raise Failed with the remedy if a user has named a job in place of a task."""
-    if text != LAST and validate_job_name(text) is not None:
+    if text != LAST and validate_job_name(text.rpartition("/")[2]) is not None:
         return
     with cli_errors(), masters.jobs() as client:
         try:
@@ -109,10 +122,18 @@ def _locate_instance(masters: Masters, text: str) -> tuple[LaunchRow, HttpPeer] 
     if found is None:
         return None
     job, location = found
-    task_id = task_id_of(JobName(job["name"]), location.numbers[0], location.attempt or 0)
+    task_id = task_id_of(key_of(job), location.numbers[0], location.attempt or 0)
     # Fence 0 selects the latest launch with this id.
     row: LaunchRow = {"id": task_id, "framework_id": JOBS, "fence": 0}
     return row, find_agent(masters, task_id, location.agent_id)
+
+
+def _name_by_key(client: JobApi, key: str) -> str:
+    """Return a name of the job with this key. Masters of release 1.2 know only the bare one."""
+    with suppress(NotFound):
+        if key_of(client.states([key])[0]) == key:
+            return key
+    return f"{key}{KEY_MARK}1"
 
 
 def _find_attempt(masters: Masters, text: str) -> tuple[JobRow, Location] | None:
@@ -127,7 +148,8 @@ def _find_attempt(masters: Masters, text: str) -> tuple[JobRow, Location] | None
     number = int(parsed[2])
     with cli_errors(), masters.jobs() as client:
         try:
-            found = locate(client, parsed[1], number)
+            name = _name_by_key(client, parsed[1]) if parsed[3] else parsed[1]
+            found = locate(client, name, number)
         except (NotFound, Conflict):
             return None
         name = found.job["name"]

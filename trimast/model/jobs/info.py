@@ -21,6 +21,7 @@ from trimast.model.jobs.braces import substitute
 from trimast.model.jobs.choices import PORTS_MAX, Strategy
 from trimast.model.jobs.cron import Cron
 from trimast.model.jobs.items import JobItems
+from trimast.model.jobs.names import name_of
 from trimast.model.jobs.placeholders import substitute_item, substitute_slurm_patterns
 from trimast.model.jobs.process_options import ProcessOptions, VolumeMount
 from trimast.model.jobs.routes import Routes
@@ -179,6 +180,7 @@ class JobPolicy(Value):
         progress_deadline_ms: How long a rollout may go without a new healthy instance; 0 for the
             default, and None for no limit.
         max_unavailable: How many instances may be down after a planned stop; None for the default.
+        is_shared: Whether the job belongs to the members of its role.
     """
 
     is_service: bool
@@ -201,6 +203,7 @@ class JobPolicy(Value):
     scale: Scale | None
     progress_deadline_ms: Annotated[int | None, Since(2)] = 0
     max_unavailable: Annotated[int | None, Since(2)] = None
+    is_shared: Annotated[bool, Since(4)] = False
 
 
 class JobInfo(Value):
@@ -441,7 +444,7 @@ def _command_of(
     job: JobInfo, number: int, attempt: int, command: CommandInfo, ports: tuple[int, ...]
 ) -> CommandInfo:
     variables = [
-        ("TRIMAST_JOB", str(job.name)),
+        ("TRIMAST_JOB", name_of(job.name)),
         ("TRIMAST_TASK_NUMBER", str(number)),
         ("TRIMAST_ATTEMPT", str(attempt)),
     ]
@@ -494,7 +497,9 @@ def output_path(job: JobInfo, number: int, path: str) -> str:
     """Return an output file of an instance, absolute or relative to its sandbox; "" for none."""
     if not path:
         return ""
-    path = substitute_slurm_patterns(path, job.name, _item_of(job, number), is_array=job.count > 1)
+    path = substitute_slurm_patterns(
+        path, name_of(job.name), _item_of(job, number), is_array=job.count > 1
+    )
     return _fill_in(job, number, posixpath.join(job.run.cwd, path))
 
 

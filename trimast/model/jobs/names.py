@@ -1,4 +1,8 @@
-"""Validation of job names, and reserved names."""
+"""Validation of job names, reserved names, and the keys that tell equal names apart.
+
+The key of a job is unique in its cluster. It is the job's name, or `NAME~2` and so on if another
+user has that name. `JobInfo.name`, task ids and all references between records have the key.
+"""
 
 import re
 from typing import Final
@@ -12,6 +16,8 @@ LAST: Final = "last"
 """Users may write this in place of the name of the job that was submitted last."""
 ANY_END: Final = ":any"
 """A suffix of a dependency in `after` that allows the dependency to fail."""
+KEY_MARK: Final = "~"
+_KEY_NUMBER: Final = re.compile(r"~[0-9]{1,9}")
 _NAME: Final = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_@:+-]*", re.ASCII)
 _RUN: Final = re.compile(r".+@\d{4}-\d\d-\d\dT\d\d:\d\dZ", re.ASCII)
 """Matches the names of the runs of cron jobs."""
@@ -31,6 +37,17 @@ def validate_job_name(name: str) -> str | None:
     if _RUN.fullmatch(name):
         return "must not look like the name of a run of a cron job"
     return validate_id(name)
+
+
+def name_of(key: str) -> str:
+    """Return the name of the job with this key."""
+    return _KEY_NUMBER.sub("", key) if KEY_MARK in key else key
+
+
+def parse_key(text: str) -> JobName:
+    """Return the key that a text with a number stands for. The first one is the bare name."""
+    number = _KEY_NUMBER.search(text)
+    return JobName(name_of(text) if number and number[0] == f"{KEY_MARK}1" else text)
 
 
 def cron_job_of(run: JobName) -> JobName:

@@ -175,6 +175,7 @@ def _build_policy(spec: JobSpec, update: UpdatePace, array_limit: int | None) ->
         is_gang=spec.gang,
         is_at_most_once=spec.at_most_once,
         role=spec.role,
+        is_shared=spec.shared,
         priority=spec.priority,
         max_parallel=min(spec.max_parallel or COUNT_MAX, array_limit or COUNT_MAX),
         constraints=constraints,

@@ -588,6 +588,13 @@ class JobSpec(Spec, frozen=True, kw_only=True):
     role: Annotated[str, doc("Role whose share of the cluster the job uses.", metavar="ROLE")] = (
         DEFAULT_ROLE
     )
+    shared: Annotated[
+        bool,
+        doc(
+            "Let the members of the role read, control and update the job. It runs as the role's"
+            " Unix user, with the role's secrets and volumes."
+        ),
+    ] = False
     constraints: Annotated[
         list[str],
         doc(

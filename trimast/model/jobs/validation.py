@@ -73,6 +73,11 @@ def check_job(job: JobInfo) -> None:
         raise ValueError("calls: cannot be combined with `service` or `gang`")
     if job.run.calls and job.count > CALLERS_MAX:
         raise ValueError(f"count: a job with `calls` may have at most {CALLERS_MAX} instances")
+    if job.policy.is_shared and job.run.template.command.user:
+        raise ValueError(
+            "user: a shared job runs as its role; an administrator can choose that Unix account:"
+            " trimast account role:ROLE LOGIN"
+        )
     if len(job.policy.after) > AFTER_MAX:
         raise ValueError(f"after: must list at most {AFTER_MAX} jobs")
     if len(job.policy.constraints) > CONSTRAINTS_MAX:

@@ -514,6 +514,8 @@ class JobRow(TypedDict):
     mixed_inputs: list[str]
     done_on_full_disk: int
     has_checkpoints: NotRequired[bool]
+    key: NotRequired[str]
+    is_shared: NotRequired[bool]
 
 # trimast.master.api.jobs.routes.JobStates
 class JobStates(TypedDict):

@@ -3,7 +3,7 @@
 import { api } from "./api-path.js";
 import { agentName, duration } from "./chart.js";
 import { badge, errorMessage, facts, link, panel, placeholder, table } from "./components.js";
-import { clock } from "./format.js";
+import { attemptAddress, clock } from "./format.js";
 import { h } from "./dom.js";
 import { files } from "./files.js";
 import { comparison, describeCause } from "./job-report.js";
@@ -38,8 +38,10 @@ function attemptOf({ route, responses }) {
   const [, name, number, which] = /^(.+)\.(\d+)\.(\d+|latest)$/.exec(route.id) ?? [];
   if (!name) return null;
   const instance = responses.instance?.data;
-  const task_id = which === "latest" ? instance?.task_id : route.id;
-  const record = responses.attempts?.data?.items.find((each) => each.task_id === task_id);
+  const records = responses.attempts?.data?.items ?? [];
+  const any_id = instance?.task_id || records[0]?.task_id;
+  const task_id = which === "latest" ? instance?.task_id : any_id ? any_id.replace(/\d+$/, which) : route.id;
+  const record = records.find((each) => each.task_id === task_id);
   const running = !record && instance?.agent_id && !instance.ended_at_ms && instance.task_id === task_id ? instance : null;
   return { name, number, task_id, record, running, agent_id: (record ?? running)?.agent_id };
 }
@@ -73,7 +75,7 @@ export function attempt(state, actions) {
       !agent_id && h("p", {}, is_latest ? `This instance is ${instance.state}, and has no record of an attempt.` : "There is no record of this attempt. The masters keep the latest attempt of each instance, and the last 250 before those."),
       record && resultOf(record) !== "done" && h("p", { class: "cause" }, h("strong", {}, cause), " ", detail && h("code", {}, detail)),
       facts([
-        ["job", link(name, "job", name)],
+        ["job", link(name.replace(/~1$/, ""), "job", name)],
         ["instance", instance.item ? `${number} (${instance.item})` : number],
         ["agent", agent_id && link(agentName({ ...(record ?? running), agent_id }), "agent", agent_id)],
         ["started", started_ms && new Date(started_ms).toLocaleString("en-GB")],
@@ -94,7 +96,7 @@ export function attempt(state, actions) {
       memory_bytes: (fields.memory ?? 0) * 2 ** 20, peak_memory_bytes: record.peak_memory_bytes,
     })),
     others.some((each) => each.task_id !== task_id) && panel("Attempts of this instance", { wide: true }, table([
-      ["Attempt", (each) => (each.task_id === task_id ? each.task_id : link(each.task_id, "attempt", each.task_id))],
+      ["Attempt", (each) => (each.task_id === task_id ? each.task_id : link(each.task_id, "attempt", attemptAddress(name, each.task_id)))],
       ["Result", (each) => ("is_deciding" in each ? badge(resultOf(each), describeCause(each)[0]) : badge(each.state))],
       ["Agent", (each) => link(agentName(each), "agent", each.agent_id)],
       ["Started", (each) => each.started_at_ms && clock(each.started_at_ms)],

@@ -66,3 +66,16 @@ export function ago(at_ms, now) {
 export function short(id) {
   return id.length > 24 ? `…${id.slice(-20)}` : id;
 }
+
+/** Returns the address of an attempt, given the name of its job. A task id has the job's key instead.
+ * @param {string} name @param {string} task_id */
+export function attemptAddress(name, task_id) {
+  return `${name}${task_id.slice(task_id.indexOf("."))}`;
+}
+
+/** Returns a name for the job of a task that means the same job to every user.
+ * @param {string} task_id */
+export function exactJobName(task_id) {
+  const [key] = task_id.split(".");
+  return key.includes("~") ? key : `${key}~1`;
+}

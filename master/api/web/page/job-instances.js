@@ -2,7 +2,7 @@
 
 import { agentName, duration } from "./chart.js";
 import { badge, filters, link, loaded, pages, panel, searchField, selectField, table } from "./components.js";
-import { clock, number, size } from "./format.js";
+import { attemptAddress, clock, number, size } from "./format.js";
 import { h } from "./dom.js";
 import { hashOf } from "./state.js";
 
@@ -63,5 +63,5 @@ export function instances(state, actions, { job: row }) {
 
 /** @param {Api.JobRow} job @param {Api.InstanceRow} instance */
 export function instanceLink({ name }, { number: index, task_id, agent_id }) {
-  return link(`${name}.${index}`, "attempt", agent_id ? task_id : `${name}.${index}.latest`);
+  return link(`${name}.${index}`, "attempt", agent_id ? attemptAddress(name, task_id) : `${name}.${index}.latest`);
 }

@@ -132,7 +132,7 @@ function definition({ responses }, _actions, { job: row }) {
   const fieldsPanel = panel("Definition", { wide: true }, loaded(responses.definition, ({ fields, may_read_output }) => [
     facts([
       ...Object.entries(fields).filter(([name]) => name !== "env" && name !== "provenance").map(([name, value]) => [name, show(name, value), name === "command" || name === "items"]),
-      ["owner", row.owner], ["version", row.version], ["submitted", new Date(row.submitted_at_ms).toLocaleString("en-GB")],
+      ["owner", row.is_shared ? `${row.owner}, shared with ${row.role}` : row.owner], ["version", row.version], ["submitted", new Date(row.submitted_at_ms).toLocaleString("en-GB")],
     ]),
     fields.env && h("details", { class: "cause" }, h("summary", {}, count(fields.env.length, "environment variable")), h("code", {}, fields.env.join(", "))),
     !may_read_output && h("p", { class: "quiet" }, "The command is shown only to users who may read the output of this job."),

@@ -3,7 +3,7 @@
 import { api } from "./api-path.js";
 import { agentName, duration } from "./chart.js";
 import { badge, bar, link, loaded, pages, panel, quoted, table } from "./components.js";
-import { ago, count, number } from "./format.js";
+import { ago, attemptAddress, count, number } from "./format.js";
 import { h } from "./dom.js";
 import { instanceLink } from "./job-instances.js";
 import { describeCause } from "./job-report.js";
@@ -56,13 +56,13 @@ export function replicas(state, row) {
 }
 
 /** @param {State} state */
-export function versions({ responses, now }) {
+export function versions({ route, responses, now }) {
   /** @param {number} at_ms */
   const when = (at_ms) => at_ms && h("span", { title: new Date(at_ms).toLocaleString("en-GB") }, ago(at_ms, now));
   /** @param {Api.AttemptRow} attempt */
   const failure = (attempt) => {
     const [title, detail] = describeCause(attempt);
-    return h("div", { key: attempt.task_id }, link(title, "attempt", attempt.task_id, { file: "stderr" }), " ", when(attempt.ended_at_ms), " ", detail && h("code", {}, detail));
+    return h("div", { key: attempt.task_id }, link(title, "attempt", attemptAddress(route.id, attempt.task_id), { file: "stderr" }), " ", when(attempt.ended_at_ms), " ", detail && h("code", {}, detail));
   };
   /** @param {Api.ServiceVersions} history */
   const show = (history) => table([

@@ -2,7 +2,7 @@
 
 import { api } from "./api-path.js";
 import { badge, errorMessage, facts, link, panel, placeholder } from "./components.js";
-import { ago, amount, amountsIn, clock, number, short, size } from "./format.js";
+import { ago, amount, amountsIn, clock, exactJobName, number, short, size } from "./format.js";
 import { h } from "./dom.js";
 import { files } from "./files.js";
 import { logRequests, logViewer } from "./logs.js";
@@ -77,7 +77,8 @@ function sourceOf(state) {
   const id = row?.id ?? route.id;
   const agent = row?.agent_id || query.agent || events.findLast((event) => event.agent_id)?.agent_id;
   if (!agent || !responses.task) return null;
-  const [, job, instance, attempt] = (row?.framework_id === "jobs" && id.match(/^(.*)\.(\d+)\.(\d+)$/)) || [];
+  const [, instance, attempt] = (row?.framework_id === "jobs" && id.match(/\.(\d+)\.(\d+)$/)) || [];
+  const job = attempt && exactJobName(id);
   return {
     sandbox: api`/v1/agents/${agent}/tasks/${frameworkOf(state)}/${id}`, fence: query.fence ?? "", agent, job, instance, attempt,
     is_live: Boolean(row) && !TERMINAL_STATES.has(row.state),
@@ -94,7 +95,7 @@ function describe({ task: row, hostname, agent_name = hostname, command: line, a
   const run_ms = attempt && attempt.ended_at_ms - attempt.started_at_ms;
   return facts([
     ["command", line && h("code", {}, line), true],
-    job ? ["job", link(job, "job", job)] : ["framework", link(short(row.framework_id), "framework", row.framework_id)],
+    job ? ["job", link(job.replace(/~1$/, ""), "job", job)] : ["framework", link(short(row.framework_id), "framework", row.framework_id)],
     ["agent", link(agent_name ? `${agent_name} (${short(row.agent_id)})` : short(row.agent_id), "agent", row.agent_id)],
     ["started", `${clock(row.launched_at_ms)}, ${ago(row.launched_at_ms, state.now)}`],
     attempt && ["ran for", duration(run_ms)],

@@ -1,7 +1,7 @@
 // The element <timeline-chart>: zooming, panning, tooltips and clicks.
 
 import { agentName, Chart, duration } from "./chart.js";
-import { clock, count } from "./format.js";
+import { attemptAddress, clock, count, exactJobName } from "./format.js";
 import { hashOf } from "./state.js";
 import { describeMarker, drawTimeline, layOut } from "./timeline-drawing.js";
 
@@ -164,7 +164,7 @@ export class TimelineChart extends Chart {
     const near = (slack) => row?.lane.bars.findLast((each) => each.slot === slot && each.from_ms - slack <= ms && ms <= each.to_ms + slack);
     const bar = near(0) ?? near(2 * pixel_ms);
     if (bar) {
-      const hash = bar.framework_id === "jobs" ? hashOf("attempt", bar.task_id) : hashOf("task", bar.task_id, { framework: bar.framework_id });
+      const hash = bar.framework_id === "jobs" ? hashOf("attempt", attemptAddress(exactJobName(bar.task_id), bar.task_id)) : hashOf("task", bar.task_id, { framework: bar.framework_id });
       return { hash, text: `${bar.task_id}: ${bar.result}\n${duration(bar.to_ms - bar.from_ms)} from ${clock(bar.from_ms)}\n${agentName(row.lane)}` };
     }
     const marker = data.markers.find((each) => Math.abs(each.at_ms - ms) < 5 * pixel_ms);

@@ -6,7 +6,8 @@ from tests.harness.registry.story import Story
 from tests.harness.registry.users import a_story_with_users
 from trimast.master.registry.jobs.cron import RunCronJob
 from trimast.master.registry.jobs.limits import JobBudget, make_room, validate_budget
-from trimast.master.registry.jobs.records import JobRecord, JobState, size_of_info
+from trimast.master.registry.jobs.records import JobRecord, JobState
+from trimast.master.registry.jobs.sizes import size_of_info
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
 from trimast.master.registry.snapshot import capture
 from trimast.master.registry.state import RegistryState

@@ -3,7 +3,8 @@
 from msgspec.structs import replace
 
 from tests.harness.registry.job_story import job_info
-from trimast.master.registry.jobs.records import Instance, JobRecord, size_of_info
+from trimast.master.registry.jobs.records import Instance, JobRecord
+from trimast.master.registry.jobs.sizes import size_of_info
 from trimast.model.jobs.parser import job_from_fields
 from trimast.model.status_update import CallCounts
 

@@ -1,0 +1,89 @@
+"""Resolves the names that users write to the keys of jobs; see decision 171.
+
+A bare name means the user's own job, or else a service. `ada/fit` means the job of that user.
+"""
+
+from itertools import count
+
+from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.jobs.state import JobsState
+from trimast.master.registry.state import RegistryState
+from trimast.model.ids import JobName
+from trimast.model.jobs.info import JobInfo
+from trimast.model.jobs.names import KEY_MARK, name_of, parse_key
+
+
+def find_named(state: RegistryState, user: str, text: str) -> JobRecord | None:
+    """Return the job that this user means, or None."""
+    owner, slash, name = text.rpartition("/")
+    if KEY_MARK in name:
+        return state.jobs.find(parse_key(name))
+    if slash:
+        return find_job_of(state.jobs, owner, name)
+    first = state.jobs.find(JobName(name))
+    if not _has_own_names(state, user):
+        return first
+    if own := find_job_of(state.jobs, user, name):
+        return own
+    return first if first is not None and _has_global_name(first) else None
+
+
+def find_job_of(jobs: JobsState, user: str, name: str) -> JobRecord | None:
+    """Return a user's job of this name. After a handover, evicted ones may have that name too."""
+    own = (job for job in list_namesakes(jobs, name) if job.user == user)
+    return max(own, key=lambda job: (job.info.name in jobs.records, job.index), default=None)
+
+
+def list_namesakes(jobs: JobsState, name: str) -> list[JobRecord]:
+    """Return the jobs of all users that have this name."""
+    keys = (JobName(name), *jobs.numbered.get(name, ()))
+    return [job for job in map(jobs.find, keys) if job is not None]
+
+
+def refer_to(state: RegistryState, user: str, job: JobRecord) -> str:
+    """Return the shortest text by which this user can name a job."""
+    key = job.info.name
+    if job.user == user:
+        return name_of(key)
+    if not _has_own_names(state, user) and KEY_MARK not in key:
+        return key
+    if _has_global_name(job) and find_job_of(state.jobs, user, key) is None:
+        return key
+    return f"{job.user}/{name_of(key)}"
+
+
+def choose_key(state: RegistryState, user: str, info: JobInfo) -> JobName:
+    """Return the key of the job that a user's submission creates or updates.
+
+    That of a service is its name, even if the job of another user has it.
+    """
+    jobs = state.jobs
+    name = info.name
+    if not _has_own_names(state, user):
+        return name
+    own = find_job_of(jobs, user, name)
+    if own is not None and own.info.name in jobs.records:
+        return own.info.name
+    first = jobs.records.get(name)
+    if info.policy.is_service or (first is not None and not first.owner):
+        return name
+    if own is not None:
+        return own.info.name
+    keys = (parse_key(f"{name}{KEY_MARK}{number}") for number in count(1))
+    return next(key for key in keys if _is_free(jobs, user, key))
+
+
+def _is_free(jobs: JobsState, user: str, key: JobName) -> bool:
+    """The runs of another user's cron job would wait for a job with its dependency's key."""
+    dependents = (jobs.records[dependent] for dependent in jobs.dependents.get(key, ()))
+    is_awaited = any(job.schedule is not None and job.user != user for job in dependents)
+    return jobs.find(key) is None and not is_awaited
+
+
+def _has_own_names(state: RegistryState, user: str) -> bool:
+    return bool(user) and state.has_rules_of_2_0
+
+
+def _has_global_name(job: JobRecord) -> bool:
+    """A job without an owner is from a time when the cluster did not know its users."""
+    return job.info.policy.is_service or not job.owner
