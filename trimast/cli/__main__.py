@@ -62,10 +62,24 @@ def main() -> None:
     # Users should not see gRPC's own messages about lost connections.
     os.environ.setdefault("GRPC_VERBOSITY", "NONE")
     try:
+        _exit_process(_run_command())
+    except BrokenPipeError:
+        # The reader of our output has closed the pipe, as `head` does.
+        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+        sys.exit(1)
+    except OSError as error:  # For example, a file that the user named cannot be opened.
+        click.echo(f"trimast: {error}", err=True)
+        sys.exit(1)
+
+
+def _run_command() -> int | None:
+    """Run the command, and write all of its output. Raises OSError, SystemExit."""
+    try:
         # Commands return None; with standalone_mode=False click returns their exit code.
-        _exit_process(cli.main(prog_name="trimast", standalone_mode=False))
+        code: int | None = cli.main(prog_name="trimast", standalone_mode=False)
     except click.exceptions.NoArgsIsHelpError as error:
         click.echo(error.format_message())
+        return 0
     except click.UsageError as error:
         where = error.ctx.command_path if error.ctx else "trimast"
         message = f"{where}: {error.format_message().rstrip('.')}; see: {where} --help"
@@ -76,20 +90,15 @@ def main() -> None:
         sys.exit(error.exit_code)
     except (click.Abort, KeyboardInterrupt):
         sys.exit(INTERRUPTED)
-    except BrokenPipeError:
-        # The reader of our output has closed the pipe, as `head` does.
-        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
-        sys.exit(1)
-    except OSError as error:  # For example, a file that the user named cannot be opened.
-        click.echo(f"trimast: {error}", err=True)
-        sys.exit(1)
+    finally:
+        sys.stdout.flush()  # At its exit, the interpreter would print the error of a closed pipe.
+    return code
 
 
 def _exit_process(code: int | None) -> NoReturn:
     """Exit, skipping interpreter cleanup for short commands, where it takes 10% of the time."""
     if "asyncio" in sys.modules:
         sys.exit(code)
-    sys.stdout.flush()
     sys.stderr.flush()
     os._exit(code or 0)
 

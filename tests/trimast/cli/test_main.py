@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import os
 import subprocess
 import sys
 import threading
@@ -208,3 +209,19 @@ def test_a_directory_that_cannot_be_created_is_named(tmp_path: Path) -> None:
     assert result.code == 1
     assert result.err.startswith("trimast: [Errno 20] Not a directory:")
     assert [path.name for path in tmp_path.iterdir()] == ["file"], "nobody has its identity"
+
+
+@pytest.mark.parametrize("ending", ["None", "sys.exit(2)"])
+def test_a_closed_pipe_prints_no_error(ending: str) -> None:
+    script = (
+        "import asyncio, sys\n"
+        "from trimast.cli import __main__ as entry\n"
+        f"entry.cli.main = lambda **_: print('buffered') or {ending}\n"
+        "entry.main()\n"
+    )
+    reader, writer = os.pipe()
+    os.close(reader)
+    with open(writer, "wb") as closed:
+        command = [sys.executable, "-E", "-c", script]
+        done = subprocess.run(command, cwd=ROOT, stdout=closed, stderr=subprocess.PIPE, check=False)
+    assert (done.returncode, done.stderr) == (1, b"")
