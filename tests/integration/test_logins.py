@@ -143,7 +143,8 @@ def test_a_removed_agent_needs_a_new_token_and_its_remaining_data_is_named(
     assert eventually(lambda: '"stopped"' in cluster.run("agents", "--json"))
     cluster.run("stop", *directory)
     cluster.run("volume", "delete", "--agent", "a1", "--yes")
-    with cluster.begin("agent", "remove", "a1") as removal:
+    [agent] = json.loads(cluster.run("agents", "--json"))
+    with cluster.begin("agent", "remove", agent["hostname"]) as removal:
         _, warning = removal.communicate()
     assert removal.returncode == 0
     [left] = re.findall(r"WORK_DIR/(\S+)", warning)

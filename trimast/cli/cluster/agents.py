@@ -178,17 +178,18 @@ def activate(agent: str, target: Target) -> None:
 
 
 @click.command()
-@click.argument("agent_id", shell_complete=complete_agent)
+@click.argument("agent", shell_complete=complete_agent)
 @masters_options
-def remove(agent_id: str, target: Target) -> None:
+def remove(agent: str, target: Target) -> None:
     """Remove an unreachable or stopped agent permanently.
 
     Its tasks are reported as gone, and job instances are rescheduled on other agents. Volumes of
     jobs must be given up first, with `trimast volume delete --agent`.
 
-    Its key is revoked, so it can return only with a token.
+    Its key is revoked, so it can return only with a token. AGENT is an id or a hostname.
     """
     with open_api(target) as api:
+        agent_id = _resolve(api, agent, prefers_absent=True)
         volumes = _list_volumes(api, agent_id)
         api.write("DELETE", _path(agent_id))
     click.echo(f"{agent_id} has been removed", err=True)
@@ -271,10 +272,11 @@ def trust(agent_id: str, resources: str, attributes: str, target: Target) -> Non
     click.echo(f"{agent_id} is trusted with {printable(what)}", err=True)
 
 
-def _resolve(api: ApiClient, agent: str) -> str:
-    """Return the id of the agent with this id or host name."""
+def _resolve(api: ApiClient, agent: str, *, prefers_absent: bool = False) -> str:
+    """Return the id of the agent with this id or host name. A host may also have former agents."""
     rows: list[AgentRow] = list(api.list("/v1/agents", name=agent))
-    ids = [row["id"] for row in rows if row["state"] not in ABSENT_AGENT_STATES or len(rows) == 1]
+    preferred = [row for row in rows if (row["state"] in ABSENT_AGENT_STATES) == prefers_absent]
+    ids = [row["id"] for row in preferred or rows]
     if len(ids) > 1:
         raise InvalidUsage(f"{agent} has several agents; choose one: {', '.join(ids)}")
     if not ids:
