@@ -286,7 +286,7 @@ class AgentConfig:
     agents on a machine.
     """
     task_users: tuple[str, ...] = ()
-    """Unix users that tasks may run as, like web,batch; * allows all.
+    """Unix users for owners without a `trimast account`, like web,batch; * allows all.
 
     A task that names no user runs as the agent's own user if that is in the list, otherwise as the
     first entry. Empty: all users if the agent and its masters use loopback addresses without
@@ -294,7 +294,7 @@ class AgentConfig:
     """
     task_uids: str = CLUSTER
     """Uids of cluster users. cluster: each user has the same uid on all agents. A range like
-    200000-265535: this agent assigns uids by itself, and ignores `trimast account`.
+    200000-265535: this agent assigns uids by itself. `trimast account` overrides both.
 
     Tasks that name no Unix user run with their owner's uid, so users cannot read each other's
     files. Applies only if the agent runs as root and --task-users is not set. Empty: all such tasks

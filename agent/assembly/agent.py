@@ -135,6 +135,7 @@ class RunningAgent:
         self._metrics = AgentMetrics(registry, self._state)
         random = Random()
         self._access = AgentAccess(config, work_dir.path / "meta")
+        self._state.record_accounts(self._access.accounts().values())
         finder = LeaderFinder(
             config.masters,
             random=random,

@@ -23,6 +23,7 @@ from trimast.model.accounts import UnixAccount
 from trimast.model.agent_link import RunTask
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import TaskKey
+from trimast.model.jobs.results import owner_directory
 from trimast.model.status import RECENT_LOG_PATH
 from trimast.net.server.call_limits import ClientCalls
 from trimast.net.server.http_guard import HttpAccess, Routes, restrict_to_local_users
@@ -105,12 +106,9 @@ class AgentAccess:
         """Return the Unix accounts by user. Any thread may read the result, which never changes."""
         return self._rules.accounts
 
-    def find_login(self, user: str) -> str:
-        """Return the login account to which a user is mapped, or ""."""
-        account = self._rules.accounts.get(user)
-        if account is None:
-            return ""
-        return account.login
+    def find_login(self, directory: str) -> str:
+        """Return the mapped account of the user who has this directory in stores, or ""."""
+        return self._rules.logins_by_directory.get(directory, "")
 
     def find_handover(self, job: str) -> Handover | None:
         return self._rules.handovers.get(job)
@@ -247,6 +245,9 @@ class RulesFile:
         }
         self._grants = dict(rules.grants)
         self.accounts = {account.user: account for account in rules.accounts}
+        self.logins_by_directory = {
+            owner_directory(account.user): account.login for account in rules.accounts
+        }
         self.handovers = {str(handover.job): handover for handover in rules.handovers}
 
     def _read(self) -> AccessRules:

@@ -431,6 +431,7 @@ def _execute(
         case KeepVolumes() as order:
             return on_keep_volumes(state, order)
         case AccessRules() as order:
+            state.record_accounts(order.accounts)
             return [fx.SaveAccessRules(order)]
         case agent_link.FrameworkChanged() as order:
             state.record_framework(order.framework_id, order.framework)

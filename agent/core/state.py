@@ -1,8 +1,11 @@
 """The state of the agent's core."""
 
 from collections import deque
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Final, Protocol
+
+from msgspec.structs import replace
 
 from trimast.agent.core.events import OrderReceived, ProcessExited, ProcessVanished
 from trimast.agent.core.executors.executor import Executor, ExecutorMetadata
@@ -11,6 +14,7 @@ from trimast.agent.core.tasks.completed import Completed
 from trimast.agent.core.tasks.task import GroupName, Task, TaskMetadata
 from trimast.agent.core.timers import Timers
 from trimast.agent.core.users import EVERY_USER, TaskUsers
+from trimast.model.accounts import UnixAccount
 from trimast.model.agent import NO_INCARNATION, AgentInfo, BrokenGpu, Incarnation
 from trimast.model.agent_link import DEFAULT_GRACE_MS, LinkId
 from trimast.model.framework import FrameworkInfo
@@ -240,6 +244,9 @@ class AgentState:
         if self.health_error:
             return f"it is unhealthy: {self.health_error}"
         return self.stall or self.disk_shortage
+
+    def record_accounts(self, accounts: Iterable[UnixAccount]) -> None:
+        self.rules = replace(self.rules, task_users=self.rules.task_users.with_accounts(accounts))
 
     def record_framework(self, framework_id: FrameworkId, info: FrameworkInfo) -> None:
         # Reinsertion moves the framework to the end, so the least recently used one is evicted.

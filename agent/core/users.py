@@ -1,10 +1,11 @@
-"""Decides which Unix users tasks may run as on this agent."""
+"""Chooses the Unix user of a task; see docs/decisions/0018-users-of-tasks.md."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
 from msgspec.structs import replace
 
+from trimast.model.accounts import UnixAccount
 from trimast.model.agent_link import RunTask
 from trimast.model.task import ExecutorKind
 from trimast.model.value import Value
@@ -16,46 +17,82 @@ CLIENT: Final = "client:"
 
 Real user names never contain a colon.
 """
+_ROLE: Final = "role:"
+"""The prefix of the owner of a shared job."""
 
 
 class TaskUsers(Value):
     """The policy for the Unix users of tasks.
 
+    A mapping comes first: its user runs as nothing else, and nobody else runs as its account.
+
     Attributes:
-        allowed: The allowed user names, or None to allow every local user.
-        default: The user for tasks that name none, or "" for the agent's own user.
+        allowed: The names that a task without a mapping may choose, or None for all.
+        default: The user for such a task that names none, or "" for the agent's own user.
         per_client: True to give each cluster user a dedicated Unix user instead of `default`.
+        can_separate: Whether there are dedicated users for those who must not get `default`.
+        own: The name of the agent's own user.
+        logins: The mapped accounts by cluster user.
+        holders: The reverse of `logins`.
     """
 
     allowed: tuple[str, ...] | None = None
     default: str = ""
     per_client: bool = False
+    can_separate: bool = False
+    own: str = ""
+    logins: Mapping[str, str] = {}
+    holders: Mapping[str, str] = {}
 
-    def validate_user(self, user: str) -> str | None:
-        """Return an error if tasks may not run as this user. The default, "", is always allowed."""
-        if not user or self.allowed is None or user in self.allowed:
-            return None
-        return (
-            f"Tasks may not run as user '{user}' on this agent, only as {', '.join(self.allowed)}:"
-            " name one of these, or none, or change the agent's --task-users"
-        )
+    def with_accounts(self, accounts: Iterable[UnixAccount]) -> "TaskUsers":
+        logins = {account.user: account.login for account in accounts if account.login}
+        return replace(self, logins=logins, holders={login: user for user, login in logins.items()})
 
     def with_default(self, run: RunTask) -> RunTask:
-        user = run.user or self._default_of(run)
+        if run.user and run.user != self.logins.get(run.owner):
+            return run
+        user = self._default_of(run.owner)
         if user == run.user:
             return run
         return replace(run, user=user)
 
     def validate_task(self, run: RunTask) -> str | None:
-        """Return an error if a task's command, executor or checks name a forbidden user."""
-        if self.allowed is None:
-            return None
-        named = (user for user in _users_in(run) if user != self._default_of(run))
-        return next(filter(None, map(self.validate_user, named)), None)
+        """Return an error if a task's command, executor or checks would have a forbidden user."""
+        errors = (self.validate_user(user or self.own, run.owner) for user in _users_in(run))
+        return next(filter(None, errors), None)
 
-    def _default_of(self, run: RunTask) -> str:
-        if self.per_client and run.owner:
-            return f"{CLIENT}{run.owner}"
+    def validate_user(self, user: str, owner: str) -> str | None:
+        """Return an error if a command of this owner may not run as this Unix user."""
+        reason = self._find_objection(user, owner)
+        if reason is None:
+            return None
+        return (
+            f"Tasks may not run as user '{user}' on this agent: {reason}. An administrator chooses"
+            f" the Unix account of a user: trimast account {owner or 'USER'} ACCOUNT"
+        )
+
+    def _find_objection(self, user: str, owner: str) -> str | None:
+        login = self.logins.get(owner)
+        if not user or user == login:
+            return None
+        if user in self.holders:
+            return f"it is the account of {self.holders[user]}"
+        if user == (self._default_of(owner) or self.own):
+            return None
+        if login is not None:
+            return f"{owner} is mapped to {login}"
+        if self.allowed is not None and user not in self.allowed:
+            return f"name no user, or one of {', '.join(self.allowed)}"
+        # Either could be another name for somebody's account.
+        if user.startswith(CLIENT) or (user.isdecimal() and self.logins and self.allowed is None):
+            return "that is not the name of an account"
+        return None
+
+    def _default_of(self, owner: str) -> str:
+        cannot_share = owner.startswith(_ROLE) or (self.default or self.own) in self.holders
+        is_dedicated = self.per_client or (self.can_separate and cannot_share)
+        if owner in self.logins or (owner and is_dedicated):
+            return f"{CLIENT}{owner}"
         return self.default
 
 
@@ -73,4 +110,4 @@ def _users_in(run: RunTask) -> Iterator[str]:
         checks.append(info.health_check.check)
     for check in checks:
         if check is not None and check.probe.command is not None:
-            yield check.probe.command.user
+            yield check.probe.command.user or info.command.user or run.user

@@ -41,6 +41,7 @@ class Activation(Value):
             activated = add_variables(variables, [("PATH", f"{self.venv}/bin")])
             activated["VIRTUAL_ENV"] = self.venv
         activated.pop("PYTHONHOME", None)
+        activated.setdefault("PYTHONNOUSERSITE", "1")  # A conda prefix would prefer ~/.local.
         activated["TRIMAST_PYTHON"] = f"{self.venv}/bin/python"
         if self.import_paths:
             # They stand for an editable installation, which Python searches after PYTHONPATH.

@@ -30,6 +30,7 @@ from trimast.agent.sandbox.fetcher.sandbox_tree import SandboxTree
 from trimast.agent.sandbox.fetcher.settings import FetchFailed, NoSpace, Unavailable
 from trimast.agent.sandbox.fetcher.start_wait import StartWait
 from trimast.agent.sandbox.steps import StepRunner
+from trimast.model.accounts import ACCOUNT_VARIABLE
 from trimast.model.command import Uri
 from trimast.model.jobs.choices import BUILD_LOG, ENVIRONMENT_ARCHIVE
 from trimast.process.durable_files import write_all
@@ -45,7 +46,10 @@ RETRY_S: Final = 5.0
 """The pause between two builds while the index is unreachable."""
 REMEMBER_S: Final = 60.0
 """The minimum time for which a failure, an outage or the outcome of a probe is remembered."""
-_IMPORT_VARIABLES: Final = ("HOME", "LD_LIBRARY_PATH", "PYTHONHOME", "PYTHONPATH", "PYTHONUSERBASE")
+_IMPORT_VARIABLES: Final = (
+    *("HOME", ACCOUNT_VARIABLE),
+    *("LD_LIBRARY_PATH", "PYTHONHOME", "PYTHONPATH", "PYTHONUSERBASE"),
+)
 """The variables of a job that affect what an interpreter can import."""
 
 

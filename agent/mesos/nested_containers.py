@@ -259,7 +259,8 @@ class Parents:
         key = parent.key
         task = TaskInfo(key.task_id, key.task_id, agent_id, NOTHING, command)
         as_task = StartProcess(agent_id, key, parent.fence, task, "")
-        denial = self._state.rules.task_users.validate_user(command.user)
+        owner = self._sandboxes.owner_at(parent.sandbox)
+        denial = self._state.rules.task_users.validate_user(command.user, owner)
         if denial:
             record_refused(f"run a command in task {key.task_id} of {key.framework_id}", denial)
             raise Refusal(403, denial)

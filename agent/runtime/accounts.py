@@ -1,5 +1,6 @@
 """Finds the Unix user of a cluster user, which is the same on all agents, and names it."""
 
+import os
 import pwd
 import threading
 from collections.abc import Callable, Mapping
@@ -40,16 +41,18 @@ class ClusterAccounts:
         self._recorded: dict[str, int] = {}
         self._lock = threading.Lock()
 
-    def user(self, name: str) -> str:
-        """Return the uid or the login name for `client:ann`.
+    def find_login(self, name: str) -> str:
+        """Return the account to which `client:ann` is mapped, or "". Raises CannotStart."""
+        account = self._assigned().get(name.removeprefix(CLIENT))
+        if account is None or not account.login:
+            return ""
+        _check_login(account)
+        return account.login
 
-        Raises CannotStart, OSError, ValueError.
-        """
+    def user(self, name: str) -> str:
+        """Return the assigned uid of `client:ann`. Raises CannotStart, OSError, ValueError."""
         user = name.removeprefix(CLIENT)
         account = self._assigned().get(user) or UnixAccount(user, choose_uid(user))
-        if account.login:
-            _check_login(account)
-            return account.login
         with self._lock:
             if self._recorded.get(user) != account.uid:
                 self._record(account)
@@ -96,11 +99,13 @@ def _check_login(account: UnixAccount) -> None:
         raise CannotStart(f"{mapping}, which this machine lacks; {remedy}") from None
     if not is_login_account(account.login, uid):
         raise CannotStart(f"{mapping}, which is a system account; {remedy}")
+    if os.geteuid() not in {0, uid}:
+        raise CannotStart(f"{mapping}, which needs an agent that runs as root; {remedy}")
 
 
 def choose_name(user: str, uid: int) -> str:
     """Return the Unix name for an assigned uid, which hides no account of the machine."""
-    if not is_name(user):  # The principal of a framework may be any string.
+    if not is_name(user):  # It is a role, or the principal of a framework.
         return f"trimast-{uid}"
     is_taken = f"\n{user}:".encode() in b"\n" + _PASSWD.read_bytes()
     if is_taken:

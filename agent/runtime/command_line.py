@@ -126,6 +126,8 @@ def user_of_sandbox(sandbox: Path, order: StartProcess) -> User | None:
     if order.task.command.user or not order.user.startswith(CLIENT):
         return user_of(order)
     info = sandbox.stat()
+    if info.st_uid == os.geteuid():
+        return None
     if info.st_uid not in CLUSTER_UIDS:
         with suppress(KeyError):  # Only a mapped account has an entry, and further groups.
             return _user_from_entry(pwd.getpwuid(info.st_uid))

@@ -39,6 +39,7 @@ class IsolationSettings:
         new_privileges: Whether setuid programs like sudo work in tasks.
         capabilities: The default capabilities of tasks that run as root; None for all.
         share_dev_shm: Whether tasks use the machine's /dev/shm.
+        accounts: Finds mapped accounts, which take precedence over `client_uids`.
         client_uids: None if users do not get their own uids.
         image_uids: None if images run with their user's uid.
         bridge_subnet: The subnet for tasks with their own IP address.
@@ -53,6 +54,7 @@ class IsolationSettings:
     new_privileges: bool = False
     capabilities: tuple[str, ...] | None = None
     share_dev_shm: bool = False
+    accounts: ClusterAccounts | None = None
     client_uids: ClusterAccounts | UidAllocator | None = None
     image_uids: UidAllocator | None = None
     bridge_subnet: str = BRIDGE_SUBNET
@@ -78,16 +80,14 @@ def isolation_settings(
 
     Args:
         directory: The directory of the agent's metadata.
-        accounts: The Unix users of cluster users, unless `task_uids` chooses others.
+        accounts: The Unix users of cluster users. `task_uids` may replace the assigned uids.
     """
     rules = BoundsRules(config.pids_max, config.enforce_cpu_limit)
     mode = Isolation(config.isolation)
     claims = UidClaims(directory)
     capabilities = None if config.task_capabilities == ALL else default_capabilities()
-    client_uids: ClusterAccounts | UidAllocator | None = None
-    if config.task_uids == CLUSTER:
-        client_uids = accounts
-    elif config.client_uids:
+    client_uids: ClusterAccounts | UidAllocator = accounts
+    if config.task_uids != CLUSTER and config.client_uids:
         client_uids = UidAllocator(directory, config.client_uids, claims=claims)
     image_uids: UidAllocator | None = None
     if config.client_image_uids:
@@ -105,6 +105,7 @@ def isolation_settings(
         new_privileges=config.allow_new_privileges,
         capabilities=capabilities,
         share_dev_shm=config.share_dev_shm,
+        accounts=accounts,
         client_uids=client_uids,
         image_uids=image_uids,
         bridge_subnet=config.bridge_subnet,

@@ -2,6 +2,7 @@
 
 import dataclasses
 import os
+import pwd
 import resource
 import threading
 from collections.abc import Callable
@@ -39,9 +40,11 @@ from trimast.agent.runtime.podman.mounts import ContainerVolumes
 from trimast.agent.runtime.podman.records import ContainerRecord
 from trimast.agent.runtime.secrets import TaskSecrets
 from trimast.agent.runtime.terminals import Terminals
+from trimast.agent.runtime.uids import has_account
 from trimast.agent.sandbox.contents import TMP, is_in_cache, record_outputs
 from trimast.agent.sandbox.sandboxes import OPEN, PRIVATE, Sandboxes, open_to_container
 from trimast.agent.sandbox.volumes import Volumes
+from trimast.model.accounts import ACCOUNT_VARIABLE
 from trimast.model.container import CAPABILITIES, ContainerInfo, Network, PortMapping, Rlimit
 from trimast.model.ids import ExecutorId, ExecutorKey, LaunchId
 from trimast.model.jobs.info import JOBS
@@ -152,14 +155,19 @@ class LaunchPreparer:
             default_mib = self._isolation.job_memory_limit_mib
             job_size = size_of(order.task.resources, order.task.limits, default_mib)
             order = replace(order, task=job_size.apply(order.task))
-        has_allocated_uid = order.user.startswith(CLIENT) and not order.task.command.user
+        accounts = self._isolation.accounts
+        is_client = order.user.startswith(CLIENT)
+        login = accounts.find_login(order.user) if is_client and accounts is not None else ""
+        has_allocated_uid = is_client and order.task.command.user in ("", login)
         client = order.user if has_allocated_uid else ""
         image_uids = None
         # The tasks of a group share a directory, so they need the same user.
-        if has_image(order.task) and order.group is None:
+        if has_image(order.task) and order.group is None and not order.task.command.user:
             image_uids = self._isolation.image_uids
         uids = image_uids or self._isolation.client_uids
-        if client and uids is not None:
+        if login and image_uids is None:
+            order = replace(order, user=login)
+        elif client and uids is not None:
             order = replace(order, user=uids.user(client))
         user = user_of(order)
         if client and user is not None and order.user.isdecimal():
@@ -217,6 +225,8 @@ class LaunchPreparer:
         mounts_sandbox = needs_fixed_path and self._can_mount_sandbox()
         mount_point = FIXED_SANDBOX if mounts_sandbox else ""
         variables = environment(order, sandbox, user, mount_point)
+        if home := _find_home(order, user):
+            variables["HOME"] = home
         cache = self._acquire_cache(order, sandbox, user)
         if cache is not None and has_image(order.task):
             podman_options = [*podman_options, mount_option(str(cache), USER_CACHE)]
@@ -391,11 +401,31 @@ def _check_cwd(order: StartProcess, user: User | None) -> None:
     # With the agent's permissions, the result would reveal what is in private directories.
     with access_as(*_ids_of(user), groups=() if user is None else user.groups):
         try:
-            os.stat(f"{cwd}/")
-        except PermissionError:
-            return  # FUSE admits the user's own processes, but not this thread.
+            os.stat(f"{cwd}/.")
+        except PermissionError as error:
+            if user is None or (has_account(user.uid) and user.name != "nobody"):
+                return  # FUSE admits the user's own processes, but not this thread.
+            raise CannotStart(
+                f"cannot enter its directory {cwd}: {error.strerror}; it runs as {user.uid}, until "
+                "an administrator maps its owner to a Unix account with `trimast account`"
+            ) from None
         except OSError as error:
             raise CannotStart(f"cannot enter its directory {cwd}: {error.strerror}") from None
+
+
+def _find_home(order: StartProcess, user: User | None) -> str:
+    """Return the home of a job's mapped account, or "" if the task keeps its HOME."""
+    variables = dict(order.task.command.environment)
+    if order.key.framework_id != JOBS or has_image(order.task) or "HOME" in variables:
+        return ""
+    uid, gid = _ids_of(user)
+    if variables.get(ACCOUNT_VARIABLE) != order.user or not has_account(uid):
+        return ""
+    home = pwd.getpwuid(uid).pw_dir
+    # NFS may deny root what it allows the user.
+    with access_as(uid, gid, groups=() if user is None else user.groups):
+        is_usable = os.path.isabs(home) and os.path.isdir(f"{home}/.")
+    return home if is_usable else ""
 
 
 def _wants_cache(order: StartProcess) -> bool:

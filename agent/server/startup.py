@@ -15,7 +15,7 @@ from trimast.agent.core.failures import give_up
 from trimast.agent.core.reconfiguration import Reconfiguration, describe, forbidden_changes
 from trimast.agent.core.recovery import recover
 from trimast.agent.core.state import AgentRules, AgentState, Stamps
-from trimast.agent.core.users import EVERY_USER, TaskUsers
+from trimast.agent.core.users import TaskUsers
 from trimast.agent.launcher.proc_stat import boot_id
 from trimast.agent.runtime.bridge import validate_bridge_support
 from trimast.agent.sandbox.volumes import list_job_volumes
@@ -131,15 +131,16 @@ def task_users(config: AgentConfig, own_uid: int) -> TaskUsers:
     """Return the Unix users that tasks may run as; see docs/decisions/0018-users-of-tasks.md."""
     configured = config.task_users
     is_personal = config.identity is None and _is_on_one_machine(config)
-    if not configured and (own_uid != 0 or is_personal):
-        # Without root, tasks can run only as the agent's own user. On loopback and without
-        # certificates, only local users with the rights of the owner can launch tasks.
-        return EVERY_USER
-    if "*" in configured:
-        return EVERY_USER
+    own = _user_name(own_uid)
+    # Without root, tasks can run only as the agent's own user. On loopback and without
+    # certificates, only local users with the rights of the owner can launch tasks.
+    can_separate = own_uid == 0 and not is_personal
+    if "*" in configured or not (configured or can_separate):
+        return TaskUsers(can_separate=can_separate, own=own)
     allowed = configured or (UNPRIVILEGED,)
-    default = "" if _user_name(own_uid) in allowed else allowed[0]
-    return TaskUsers(allowed, default, per_client=not configured and bool(config.task_uids))
+    default = "" if own in allowed else allowed[0]
+    per_client = not configured and bool(config.task_uids)
+    return TaskUsers(allowed, default, per_client, can_separate, own)
 
 
 def _is_on_one_machine(config: AgentConfig) -> bool:

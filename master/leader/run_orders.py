@@ -15,6 +15,7 @@ from trimast.master.registry.jobs.volumes import volumes_of_task
 from trimast.master.registry.records import AgentRecord, TaskRecord
 from trimast.master.registry.retention import truncate_framework_info
 from trimast.master.registry.state import RegistryState
+from trimast.model.accounts import ACCOUNT_VARIABLE
 from trimast.model.addresses import address_in, join_host_port
 from trimast.model.agent_link import LinkId, RunTask, TaskSecret
 from trimast.model.framework import DEFAULT_ROLE
@@ -99,6 +100,7 @@ def _order_for_job(state: LeaderState, link_id: LinkId, task: TaskRecord) -> Run
     pinned = pin_image(state.registry, job, task)
     task_info = run_info(version, number, instance_id.attempt, pinned, peers)
     task_info = with_slurm_ids(task_info, job, number)
+    task_info = _with_account(state.registry, job, task_info)
     options = options_of(version, number, task_info, peers)
     options = pin_local_image(state.registry, job, task, options)
     return RunTask(
@@ -118,6 +120,15 @@ def _order_for_job(state: LeaderState, link_id: LinkId, task: TaskRecord) -> Run
         options=_with_volumes(state.registry, task, options),
         checkpoint=_plan_checkpoint(state, link_id, job, task),
     )
+
+
+def _with_account(registry: RegistryState, job: JobRecord, task: TaskInfo) -> TaskInfo:
+    """Let a task have the home of its owner's mapped account."""
+    account = registry.access.accounts.get(job.owner)
+    if not job.uses_home or account is None or not account.login or has_image(task):
+        return task
+    variables = (*task.command.environment, (ACCOUNT_VARIABLE, account.login))
+    return replace(task, command=replace(task.command, environment=variables))
 
 
 def _plan_checkpoint(

@@ -95,7 +95,7 @@ class RunCronJob(JobCommand):
             run = JobRecord(info, commit.index, commit.at_ms, owner=job.owner, met=job.met)
             run = replace(run, submitter=job.submitter)
             run = run.starting_at(state.restore.first_attempt)
-            run = with_open_pin(run)
+            run = with_open_pin(replace(run, uses_home=job.uses_home))
             state.jobs.put(replace(run, is_run=True, submit_skew_ms=commit.skew_ms), commit.at_ms)
             runs.append(name)
         runs_kept = _prune_runs(state, runs)

@@ -338,6 +338,7 @@ class JobRecord(Value):
         item_bytes: The estimated memory of its items, once it was evicted from the list.
         is_first_version_unproven: Whether no task of version 1 of a service is known to have been
             healthy; see `history.py`. It is False for a submission before the rules of release 1.2.
+        uses_home: Whether HOME is that of the owner's mapped account, as since the rules of 2.0.
     """
 
     info: JobInfo
@@ -385,6 +386,7 @@ class JobRecord(Value):
     item_bytes: int = 0
     is_first_version_unproven: bool = False
     submitter: str = ""
+    uses_home: bool = False
 
     @property
     def user(self) -> str:

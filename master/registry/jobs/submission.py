@@ -174,6 +174,7 @@ class SubmitJob(JobCommand):
             is_enrolled=commit.is_enrolled,
             request_id=self.request_id,
             is_first_version_unproven=self.info.policy.is_service,
+            uses_home=state.has_rules_of_2_0,
         )
         job = job.starting_at(choose_first_attempt(state, self.info))
         if name in state.jobs.running:

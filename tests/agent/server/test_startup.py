@@ -4,6 +4,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from msgspec import structs
 
 from tests.harness.agent.one_agent import AGENT, KEY, OTHER, CountedStamps, of_type
 from trimast.agent.config import AgentConfig
@@ -91,18 +92,19 @@ def config(host: str, master: str, *users: str) -> AgentConfig:
 def test_tasks_run_as_root_only_on_loopback_or_if_configured(
     settings: AgentConfig, uid: int, found: TaskUsers
 ) -> None:
-    assert task_users(settings, uid) == found
+    assert structs.replace(task_users(settings, uid), can_separate=False, own="") == found
 
 
 def test_a_cluster_with_certificates_separates_its_users_also_on_loopback() -> None:
     joined = replace(config(HERE, HERE), open=False, identity=Path("/identity"))
-    assert task_users(joined, 0) == ONLY_NOBODY
-    assert task_users(replace(joined, task_users=("*",)), 0) == EVERY_USER
+    assert task_users(joined, 0) == structs.replace(ONLY_NOBODY, can_separate=True, own="root")
+    everyone = task_users(replace(joined, task_users=("*",)), 0)
+    assert everyone == TaskUsers(can_separate=True, own="root")
 
 
 def test_the_rules_match_the_settings() -> None:
     rules = rules_of(config(HERE, HERE, "*"))
-    assert (rules.kill_grace_ms, rules.task_users) == (3_000, EVERY_USER)
+    assert (rules.kill_grace_ms, rules.task_users.allowed) == (3_000, None)
 
 
 @pytest.mark.parametrize(("resources", "gpus"), [("", "3579"), ("cpus:1;gpus:2", "35")])

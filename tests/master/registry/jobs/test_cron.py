@@ -19,6 +19,7 @@ from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.starts import AgentAssignment, StartInstances
 from trimast.master.registry.jobs.stored_sentences import SET_ASIDE
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, SetJobAside, SubmitJob
+from trimast.master.registry.versions import AdoptRules
 from trimast.model.refusal import Refused
 
 MINUTE_MS = 60_000
@@ -136,3 +137,14 @@ def test_only_the_newest_finished_runs_are_kept() -> None:
 )
 def test_a_cron_job_has_no_instances_of_its_own(command: Command) -> None:
     assert isinstance(story_with_runs("skip", 0).decide(command), Refused)
+
+
+@pytest.mark.parametrize("is_new", [False, True])
+def test_only_the_runs_of_a_job_from_after_the_upgrade_use_a_home(is_new: bool) -> None:
+    told = Story()
+    if is_new:
+        told.decide(AdoptRules(4))
+    told.decide(SubmitJob(job_info(cron={"schedule": "* * * * *"})))
+    told.decide(AdoptRules(4))
+    told.decide(RunCronJob(JOB, MINUTE_MS))
+    assert told.state.jobs.records[run_name(JOB, MINUTE_MS)].uses_home is is_new
