@@ -49,7 +49,8 @@ REVIEWED: Final = {
     """,
     "It uses a cache or the files of a build, whose names are in directories of the agent.": """
         environments/builds:create environments/builds:write environments/builds:read_log
-        environments/builds:_provide_uv
+        environments/builds:_provide_tool environments/builds:_copy_for_all
+        environments/builds:add_program
         environments/caches:make_passable environments/caches:make_private
     """,
     "The user cannot enter the sandbox yet.": """
@@ -59,11 +60,14 @@ REVIEWED: Final = {
     "It works relative to a descriptor, and follows no link.": """
         sandbox/fetcher/sandbox_tree:_create_file sandbox/fetcher/sandbox_tree:symlink
     """,
-    "It runs as the user of the task.": "launcher/relay",
+    "It runs as the user of the task.": """
+        launcher/relay environments/compile_bytecode environments/install_conda
+    """,
     "It opens a stream, not a path.": """
         mesos/executor_api:_stream sandbox/fetcher/job_inputs:open server/effects:perform
         checkpoints/downloads:_read_holder checkpoints/downloads:_finish_restore
         sandbox/fetcher/archives:_unpack_tar sandbox/fetcher/archives:_unpack_zip
+        environments/activation:read_variables
     """,
 }
 """Modules and functions, by the reason why they are safe."""
