@@ -5,6 +5,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from trimast.model.access import role_of_team
 from trimast.model.accounts import UnixAccount
 from trimast.model.agent_link import RunTask
 from trimast.model.task import ExecutorKind
@@ -17,8 +18,6 @@ CLIENT: Final = "client:"
 
 Real user names never contain a colon.
 """
-_ROLE: Final = "role:"
-"""The prefix of the owner of a shared job."""
 
 
 class TaskUsers(Value):
@@ -89,7 +88,7 @@ class TaskUsers(Value):
         return None
 
     def _default_of(self, owner: str) -> str:
-        cannot_share = owner.startswith(_ROLE) or (self.default or self.own) in self.holders
+        cannot_share = bool(role_of_team(owner)) or (self.default or self.own) in self.holders
         is_dedicated = self.per_client or (self.can_separate and cannot_share)
         if owner in self.logins or (owner and is_dedicated):
             return f"{CLIENT}{owner}"

@@ -4,7 +4,8 @@ import re
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import closing
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Final
 
@@ -58,14 +59,24 @@ def shell(
         masters = ",".join(start_cluster(masters=1).master_addresses)
         yield Shell(tmp_path / "home", {"TRIMAST_MASTERS": masters})
         return
-    with closing(JoinedCluster(tmp_path, in_process=True)) as cluster:
+    with start_with_init(tmp_path) as cluster:
+        yield log_in(cluster, "ann")
+
+
+@contextmanager
+def start_with_init(directory: Path) -> Iterator[JoinedCluster]:
+    with closing(JoinedCluster(directory, in_process=True)) as cluster:
         cluster.agent_settings["resources"] = "cpus:2;mem:2048;ports:[31200-31299]"
         cluster.set_up("init", "--cluster", "prod")
         cluster.set_up("join", cluster.token("agent"))
-        shell = Shell(tmp_path / "home", {})
-        shell.directory.mkdir()
-        shell.run(f"echo {cluster.token('user', 'ann', '--level', 'developer')} | trimast login -")
-        yield shell
+        yield cluster
+
+
+def log_in(cluster: JoinedCluster, user: str) -> Shell:
+    shell = Shell(cluster.directory / user, {})
+    shell.directory.mkdir()
+    shell.run(f"echo {cluster.token('user', user, '--level', 'developer')} | trimast login -")
+    return shell
 
 
 def list_commands(page: str) -> list[str]:
@@ -125,3 +136,22 @@ def test_the_examples_succeed(shell: Shell) -> None:
     shell.run("git init -q")
     run_sweep_in_a_project(shell)
     run_round_trip(shell)
+
+
+def follow_tutorials(shell: Shell) -> None:
+    for command in list_commands("docs/tutorials/first-job.md"):
+        if command.split()[1] not in ("up", "kill-leader", "revive", "down"):
+            output = shell.run(command)
+    assert output == "PLUM\n"
+    page = "docs/tutorials/sweep.md"
+    [script] = re.findall(r"(?s)```python\n(.*?)```", (ROOT / page).read_text())
+    write_files(shell.directory, {"train.py": script})
+    sweep, *others = list_commands(page)
+    shell.run(sweep, code=1)
+    assert list(map(shell.run, others))[-1].count(" done ") == 6
+
+
+def test_two_users_follow_the_tutorials_at_the_same_time(tmp_path: Path) -> None:
+    with start_with_init(tmp_path) as cluster, ThreadPoolExecutor() as pool:
+        shells = [log_in(cluster, user) for user in ("ada", "eva")]
+        list(pool.map(follow_tutorials, shells))

@@ -46,7 +46,7 @@ from trimast.jobs.connections import connect
 from trimast.net.client.api_client import quote_name
 from trimast.net.errors import ClusterError
 
-api = connect(None).api
+api = connect(()).api
 BODIES = {"scale": {"count": 1}, "rollback": {"version": 1}, "pull": {"nonce": 1}}
 QUERIES = {"file": {"path": "stdout"}, "logs": {"search": "conf"}}
 
@@ -142,7 +142,7 @@ def test_users_can_take_a_name_at_the_same_moment(cluster: JoinedCluster) -> Non
 from trimast.jobs.connections import connect
 for number in range(30):
     job = {"name": f"race{number}", "command": "true", "cron": "@yearly"}
-    print(connect(None).api.write("POST", "/v1/jobs", job)["name"])
+    print(connect(()).api.write("POST", "/v1/jobs", job)["name"])
 """
     with ThreadPoolExecutor() as pool:
         outputs = set(pool.map(lambda user: cluster.python(program, user=user), USERS))
@@ -228,12 +228,11 @@ def may_use(user: str, *, is_shared: bool) -> bool:
 def test_every_route_of_a_job(cluster: JoinedCluster, user: str, is_shared: bool) -> None:
     name = f"routes-{USERS.index(user)}-{is_shared}"
     start_job(cluster, name, is_shared=is_shared)
-    names = [f"{OWNER}/{name}", name]
+    names = [f"{OWNER}/{name}", "unknown" if user == OWNER else name]
     program = f"NAMES = {names}{REQUESTS}"
     qualified, bare = json.loads(cluster.python(program, user=user)).values()
     assert len(qualified) > 25
-    if user != OWNER:
-        assert {status for status, _ in bare.values()} == {"NotFound"}, bare
+    assert {status for status, _ in bare.values()} == {"NotFound"}, bare
     is_allowed = may_use(user, is_shared=is_shared)
     for route, (status, text) in qualified.items():
         if is_allowed:

@@ -4,6 +4,7 @@ import asyncio
 import os
 import re
 import shutil
+from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
 import aiohttp
@@ -66,29 +67,35 @@ def use_notebook(laptop: Laptop, forward_command: str) -> None:
     with laptop.begin(f"exec {forward_command.replace('8888', '0')} 2>&1") as forwarding:
         assert forwarding.stdout is not None
         line = forwarding.stdout.readline()
-        address = re.search(r"lab is at (\S+);", line)
+        address = re.search(r"lab-\w+ is at (\S+);", line)
         assert address is not None, line
         assert asyncio.run(run_cell(address[1], code)) == shown
 
 
-def test_a_project_travels_from_a_laptop_to_a_notebook_on_an_agent(
+def follow_tutorial(laptop: Laptop, token: str) -> None:
+    for name, text in FILES:
+        laptop.write(name, text)
+    for command, shown in SESSION:
+        if "job forward" in command:
+            use_notebook(laptop, command)
+        elif "secret set" in command:
+            laptop.run(f"echo {JUPYTER_TOKEN} | {command}")
+        elif shown:
+            assert laptop.run(command) == shown
+        else:
+            laptop.run(command.replace("USER_TOKEN", token))
+
+
+def test_two_projects_travel_from_laptops_to_notebooks_on_agents(
     tmp_path_factory: pytest.TempPathFactory,
 ) -> None:
     assert len(FILES) == 5
     assert any("job forward" in command for command, _ in SESSION)
-    with start_remote_cluster() as remote:
-        laptop = remote.laptop
+    users = ("ann", "bob")
+    with start_remote_cluster() as remote, ThreadPoolExecutor() as pool:
+        laptops = [Laptop(remote.cluster.directory / user) for user in users]
         wheel = build_wheel(tmp_path_factory)
-        shutil.copyfile(wheel, laptop.home / wheel.name)
-        token = remote.cluster.token("user", "ann", "--level", "developer")
-        for name, text in FILES:
-            laptop.write(name, text)
-        for command, shown in SESSION:
-            if "job forward" in command:
-                use_notebook(laptop, command)
-            elif "secret set" in command:
-                laptop.run(f"echo {JUPYTER_TOKEN} | {command}")
-            elif shown:
-                assert laptop.run(command) == shown
-            else:
-                laptop.run(command.replace("USER_TOKEN", token))
+        for laptop in laptops:
+            shutil.copyfile(wheel, laptop.home / wheel.name)
+        tokens = [remote.cluster.token("user", user, "--level", "developer") for user in users]
+        list(pool.map(follow_tutorial, laptops, tokens))

@@ -65,6 +65,7 @@ class Laptop:
             **network_variables(),
             **index_variables(os.environ),
             "HOME": str(self.home),
+            "USER": self.home.name,
             "PATH": f"{self.project}/.venv/bin:{self.home}:/usr/local/bin:/usr/bin:/bin",
             "TRIMAST_CLUSTERS": str(self.home / "logins" / user),
         }

@@ -195,8 +195,8 @@ def test_an_operator_may_change_only_the_limits(served: ServedCluster) -> None:
     fail_second(served)
     served.core.registry.jobs.put(replace(served.core.job("job"), owner="ann"), 0)
     served.caller = Principal(IdentityKind.USER, "bob", Grant(Level.ADMIN))
-    assert "only its owner ann" in run("retry", "job", "--update", exit_code=1)
-    assert JOB.retry(memory=300)
+    assert "only its owner ann" in run("retry", "ann/job", "--update", exit_code=1)
+    run("retry", "ann/job", "--memory=300")
 
 
 def test_the_recipe_of_another_user_stays_within_the_project(served: ServedCluster) -> None:

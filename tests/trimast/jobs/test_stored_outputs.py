@@ -117,7 +117,9 @@ def test_a_dependent_job_gets_the_deciding_attempts_or_does_not_start(
     jobs = served.core.registry.jobs
     assert "not all" in locate_input(jobs, jobs.records[name], NAME).error
     info = jobs.records[name].info
-    assert validate_inputs(jobs, info, "bob") == "job belongs to another user"
+    assert validate_inputs(jobs, info, "bob") == (
+        "job belongs to another user, or only one of the two jobs is shared"
+    )
 
 
 def test_an_input_waits_for_a_store_that_is_not_mounted(

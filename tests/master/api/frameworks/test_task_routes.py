@@ -87,7 +87,7 @@ def test_an_attempt_without_a_record_belongs_to_the_owner_of_its_job(
     job = cluster.registry.jobs.records[name] = replace(cluster.job(), owner="ann")
     event = LogEvent(job.index + 1, 0, Subject.TASK, "job.0.0", "dropped", framework_id="jobs")
     history.ring.add(event.index, [event])
-    call: Any = SimpleNamespace(registry=cluster.registry)
+    call: Any = SimpleNamespace(registry=cluster.registry, user="")
     with acting_for(Principal(IdentityKind.USER, user, Grant(Level.DEVELOPER))):
         details = asyncio.run(TaskRoutes(history).show_task(call, "jobs", "job.0.0"))
     assert (details.task, details.may_read_output) == (None, may_read)
@@ -97,7 +97,7 @@ def test_an_instance_stands_for_its_latest_task() -> None:
     cluster = JobCluster()
     cluster.connect("a1")
     cluster.submit(name="web", retries=1)
-    call: Any = SimpleNamespace(registry=cluster.registry)
+    call: Any = SimpleNamespace(registry=cluster.registry, user="")
 
     def resolve(name: str) -> str:
         with acting_for(ANYBODY):
