@@ -26,6 +26,7 @@ from dns.rrset import RRset
 from dns.rrset import from_text as records_from_text
 
 from trimast.master.discovery.catalog import AddressReader, StaleRegistry
+from trimast.master.registry.jobs.names import find_in_dns
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.views.services.addresses import InstanceAddress, address_of
 from trimast.model.addresses import address_in
@@ -368,7 +369,7 @@ class QueryHandler:
         name = parse_service_name([label.decode("ascii", "replace").lower() for label in below])
         if name is None:
             return None
-        job = self._reader.registry.jobs.records.get(name.job)
+        job = find_in_dns(self._reader.registry.jobs, name.job)
         if job is None or not name.matches(job):
             return None
         return name

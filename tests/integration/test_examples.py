@@ -139,10 +139,10 @@ def test_the_examples_succeed(shell: Shell) -> None:
 
 
 def follow_tutorials(shell: Shell) -> None:
-    for command in list_commands("docs/tutorials/first-job.md"):
-        if command.split()[1] not in ("up", "kill-leader", "revive", "down"):
-            output = shell.run(command)
-    assert output == "PLUM\n"
+    local = ("up", "kill-leader", "revive", "down")
+    commands = list_commands("docs/tutorials/first-job.md")
+    outputs = [shell.run(command) for command in commands if command.split()[1] not in local]
+    assert outputs[-1] == "PLUM\n"
     page = "docs/tutorials/sweep.md"
     [script] = re.findall(r"(?s)```python\n(.*?)```", (ROOT / page).read_text())
     write_files(shell.directory, {"train.py": script})

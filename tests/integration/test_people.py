@@ -115,11 +115,11 @@ def test_each_user_has_their_own_names(cluster: JoinedCluster, tmp_path: Path) -
         submit(cluster, user, "--name fit --wait", f"echo {user} $TRIMAST_JOB | tee model")
         submit(cluster, user, "--name score --input-from fit --wait", "cat inputs/fit/0/model")
     for user in (OWNER, MEMBER):
-        for command in ("logs fit", "logs score.0", "task logs fit.0", "task logs fit.0.0"):
+        for command in ("logs fit", "logs score.0", "task logs fit.0"):
             assert cluster.run(*command.split(), user=user) == f"{user} fit\n"
         assert cluster.run("logs", f"{user}/fit.0") == f"{user} fit\n"
-        assert cluster.run("task", "logs", f"{user}/fit.0.0") == f"{user} fit\n"
-    assert cluster.run("task", "logs", "fit.0.0") == f"{OWNER} fit\n"  # It is a task id.
+    for task_id, user in (("fit.0.0", OWNER), ("fit~2.0.0", MEMBER)):
+        assert cluster.run("task", "logs", task_id) == f"{user} fit\n"
     listed = json.loads(cluster.run("jobs", "--completed", "--name=fit", "--json", user=MEMBER))
     assert [row["name"] for row in listed] == [f"{OWNER}/fit", "fit"]
     cluster.run("job", "fetch", "fit", user=MEMBER)
@@ -135,6 +135,33 @@ def test_each_user_has_their_own_names(cluster: JoinedCluster, tmp_path: Path) -
     submit(cluster, MEMBER, "--name fit --wait", "false", code=1)
     cluster.run("job", "retry", "fit", "--memory=200M", user=MEMBER)
     assert cluster.run("logs", "fit", user=OWNER) == f"{OWNER} fit\n"
+
+
+def test_a_cron_job_finds_its_input_after_a_new_submission(cluster: JoinedCluster) -> None:
+    for user in (OWNER, MEMBER):
+        submit(cluster, user, "--name prep --wait", "true")
+    submit(cluster, MEMBER, "--name report --cron @yearly --input-from prep", "true")
+    for user in (OWNER, MEMBER):
+        cluster.run("job", "forget", "prep", user=user)
+    for user in (STRANGER, OPERATOR):
+        submit(cluster, user, "--name prep --wait", "true")
+    cluster.run("job", "forget", "prep", user=STRANGER)
+    submit(cluster, MEMBER, "--name prep --wait", "true")
+    assert show(cluster, "prep", MEMBER)["job"]["key"] == "prep~2"
+
+
+def test_a_member_cannot_choose_what_a_colleague_sends(cluster: JoinedCluster) -> None:
+    submit(cluster, OWNER, "--name flaky --shared --wait", "false", code=1)
+    retry = ("job", "retry", f"{OWNER}/flaky", "--update")
+    assert f"only its owner {OWNER}" in cluster.run(*retry, user=MEMBER, code=1)
+    program = """
+import trimast.jobs
+try:
+    trimast.jobs.map(abs, [1], shared=True)
+except ValueError as error:
+    print(error)
+"""
+    assert "unpickles" in cluster.python(program, user=OWNER)
 
 
 def test_users_can_take_a_name_at_the_same_moment(cluster: JoinedCluster) -> None:
@@ -157,6 +184,7 @@ def test_the_name_of_a_service_is_global(cluster: JoinedCluster) -> None:
     assert show(cluster, "web", STRANGER)["job"]["owner"] == OWNER
     submit(cluster, OPERATOR, f"--name {OWNER}/web --service --count 0 --role vision", "false")
     submit(cluster, OWNER, f"{service} --role nlp", "false")
+    submit(cluster, OWNER, service, "echo")
     cluster.run("job", "rollback", "web", "--to=1", user=OWNER)
     assert show(cluster, "web")["job"]["role"] == "nlp"
 
@@ -211,6 +239,8 @@ def test_a_user_who_leaves_a_role_starts_nothing_more_in_it(cluster: JoinedClust
     cluster.run("handover", "leo", "sweep", "--to", OWNER, "--role", "nlp")
     assert eventually(lambda: show(cluster, "sweep", OWNER)["job"]["running"])
     cluster.run("cancel", "sweep", user=OWNER)
+    cluster.run("revoke", "user", "leo", "--cancel")
+    assert show(cluster, "leo/common")["job"]["state"] == "running"
     cluster.run("cancel", "leo/common", user=STRANGER)
 
 

@@ -38,7 +38,7 @@ def read(address, path, call=None):
     print(text)
     return text
 paths = "secrets jobs?completed=true tasks events audit audit/attempts agents timeline".split()
-for job in ("plain", "leaky"):
+for job in ("plain", "alice%2Fleaky"):
     parts = ("", "/definition", "/versions", "/attempts", "/instances", "/report", "/explanation")
     paths += [f"jobs/{job}{part}" for part in parts]
 for path in paths:

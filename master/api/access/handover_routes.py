@@ -34,7 +34,7 @@ class HandoverRequest(Body, frozen=True):
     Attributes:
         user: Their owner, who may have been revoked.
         to: The new owner.
-        jobs: Their names. By default, these are all unfinished jobs of the user.
+        jobs: Their names. By default, these are the user's unfinished jobs that are not shared.
         use_existing_secrets: If the new owner has a secret of the same name, the jobs use that one.
         role: The new role of the jobs. By default, they keep theirs.
     """
@@ -72,7 +72,7 @@ class HandoverRoutes:
             raise ApiError(400, f"role: {body.role!r} {error}")
         names = tuple(_find_key(call, body.user, name) for name in body.jobs)
         if not names:
-            owned = (job for job in call.registry.jobs.records.values() if job.user == body.user)
+            owned = (job for job in call.registry.jobs.records.values() if job.owner == body.user)
             names = tuple(job.info.name for job in owned if job.ended_at_ms is None)
         if not names:
             raise ApiError(404, f"{body.user} has no unfinished jobs; see: trimast jobs")

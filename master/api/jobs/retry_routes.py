@@ -214,7 +214,7 @@ def _find_listed(call: Call, name: str) -> JobRecord:
 
 
 def _check_changeable(call: Call, job: JobRecord, *, has_new_code: bool) -> None:
-    if error := validate_new_version(call.registry, job, call.user, has_new_code=has_new_code):
+    if error := validate_new_version(job, call.user, has_new_code=has_new_code):
         raise ApiError(409, error)
 
 

@@ -33,6 +33,7 @@ from trimast.master.api.router import WAIT_MAX_MS, Body, Call, Count, route
 from trimast.master.discovery.catalog import read_addresses
 from trimast.master.leader.services.replacements import can_move
 from trimast.master.registry.access.ownership import bind_stored_files
+from trimast.master.registry.jobs.names import list_namesakes
 from trimast.master.registry.jobs.records import JobRecord, JobState, StopReason
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, ScaleJob, SubmitJob
@@ -60,11 +61,11 @@ from trimast.master.views.jobs.rows import (
     job_details,
     job_row,
 )
-from trimast.model.access import Verb
+from trimast.model.access import Verb, team_of
 from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.ids import JobName
 from trimast.model.jobs.info import JobInfo
-from trimast.model.jobs.names import KEY_MARK, NAME_CHARS_MAX
+from trimast.model.jobs.names import KEY_MARK, NAME_CHARS_MAX, name_of
 from trimast.model.jobs.notes import list_notes
 from trimast.model.jobs.patterns import validate_pattern
 from trimast.model.jobs.spec import JobSpec
@@ -211,11 +212,9 @@ class JobRoutes:
         except ValueError as error:
             raise ApiError(400, str(error)) from None
         principal = current_principal()
-        if job.policy.role == DEFAULT_ROLE and principal.grant is not None:
-            job = job.with_policy(role=principal.grant.default_role(principal.name))
-        _check_team(call, job)
         async with self._names.hold(job.name):  # Otherwise two users could choose the same key.
             job = bind_names(call, job, owner or call.user)
+            job = _choose_role(call, job)
             job = bind_stored_files(call.registry, job, principal.uploader)
             if known := call.registry.jobs.records.get(job.name):
                 job = await keep_grace_of_1_0(job, known.info, body)
@@ -487,6 +486,8 @@ async def commit_job(call: Call, command: SubmitJob, hold_files: HoldFiles) -> S
         raise
     stored = call.registry.jobs.find(job.name)
     notes = list(list_notes(job))
+    if before is None and job.policy.is_shared:
+        notes += _note_shared_namesakes(call, job)
     if before is not None and stored is not None:
         is_repeated = bool(request_id) and before.request_id == request_id
         if before.info.runs_like(job) and not (command.pulls or is_repeated):
@@ -497,10 +498,27 @@ async def commit_job(call: Call, command: SubmitJob, hold_files: HoldFiles) -> S
     return describe_submission(call, revision, is_changed=is_changed, notes=tuple(notes))
 
 
-def _check_team(call: Call, job: JobInfo) -> None:
-    has_no_team = job.policy.role == DEFAULT_ROLE and call.registry.access.has_authority
-    if job.policy.is_shared and has_no_team:
+def _choose_role(call: Call, job: JobInfo) -> JobInfo:
+    """Return a job that names no role with the one that it has, or else the caller's default."""
+    principal = current_principal()
+    role = job.policy.role
+    known = call.registry.jobs.records.get(job.name)
+    if role == DEFAULT_ROLE and known is not None:
+        role = known.info.policy.role
+    elif role == DEFAULT_ROLE and principal.grant is not None:
+        role = principal.grant.default_role(principal.name)
+    if job.policy.is_shared and role == DEFAULT_ROLE and call.registry.access.has_authority:
         raise ApiError(400, "shared: needs the role whose members share the job; pass --role")
+    return job.with_policy(role=role)
+
+
+def _note_shared_namesakes(call: Call, job: JobInfo) -> Iterator[str]:
+    """A member may have meant to update the job of a colleague."""
+    for other in list_namesakes(call.registry.jobs, name_of(job.name)):
+        is_open = other.info.name != job.name and other.ended_at_ms is None
+        if is_open and other.owner == team_of(job.policy.role):
+            name = show_name(call.registry, other.info.name)
+            yield f"the role also shares {name}; to update that one instead, pass --name {name}"
 
 
 def find_revision(call: Call, name: JobName) -> JobRevision:

@@ -15,6 +15,7 @@ from trimast.master.api.errors import ApiError
 from trimast.master.api.jobs.names import look_up
 from trimast.master.api.router import WAIT_MAX_MS, Call, route
 from trimast.master.discovery.catalog import AddressReader, ServiceAddresses, StaleRegistry
+from trimast.master.registry.jobs.names import find_in_dns
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.server.change_watch import (
     INTERVAL_MIN_S,
@@ -135,7 +136,7 @@ class ServiceRoutes:
     async def _nomad_service(self, request: web.Request) -> web.Response:
         name = JobName(request.match_info["name"])
         found = await self._reader.addresses_of(name)
-        job = self._reader.registry.jobs.records.get(name)
+        job = find_in_dns(self._reader.registry.jobs, name)
         if job is None:
             return web.json_response([])
         return web.json_response(nomad_service(job, found))

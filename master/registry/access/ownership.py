@@ -61,6 +61,8 @@ def validate_access(
                 )
             error = error or validate_sharing(state, info, user)
             return error or validate_stored_files(state, info, user)
+        case ControlJob(action=JobAction.FORGET) if _has_shared(state, user, command.job):
+            return validate_permission(user, grant, Verb.RUN)  # A former member needs the name.
         case ControlJob() | ScaleJob() | StopInstances():
             error = validate_permission(user, grant, Verb.CONTROL, owner_of_job(state, command.job))
             job = state.jobs.records.get(command.job)
@@ -122,6 +124,11 @@ def validate_stored_files(state: RegistryState, info: JobInfo, user: str) -> str
         if uri.is_stored and uri.uploader not in own_names and uri.content_name not in kept:
             return f"uris: {user} may not use files of {uri.uploader}; send your own with --file"
     return None
+
+
+def _has_shared(state: RegistryState, user: str, name: JobName) -> bool:
+    job = state.jobs.records.get(name)
+    return job is not None and bool(job.submitter) and job.submitter == user
 
 
 def _stored_uris_of(state: RegistryState, name: JobName) -> list[Uri]:

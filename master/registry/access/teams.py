@@ -7,7 +7,7 @@ and directory in a store, and nothing of any member. See decision 171.
 from trimast.master.registry.access.secrets import validate_member
 from trimast.master.registry.jobs.records import HoldCause
 from trimast.master.registry.state import RegistryState
-from trimast.model.access import Grant, team_of
+from trimast.model.access import Grant, team_of, validate_run
 from trimast.model.jobs.info import JobInfo
 
 
@@ -27,18 +27,16 @@ def validate_sharing(state: RegistryState, info: JobInfo, user: str) -> str | No
 
 def hold_jobs_of_leavers(state: RegistryState, earlier: dict[str, Grant], at_ms: int) -> None:
     """Hold the unfinished jobs in the roles that users have lost since they had these grants."""
-    grants = state.access.grants
-    changed = {
-        user: grant
-        for user, grant in grants.items()
-        if user in earlier and grant.roles != earlier[user].roles and user in state.jobs.open_of
-    }
+    access = state.access
+    # The work of a revoked user continues until an administrator hands it over or cancels it.
+    users = (earlier.keys() & state.jobs.open_of.keys()) - access.revoked_users.keys()
+    changed = {user for user in users if access.grants.get(user) != earlier[user]}
     if not changed:
         return
     for job in list(state.jobs.records.values()):
-        grant = changed.get(job.owner)
         is_active = job.ended_at_ms is None and not (job.held or job.cancelled)
-        if grant is None or not is_active or not (job.is_enrolled or job.is_run):
+        if job.owner not in changed or not is_active or not (job.is_enrolled or job.is_run):
             continue
-        if error := grant.validate_run(job.info.policy.role, users=()):
-            state.jobs.put(job.with_hold(HoldCause.PERMISSIONS, f"{job.owner}: {error}"), at_ms)
+        if error := validate_run(job.owner, access.grants.get(job.owner), job.info.policy.role, ()):
+            reason = f"{error}; once that has changed, run `trimast job release`"
+            state.jobs.put(job.with_hold(HoldCause.PERMISSIONS, reason), at_ms)

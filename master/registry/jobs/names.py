@@ -3,7 +3,7 @@
 A bare name means the user's own job, or else a service. `ada/fit` means the job of that user.
 """
 
-from itertools import count
+from itertools import chain, count
 
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.state import JobsState
@@ -40,6 +40,15 @@ def list_namesakes(jobs: JobsState, name: str) -> list[JobRecord]:
     return [job for job in map(jobs.find, keys) if job is not None]
 
 
+def find_in_dns(jobs: JobsState, name: JobName) -> JobRecord | None:
+    """Return the job for a query that has no user: a service, or else the only one of its name."""
+    job = jobs.records.get(name)
+    if job is None or job.info.policy.is_service:
+        return job
+    namesakes = (other for other in list_namesakes(jobs, name) if other is not job)
+    return None if any(other.ended_at_ms is None for other in namesakes) else job
+
+
 def refer_to(state: RegistryState, user: str, job: JobRecord) -> str:
     """Return the shortest text by which this user can name a job."""
     key = job.info.name
@@ -69,15 +78,15 @@ def choose_key(state: RegistryState, user: str, info: JobInfo) -> JobName:
         return name
     if own is not None:
         return own.info.name
+    # The runs of a cron job wait for whichever job has the key of its dependency by then.
     keys = (parse_key(f"{name}{KEY_MARK}{number}") for number in count(1))
-    return next(key for key in keys if _is_free(jobs, user, key))
+    free = (key for key in chain(jobs.awaited.get(name, ()), keys) if jobs.find(key) is None)
+    return next(key for key in free if _list_waiting_users(jobs, key) <= {user})
 
 
-def _is_free(jobs: JobsState, user: str, key: JobName) -> bool:
-    """The runs of another user's cron job would wait for a job with its dependency's key."""
+def _list_waiting_users(jobs: JobsState, key: JobName) -> set[str]:
     dependents = (jobs.records[dependent] for dependent in jobs.dependents.get(key, ()))
-    is_awaited = any(job.schedule is not None and job.user != user for job in dependents)
-    return jobs.find(key) is None and not is_awaited
+    return {job.user for job in dependents if job.schedule is not None}
 
 
 def _has_own_names(state: RegistryState, user: str) -> bool:

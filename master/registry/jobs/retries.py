@@ -8,7 +8,6 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from trimast.master.registry.access.teams import choose_owner, validate_sharing
 from trimast.master.registry.command import Commit
 from trimast.master.registry.jobs.history import note_retry
 from trimast.master.registry.jobs.images import pin_update
@@ -44,7 +43,7 @@ class RetryWithVersion(ControlJob, kw_only=True):
             return refused(RefusalReason.JOB_UNKNOWN, f"there is no job {self.job}")
         if refusal := validate_index(self.job, job, self.check_index):
             return refusal
-        if error := validate_new_version(state, job, commit.by, has_new_code=self.has_new_code):
+        if error := validate_new_version(job, commit.by, has_new_code=self.has_new_code):
             return refused(RefusalReason.JOB_EXISTS, error)
         budget = commit.budget
         size = size_of_strings(self.info)
@@ -81,9 +80,7 @@ class RetryWithVersion(ControlJob, kw_only=True):
         return f"retry job {self.job} with a new version"
 
 
-def validate_new_version(
-    state: RegistryState, job: JobRecord, user: str, *, has_new_code: bool
-) -> str | None:
+def validate_new_version(job: JobRecord, user: str, *, has_new_code: bool) -> str | None:
     """Return an error if the user cannot give this job a new version with a retry."""
     name = job.info.name
     if job.info.policy.is_service or job.schedule is not None:
@@ -92,11 +89,10 @@ def validate_new_version(
         return f"{name} has reached the limit of {BATCH_VERSIONS_MAX} versions; submit a new job"
     if not has_new_code:
         return None
-    if error := validate_sharing(state, job.info, user):
-        return error
-    if job.owner and user and choose_owner(state, job.info, user) != job.owner:
+    if job.owner and user not in ("", job.user):
         # The owner could read the user's files, and the user's code could read the owner's secrets.
-        return f"only its owner {job.owner} may change the code of {name}; retry without --update"
+        # A member of a team could write a recipe that makes a colleague's client send any file.
+        return f"only its owner {job.user} may change the code of {name}; retry without --update"
     if job.info.run.calls:
         return (
             f"{name} is a map, whose function was pickled when it was called; call `map` again for "

@@ -54,6 +54,7 @@ class JobsState:
         dependents: The jobs that depend on each job.
         readers: The unfinished jobs that have each job in their `input_from`.
         numbered: The keys in `records` and `past` that differ from their names, by name.
+        awaited: The keys of that kind that are in `dependents`, by name.
         past_of: The names in `past` by owner, oldest first.
         blocks: The names in `records` by `index // INDEXES_PER_BLOCK`, so that a listing can seek.
         sizes: The memory of each job in `records`, in bytes; see `sizes.py`.
@@ -80,6 +81,7 @@ class JobsState:
     readers: dict[JobName, dict[JobName, None]] = field(default_factory=dict)
     past: dict[JobName, JobRecord] = field(default_factory=dict)
     numbered: dict[str, dict[JobName, None]] = field(default_factory=dict)
+    awaited: dict[str, dict[JobName, None]] = field(default_factory=dict)
     past_of: dict[str, dict[JobName, None]] = field(default_factory=dict)
     blocks: dict[int, dict[JobName, None]] = field(default_factory=dict)
     sizes: dict[JobName, int] = field(default_factory=dict)
@@ -280,6 +282,8 @@ class JobsState:
         self.finished.pop(job, None)
         for dependency in record.info.policy.after:
             drop_key(self.dependents, dependency.job, job)
+            if dependency.job not in self.dependents:
+                drop_key(self.awaited, name_of(dependency.job), dependency.job)
         if self.state_of(record) is not JobState.DONE:
             return
         for name in self.dependents.get(job, ()):
@@ -328,6 +332,8 @@ class JobsState:
         add_key(self.blocks, record.index // INDEXES_PER_BLOCK, record.info.name)
         for dependency in record.info.policy.after:
             self.dependents.setdefault(dependency.job, {})[record.info.name] = None
+            if KEY_MARK in dependency.job:
+                add_key(self.awaited, name_of(dependency.job), dependency.job)
 
     def finished_by_age(self, owner: str | None = None) -> list[JobName]:
         """Return the finished jobs of this owner, or of all owners, oldest first."""

@@ -49,7 +49,7 @@ def _list_jobs(state: RegistryState) -> Iterator[Possession]:
     """Yield the jobs, and the files that the masters keep for them."""
     files: set[Possession] = set()
     for job in [*state.jobs.records.values(), *state.jobs.past.values()]:
-        yield Possession(job.user, _classify_job(job), job.info.name)
+        yield Possession(job.owner, _classify_job(job), job.info.name)
         for uri in (*job.stored_uris, *job.earlier_uris):
             file = Possession(uri.uploader, PossessionKind.JOB_UPLOAD, job.info.name)
             if file not in files:

@@ -20,7 +20,6 @@ from trimast.cli.task.lookup import (
     framework_option,
     has_ended,
     locate_task,
-    prefer_own_job,
     wait_for_start,
 )
 from trimast.cli.task.readers import find_reader
@@ -153,9 +152,7 @@ def _pause(masters: Masters, task_id: str, framework_id: str, *, paused: bool) -
 def _find_active_task(masters: Masters, task_id: str, framework_id: str) -> TaskRow:
     """Return the active launch of a task, or of a job instance such as `sweep.3`."""
     try:
-        launches = find_launches(
-            masters, prefer_own_job(masters, task_id, framework_id), framework_id
-        )
+        launches = find_launches(masters, task_id, framework_id)
     except Failed:
         newest, _ = locate_task(masters, task_id, framework_id)
         launches = find_launches(masters, newest["id"], newest["framework_id"])

@@ -18,7 +18,7 @@ from trimast.model.task_lifecycle import TERMINAL_STATES
 from trimast.net.client.api_client import ABSENT_AGENT_STATES, WAIT_MS, ApiClient
 from trimast.net.client.http_peer import HttpPeer
 from trimast.net.client.responses import AgentRow, JobRow, TaskRow
-from trimast.net.errors import Conflict, InvalidRequest, NotFound
+from trimast.net.errors import Conflict, NotFound
 
 _INSTANCE: Final = re.compile(r"(.+?)\.(\d+)(?:\.(\d+))?", re.ASCII)
 """Matches a job name, an instance number and an optional attempt number."""
@@ -55,7 +55,6 @@ def locate_task(masters: Masters, task_id: str, framework_id: str) -> tuple[Laun
     Args:
         task_id: A task id, or a job instance such as `sweep.3`, meaning its latest task.
     """
-    task_id = prefer_own_job(masters, task_id, framework_id)
     try:
         launches = find_launches(masters, task_id, framework_id)
     except Failed:
@@ -74,17 +73,6 @@ def locate_task(masters: Masters, task_id: str, framework_id: str) -> tuple[Laun
             err=True,
         )
     return row, find_agent(masters, task_id, row["agent_id"])
-
-
-def prefer_own_job(masters: Masters, text: str, framework_id: str) -> str:
-    """Return the task id for `NAME.NUMBER.ATTEMPT`. Another user's task may have that as its id."""
-    parsed = _INSTANCE.fullmatch(text)
-    if framework_id not in {"", JOBS} or parsed is None or parsed[3] is None:
-        return text
-    with cli_errors(), masters.jobs() as client, suppress(NotFound, InvalidRequest):
-        [job] = client.states([parsed[1]])
-        return f"{key_of(job)}.{parsed[2]}.{parsed[3]}"
-    return text
 
 
 def locate_attempt(

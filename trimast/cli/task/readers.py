@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from trimast.cli.connection import Masters
 from trimast.cli.errors import Failed
-from trimast.cli.task.lookup import locate_attempt, locate_task, prefer_own_job
+from trimast.cli.task.lookup import locate_attempt, locate_task
 from trimast.jobs.outputs import reader_for
 from trimast.model.ids import JOBS
 from trimast.output.agent_client import AgentClient, ConnectionPool
@@ -20,9 +20,7 @@ def find_reader(
         row, peer = locate_task(masters, task_id, framework_id)
     except Failed:
         # The masters know the attempts of a job even after their agent was removed.
-        found = locate_attempt(
-            masters, prefer_own_job(masters, task_id, framework_id), framework_id
-        )
+        found = locate_attempt(masters, task_id, framework_id)
         if found is None:
             raise
         job, location = found

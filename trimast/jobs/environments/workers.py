@@ -69,6 +69,11 @@ def prepare_workers(
     Raises:
         BadDescription, ClusterError
     """
+    if fields.get("shared"):
+        raise BadDescription(
+            "shared: this program unpickles what its workers return, so the members of the role"
+            " could run code in it; omit the field"
+        )
     job = parse_job(fields, is_local=cluster.is_local)
     if job.python_version not in ("", OWN_PYTHON):
         raise BadDescription(

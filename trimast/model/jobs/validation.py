@@ -69,8 +69,8 @@ def check_job(job: JobInfo) -> None:
         job.policy.is_service or job.policy.is_gang or job.policy.retries != 0
     ):
         raise ValueError("at_most_once: cannot be combined with `service`, `gang` or `retries`")
-    if job.run.calls and (job.policy.is_service or job.policy.is_gang):
-        raise ValueError("calls: cannot be combined with `service` or `gang`")
+    if job.run.calls and (job.policy.is_service or job.policy.is_gang or job.policy.is_shared):
+        raise ValueError("calls: cannot be combined with `service` or `gang`, or be `shared`")
     if job.run.calls and job.count > CALLERS_MAX:
         raise ValueError(f"count: a job with `calls` may have at most {CALLERS_MAX} instances")
     if job.policy.is_shared and job.run.template.command.user:
