@@ -119,6 +119,11 @@ LOCK_TOOLS := poetry1:poetry==1.8.5 poetry2:poetry==2.5.4 'pdm:pdm==2.29.4 hishe
 	PATH="$(CURDIR)/$(@D)/bin:$$PATH" npm install --global --prefix $(@D) --ignore-scripts --loglevel error azurite@3.37.0
 	@touch $@
 
+.venv/openid/ready: | .venv/ready
+	@$(require_npm)
+	npm install --prefix $(@D) --cache .venv/cache/npm --save-exact --ignore-scripts --no-audit --no-fund --loglevel error oidc-provider@9.16.1
+	@touch $@
+
 .venv/helm: | .venv/ready
 	-micromamba create -qy -p $@ -c conda-forge kubernetes-helm
 
@@ -180,7 +185,7 @@ check: lint types tidy test
 # Types and tests run beside each other: many tests wait for processes, and leave a core to others.
 test-rest: lint test-tools .venv/pymesos/ready
 	@$(call install_tools,npm,npm)
-	@if command -v npm >/dev/null; then $(MAKE) --no-print-directory web-lint; fi
+	@if command -v npm >/dev/null; then $(MAKE) --no-print-directory web-lint .venv/openid/ready; fi
 	@$(MAKE) --no-print-directory --jobs=2 types rest-tier
 
 lint: setup
@@ -202,7 +207,7 @@ rest-tier: test-unprivileged
 test-unprivileged: setup bytecode
 	$(BIN)/python -m tests.unprivileged -q $(CI_TIERS)
 
-long-tools: setup .venv/pymesos/ready test-tools $(CLIENTS) .venv/helm .venv/traefik .venv/monitoring/ready .venv/moto/ready .venv/stores/ready .venv/lock-tools/ready
+long-tools: setup .venv/pymesos/ready test-tools $(CLIENTS) .venv/helm .venv/traefik .venv/monitoring/ready .venv/moto/ready .venv/openid/ready .venv/stores/ready .venv/lock-tools/ready
 	@$(call install_tools,ip prometheus-alertmanager vmagent ssh openssl,iproute2 prometheus-alertmanager victoria-metrics openssh-client openssl)
 	@$(call install_tools,munged slurmctld slurmd sbatch,munge slurmctld slurmd slurm-client)
 	@$(call install_tools,fusermount3,fuse3)

@@ -458,7 +458,10 @@ def _mount_api(
     ]
     if access.identity is not None:
         from trimast.master.api.access.join_routes import JoinRoutes  # See `master/auth/guard.py`.
+        from trimast.master.api.access.sign_on_routes import SignOnRoutes
+        from trimast.master.api.access.sign_ons import SignOns
 
+        sign_ons = SignOns(access, leader_check)
         join_routes = JoinRoutes(
             leader_check,
             leader.operator_requests,
@@ -466,8 +469,9 @@ def _mount_api(
             lambda: registry_log.state.access,
             now_ms=registry_log.clock.read,
             list_spares=health.spares,
+            prolong=sign_ons.renew,
         )
-        route_owners.append(join_routes)
+        route_owners += [join_routes, SignOnRoutes(sign_ons, join_routes)]
     route_owners.append(OpenApiRoutes(route_owners))
     router = Router(
         leader_check,

@@ -41,6 +41,7 @@ from trimast.master.registry.access.auth import (
 from trimast.master.registry.access.auth_state import AccessState, IdentityKey
 from trimast.master.registry.access.lockout import BeginLockout
 from trimast.master.registry.access.logins import EndLogin, EndSession, ExpireLogins, ExpireSessions
+from trimast.master.registry.access.sign_on import GrantGroup, SignOn
 from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.cluster.agents import RemoveAgent
 from trimast.master.registry.cluster.backups import SetRecoveryKey
@@ -344,7 +345,9 @@ class MasterAccess:
         self.audit_log.record(at, entry, outcome)
         if isinstance(outcome, Refused):
             return
-        if isinstance(entry.command, (*_REVOCATIONS, GrantAccess, ExpireLogins)):
+        if isinstance(
+            entry.command, (*_REVOCATIONS, GrantAccess, GrantGroup, SignOn, ExpireLogins)
+        ):
             self._cancel_outdated_calls()
         if isinstance(entry.command, EndLogin) or self._has_replaced_login(entry):
             self._cancel_outdated_calls()

@@ -78,7 +78,7 @@ class HttpCredentials:
         access = self._access()
         session = access.find_session(digest)
         if session is None or session.is_link or self._clock_ms() >= session.ends_at_ms:
-            raise SessionEnded("the session has ended; get a new link: trimast web --link")
+            raise SessionEnded(_explain_ended_session(access))
         return self._identifier.principal_named(*access.names_of_keys[session.key])
 
 
@@ -106,6 +106,12 @@ def find_caller_login(request: web.Request, access: AccessState) -> CallerLogin:
     if session is None:  # It has ended since the request was authenticated.
         return CallerLogin(session=digest)
     return CallerLogin(session.key, digest)
+
+
+def _explain_ended_session(access: AccessState) -> str:
+    if access.provider is not None:
+        return "the session has ended; log out, and sign on again"
+    return "the session has ended; get a new link: trimast web --link"
 
 
 def digest_of_secret(secret: str) -> bytes:

@@ -267,7 +267,7 @@ def _choose_authority(
 
 
 def _reseal(backup: VerifiedBackup, seal: Seal) -> None:
-    """Encrypt the authorities, secrets and templates of a backup with another registry key."""
+    """Encrypt the authorities, secrets and tokens of a backup with another registry key."""
     access = backup.state.access
     old_seal = with_former_keys(backup.seal_key, access.lockout)
     access.authorities = tuple(
@@ -280,6 +280,9 @@ def _reseal(backup: VerifiedBackup, seal: Seal) -> None:
             sealed_key = seal.close(old_seal.open(token.template.sealed_key))
             terms = replace(token.template, sealed_key=sealed_key)
             access.tokens[digest] = replace(token, template=terms)
+    for login, renewal in list(access.renewals.items()):
+        sealed_token = seal.close(old_seal.open(renewal.sealed_token))
+        access.renewals[login] = replace(renewal, sealed_token=sealed_token)
     if access.lockout is not None:
         stolen = reseal_authority(access.lockout.stolen_authority, old_seal, seal)
         # After its rotation, a lockout only encrypts the secrets again, which has happened here.
@@ -308,6 +311,8 @@ def choose_administrator(access: AccessState, wanted: str) -> str:
     """Return `wanted`, or a similar name if that would promote or readmit another user."""
 
     def is_usable(name: str) -> bool:
+        if name in access.members:
+            return False  # The provider could take the permissions away.
         grant = access.grants.get(name)
         if grant is not None:
             return grant.level is Level.ADMIN

@@ -3,7 +3,7 @@
 from typing import Any, Final, TypeGuard
 
 from trimast.master.registry import epochs, requests, versions
-from trimast.master.registry.access import auth, handover, lockout, logins, secrets
+from trimast.master.registry.access import auth, handover, lockout, logins, secrets, sign_on
 from trimast.master.registry.checkpoints import copies, rewinds
 from trimast.master.registry.cluster import (
     agents,
@@ -38,6 +38,7 @@ _SUBJECTS: Final = (
     copies,
     policy,
     rewinds,
+    sign_on,
 )
 
 

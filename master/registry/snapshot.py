@@ -16,6 +16,7 @@ from trimast.master.registry.access.auth_state import (
     LoginRecord,
     TemplateOrigin,
 )
+from trimast.master.registry.access.sign_on_records import GroupGrant, Member, Provider, Renewal
 from trimast.master.registry.checkpoints.table import Lineage
 from trimast.master.registry.clock import ClockReading
 from trimast.master.registry.cluster.pool_records import PoolMachine, PoolRecord
@@ -192,6 +193,10 @@ class RegistrySnapshot:
     origins: list[tuple[IdentityKey, TemplateOrigin]] = _items(lambda s: s.access.origins)
     shut_out: list[IdentityKey] = _keys(lambda s: s.access.shut_out)
     unstarted_masters: list[str] = _keys(lambda s: s.access.unstarted_masters)
+    provider: Provider | None = _single("provider", lambda s: s.access)
+    group_grants: list[tuple[str, GroupGrant]] = _items(lambda s: s.access.group_grants)
+    members: list[tuple[str, Member]] = _items(lambda s: s.access.members)
+    renewals: list[tuple[bytes, Renewal]] = _items(lambda s: s.access.renewals)
     operations: list[OperationRecord] = _listed(
         lambda s: (record for kept in s.operations.values() for record in kept.values()),
         RegistryState.add_operation,

@@ -5,7 +5,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-_TOKEN: Final = re.compile(rb"trimast1-[a-zA-Z]-[a-z2-7]+|AGE-SECRET-KEY-1[0-9A-Z]+")
+_TOKEN: Final = re.compile(rb"trimast1-(?!s)[a-zA-Z]-[a-z2-7]+|AGE-SECRET-KEY-1[0-9A-Z]+")
+"""The letter `s` marks the address for single sign-on, which is no secret."""
 _ARG_START: Final = 48
 """The field of /proc/PID/stat with the address of the arguments: see proc_pid_stat(5)."""
 

@@ -83,11 +83,12 @@ _CLUSTER: Final = {
 _AUTH: Final = {
     "Commands": {
         "token": ("auth.tokens:token", "Create join tokens for machines and users."),
+        "sso": ("auth.sso:sso", "Set up single sign-on with OpenID Connect."),
         "template": ("auth.templates:template", "Write templates for masters and agents."),
         "access": ("auth.permissions:access", "List machines, users and permissions."),
         "logins": ("auth.logins:logins", "List logins and browser sessions."),
         "logout": ("auth.logins:logout", "End your login, or another one."),
-        "grant": ("auth.permissions:grant", "Grant permissions to a user."),
+        "grant": ("auth.permissions:grant", "Grant permissions to a user or a group."),
         "account": ("auth.permissions:account", "Map a user to a Unix account."),
         "revoke": ("auth.revoke:revoke", "Revoke the identity of a user or a machine."),
         "handover": ("auth.handover:handover", "Give the jobs of a user to another user."),

@@ -5,6 +5,7 @@ Its format is:
     trimast1-a-<digest of the authority and secret>@10.0.0.1:5050,10.0.0.2:5050
 
 A template has a capital letter for its kind. If it may found a cluster, `+<charter>` follows.
+The address for single sign-on has the letter `s`, and no secret.
 """
 
 import base64
@@ -25,7 +26,9 @@ _LETTERS: Final = {
     IdentityKind.AGENT: "a",
     IdentityKind.USER: "c",
 }
+_SIGN_ON_LETTER: Final = "s"
 _KINDS: Final = {letter: kind for kind, letter in _LETTERS.items()}
+_KINDS[_SIGN_ON_LETTER] = IdentityKind.USER
 
 
 class BadToken(ValueError):
@@ -56,9 +59,14 @@ class JoinToken:
         """The hash of the secret, which the registry stores."""
         return hashlib.sha256(self.secret).digest()
 
+    @property
+    def is_for_sign_on(self) -> bool:
+        """Whether this is only the address of a cluster, whose provider identifies the user."""
+        return self.kind is IdentityKind.USER and not self.secret
+
     def __str__(self) -> str:
         text = base64.b32encode(self.authority + self.secret).decode("ascii").rstrip("=").lower()
-        letter = _LETTERS[self.kind]
+        letter = _SIGN_ON_LETTER if self.is_for_sign_on else _LETTERS[self.kind]
         if self.is_template:
             letter = letter.upper()
         suffix = f"+{self.charter}" if self.charter else ""
@@ -76,7 +84,8 @@ def parse_token(text: str) -> JoinToken:
         data = base64.b32decode(parts[2].upper() + "=" * (-len(parts[2]) % 8))
     except binascii.Error:
         data = b""
-    if len(data) != DIGEST_BYTES + SECRET_BYTES:
+    secret_bytes = 0 if parts[1] == _SIGN_ON_LETTER else SECRET_BYTES
+    if len(data) != DIGEST_BYTES + secret_bytes:
         raise BadToken("the token is incomplete; copy the whole token")
     addresses = tuple(_with_port(address) for address in where.split(",") if address)
     if not addresses:

@@ -84,6 +84,17 @@ class Permissions(Body, frozen=True):
     priority_max: Annotated[int, msgspec.Meta(ge=0, le=100)] = 0
 
 
+class GroupPermissions(Permissions, frozen=True):
+    """The permissions of the members of a group at the sign-on provider.
+
+    Attributes:
+        level, roles, users, priority_max: As for a user.
+        has_same_account: The tasks of each member run as the Unix account of the same name.
+    """
+
+    has_same_account: bool = False
+
+
 class AccountMapping(Body, frozen=True):
     """The Unix account for the tasks of a user.
 
@@ -215,6 +226,8 @@ class Access:
         accounts: The uid of each user, or the name of the Unix account that replaces it.
         now_ms: The leader's wall clock, to which the times of expiry refer.
         removed_masters: The masters that an operator has removed from the quorum.
+        group_grants: The permissions of each group at the sign-on provider.
+        groups: The groups of each user who signs on, as of the latest sign-on or renewal.
     """
 
     identities: list[KnownName]
@@ -225,6 +238,8 @@ class Access:
     accounts: dict[str, str]
     now_ms: int
     removed_masters: list[str]
+    group_grants: dict[str, GroupPermissions]
+    groups: dict[str, list[str]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -250,6 +265,13 @@ class AccessRoutes:
                 user: Permissions(grant.level, grant.roles, grant.users, grant.priority_max)
                 for user, grant in access.grants.items()
             },
+            group_grants={
+                name: GroupPermissions(
+                    **msgspec.structs.asdict(group.grant), has_same_account=group.has_same_account
+                )
+                for name, group in access.group_grants.items()
+            },
+            groups={user: list(member.groups or ()) for user, member in access.members.items()},
             authorities=[
                 authority.certificate_pem.decode("ascii") for authority in access.authorities
             ],

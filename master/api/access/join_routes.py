@@ -8,7 +8,7 @@ anything.
 import asyncio
 import math
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager, contextmanager, nullcontext
 from dataclasses import asdict, dataclass
 from typing import Annotated, Final
@@ -120,6 +120,7 @@ class JoinRoutes:
         now_ms: The cluster clock, used for token expiry.
         now_s: A monotonic clock, used to rate-limit failed attempts.
         list_spares: Returns the running spares, which users need when all voters are gone.
+        prolong: Prolongs a login from single sign-on, before its certificate is renewed.
     """
 
     def __init__(
@@ -132,7 +133,9 @@ class JoinRoutes:
         now_ms: Callable[[], int],
         now_s: Callable[[], float] = time.monotonic,
         list_spares: Callable[[], Sequence[MemberHealth]] = list,
+        prolong: Callable[[Call, SigningRequest], Awaitable[None]] | None = None,
     ) -> None:
+        self._prolong = prolong
         self._list_spares = list_spares
         self._now_ms = now_ms
         self._enrolling = asyncio.Lock()
@@ -184,7 +187,7 @@ class JoinRoutes:
     async def renew(
         self, call: Call, body: RenewRequest, *, next_authority: bool = False
     ) -> Enrollment:
-        """Return a new certificate for a known key.
+        """Return a new certificate for a known key. A login from single sign-on is prolonged.
 
         Args:
             next_authority: After the first step of a rotation, let the new authority sign, so that
@@ -192,15 +195,21 @@ class JoinRoutes:
         """
         with self._limit_failures(current_peer()):
             signing = SigningRequest(body.request)
-            known = self._access().names_of_keys.get(signing.key_digest)
-            if known is None:
-                raise ApiError(
-                    403,
-                    "this cluster does not know the key: it was revoked or never enrolled, its "
-                    "agent was removed, its login has expired or ended, or it is newer than the "
-                    "backup from which the cluster was restored",
-                )
-            return self._certify(*known, signing, next_authority=next_authority)
+            if self._prolong is not None:
+                await self._prolong(call, signing)
+            return self.certify_known(signing, next_authority=next_authority)
+
+    def certify_known(self, signing: SigningRequest, *, next_authority: bool = False) -> Enrollment:
+        """Return a certificate for a key that the registry has, or raise ApiError."""
+        known = self._access().names_of_keys.get(signing.key_digest)
+        if known is None:
+            raise ApiError(
+                403,
+                "this cluster does not know the key: it was revoked or never enrolled, its "
+                "agent was removed, its login has expired or ended, or it is newer than the "
+                "backup from which the cluster was restored",
+            )
+        return self._certify(*known, signing, next_authority=next_authority)
 
     @contextmanager
     def _limit_failures(self, peer: str | None) -> Iterator[None]:

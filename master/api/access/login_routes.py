@@ -18,6 +18,7 @@ from trimast.model.identity import format_login_id
 from trimast.process.fair_slots import FairSlots
 
 CURRENT: Final = "current"
+_Kind = Literal["login", "session", "link", "renewable"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,7 +30,7 @@ class LoginRow:
     Attributes:
         id: Its id, which is not a secret.
         user: The user for whom it acts.
-        kind: What it is.
+        kind: What it is. A renewable login has expired, but the sign-on provider may renew it.
         host: The host name that the machine has claimed when it logged in, or "".
         address: The IP address from which it was created, or "".
         created_at_ms: When it was created, or null if that is unknown.
@@ -40,7 +41,7 @@ class LoginRow:
 
     id: str
     user: str
-    kind: Literal["login", "session", "link"]
+    kind: _Kind
     host: str
     address: str
     created_at_ms: int | None
@@ -100,7 +101,7 @@ class LoginRoutes:
             access = call.registry.access
             user, digest = _resolve_id(call, login_id)
             tokens = sum(token.uses > 0 for token in access.find_tokens_created_with(digest))
-            if digest not in access.names_of_keys:
+            if access.find_user_of_login(digest) is None:
                 await call.commit(EndSession(user, digest))
             else:
                 await call.commit(EndLogin(user, digest, is_forced=force))
@@ -119,6 +120,9 @@ def _find_manageable(access: AccessState) -> dict[bytes, str]:
         if _can_manage(identity.name)
         for key in identity.keys
     }
+    for key, renewal in access.renewals.items():
+        if _can_manage(renewal.user):
+            users[key] = renewal.user
     for session in access.sessions.values():
         if session.key in users and not session.is_ended:
             users[session.digest] = users[session.key]
@@ -143,7 +147,8 @@ def _describe(
     access: AccessState, clock: ClockReading, caller: CallerLogin, digest: bytes
 ) -> LoginRow:
     is_current = digest == (caller.session or caller.key)
-    if digest not in access.names_of_keys:
+    user = access.find_user_of_login(digest)
+    if user is None:
         session = access.sessions[digest]
         _, user = access.names_of_keys[session.key]
         ends_at_ms = clock.to_wall(session.ends_at_ms)
@@ -161,13 +166,17 @@ def _describe(
             parent=format_login_id(session.key),
             is_current=is_current,
         )
-    _, user = access.names_of_keys[digest]
     login = access.logins.get(digest, LoginRecord(digest))
     expiry_ms = access.login_expiries.get(digest)
+    kind: _Kind = "session" if digest in access.sessions else "login"
+    if digest not in access.names_of_keys:
+        kind = "renewable"
+        login = LoginRecord(digest, access.renewals[digest].host)
+        expiry_ms = access.renewals[digest].ends_at_ms
     return LoginRow(
         id=format_login_id(digest),
         user=user,
-        kind="login",
+        kind=kind,
         host=login.host,
         address=login.address,
         created_at_ms=login.created_at_ms or None,

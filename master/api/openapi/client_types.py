@@ -19,7 +19,7 @@ from trimast.net.client import responses
 STUB: Final = Path(responses.__file__).with_suffix(".pyi")
 
 ADDED_KEYS: Final[Mapping[str, set[str]]] = {
-    "Access": {"removed_masters"},
+    "Access": {"group_grants", "groups", "removed_masters"},
     "AgentSummary": {"failed_starts"},
     "AttemptRow": {"has_checkpoint"},
     "AuditCheck": {"copy_error", "is_partial"},

@@ -134,7 +134,7 @@ class CreateToken(AccessCommand):
             return refused(RefusalReason.NOT_ALLOWED, f"this login of {author} has ended")
         name = self.token.name
         if name in access.revoked_users and not self.token.is_same_person:
-            return _revoked(access, name)
+            return refuse_revoked(access, name)
         access.revoked_users.pop(name, None)
         token = self.token
         if token.template is not None:
@@ -365,7 +365,7 @@ class RevokeIdentity(AccessCommand):
         key = (self.kind, self.name)
         is_user = self.kind is IdentityKind.USER
         tokens = access.tokens_of(self.name) if is_user else []
-        has_grant = is_user and self.name in access.grants
+        has_grant = is_user and (self.name in access.grants or self.name in access.members)
         if key not in access.identities and not tokens and not has_grant:
             if self.kind is IdentityKind.MASTER:  # Removing a master may be repeated.
                 return nothing(f"there is no {self.kind} {self.name}")
@@ -377,6 +377,7 @@ class RevokeIdentity(AccessCommand):
             for digest in tokens:
                 del access.tokens[digest]
             access.revoked_users[self.name] = at_ms
+            access.reset_member(self.name)
         if key in access.identities:
             access.remove_identity(key)
         access.delete_tokens_by(audit_name(self.kind, self.name))
@@ -404,7 +405,12 @@ class GrantAccess(AccessCommand):
         if access.grants.get(user) == grant:
             return nothing(f"{user} has these permissions already")
         if user in access.revoked_users:
-            return _revoked(access, user)
+            return refuse_revoked(access, user)
+        if user in access.members and access.members[user].groups is not None:
+            return invalid(
+                f"{user} has the permissions of their groups at the sign-on provider: change the "
+                f"groups there, or run `trimast grant @GROUP` or `trimast revoke user {user}`"
+            )
         if (grant is None or grant.level is not Level.ADMIN) and _is_last_admin(access, user):
             return _last_admin(user)
         if grant is None:
@@ -464,7 +470,7 @@ def _last_admin(user: str) -> Refused:
     return invalid(f"{user} is the last administrator: grant admin to another user first")
 
 
-def _revoked(access: AccessState, user: str) -> Refused:
+def refuse_revoked(access: AccessState, user: str) -> Refused:
     return invalid(
         f"{user} was revoked at {format_utc_time(access.revoked_users[user])}, and this name "
         "still owns the remaining jobs and output: use another name or, if the same "

@@ -8,6 +8,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from trimast.master.registry.access.sign_on_records import GroupGrant, Member, Provider, Renewal
 from trimast.master.registry.collections import keep_newest
 from trimast.model.access import (
     FULL_ACCESS,
@@ -157,6 +158,10 @@ class AccessState:
         shut_out: The machines that an operator has revoked or removed since release 2.0, newest
             last. A template admits them only on explicit request.
         unstarted_masters: The masters that have joined since release 2.0, and have yet to run.
+        provider: The OpenID provider, or None without single sign-on.
+        group_grants: The permissions of its groups, by name.
+        members: The users who sign on, by name.
+        renewals: The logins that the provider can renew, by key. They may have expired.
     """
 
     authorities: tuple[AuthorityRecord, ...] = ()
@@ -178,6 +183,10 @@ class AccessState:
     origins: dict[IdentityKey, TemplateOrigin] = field(default_factory=dict)
     shut_out: dict[IdentityKey, None] = field(default_factory=dict)
     unstarted_masters: dict[str, None] = field(default_factory=dict)
+    provider: Provider | None = None
+    group_grants: dict[str, GroupGrant] = field(default_factory=dict)
+    members: dict[str, Member] = field(default_factory=dict)
+    renewals: dict[bytes, Renewal] = field(default_factory=dict)
     _rules: AccessRules = NO_RULES
 
     @property
@@ -375,7 +384,21 @@ class AccessState:
     def revoke_login(self, key: bytes) -> None:
         """Remove a login with its sessions, and the tokens that it has created."""
         self.delete_tokens_created_with(key)
+        self.renewals.pop(key, None)
         self.end_logins([key])
+
+    def find_user_of_login(self, key: bytes) -> str | None:
+        """Return the user of a login that is valid or renewable, or None."""
+        if key in self.renewals:
+            return self.renewals[key].user
+        kind, name = self.names_of_keys.get(key, (None, ""))
+        return name if kind is IdentityKind.USER else None
+
+    def reset_member(self, user: str) -> None:
+        """Forget the groups and the refresh tokens of a user, but not the subject."""
+        if user in self.members:
+            self.members[user] = replace(self.members[user], groups=None)
+            self.renewals = {key: kept for key, kept in self.renewals.items() if kept.user != user}
 
     def list_users(self) -> list[IdentityRecord]:
         """Return the users who have a login."""
@@ -479,4 +502,8 @@ class AccessState:
             origins=dict(self.origins),
             shut_out=dict(self.shut_out),
             unstarted_masters=dict(self.unstarted_masters),
+            provider=self.provider,
+            group_grants=dict(self.group_grants),
+            members=dict(self.members),
+            renewals=dict(self.renewals),
         )

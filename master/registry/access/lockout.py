@@ -63,6 +63,14 @@ EXPOSURES: Final = (
         advice="Give programs new logins too. For Prometheus, run `trimast prometheus` again.",
         stored_in=("identities", "logins", "login_expiries"),
     ),
+    Exposure(
+        "single sign-on, whose provider the thief may have changed, and its refresh tokens",
+        ("master", "laptop", "backup"),
+        remedy="turned off",
+        advice="If users sign on, end their sessions at the provider, check the groups in `trimast "
+        "access`, and repeat: trimast auth sso set",
+        stored_in=("provider", "renewals"),
+    ),
     Exposure("browser sessions and links", ("laptop",), remedy="ended", stored_in=("sessions",)),
     Exposure(
         "join tokens and templates",
@@ -89,7 +97,7 @@ EXPOSURES: Final = (
         ("master", "laptop"),
         advice="Before you set new secrets, undo the changes to permissions, accounts, jobs, "
         "frameworks, pools and the policy that nobody recognizes: trimast audit",
-        stored_in=("grants", "accounts", "revoked_users", "handovers"),
+        stored_in=("grants", "accounts", "revoked_users", "handovers", "group_grants", "members"),
     ),
     Exposure(
         "the values of secrets, and the variables and files of jobs",
@@ -165,6 +173,8 @@ class BeginLockout(AccessCommand):
         access.tokens.clear()
         access.sessions.clear()
         access.login_expiries.clear()
+        access.renewals.clear()
+        access.provider = None
         for name, identity in list(access.identities.items()):
             if not self._is_kept(identity):
                 access.remove_identity(name)

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from trimast.master.registry.access.auth import AccessCommand, invalid, nothing
 from trimast.master.registry.access.auth_state import AccessState, BrowserSession
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
-from trimast.model.identity import IdentityKind, format_login_id
+from trimast.model.identity import format_login_id
 from trimast.model.refusal import RefusalReason, Refused
 
 LINK_MS: Final = 5 * 60_000
@@ -141,7 +141,7 @@ class EndLogin(AccessCommand):
 
 
 def _is_login_of(access: AccessState, key: bytes, user: str) -> bool:
-    return access.names_of_keys.get(key) == (IdentityKind.USER, user)
+    return access.find_user_of_login(key) == user
 
 
 class ExpireSessions(AccessCommand):
@@ -164,17 +164,24 @@ class ExpireLogins(AccessCommand):
     """Removes the logins that have expired, which closes their streams at masters and agents."""
 
     def find_expired(self, access: AccessState, at_ms: int) -> list[bytes]:
-        return [key for key, ends_at_ms in access.login_expiries.items() if ends_at_ms <= at_ms]
+        logins = [key for key, ends_at_ms in access.login_expiries.items() if ends_at_ms <= at_ms]
+        return logins + _find_unrenewable(access, at_ms)
 
     def _change(self, access: AccessState, at_ms: int) -> Outcome:
         expired = self.find_expired(access, at_ms)
         if not expired:
             return nothing("no login has expired")
         access.end_logins(expired)
+        for key in _find_unrenewable(access, at_ms):
+            del access.renewals[key]
         return APPLIED
 
     def __str__(self) -> str:
         return "remove expired logins"
+
+
+def _find_unrenewable(access: AccessState, at_ms: int) -> list[bytes]:
+    return [key for key, renewal in access.renewals.items() if renewal.ends_at_ms <= at_ms]
 
 
 class AgeCredentials(AccessCommand):

@@ -100,6 +100,9 @@ def _list_access(access: AccessState) -> Iterator[Possession]:
     for key, (kind, name) in names_of_keys.items():
         if kind is IdentityKind.USER:
             yield Possession(name, PossessionKind.LOGIN, _abbreviate(key))
+    for key, renewal in list(access.renewals.items()):
+        if key not in names_of_keys:
+            yield Possession(renewal.user, PossessionKind.LOGIN, _abbreviate(key))
     for session in list(access.sessions.values()):
         identity = names_of_keys.get(session.key)
         if identity is not None and not session.is_ended:

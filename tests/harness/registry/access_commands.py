@@ -17,6 +17,7 @@ from trimast.master.registry.access.auth import (
     RotateAuthority,
     SwitchAuthority,
 )
+from trimast.master.registry.access.sign_on_records import GroupGrant, Provider
 from trimast.model.access import (
     AuthorityRecord,
     Grant,
@@ -41,6 +42,8 @@ FOUND: Final = CreateAuthority(AUTHORITY, (M1, ALICE), "alice", (FOR_ALICE,), ("
 FOR_AGENTS: Final = TokenRecord(b"digest", IdentityKind.AGENT, "", 2, ends_at_ms=5_000)
 TERMS: Final = TemplateTerms(b"id", b"sealed", ("masters:5050",), ("10.0.0.0/8",), spares=1, size=3)
 SMALL: Final = AgentTraits("", Resources.of({"cpus": 1_000}), (Attribute("rack", "r1"),))
+PROVIDER: Final = Provider("https://id.example", "trimast", "groups", "preferred_username")
+VISION: Final = GroupGrant(Grant(Level.DEVELOPER, ("vision",)), has_same_account=True)
 
 ACCESS_COMMANDS: Final[list[AccessCommand]] = [
     FOUND,

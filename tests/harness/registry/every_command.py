@@ -15,7 +15,7 @@ from tests.harness.leader.led_cluster import (
     a_report,
     a_task,
 )
-from tests.harness.registry.access_commands import ACCESS_COMMANDS
+from tests.harness.registry.access_commands import ACCESS_COMMANDS, PROVIDER, VISION
 from trimast.framework.operations import reserve, tracked
 from trimast.master.registry.access.auth import (
     ConfirmMaster,
@@ -23,7 +23,7 @@ from trimast.master.registry.access.auth import (
     MapAccount,
     ReplaceAuthority,
 )
-from trimast.master.registry.access.auth_state import LockoutRecord, PasswordHashes
+from trimast.master.registry.access.auth_state import LockoutRecord, LoginRecord, PasswordHashes
 from trimast.master.registry.access.handover import HandOverJobs
 from trimast.master.registry.access.lockout import (
     BeginLockout,
@@ -41,6 +41,7 @@ from trimast.master.registry.access.logins import (
     OpenSession,
 )
 from trimast.master.registry.access.secrets import DeleteSecret, SetSecret
+from trimast.master.registry.access.sign_on import GrantGroup, LinkUser, SetProvider, SignOn
 from trimast.master.registry.checkpoints.copies import UpdateCheckpointHolders
 from trimast.master.registry.checkpoints.rewinds import (
     RetryFromCheckpoint,
@@ -328,6 +329,10 @@ EVERY_COMMAND: Final[list[Command]] = [
     DeleteSecret(SecretKey("PASSWORD", role="eng")),
     ConfirmMaster("m2"),
     ForgetMaster("m2"),
+    SetProvider(PROVIDER),
+    GrantGroup("vision", VISION),
+    LinkUser("ada", "subject"),
+    SignOn(PROVIDER, "subject", "ada", ("vision",), LoginRecord(b"key of ada"), b"sealed"),
     HandOverJobs("ann", "bob", (JOB,), uses_existing_secrets=True),
     AdoptVolumes(AGENT, ("data+0+7+ann",)),
     DeleteVolume(VolumeKey("ann", "data", 0), AGENT, 7),

@@ -19,11 +19,12 @@ from tests.harness.leader.led_cluster import (
     a_welcome,
 )
 from tests.harness.recorded_bytes import assert_as_recorded
-from tests.harness.registry.access_commands import FOUND, SMALL, TERMS
+from tests.harness.registry.access_commands import FOUND, PROVIDER, SMALL, TERMS, VISION
 from tests.harness.registry.every_command import EVERY_COMMAND
 from trimast.framework.operations import create_volume, reserve, tracked
 from trimast.master.registry.access.auth_state import BrowserSession, LoginRecord, TemplateOrigin
 from trimast.master.registry.access.secrets import SetSecret
+from trimast.master.registry.access.sign_on_records import Member, Renewal
 from trimast.master.registry.apply import apply
 from trimast.master.registry.checkpoints.table import Checkpoint, Lineage
 from trimast.master.registry.clock import ClusterMs
@@ -352,6 +353,10 @@ def a_full_registry() -> RegistryState:
     state.access.origins[IdentityKind.AGENT, AGENT] = TemplateOrigin(b"digest", TERMS)
     state.access.shut_machine_out((IdentityKind.MASTER, "m0"))
     state.access.unstarted_masters["m2"] = None
+    state.access.provider = PROVIDER
+    state.access.group_grants["vision"] = VISION
+    state.access.members["ada"] = Member(PROVIDER.issuer, "subject", ("vision",), True)
+    state.access.renewals[b"key"] = Renewal("ada", "laptop", b"sealed", 9)
     state.access.revoked_users["carl"] = 7
     state.access.login_expiries[b"key"] = 8
     state.access.logins[b"key"] = LoginRecord(b"key", "laptop", "10.0.0.9", 7, b"parent", b"old")

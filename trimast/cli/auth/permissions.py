@@ -3,30 +3,38 @@
 import click
 
 from trimast.cli.auth.requests import change_access, grant_permissions, show_access
+from trimast.cli.auth.sso import require_sign_on
 from trimast.cli.auth.tokens import format_time_left
 from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
-from trimast.cli.errors import InvalidUsage
+from trimast.cli.errors import Failed, InvalidUsage
 from trimast.cli.output import json_option, print_rows
 from trimast.model.access import Grant, Level
 from trimast.model.identity import IdentityKind
 from trimast.model.token_limits import TOKEN_ID_CHARS
 from trimast.net.client.api_client import quote_name
-from trimast.net.client.responses import Access, KnownName, KnownToken, Permissions
+from trimast.net.client.responses import (
+    Access,
+    GroupPermissions,
+    KnownName,
+    KnownToken,
+    Permissions,
+)
 from trimast.net.errors import ClusterError
 from trimast.process.clock import wall_ms
 
 COLUMNS = (
     *("kind", "id", "level", "roles", "users", "priority_max"),
-    *("machines", "uses_left", "valid_for", "token_id", "author", "account"),
+    *("machines", "uses_left", "valid_for", "token_id", "author", "account", "groups"),
 )
 NOTHING = "nothing"
+SAME_ACCOUNT = "same"
 
 
 @click.command()
 @masters_options
 @json_option
 def access(target: Target, as_json: bool) -> None:
-    """List machines, users and tokens, with their permissions."""
+    """List machines, users, groups and tokens, with their permissions."""
     masters = resolve_masters(target)
     reply = show_access(masters)
     grants = reply["grants"]
@@ -38,17 +46,21 @@ def access(target: Target, as_json: bool) -> None:
         if identity["kind"] == IdentityKind.USER
     }
     rows += [_client_row(name, grant) for name, grant in grants.items() if name not in named]
+    group_grants = reply.get("group_grants", {})
+    rows += [_group_row(name, grant) for name, grant in group_grants.items()]
     rows += [_token_row(token, now_ms) for token in reply["tokens"] if token["uses"]]
     for row in rows:
         if row["kind"] == IdentityKind.USER:
             row["account"] = reply.get("accounts", {}).get(str(row["id"]))
+            groups = reply.get("groups", {}).get(str(row["id"]), [])
+            row["groups"] = ", ".join(name for name in groups if name in group_grants) or None
     print_rows(
         rows, COLUMNS, as_json=as_json, empty_message="the cluster has no authority of its own"
     )
 
 
 @click.command()
-@click.argument("client", metavar="USER")
+@click.argument("client", metavar="USER|@GROUP")
 @click.argument("level", type=click.Choice([*(level.value for level in Level), NOTHING]))
 @click.option("--roles", default="", metavar="team/*,..", help="Roles it may use.  [default: all]")
 @click.option(
@@ -61,25 +73,64 @@ def access(target: Target, as_json: bool) -> None:
     type=click.IntRange(0, 100),
     help="Highest priority of a developer's jobs.",
 )
+@click.option(
+    "--account",
+    type=click.Choice([SAME_ACCOUNT]),
+    help="Run the tasks of each member of a group as the Unix account of the same name.",
+)
 @masters_options
 def grant(
-    client: str, level: str, roles: str, users: str, priority_max: int, target: Target
+    client: str,
+    level: str,
+    roles: str,
+    users: str,
+    priority_max: int,
+    account: str | None,
+    target: Target,
 ) -> None:
-    """Grant permissions to a user or a framework.
+    """Grant permissions to a user, a framework, or a group of the sign-on provider.
 
     A viewer sees lists and metrics. A developer also runs jobs and controls their own. An operator
     controls all jobs and the masters. An admin also manages access and backups. `nothing` removes
     all permissions.
 
-    This replaces the user's earlier permissions, so repeat the limits that should stay.
+    This replaces the user's earlier permissions, so repeat the limits that should stay. A member of
+    several groups gets the union of their permissions.
     """
+    group = client.removeprefix("@")
+    is_group = group not in {client, ""}
+    if account and not is_group:
+        raise InvalidUsage(
+            f"--account is for groups; for a user, run: trimast account {client} LOGIN"
+        )
     masters = resolve_masters(target)
-    if level == NOTHING:
+    limits = {
+        "roles": _split_list(roles),
+        "users": _split_list(users),
+        "priority_max": priority_max,
+    }
+    if is_group:
+        _grant_group(masters, group, level, has_same_account=bool(account), **limits)
+    elif level == NOTHING:
         change_access(masters, "DELETE", f"/v1/grants/{quote_name(client)}")
     else:
-        limits = {"roles": _split_list(roles), "users": _split_list(users)}
-        grant_permissions(masters, client, level, priority_max=priority_max, **limits)
+        grant_permissions(masters, client, level, **limits)
         _note_unknown_user(masters, client)
+
+
+def _grant_group(masters: Masters, group: str, level: str, **limits: object) -> None:
+    require_sign_on(masters)
+    reply = show_access(masters)
+    path = f"/v1/group-grants/{quote_name(group)}"
+    if level == NOTHING:
+        if group not in reply["group_grants"]:
+            raise Failed(f"the group {group!r} has no permissions; see: trimast access")
+        change_access(masters, "DELETE", path)
+        return
+    change_access(masters, "PUT", path, {"level": level, **limits})
+    memberships = reply["groups"].values()
+    if memberships and not any(group in groups for groups in memberships):
+        click.echo(f"note: no member of {group!r} has signed on yet; check its name", err=True)
 
 
 def _note_unknown_user(masters: Masters, user: str) -> None:
@@ -139,6 +190,11 @@ def _token_row(token: KnownToken, now_ms: int) -> dict[str, object]:
 
 def _client_row(name: str, grant: Permissions) -> dict[str, object]:
     return _row("user", name) | {"machines": 0} | _permissions(grant)
+
+
+def _group_row(name: str, grant: GroupPermissions) -> dict[str, object]:
+    account = SAME_ACCOUNT if grant["has_same_account"] else None
+    return _row("group", f"@{name}") | _permissions(grant) | {"account": account}
 
 
 def _permissions(grant: Permissions) -> dict[str, object]:

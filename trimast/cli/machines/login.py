@@ -24,6 +24,7 @@ from trimast.cli.errors import Failed, InvalidUsage, run_async
 from trimast.cli.machines.directories import master_option, parse_master_address
 from trimast.cli.machines.token_input import STANDARD_INPUT, read_token, token_argument
 from trimast.model.identity import IdentityKind
+from trimast.net.client.device_flow import sign_on
 from trimast.net.client.enrollment import (
     CannotEnroll,
     Enrolled,
@@ -32,6 +33,7 @@ from trimast.net.client.enrollment import (
     renew,
 )
 from trimast.net.client.enrollment import join as enroll
+from trimast.net.client.responses import DeviceCode
 
 
 def report_replaced_login(cluster: str, replaced: Path | None) -> None:
@@ -64,6 +66,9 @@ def login(given: str, master: str | None, address: str | None) -> None:
 
     An administrator creates the token: trimast token user NAME --level developer. It is read from
     standard input or a file. On a terminal, you are prompted for it.
+
+    With single sign-on, pass the address that your administrator has published instead, and confirm
+    a code in any browser: trimast login ADDRESS
     """
     if address is not None:
         if given != STANDARD_INPUT or master is not None:
@@ -77,7 +82,10 @@ def login(given: str, master: str | None, address: str | None) -> None:
         raise InvalidUsage("this token is for a machine: use trimast join")
     key = new_key()
     try:
-        enrolled = run_async(lambda: enroll(token, key))
+        if token.is_for_sign_on:
+            enrolled = run_async(lambda: sign_on(token, key, _show_code))
+        else:
+            enrolled = run_async(lambda: enroll(token, key))
     except CannotEnroll as error:
         raise Failed(f"cannot log in: {error}") from error
     identity = identity_in(enrolled.certificate_pem)
@@ -99,6 +107,11 @@ def login(given: str, master: str | None, address: str | None) -> None:
             "run `trimast logout` when you no longer need a login",
             err=True,
         )
+
+
+def _show_code(code: DeviceCode) -> None:
+    page = code["verification_uri_complete"] or code["verification_uri"]
+    click.echo(f"Open {page} in any browser, and confirm the code {code['user_code']}", err=True)
 
 
 def _remember_balancer(login: Path, address: str | None, enrolled: Enrolled) -> None:

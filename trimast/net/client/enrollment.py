@@ -60,6 +60,10 @@ class ShutOut(EnrollmentRefused):
     """An operator has revoked or removed this machine, so its template does not admit it."""
 
 
+class RateLimited(EnrollmentRefused):
+    """This machine has sent too many requests, and may try again later."""
+
+
 class UnknownAuthority(CannotEnroll):
     """The masters that respond have certificates of an authority that is not trusted here."""
 
@@ -75,6 +79,7 @@ class MastersUnreachable(CannotEnroll):
 _ERRORS: Final[Mapping[int, type[CannotEnroll]]] = {
     403: KeyRefused,
     410: ShutOut,
+    429: RateLimited,
     503: LeaderUnknown,
 }
 
@@ -147,7 +152,7 @@ async def join(
         body["former_name"] = former_name
     if readmit:
         body["readmit"] = True
-    enrolled = await _request_with_token(token, JOIN_PATH, body)
+    enrolled = parse_enrollment(await request_with_token(token, JOIN_PATH, body))
     is_wrapped = len(enrolled.registry_key) > KEY_BYTES
     if is_wrapped:
         return replace(enrolled, registry_key=unwrap_key(enrolled.registry_key, key))
@@ -191,7 +196,8 @@ async def is_key_known(token: JoinToken, key: ec.EllipticCurvePrivateKey) -> boo
 
 async def renew_with_token(token: JoinToken, key: ec.EllipticCurvePrivateKey) -> Enrolled:
     """Like `renew`, but find and verify the cluster with a token. Raises CannotEnroll."""
-    return await _request_with_token(token, RENEW_PATH, {"request": request_for(key)})
+    body = {"request": request_for(key)}
+    return parse_enrollment(await request_with_token(token, RENEW_PATH, body))
 
 
 async def pin_authority(template: JoinToken) -> JoinToken:
@@ -227,7 +233,7 @@ async def pin_authority(template: JoinToken) -> JoinToken:
     raise _failed({address: failures[address] for address in sorted(failures)})
 
 
-async def _request_with_token(token: JoinToken, path: str, body: Mapping[str, Any]) -> Enrolled:
+async def request_with_token(token: JoinToken, path: str, body: Mapping[str, Any]) -> Any:
     """Send a request to the token's cluster, and repeat it for as long as an election takes."""
     if token.is_template:
         token = await pin_authority(token)
@@ -280,7 +286,8 @@ async def renew(
     path = RENEW_PATH
     if next_authority:
         path += "?next_authority=true"
-    return await _request_from_any(addresses, connect, path, {"request": request_for(key)})
+    body = {"request": request_for(key)}
+    return parse_enrollment(await _request_from_any(addresses, connect, path, body))
 
 
 async def _is_certified_by(address: str, offered_pem: bytes) -> bool:
@@ -302,7 +309,7 @@ async def _request_from_any(
     connect: Callable[[str], Awaitable[ssl.SSLContext]],
     path: str,
     body: Mapping[str, Any],
-) -> Enrolled:
+) -> Any:
     """Try the masters in the order in which they respond, so that a frozen one costs no time."""
     pending = {asyncio.ensure_future(connect(address)): address for address in addresses}
     failures: dict[str, Exception] = {}
@@ -315,7 +322,7 @@ async def _request_from_any(
             task = done.pop()
             address = pending.pop(task)
             try:
-                return await _request_certificate(address, path, body, task.result())
+                return await _request_document(address, path, body, task.result())
             except EnrollmentRefused:
                 raise
             except (CannotEnroll, aiohttp.ClientError, OSError, TimeoutError) as error:
@@ -411,16 +418,23 @@ async def _fetch_authority(address: str, token: JoinToken) -> bytes:
     raise CannotEnroll("it has another authority than the token names, so nothing was sent to it")
 
 
-async def _request_certificate(
+async def _request_document(
     address: str, path: str, body: Mapping[str, Any], context: ssl.SSLContext
-) -> Enrolled:
+) -> Any:
     status, text = await _post_to_leader(address, path, body, context)
     try:
         document = json.loads(text)
         if status != 200:
             kind = _ERRORS.get(status, EnrollmentRefused)
             raise kind(str(document.get("error", text[:200])))
-        enrollment: Enrollment = document
+    except (ValueError, AttributeError):
+        raise CannotEnroll(f"answered {status}: {text[:200]}") from None
+    return document
+
+
+def parse_enrollment(enrollment: Enrollment) -> Enrolled:
+    """Convert the response of a master, or raise CannotEnroll."""
+    try:
         return Enrolled(
             authorities_pem=enrollment["authorities"].encode("ascii"),
             certificate_pem=enrollment["certificate"].encode("ascii"),
@@ -431,8 +445,8 @@ async def _request_certificate(
             replaced_login=enrollment.get("replaced_login", ""),
             names=tuple(enrollment.get("names", ())),
         )
-    except (ValueError, KeyError, TypeError, AttributeError):
-        raise CannotEnroll(f"answered {status}: {text[:200]}") from None
+    except (ValueError, KeyError, TypeError, AttributeError) as error:
+        raise CannotEnroll(f"the response is not an enrollment: {error!r}") from None
 
 
 async def _post_to_leader(

@@ -13,6 +13,8 @@ class Access(TypedDict):
     accounts: dict[str, str]
     now_ms: int
     removed_masters: NotRequired[list[str]]
+    group_grants: NotRequired[dict[str, GroupPermissions]]
+    groups: NotRequired[dict[str, list[str]]]
 
 # trimast.master.api.services.discovery_routes.Address
 class Address(TypedDict):
@@ -137,6 +139,10 @@ class AuditCheck(TypedDict):
     is_partial: NotRequired[bool]
     copy_error: NotRequired[str]
 
+# trimast.master.api.access.sign_on_routes.Authorization
+class Authorization(TypedDict):
+    url: str
+
 # trimast.model.status.AutopilotDecision
 class AutopilotDecision(TypedDict):
     detail: str
@@ -213,6 +219,19 @@ class CopiedAgent(TypedDict):
     id: str
     address: str
     copy_address: str
+
+# trimast.master.auth.openid.DeviceCode
+class DeviceCode(TypedDict):
+    device_code: str
+    user_code: str
+    verification_uri: str
+    expires_in: int
+    verification_uri_complete: str
+    interval: int
+
+# trimast.master.api.access.sign_on_routes.DeviceOutcome
+class DeviceOutcome(TypedDict):
+    enrollment: Enrollment | None
 
 # trimast.master.api.results.sandbox_routes.Directory
 class Directory(TypedDict):
@@ -334,6 +353,14 @@ class FrameworkRow(TypedDict):
 class Grid(TypedDict):
     per_cell: int
     cells: str
+
+# trimast.master.api.access.access_routes.GroupPermissions
+class GroupPermissions(TypedDict):
+    level: str
+    roles: list[str]
+    users: list[str]
+    priority_max: int
+    has_same_account: bool
 
 # trimast.master.api.access.handover_routes.HandoverResult
 class HandoverResult(TypedDict):
@@ -816,6 +843,13 @@ class Possession(TypedDict):
     kind: str
     name: str
 
+# trimast.master.api.access.sign_on_routes.ProviderSettings
+class ProviderSettings(TypedDict):
+    issuer: str
+    client_id: str
+    groups_claim: str
+    name_claim: str
+
 # trimast.master.api.cluster.agent_routes.RemovedAgent
 class RemovedAgent(TypedDict):
     has_valid_key: bool
@@ -894,6 +928,10 @@ class ServiceVersions(TypedDict):
     name: str
     versions: list[VersionRow]
     rollback_target: int | None
+
+# trimast.master.api.access.sign_on_routes.SignOnSettings
+class SignOnSettings(TypedDict):
+    provider: ProviderSettings | None
 
 # trimast.master.views.jobs.report.Sizing
 class Sizing(TypedDict):

@@ -7,6 +7,7 @@ import { page } from "./page.js";
 import { Poller } from "./poller.js";
 import { requests } from "./requests.js";
 import { forgetSession, hasLink, hasSession, startSession } from "./session.js";
+import { offerSignOn } from "./sign-on.js";
 import { hashOf, isSameView, reduce, routeOf, START } from "./state.js";
 
 const POLL_MS = 250;
@@ -19,6 +20,7 @@ const CONNECT_MS = 1500;
 addEventListener("hashchange", () => hasLink() && location.reload());
 await startSession((text) => dispatch({ type: "session_checked", text })).catch((error) => {
   document.getElementById("page").textContent = `Cannot log in: ${error.message}`;
+  offerSignOn(document.getElementById("page"));
   return new Promise(() => {}); // Without a session, the rest of the page never starts.
 });
 

@@ -1,11 +1,11 @@
-// The session of a browser that was logged in by `trimast web --link`.
+// The session of a browser that was logged in by `trimast web --link`, or by single sign-on.
 //
 // It is not a cookie: a cookie would reach only one master, but every port of its machine, where tasks may listen.
 
+import { finishSignOn, isBackFromProvider, postToLeader, randomSecret } from "./sign-on.js";
+
 const STORAGE_KEY = "session";
 const LINK_PREFIX = "#link=";
-const RETRY_MS = 500;
-const ATTEMPTS_MAX = 20;
 const CHECK_MS = 5000;
 const BLOB_KEPT_MS = 60000;
 
@@ -26,6 +26,8 @@ export async function startSession(notify) {
     const link = location.hash.slice(LINK_PREFIX.length);
     history.replaceState(null, "", location.pathname);
     sessionStorage.setItem(STORAGE_KEY, await exchange(link));
+  } else if (isBackFromProvider()) {
+    sessionStorage.setItem(STORAGE_KEY, await finishSignOn());
   }
   secret = sessionStorage.getItem(STORAGE_KEY);
   if (!secret) throw new Error("this tab is not logged in; get a link: trimast web --link");
@@ -48,19 +50,12 @@ export function prepareConnection(address) {
   fetch(`//${address}/v1/permissions`, options).catch(/** @returns {null} */ () => null);
 }
 
-/** Exchange the link for a new secret. The request is repeated for as long as an election takes.
+/** Exchange the link for a new secret.
  * @param {string} link */
 async function exchange(link) {
-  const bytes = crypto.getRandomValues(new Uint8Array(32));
-  const chosen = Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");
-  const body = JSON.stringify({ link, secret: chosen });
-  for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
-    const response = await fetch("v1/sessions", { method: "POST", body, signal: AbortSignal.timeout(CHECK_MS) }).catch(/** @returns {null} */ () => null);
-    if (response?.ok) return chosen;
-    if (response && response.status !== 503) throw new Error((await response.json()).error);
-    await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
-  }
-  throw new Error("the leader cannot be reached, or this browser does not trust its certificate");
+  const chosen = randomSecret();
+  await postToLeader("v1/sessions", { link, secret: chosen });
+  return chosen;
 }
 
 /** A refused WebSocket does not say why, so the end of the session would look like an outage.

@@ -47,7 +47,10 @@ def test_operations_have_unique_names() -> None:
 
 def test_only_these_routes_are_public() -> None:
     public = {each["operationId"] for each in operations() if each["x-permission"] is None}
-    assert public == {"get_openapi", "get_authorities", "join", "renew", "open_session"}
+    assert public == {
+        *("get_openapi", "get_authorities", "join", "renew", "open_session", "show_sign_on"),
+        *("begin_device_flow", "finish_device_flow", "begin_browser_flow", "finish_browser_flow"),
+    }
 
 
 def test_every_parameter_and_field_is_explained() -> None:

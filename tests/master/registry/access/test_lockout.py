@@ -29,6 +29,7 @@ from trimast.master.registry.access.lockout import (
     Suspects,
 )
 from trimast.master.registry.access.secrets import SetSecret
+from trimast.master.registry.access.sign_on_records import Renewal
 from trimast.master.registry.cluster.backups import SetRecoveryKey
 from trimast.master.registry.cluster.policy import AdoptPolicy, SetPolicy
 from trimast.master.registry.command import Command, Commit
@@ -75,6 +76,15 @@ def test_a_lockout_revokes_the_latest_passwords_and_freezes_the_policy() -> None
     [revoked] = state.access.revoked_passwords
     assert hash_password("s3cret", revoked.salt) in revoked.hashes
     assert isinstance(SetPolicy("credentials", passwords).apply(state, COMMIT), Refused)
+
+
+def test_a_lockout_turns_single_sign_on_off() -> None:
+    state = state_after()
+    state.access.provider = examples.PROVIDER
+    state.access.renewals[b"key"] = Renewal("ada", "laptop", b"sealed", 9)
+    assert BEGIN.apply(state, COMMIT) is APPLIED
+    assert not state.access.renewals
+    assert state.access.provider != examples.PROVIDER
 
 
 def test_only_trusted_machines_and_the_new_login_remain() -> None:

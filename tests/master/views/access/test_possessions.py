@@ -30,6 +30,7 @@ from trimast.model.ids import JobName
 from trimast.model.jobs.volumes import VolumeKey
 
 LISTED = """
+    renewals
     jobs records past frameworks job_volumes volumes reserved secrets
     access grants names_of_keys sessions tokens
 """
@@ -42,12 +43,13 @@ DETAILS_OF_LISTED = """
 """
 HISTORY = """
     completed_tasks completed_frameworks usage requests unused_attempts revoked_users accounts
+    members
 """
 OF_THE_CLUSTER = """
     epoch leader_id agents roles machines pools pool_machines at_ms clock backups identity
     removed_agents restore slurm_ids command_version rules_version changes skew_ms commit_index
     authorities version revoked_masters retired_masters lockout
-    retired_hosts autopilot origins shut_out unstarted_masters policy
+    retired_hosts autopilot origins shut_out unstarted_masters policy provider group_grants
 """
 
 
