@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 from playwright.sync_api import sync_playwright
 
-from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster, response_to
+from tests.harness.cluster.joined_cluster import RECOVERY_KEY, TOKEN, JoinedCluster, response_to
 from tests.harness.programs.browser import HEADLESS_CHROMIUM, needs_browser
 from tests.harness.programs.openid_provider import OpenIdProvider, needs_provider
 from trimast.auth.paths import DEVICE_LOGINS_PATH
@@ -57,7 +57,8 @@ class Department:
 
 def found(directory: Path) -> Iterator[Department]:
     with closing(JoinedCluster(directory, in_process=True)) as cluster:
-        cluster.set_up("init", "--cluster", "prod")
+        [key] = RECOVERY_KEY.findall(cluster.set_up("init", "--cluster", "prod"))
+        (directory / "key").write_text(key)
         page = f"https://{cluster.address(cluster.machines[0])}:5050/ui"
         with closing(OpenIdProvider(directory, page)) as provider:
             settings = ("--issuer", provider.issuer, "--client-id", "trimast")
@@ -181,3 +182,17 @@ def test_strangers_system_accounts_and_thieves_get_no_login(department: Departme
     cluster.run("lockout", "--since", "1s", "--keep", "m1", "--yes")
     cluster.run("jobs", user="s1", code=1)
     assert "no single sign-on" in cluster.run("auth", "sso", "show", code=1)
+
+
+@pytest.mark.long
+def test_a_restored_cluster_renews_a_login(department: Department) -> None:
+    cluster = department.cluster
+    department.provider.set_account("s1", "ada", "vision")
+    department.sign_on("s1")
+    backup = str(cluster.directory / "backup")
+    cluster.run("backup", "--out", backup)
+    cluster.kill(cluster.machines[0])
+    cluster.set_up("init", "--restore", backup, "--key-file", str(cluster.directory / "key"))
+    department.provider.set_account("s1", "ada", "bio")
+    cluster.run("login", "--address", cluster.address(cluster.machines[1]), user="s1")
+    assert department.access()["ada"]["roles"] == "bio"
