@@ -226,6 +226,7 @@ def test_a_user_who_leaves_a_role_starts_nothing_more_in_it(cluster: JoinedClust
     cluster.log_in("leo", "developer")
     cluster.run("grant", "leo", "developer", "--roles", "bio")
     submit(cluster, "leo", "--name sweep --count 3 --max-parallel 1", SERVER)
+    submit(cluster, "leo", "--name done --wait", "true")
     submit(cluster, "leo", "--name common --shared", SERVER)
     assert eventually(lambda: show(cluster, "leo/sweep")["job"]["running"])
     cluster.run("grant", "leo", "developer", "--roles", "chemistry")
@@ -233,6 +234,7 @@ def test_a_user_who_leaves_a_role_starts_nothing_more_in_it(cluster: JoinedClust
     assert not show(cluster, "leo/common")["job"]["is_held"]
     for command in ("job release sweep", "job restart common", "logs common"):
         cluster.run(*command.split(), user="leo", code=1)
+    assert "job forget done" in submit(cluster, "leo", "--name done", "true", code=1)
     cluster.run("cancel", "sweep.0", user="leo")
     assert eventually(lambda: not show(cluster, "leo/sweep")["job"]["running"])
 

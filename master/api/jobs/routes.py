@@ -499,14 +499,15 @@ async def commit_job(call: Call, command: SubmitJob, hold_files: HoldFiles) -> S
 
 
 def _choose_role(call: Call, job: JobInfo) -> JobInfo:
-    """Return a job that names no role with the one that it has, or else the caller's default."""
+    """Return a job that names no role with the one that it has, or the caller's default."""
     principal = current_principal()
     role = job.policy.role
     known = call.registry.jobs.records.get(job.name)
-    if role == DEFAULT_ROLE and known is not None:
-        role = known.info.policy.role
-    elif role == DEFAULT_ROLE and principal.grant is not None:
-        role = principal.grant.default_role(principal.name)
+    grant = principal.grant
+    if role == DEFAULT_ROLE and grant is not None:
+        role = grant.default_role(principal.name)
+        if known is not None and grant.validate_run(known.info.policy.role, users=()) is None:
+            role = known.info.policy.role
     if job.policy.is_shared and role == DEFAULT_ROLE and call.registry.access.has_authority:
         raise ApiError(400, "shared: needs the role whose members share the job; pass --role")
     return job.with_policy(role=role)
