@@ -160,8 +160,9 @@ class ProviderClient:
         """Exchange a device code, an authorization code or a refresh token for its person."""
         metadata = self._metadata
         form = {"client_id": self._provider.client_id, **grant}
-        tokens = await _request(self._session, metadata.token_endpoint, _Tokens, form=form)
+        # The token request may use a refresh token up, so as little as possible comes after it.
         keys = await _request(self._session, metadata.jwks_uri, dict[str, Any])
+        tokens = await _request(self._session, metadata.token_endpoint, _Tokens, form=form)
         claims = verify_id_token(tokens.id_token, keys, self._provider, nonce)
         if metadata.userinfo_endpoint:  # Many providers name the groups only there.
             userinfo = await _request(

@@ -315,7 +315,7 @@ def test_an_old_login_is_told_to_log_in_again_while_the_stolen_master_runs(
     cluster.set_up("join", for_masters)
     cluster.log_in("vera", "viewer")
     cluster.run("lockout", "m1", "--since", "1h", "--yes", "--keep", "m2", "--keep", "m3")
-    remedy = "log in again with a new token: trimast login"
+    remedy = "log in again with a new token or single sign-on: trimast login"
 
     with cluster.begin("status", "--timeout", "60", user="vera") as status:
         printed, _ = status.communicate()

@@ -7,7 +7,7 @@ _X509_DATE_ERRORS: Final = frozenset({9, X509_EXPIRED})
 """OpenSSL's codes for a certificate that is not valid yet, or has expired."""
 
 UNTRUSTED: Final = "responds with a certificate that this login does not trust"
-LOGIN_REMEDY: Final = "log in again with a new token: trimast login"
+LOGIN_REMEDY: Final = "log in again with a new token or single sign-on: trimast login"
 UNTRUSTED_REMEDY: Final = f"if the cluster has a new authority, as after a lockout, {LOGIN_REMEDY}"
 """The remedy is conditional, because a client cannot tell which side has the outdated authority."""
 

@@ -128,7 +128,7 @@ def _explain_unknown_key(identity: Identity) -> str:
     remedy = "run `trimast join` with a new token"
     if identity.kind is IdentityKind.USER:
         cause = "was revoked, or this login has ended"
-        remedy = "log in again with a new token"
+        remedy = "log in again with a new token or single sign-on"
     elif identity.kind is IdentityKind.AGENT:
         remedy += ", or give its container an empty volume"
     return (

@@ -10,8 +10,11 @@ from typing import Final
 
 from trimast.process.service_account import open_account_directory
 
-FRESH_S: Final = 86_400.0
-"""The time for which the stored addresses of the masters count as current."""
+FRESH_S: Final = 3_600.0
+"""The time for which the stored addresses of the masters count as current.
+
+After that, a client also checks its certificate, of which one from sign-on lasts 12 hours.
+"""
 AUTHORITIES_HEADER: Final = "trimast-authorities"
 """The response header with the SHA-256 of the authorities that a master trusts, in hexadecimal."""
 MASTERS_HEADER: Final = "trimast-masters"

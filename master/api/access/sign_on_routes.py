@@ -129,13 +129,16 @@ class SignOnRoutes:
 
     @route("PUT", SIGN_ON_PATH, Verb.ADMIN)
     async def set_provider(self, call: Call, body: ProviderSettings) -> None:
-        """Set the OpenID provider, which must respond."""
+        """Set the OpenID provider, which must respond, and know the client."""
         provider = Provider(**msgspec.structs.asdict(body))
         try:
             async with openid.connect(provider) as client:
                 client.build_authorization_url()
-        except (openid.ProviderUnavailable, openid.SignOnRefused) as error:
+                await client.begin_device_flow()
+        except openid.ProviderUnavailable as error:
             raise ApiError(400, f"issuer: {error}") from None
+        except openid.SignOnRefused as error:
+            raise ApiError(400, f"client_id: {error}; it must allow the device flow") from None
         await call.commit(SetProvider(provider))
 
     @route("DELETE", SIGN_ON_PATH, Verb.ADMIN)

@@ -371,7 +371,7 @@ class RevokeIdentity(AccessCommand):
                 return nothing(f"there is no {self.kind} {self.name}")
             return invalid(f"there is no {self.kind} {self.name}: see trimast access")
         if is_user:
-            if _is_last_admin(access, self.name):
+            if is_last_admin(access, self.name):
                 return _last_admin(self.name)
             access.grants.pop(self.name, None)
             for digest in tokens:
@@ -411,7 +411,7 @@ class GrantAccess(AccessCommand):
                 f"{user} has the permissions of their groups at the sign-on provider: change the "
                 f"groups there, or run `trimast grant @GROUP` or `trimast revoke user {user}`"
             )
-        if (grant is None or grant.level is not Level.ADMIN) and _is_last_admin(access, user):
+        if (grant is None or grant.level is not Level.ADMIN) and is_last_admin(access, user):
             return _last_admin(user)
         if grant is None:
             del access.grants[user]
@@ -460,7 +460,7 @@ class MapAccount(AccessCommand):
         return f"run the tasks of {self.user} as {self.login or 'the assigned uid'}"
 
 
-def _is_last_admin(access: AccessState, user: str) -> bool:
+def is_last_admin(access: AccessState, user: str) -> bool:
     admins = [name for name, grant in access.grants.items() if grant.level is Level.ADMIN]
     usable = [name for name in admins if (IdentityKind.USER, name) in access.identities]
     return usable == [user]

@@ -12,6 +12,7 @@ from trimast.master.registry.access.auth import (
     LOGINS_MAX,
     AccessCommand,
     invalid,
+    is_last_admin,
     nothing,
     refuse_revoked,
 )
@@ -118,6 +119,8 @@ class LinkUser(AccessCommand):
             return refuse_revoked(access, self.user)
         if not _is_name_of_person(self.user):
             return invalid(f"{self.user!r} cannot be the name of a user who signs on")
+        if is_last_admin(access, self.user):
+            return invalid(f"{self.user} is the last administrator, and must not depend on groups")
         holder = find_member(access, access.provider.issuer, self.subject)
         if holder == self.user:
             return nothing(f"{self.user} has this subject already")
@@ -182,7 +185,9 @@ class SignOn(AccessCommand):
         if state.access.group_grants.keys().isdisjoint(self.groups):
             return invalid(self.explain_missing_grant())
         if not _is_name_of_person(self.user):
-            return self.refuse_name(f"is not allowed (claim {self.provider.name_claim})")
+            return self.refuse_name(
+                f"is not allowed (claim {self.provider.name_claim}; see `sso set --name-claim`)"
+            )
         # Some directories of Unix accounts ignore the case of a name.
         if self.user.lower() in map(str.lower, _list_taken_names(state)):
             return self.refuse_name("belongs to another user of this cluster")
@@ -202,6 +207,8 @@ class SignOn(AccessCommand):
 
     def _change(self, access: AccessState, at_ms: int) -> Outcome:
         member = access.members.get(self.user, Member(self.provider.issuer, self.subject))
+        if member.groups is None:
+            self._limit_earlier_logins(access, at_ms + LOGIN_MS)
         access.members[self.user] = replace(member, groups=self.groups)
         _apply_groups(access, [self.user])
         key = self.login.key
@@ -218,6 +225,15 @@ class SignOn(AccessCommand):
                 key, key, ends_at_ms, is_link=False, address=self.login.address
             )
         return APPLIED
+
+    def _limit_earlier_logins(self, access: AccessState, ends_at_ms: int) -> None:
+        """End the access that a linked user has from tokens, since the provider cannot."""
+        for digest in access.tokens_of(self.user):
+            del access.tokens[digest]
+        if identity := access.identities.get((IdentityKind.USER, self.user)):
+            for key in identity.keys:
+                earlier_ms = access.login_expiries.get(key, ends_at_ms)
+                access.login_expiries[key] = min(earlier_ms, ends_at_ms)
 
     def _add_login(self, access: AccessState) -> None:
         key = self.login.key

@@ -4,6 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.harness.registry.access_commands import FOUND, PROVIDER, VISION
+from trimast.auth.identity_directory import FRESH_S
 from trimast.master.registry.access.auth import GrantAccess, MapAccount, RevokeIdentity
 from trimast.master.registry.access.auth_state import LoginRecord
 from trimast.master.registry.access.logins import EndLogin, ExpireLogins
@@ -19,7 +20,7 @@ from trimast.master.registry.command import Command, Commit
 from trimast.master.registry.outcome import APPLIED
 from trimast.master.registry.state import RegistryState
 from trimast.master.registry.versions import COMMAND_VERSION
-from trimast.model.access import FULL_ACCESS, Grant, Level
+from trimast.model.access import FULL_ACCESS, Grant, IdentityRecord, Level
 from trimast.model.identity import IdentityKind
 from trimast.model.refusal import Refused
 
@@ -76,6 +77,19 @@ def test_the_same_subject_of_another_issuer_is_another_person() -> None:
 def test_an_administrator_can_link_a_user_who_has_had_tokens() -> None:
     state = state_after(LinkUser("vera", "s1"), replace(ADA, user="vera"))
     assert state.access.grants["vera"] == VISION.grant
+    assert isinstance(LinkUser("alice", "s2").apply(state, COMMIT), Refused)
+
+
+def test_a_linked_user_loses_the_logins_from_tokens() -> None:
+    state = state_after(LinkUser("vera", "s1"))
+    state.access.put_identity(IdentityRecord(IdentityKind.USER, "vera", (b"from a token",)))
+    replace(ADA, user="vera").apply(state, COMMIT)
+    ExpireLogins().apply(state, replace(COMMIT, at_ms=LOGIN_MS))
+    assert b"from a token" not in state.access.names_of_keys
+
+
+def test_a_client_checks_its_certificate_long_before_its_login_ends() -> None:
+    assert FRESH_S * 1000 < LOGIN_MS / 4
 
 
 @pytest.mark.parametrize("end", [None, EndLogin("ada", b"key"), REVOKE, SetProvider(None)], ids=str)
