@@ -130,7 +130,7 @@ def _write_new(directory: int, name: str, content: bytes | Iterable[bytes]) -> N
 
 
 def are_fresh(directory: Path) -> bool:
-    """Return whether a leader has confirmed the addresses of the masters within a day."""
+    """Return whether a leader has confirmed the addresses of the masters within an hour."""
     try:
         age_s = time.time() - (directory / MASTERS_FILE).stat().st_mtime
     except OSError:

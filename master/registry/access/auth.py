@@ -14,6 +14,7 @@ from trimast.master.registry.access.auth_state import (
     LoginRecord,
     TemplateOrigin,
 )
+from trimast.master.registry.access.sign_on_records import LOGIN_MS
 from trimast.master.registry.access.teams import hold_jobs_of_leavers
 from trimast.master.registry.command import Command, Commit
 from trimast.master.registry.jobs.cron import format_utc_time
@@ -224,8 +225,11 @@ class EnrollIdentity(AccessCommand):
         access.tokens[self.token] = replace(token, uses=token.uses - 1)
         [key] = wanted.keys
         access.login_expiries.pop(key, None)
-        if token.login_ms:
-            access.login_expiries[key] = at_ms + token.login_ms
+        login_ms = token.login_ms
+        if wanted.kind is IdentityKind.USER and wanted.name in access.members:
+            login_ms = min(login_ms or LOGIN_MS, LOGIN_MS)  # The provider cannot end this login.
+        if login_ms:
+            access.login_expiries[key] = at_ms + login_ms
         if self.login is not None:
             replaced = b""
             if len(keys) > LOGINS_MAX:
@@ -371,7 +375,7 @@ class RevokeIdentity(AccessCommand):
                 return nothing(f"there is no {self.kind} {self.name}")
             return invalid(f"there is no {self.kind} {self.name}: see trimast access")
         if is_user:
-            if is_last_admin(access, self.name):
+            if _is_last_admin(access, self.name):
                 return _last_admin(self.name)
             access.grants.pop(self.name, None)
             for digest in tokens:
@@ -411,7 +415,7 @@ class GrantAccess(AccessCommand):
                 f"{user} has the permissions of their groups at the sign-on provider: change the "
                 f"groups there, or run `trimast grant @GROUP` or `trimast revoke user {user}`"
             )
-        if (grant is None or grant.level is not Level.ADMIN) and is_last_admin(access, user):
+        if (grant is None or grant.level is not Level.ADMIN) and _is_last_admin(access, user):
             return _last_admin(user)
         if grant is None:
             del access.grants[user]
@@ -460,7 +464,7 @@ class MapAccount(AccessCommand):
         return f"run the tasks of {self.user} as {self.login or 'the assigned uid'}"
 
 
-def is_last_admin(access: AccessState, user: str) -> bool:
+def _is_last_admin(access: AccessState, user: str) -> bool:
     admins = [name for name, grant in access.grants.items() if grant.level is Level.ADMIN]
     usable = [name for name in admins if (IdentityKind.USER, name) in access.identities]
     return usable == [user]

@@ -12,12 +12,12 @@ from trimast.master.registry.access.auth import (
     LOGINS_MAX,
     AccessCommand,
     invalid,
-    is_last_admin,
     nothing,
     refuse_revoked,
 )
 from trimast.master.registry.access.auth_state import AccessState, BrowserSession, LoginRecord
 from trimast.master.registry.access.sign_on_records import (
+    LOGIN_MS,
     RENEWABLE_MS,
     GroupGrant,
     Member,
@@ -32,7 +32,6 @@ from trimast.model.access import IdentityRecord
 from trimast.model.identity import ROOT_USER, IdentityKind, format_login_id, is_name
 from trimast.model.refusal import Refused
 
-LOGIN_MS: Final = 12 * 3_600_000
 NO_PROVIDER: Final = invalid(
     "this cluster has no single sign-on; an administrator sets it up with: trimast auth sso set"
 )
@@ -119,8 +118,10 @@ class LinkUser(AccessCommand):
             return refuse_revoked(access, self.user)
         if not _is_name_of_person(self.user):
             return invalid(f"{self.user!r} cannot be the name of a user who signs on")
-        if is_last_admin(access, self.user):
-            return invalid(f"{self.user} is the last administrator, and must not depend on groups")
+        others = (user.name for user in access.list_users() if user.name != self.user)
+        has_other = any(access.is_administrator(n) and n not in access.members for n in others)
+        if access.is_administrator(self.user) and not has_other:
+            return invalid(f"{self.user} is the last administrator who does not depend on groups")
         holder = find_member(access, access.provider.issuer, self.subject)
         if holder == self.user:
             return nothing(f"{self.user} has this subject already")

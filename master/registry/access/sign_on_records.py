@@ -8,6 +8,7 @@ from trimast.model.access import Grant, Level
 from trimast.model.units import DAY_MS
 from trimast.model.value import Value
 
+LOGIN_MS: Final = 12 * 3_600_000
 RENEWABLE_MS: Final = 30 * DAY_MS
 """A login that is not renewed for this long is forgotten."""
 

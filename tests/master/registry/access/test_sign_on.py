@@ -8,14 +8,8 @@ from trimast.auth.identity_directory import FRESH_S
 from trimast.master.registry.access.auth import GrantAccess, MapAccount, RevokeIdentity
 from trimast.master.registry.access.auth_state import LoginRecord
 from trimast.master.registry.access.logins import EndLogin, ExpireLogins
-from trimast.master.registry.access.sign_on import (
-    LOGIN_MS,
-    GrantGroup,
-    LinkUser,
-    SetProvider,
-    SignOn,
-)
-from trimast.master.registry.access.sign_on_records import GroupGrant
+from trimast.master.registry.access.sign_on import GrantGroup, LinkUser, SetProvider, SignOn
+from trimast.master.registry.access.sign_on_records import LOGIN_MS, GroupGrant
 from trimast.master.registry.command import Command, Commit
 from trimast.master.registry.outcome import APPLIED
 from trimast.master.registry.state import RegistryState
