@@ -10,9 +10,11 @@ from trimast.master.leader.effects import LeaderEffect
 from trimast.master.leader.frameworks.offers import rescind
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.scheduler.prefetch import prefetched_tasks, revoke_prefetched
+from trimast.master.leader.scheduler.queue_updates import wake
 from trimast.master.leader.scheduler.ready_agents import update_usage_outside
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.cluster.roles import SetRoles
+from trimast.master.registry.records import Participant
 from trimast.model.framework import Offer, is_within_role
 from trimast.model.resources import Resources, milli_text
 from trimast.model.units import DAY_MS
@@ -60,11 +62,27 @@ def apply_role_changes(state: LeaderState, command: SetRoles, now_ms: int) -> li
                 break
             effects += rescind(state, [offer], now_ms)
             state.update_shares()
+    if command.rules:
+        effects += _apply_rule_changes(state, now_ms)
     state.jobs.backlog.is_cluster_changed = True
     state.offer_soon(state.allocator.agents, now_ms)
     # They were prefetched under the previous quotas.
     prefetched = (prefetched_tasks(state.registry, name) for name in state.registry.jobs.prefetched)
     return effects + revoke_prefetched(state.agents, chain.from_iterable(prefetched))
+
+
+def _apply_rule_changes(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
+    """Search all queues again, and rescind the offers of users who exceed a limit."""
+    state.jobs.searches.for_room.clear()
+    for role in state.jobs.queue.roles:
+        wake(state, role, now_ms)
+    effects: list[LeaderEffect] = []
+    for opened in reversed(list(state.ledger.open_offers.values())):
+        offer = opened.offer
+        left = state.allocator.user_headroom(Participant(offer.framework_id, offer.role))
+        if min(left.values(), default=0) < 0:
+            effects += rescind(state, [offer], now_ms)
+    return effects
 
 
 def limits_against(state: LeaderState, role: str, more: Resources) -> list[str]:

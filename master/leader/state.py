@@ -22,8 +22,10 @@ from trimast.master.leader.presence import FrameworkPresence, StreamId
 from trimast.master.leader.results.memory import RetentionMemory
 from trimast.master.leader.scheduler.memory.queue import JobQueue
 from trimast.master.leader.scheduler.state import JobScheduler
+from trimast.master.leader.scheduler.user_limits import find_user_headroom
 from trimast.master.leader.settings import LeaderSettings
 from trimast.master.leader.steps import Step
+from trimast.master.registry.access.ownership import owner_of_framework
 from trimast.master.registry.clock import ClusterMs, WallMs
 from trimast.master.registry.command import Command
 from trimast.master.registry.frameworks.tasks import LaunchGroup, LaunchTask
@@ -139,6 +141,13 @@ class LeaderState:
         self.jobs = JobScheduler(self.registry.jobs)
         self.jobs.queue = JobQueue(self.settings.job_order)
         self.allocator.reserved_quota = self.jobs.reservations.quota_against
+        self.allocator.user_headroom = self._find_headroom_of_framework
+
+    def _find_headroom_of_framework(self, participant: Participant) -> dict[str, int]:
+        if not self.registry.job_rules:
+            return {}
+        owner = owner_of_framework(self.registry, participant.framework_id)
+        return find_user_headroom(self, owner, participant.role)
 
     def update_shares(self) -> None:
         """Bring the shares up to date with the ledger."""

@@ -46,6 +46,7 @@ from trimast.model.access import AuthorityRecord, Grant, Handover, IdentityRecor
 from trimast.model.accounts import UnixAccount
 from trimast.model.agent import VolumeRecord
 from trimast.model.ids import AgentId, JobName, MasterId
+from trimast.model.jobs.rules import JobRules
 from trimast.model.resources import Resources
 from trimast.model.value import Value
 
@@ -167,6 +168,7 @@ class RegistrySnapshot:
         lambda s: s.job_volumes.values(), RegistryState.put_job_volume
     )
     roles: list[RoleRecord] = _values(lambda s: s.roles, lambda role: role.name)
+    job_rules: list[tuple[str, JobRules]] = _items(lambda s: s.job_rules)
     machines: list[MachineRecord] = _values(lambda s: s.machines, lambda record: record.machine)
     secrets: list[SecretRecord] = _values(lambda s: s.secrets, lambda secret: secret.key)
     pools: list[PoolRecord] = _values(lambda s: s.pools, lambda pool: pool.info.name)

@@ -56,6 +56,7 @@ from trimast.model.identity import is_master_name
 from trimast.model.ids import AgentId, FrameworkId, JobName, MasterId, OperationId, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, task_id_of
 from trimast.model.jobs.names import name_of
+from trimast.model.jobs.rules import JobRules
 from trimast.model.jobs.volumes import VolumeKey
 from trimast.model.resource_kind import plain
 from trimast.model.resources import NOTHING, Resources, total_of, total_scalars
@@ -83,6 +84,7 @@ class RegistryState:
         operations: Completed but unacknowledged operations, by framework, oldest first.
         tasks_of_executor: The running tasks of each executor.
         roles: The roles that operators have configured. All others have the defaults.
+        job_rules: The rules of the roles that have some, and of the `CLUSTER`.
         machines: The machines in the maintenance schedule, in schedule order.
         usage: The resource usage of finished tasks.
         states_of: The number of tasks in each reported state, by framework.
@@ -117,6 +119,7 @@ class RegistryState:
     operations: dict[FrameworkId, dict[OperationId, OperationRecord]] = field(default_factory=dict)
     tasks_of_executor: dict[AgentExecutorKey, dict[TaskKey, None]] = field(default_factory=dict)
     roles: dict[str, RoleRecord] = field(default_factory=dict)
+    job_rules: dict[str, JobRules] = field(default_factory=dict)
     machines: dict[MachineId, MachineRecord] = field(default_factory=dict)
     secrets: dict[SecretKey, SecretRecord] = field(default_factory=dict)
     pools: dict[str, PoolRecord] = field(default_factory=dict)

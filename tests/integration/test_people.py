@@ -246,6 +246,30 @@ def test_a_user_who_leaves_a_role_starts_nothing_more_in_it(cluster: JoinedClust
     cluster.run("cancel", "leo/common", user=STRANGER)
 
 
+def test_the_rules_of_a_role_bind_its_users(cluster: JoinedCluster) -> None:
+    def define(name: str) -> Any:
+        return json.loads(cluster.run("job", "versions", name, "--json"))
+
+    rules = ("--default=cpus:0.5;mem:1G", "--job-max=cpus:1;time:3d", "--user-limit=cpus:1")
+    assert "job_max" in cluster.run("role", "set", "bio", rules[0], "--job-max=time:x", code=2)
+    assert "default" not in cluster.run("role", "list")
+    cluster.run("role", "set", "bio", *rules)
+    cluster.run("role", "set", "/", "--job-max=time:2h")
+    assert "time:2h" in cluster.run("role", "list")
+    assert "role bio has --job-max" in submit(cluster, STRANGER, "--cpus 2", "true", code=2)
+    assert "the cluster has" in submit(cluster, STRANGER, "--time-limit 3h", "true", code=2)
+    submit(cluster, STRANGER, "--name flood --count 50", SERVER)
+    assert eventually(lambda: show(cluster, "flood", STRANGER)["job"]["running"] == 2)
+    assert "uses 1 of 1 cpus" in cluster.run("explain", "job", "flood", user=STRANGER)
+    assert '"time_limit": "2h"' in json.dumps(define(f"{STRANGER}/flood"))
+    cluster.run("job", "retry", "flood", "--time-limit=1d", user=STRANGER, code=1)
+    assert "job_max time:2h" in cluster.run("audit")
+    for role in ("bio", "/"):
+        cluster.run("role", "remove", role)
+    assert eventually(lambda: show(cluster, "flood", STRANGER)["job"]["running"] > 2)
+    cluster.run("cancel", "flood", user=STRANGER)
+
+
 def start_job(cluster: JoinedCluster, name: str, *, is_shared: bool) -> None:
     submit(cluster, OWNER, f"--name {name} --role vision {'--shared' * is_shared}", SERVER)
     await_output(cluster, name, OUTPUT, OWNER)

@@ -1,5 +1,6 @@
 """The routes for the weights and quotas of roles, and for past resource usage."""
 
+from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Annotated
 
@@ -9,11 +10,13 @@ from trimast.master.api.errors import ApiError
 from trimast.master.api.pages import Listing
 from trimast.master.api.router import SETTINGS_BYTES_MAX, Call, Count, route
 from trimast.master.registry.cluster.roles import RoleSpec, change_from_fields
+from trimast.master.registry.records import RoleRecord
 from trimast.master.views.cluster.role_warnings import validate_guarantees, validate_names
 from trimast.master.views.cluster.roles import RoleRow, role_rows
 from trimast.master.views.cluster.usage import UsageBy, UsageRow, usage_rows, validate_period
 from trimast.model.access import Verb
 from trimast.model.framework import ROLE_SETTINGS, is_within_role
+from trimast.model.jobs.rules import CLUSTER, NO_RULES, RULE_NAMES, JobRules
 from trimast.model.units import DAY_MS
 from trimast.process.clock import wall_ms
 from trimast.process.event_loop import Slice, rest
@@ -35,6 +38,9 @@ class Role:
         frameworks: The number of its frameworks.
         waiting_jobs: The number of its jobs with waiting instances.
         set_by: The user who last changed its settings, or "".
+        default: The defaults of its jobs, such as `cpus:1;time:4h`. The role `/` is the cluster.
+        job_max: The maxima of each of its jobs.
+        user_limit: The limit of each of its users.
     """
 
     name: str
@@ -48,6 +54,9 @@ class Role:
     frameworks: int
     waiting_jobs: int
     set_by: str
+    default: str = "none"
+    job_max: str = "none"
+    user_limit: str = "none"
 
 
 class RoleRoutes:
@@ -58,19 +67,22 @@ class RoleRoutes:
         Args:
             name: Only this role and its descendants.
         """
+        rules = call.registry.job_rules
+        rows = role_rows(call.registry, call.state)
+        unlisted = rules.keys() - {row.settings.name for row in rows}
         return Listing(
-            role_rows(call.registry, call.state),
+            rows + [RoleRow(RoleRecord(scope)) for scope in unlisted],
             key=lambda row: row.settings.name.replace("/", " "),  # Names contain no spaces.
-            row=lambda row: _describe(row, knows_offers=call.state is not None),
+            row=lambda row: _describe(row, rules, knows_offers=call.state is not None),
             matches=lambda row: not name or is_within_role(row.settings.name, name),
         )
 
     @route("PUT", "/v1/roles/{name:.+}", Verb.ADMIN, body_bytes_max=SETTINGS_BYTES_MAX)
     async def set_role(self, call: Call, name: str, body: Annotated[str, RoleSpec]) -> None:
-        """Change the weight or quota of a role. Omitted settings stay unchanged.
+        """Change the weight, quota or rules of a role. Omitted settings stay unchanged.
 
         Args:
-            name: The name of the role, such as eng/ml.
+            name: The name of the role, such as eng/ml, or `/` for the rules of the whole cluster.
         """
         try:
             settings = msgspec.json.decode(body, type=dict)
@@ -85,7 +97,10 @@ class RoleRoutes:
         Args:
             name: The name of the role, such as eng/ml.
         """
-        await _change(call, name, dict(ROLE_SETTINGS))
+        settings: dict[str, object] = {} if name == CLUSTER else dict(ROLE_SETTINGS)
+        if name == CLUSTER or name in call.registry.job_rules:  # Masters of 1.2 know no rules.
+            settings |= dict.fromkeys(RULE_NAMES, "none")
+        await _change(call, name, settings)
 
     @route("GET", "/v1/usage", Verb.VIEW)
     async def list_usage(
@@ -123,8 +138,9 @@ async def _change(call: Call, name: str, settings: dict[str, object]) -> None:
     await call.commit(command)
 
 
-def _describe(row: RoleRow, *, knows_offers: bool) -> Role:
+def _describe(row: RoleRow, rules: Mapping[str, JobRules], *, knows_offers: bool) -> Role:
     settings = row.settings
+    own = rules.get(settings.name, NO_RULES)
     return Role(
         name=settings.name,
         weight=settings.weight_milli / 1000,
@@ -137,4 +153,7 @@ def _describe(row: RoleRow, *, knows_offers: bool) -> Role:
         frameworks=len(row.all_frameworks),
         waiting_jobs=row.waiting_jobs,
         set_by=settings.set_by,
+        default=str(own.default),
+        job_max=str(own.job_max),
+        user_limit=str(own.user_limit),
     )

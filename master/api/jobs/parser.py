@@ -5,7 +5,8 @@ refused with the name of the field, before anything changes.
 """
 
 import json
-from typing import Final
+from collections.abc import Mapping
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -22,14 +23,24 @@ ATTEMPT_MAX: Final = 10**9
 _GRACE_OF_1_0_MS: Final = 10_000
 
 
-def parse_job(description: str, default_store: str = "") -> JobInfo:
-    """Parse and validate a job description in JSON, or raise ValueError."""
+def parse_job(
+    description: str, default_store: str = "", defaults: Mapping[str, Any] = {}
+) -> JobInfo:
+    """Parse and validate a job description in JSON, or raise ValueError.
+
+    Args:
+        defaults: The values of fields that the description lacks.
+    """
     try:
         given = json.loads(description)
     except (ValueError, RecursionError) as error:
         raise ValueError(f"the description is not valid JSON: {error}") from None
     if not isinstance(given, dict):
         raise ValueError("the description must be a JSON object")
+    named = {name for name, value in given.items() if value is not None}
+    if "memory_limit" in named:
+        named.add("memory")  # A default could exceed it.
+    given |= {name: value for name, value in defaults.items() if name not in named}
     job = job_from_fields(given, default_store)
     check_launchable(job)
     if not job.name:

@@ -12,7 +12,12 @@ from trimast.master.api.access.redaction import may_read_output
 from trimast.master.api.errors import ApiError
 from trimast.master.api.jobs.names import find_job, show_name
 from trimast.master.api.jobs.parser import check_launchable
-from trimast.master.api.jobs.routes import JobActionRequest, find_like, find_revision
+from trimast.master.api.jobs.routes import (
+    JobActionRequest,
+    check_job_rules,
+    find_like,
+    find_revision,
+)
 from trimast.master.api.jobs.stored_files import HoldFiles, require_files
 from trimast.master.api.router import Body, Call, Count, route
 from trimast.master.registry.access.ownership import bind_stored_files
@@ -242,6 +247,7 @@ def _derive_version(call: Call, job: JobRecord, body: RetryRequest) -> JobInfo |
         info = _apply_changes(job.info, body)
     except ValueError as error:
         raise ApiError(400, str(error)) from None
+    check_job_rules(call, info)
     if body.update is not None:
         info = bind_stored_files(call.registry, info, principal.uploader, keeps_uploaders=False)
         # The masters cannot tell whether a tag has moved, or a shared directory has changed.

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from typing import Annotated, Literal
+from typing import Annotated, Any, Literal
 
 import msgspec
 import structlog
@@ -33,7 +33,7 @@ from trimast.master.api.router import WAIT_MAX_MS, Body, Call, Count, route
 from trimast.master.discovery.catalog import read_addresses
 from trimast.master.leader.services.replacements import can_move
 from trimast.master.registry.access.ownership import bind_stored_files
-from trimast.master.registry.jobs.names import list_namesakes
+from trimast.master.registry.jobs.names import choose_key, list_namesakes
 from trimast.master.registry.jobs.records import JobRecord, JobState, StopReason
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, ScaleJob, SubmitJob
@@ -68,6 +68,7 @@ from trimast.model.jobs.info import JobInfo
 from trimast.model.jobs.names import KEY_MARK, NAME_CHARS_MAX, name_of
 from trimast.model.jobs.notes import list_notes
 from trimast.model.jobs.patterns import validate_pattern
+from trimast.model.jobs.rules import find_defaults, validate_job_rules
 from trimast.model.jobs.spec import JobSpec
 from trimast.model.jobs.validation import SERVICE_COUNT_MAX
 from trimast.model.policy import ClusterPolicy
@@ -207,14 +208,14 @@ class JobRoutes:
             owner: The user whose job this updates; by default, you. If a service of somebody
                 else has the name, the response is 409.
         """
-        try:
-            job = await read_input(len(body), parse_job, body, self._policy().default_store)
-        except ValueError as error:
-            raise ApiError(400, str(error)) from None
+        job = await self._parse(body, {})
         principal = current_principal()
         async with self._names.hold(job.name):  # Otherwise two users could choose the same key.
-            job = bind_names(call, job, owner or call.user)
-            job = _choose_role(call, job)
+            role = _choose_role(call, job, choose_key(call.registry, owner or call.user, job))
+            rules = call.registry.job_rules
+            if defaults := find_defaults(rules, role, is_service=job.policy.is_service):
+                job = await self._parse(body, defaults)
+            job = bind_names(call, job.with_policy(role=role), owner or call.user)
             job = bind_stored_files(call.registry, job, principal.uploader)
             if known := call.registry.jobs.records.get(job.name):
                 job = await keep_grace_of_1_0(job, known.info, body)
@@ -223,6 +224,13 @@ class JobRoutes:
             if taken := command.validate_owner(call.registry, call.user):
                 raise ApiError(409, taken)  # The commit would speak of permissions.
             return await commit_job(call, command, self._hold_files)
+
+    async def _parse(self, body: str, defaults: dict[str, Any]) -> JobInfo:
+        try:
+            store = self._policy().default_store
+            return await read_input(len(body), parse_job, body, store, defaults)
+        except ValueError as error:
+            raise ApiError(400, str(error)) from None
 
     @route("POST", "/v1/job-states", Verb.VIEW, is_read=True)
     async def get_job_states(
@@ -477,6 +485,7 @@ async def commit_job(call: Call, command: SubmitJob, hold_files: HoldFiles) -> S
     job = command.info
     request_id = command.request_id
     before = call.registry.jobs.records.get(job.name)
+    check_job_rules(call, job)
     try:
         async with require_files(hold_files, call, command):
             response = await call.commit(command)
@@ -498,11 +507,17 @@ async def commit_job(call: Call, command: SubmitJob, hold_files: HoldFiles) -> S
     return describe_submission(call, revision, is_changed=is_changed, notes=tuple(notes))
 
 
-def _choose_role(call: Call, job: JobInfo) -> JobInfo:
-    """Return a job that names no role with the one that it has, or the caller's default."""
+def check_job_rules(call: Call, job: JobInfo) -> None:
+    """Refuse a job that could never start. The scheduler checks each start again."""
+    if broken := validate_job_rules(call.registry.job_rules, job):
+        raise ApiError(400, f"the job is refused: {broken}; request less, or use another role")
+
+
+def _choose_role(call: Call, job: JobInfo, key: JobName) -> str:
+    """Return the role that a job names, or else the one that it has, or the caller's default."""
     principal = current_principal()
     role = job.policy.role
-    known = call.registry.jobs.records.get(job.name)
+    known = call.registry.jobs.records.get(key)
     grant = principal.grant
     if role == DEFAULT_ROLE and grant is not None:
         role = grant.default_role(principal.name)
@@ -510,7 +525,7 @@ def _choose_role(call: Call, job: JobInfo) -> JobInfo:
             role = known.info.policy.role
     if job.policy.is_shared and role == DEFAULT_ROLE and call.registry.access.has_authority:
         raise ApiError(400, "shared: needs the role whose members share the job; pass --role")
-    return job.with_policy(role=role)
+    return role
 
 
 def _note_shared_namesakes(call: Call, job: JobInfo) -> Iterator[str]:

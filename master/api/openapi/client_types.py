@@ -28,6 +28,7 @@ ADDED_KEYS: Final[Mapping[str, set[str]]] = {
     "JobRow": {"has_checkpoints", "is_shared", "key"},
     "KnownName": {"template"},
     "MasterStatus": {"ignored_settings"},
+    "Role": {"default", "job_max", "user_limit"},
 }
 """The keys that masters of release 1.2 do not send, by class. They become `NotRequired`."""
 

@@ -156,6 +156,7 @@ class Allocator:
         pacer: Limits the offers that frameworks do not use.
         jobs: The participants for jobs that are awake: they may be able to start an instance.
         reserved_quota: Returns the roles and amounts that reservations take from limits.
+        user_headroom: Returns what the limits on its user leave to a framework.
         changed: The agents that were added, removed or resized since the scheduler last looked.
         held_back: The agents whose resources quotas have withheld from a participant, which may get
             them when others use less.
@@ -167,6 +168,7 @@ class Allocator:
     candidates: dict[AgentId, None] = field(default_factory=dict)
     pacer: OfferPacer = field(default_factory=OfferPacer)
     reserved_quota: Callable[[], Iterable[tuple[str, Resources]]] = tuple
+    user_headroom: Callable[[Participant], Mapping[str, int]] = lambda _: {}
     jobs: dict[Participant, None] = field(default_factory=dict)
     changed: dict[AgentId, None] = field(default_factory=dict)
     held_back: dict[AgentId, None] = field(default_factory=dict)
@@ -204,7 +206,10 @@ class Allocator:
 
     def allowed(self, participant: Participant) -> dict[str, int]:
         """Return how much more a framework may use; see `RoleTree.allowed`."""
-        return self.order.allowed(participant, self.reserved_quota())
+        allowed = self.order.allowed(participant, self.reserved_quota())
+        for name, milli in self.user_headroom(participant).items():
+            allowed = allowed | {name: max(0, min(milli, allowed.get(name, milli)))}
+        return allowed
 
     def remove(self, participants: Iterable[Participant]) -> None:
         """Stop allocating to these participants."""

@@ -18,6 +18,7 @@ from trimast.master.leader.liveness.states import AgentStatus, Connection
 from trimast.master.leader.scheduler.memory.agent_index import Capacity, EligibleAgents
 from trimast.master.leader.scheduler.memory.reservations import Purpose
 from trimast.master.leader.scheduler.ready_agents import update_agent_index
+from trimast.master.leader.scheduler.user_limits import find_user_headroom
 from trimast.master.leader.scheduler.volume_pins import Pins, keep_room_on, list_next_starts
 from trimast.master.leader.state import LeaderState
 from trimast.master.leader.usable_resources import usable_free, usable_total
@@ -28,6 +29,7 @@ from trimast.model.container import Network
 from trimast.model.framework import Offer
 from trimast.model.ids import AgentId
 from trimast.model.jobs.info import JOBS, JobInfo, host_volumes_of
+from trimast.model.jobs.rules import validate_job_rules
 from trimast.model.ports import number_of_ports
 from trimast.model.resources import NOTHING, Resources
 
@@ -41,6 +43,9 @@ class Obstacle(StrEnum):
 
     QUOTA_TOO_SMALL = "quota_too_small"
     """It exceeds a limit of its role even if nothing else runs there."""
+    RULE = "rule"
+    """It exceeds a maximum, which was set after its submission."""
+    USER_LIMIT = "user_limit"
     NO_AGENT = "no_agent"
     """The ready agents could not run it even if they were idle."""
     MAX_PER_AGENT = "max_per_agent"
@@ -316,7 +321,7 @@ def fill_agents(snapshot: Snapshot, count: int) -> Counter[AgentId]:
 
 
 def assess_limits(snapshot: Snapshot, wanted: int) -> Verdict:
-    """Return the part of `assess` that needs no agents: `max_parallel` and quotas."""
+    """Return the part of `assess` that needs no agents: `max_parallel`, rules and quotas."""
     cluster = snapshot.cluster
     job = snapshot.job
     needed = job.run.template.resources
@@ -326,6 +331,10 @@ def assess_limits(snapshot: Snapshot, wanted: int) -> Verdict:
     count = min(wanted, job.policy.max_parallel - active + snapshot.stopped + snapshot.replaced)
     if count < least:
         return Verdict(0, Obstacle.MAX_PARALLEL)
+    if cluster.registry.job_rules:
+        count, obstacle = _assess_rules(snapshot, count)
+        if count < least:
+            return Verdict(0, obstacle or Obstacle.USER_LIMIT)
     order = cluster.allocator.order
     if not order.has_quotas:
         return Verdict(count)
@@ -353,12 +362,30 @@ def assess_limits(snapshot: Snapshot, wanted: int) -> Verdict:
     return Verdict(count)
 
 
+def _assess_rules(snapshot: Snapshot, wanted: int) -> Verdict:
+    job = snapshot.job
+    registry = snapshot.cluster.registry
+    record = registry.jobs.records.get(job.name)
+    if record is None:
+        return Verdict(wanted)  # An imagined job stands for those of all users.
+    if validate_job_rules(registry.job_rules, job):
+        return Verdict(0, Obstacle.RULE)
+    needed = job.run.template.resources
+    left = find_user_headroom(snapshot.cluster, record.owner, job.policy.role)
+    # Only a service stops its own instances to make room. No room is reserved for other jobs.
+    freed = needed.amounts.times(snapshot.stopped if job.policy.is_service else 0)
+    allowed = {name: max(0, milli + freed.scalar_milli(name)) for name, milli in left.items()}
+    return Verdict(times_within(needed, allowed, wanted))
+
+
 def find_lasting_obstacle(snapshot: Snapshot) -> Obstacle | None:
     """Return the part of `assess` that would hold even if all other jobs were gone."""
     cluster = snapshot.cluster
     job = snapshot.job
     least = job.min_started
     most = job.policy.max_per_agent or _UNLIMITED
+    if cluster.registry.job_rules and validate_job_rules(cluster.registry.job_rules, job):
+        return Obstacle.RULE
     limits = cluster.allocator.order.limits_of(job.policy.role)
     if times_within(job.run.template.resources, limits, least) < least:
         return Obstacle.QUOTA_TOO_SMALL

@@ -328,7 +328,7 @@ class _Plan:
         same_role = self._choose(self._own_role, priority, losses)
         extra_victims = (task for task in same_role if task not in chosen)
         while (obstacle := self._find_quota_obstacle(chosen)) is not None:
-            if obstacle is Obstacle.MAX_PARALLEL:
+            if obstacle in (Obstacle.MAX_PARALLEL, Obstacle.RULE, Obstacle.USER_LIMIT):
                 return False  # Stopping other jobs cannot help.
             victim = next(extra_victims, None)
             if victim is None:

@@ -24,6 +24,7 @@ from trimast.master.leader.scheduler.feasibility import (
     jobs_of,
 )
 from trimast.master.leader.scheduler.queue_updates import first_in_line, update_jobs
+from trimast.master.leader.scheduler.user_limits import find_user_headroom
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.history import version_of_attempt
 from trimast.master.registry.jobs.records import JobRecord
@@ -38,6 +39,7 @@ from trimast.master.registry.state import RegistryState
 from trimast.model.agent_link import KillTask
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, JobInfo, task_id_of
+from trimast.model.jobs.rules import validate_job_rules
 from trimast.model.refusal import Refused
 
 WAIT_MAX_MS: Final = 2_000
@@ -171,6 +173,10 @@ def _is_next(state: LeaderState, job: JobRecord, task: TaskRecord, now_ms: int) 
     agent_id = task.agent_id
     if task.role != info.policy.role:  # Its resources count toward the job's former role.
         return False
+    if state.registry.job_rules:
+        left = find_user_headroom(state, job.owner, info.policy.role)
+        if min(left.values(), default=0) < 0 or validate_job_rules(state.registry.job_rules, info):
+            return False
     # One failure is enough: a broken agent would fail a whole queue before any backoff.
     if agent_id in state.jobs.failing.streaks.get(info.name, {}):
         return False

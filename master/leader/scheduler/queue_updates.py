@@ -19,6 +19,7 @@ from trimast.master.leader.scheduler.memory.needs import UNKNOWN_NEED, Need
 from trimast.master.leader.scheduler.memory.queue import Profile
 from trimast.master.leader.scheduler.memory.reservations import Purpose
 from trimast.master.leader.scheduler.memory.searches import QuotaLeft
+from trimast.master.leader.scheduler.memory.user_usage import JobUse
 from trimast.master.leader.scheduler.memory.waiting_jobs import RequeueBacklog
 from trimast.master.leader.scheduler.ready_agents import update_agent_index, update_usage_outside
 from trimast.master.leader.scheduler.starvation import find_wait_start
@@ -118,6 +119,11 @@ def requeue(state: LeaderState, name: JobName, now_ms: int) -> None:
         running = scheduler.number_running(name)
         # Running instances count toward the user's share, whether or not others wait.
         scheduler.queue.count_use(job.info, job.owner, running)
+        use = JobUse(job.owner, job.info.policy.role, job.info.run.template.resources, running)
+        if scheduler.usage.set(name, use) and state.registry.job_rules:
+            # The user's other jobs may start now, even if no agent has gained room.
+            scheduler.searches.woken_at = -1
+            state.offer_soon((), now_ms)
         is_wanted = _is_schedulable(state, job, now_ms)
         if is_wanted or name in scheduler.waiting.unschedulable:
             profile = _classify(state, job)

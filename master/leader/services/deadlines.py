@@ -25,6 +25,8 @@ PROGRESS_DEADLINE_MS: Final = 600_000
 UNAVAILABLE: Final = "`max_unavailable` allows no healthy instance to stop"
 _OBSTACLES: Final = {
     Obstacle.QUOTA_TOO_SMALL: "a new instance exceeds the quota of its role",
+    Obstacle.RULE: "a new instance exceeds a maximum of its role",
+    Obstacle.USER_LIMIT: "its user has reached a limit",
     Obstacle.NO_AGENT: "no agent is large enough for a new instance and meets its requirements",
     Obstacle.MAX_PER_AGENT: "all agents have reached `max_per_agent`",
     Obstacle.MAX_PARALLEL: "`max_parallel` allows no new instance",

@@ -1,15 +1,16 @@
-"""Commands that set the weights and quotas of roles."""
+"""Commands that set the weights, quotas and rules of roles."""
 
 from collections.abc import Mapping
 from typing import Annotated, Any
 
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
 from trimast.master.registry.command import Command, Commit
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
 from trimast.master.registry.records import RoleRecord
 from trimast.master.registry.state import RegistryState
 from trimast.model.framework import ROLE_CHARS_MAX, ancestor_roles, validate_role
+from trimast.model.jobs.rules import CLUSTER, NO_RULES, RULE_NAMES, Bounds, parse_bounds
 from trimast.model.refusal import RefusalReason
 from trimast.model.resource_syntax import Quantities, quantities_from_text, scalar_milli_from_text
 from trimast.model.specs import Spec, doc, field_errors, load_spec
@@ -44,6 +45,17 @@ class RoleChange(Value):
         return f"{self.name} ({', '.join(parts)})"
 
 
+class RuleChange(Value):
+    """A new value for one of the `RULE_NAMES` of a role, or of the `CLUSTER`."""
+
+    scope: str
+    rule: str
+    bounds: Bounds
+
+    def __str__(self) -> str:
+        return f"{self.scope} ({self.rule} {self.bounds})"
+
+
 class SetRoles(Command):
     """Changes several roles atomically.
 
@@ -53,6 +65,11 @@ class SetRoles(Command):
 
     changes: tuple[RoleChange, ...]
     is_forced: bool = False
+    rules: tuple[RuleChange, ...] = ()
+
+    @property
+    def since(self) -> int:
+        return 4 if self.rules else self.SINCE
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
         roles = self.applied_to(state.roles, commit.by)
@@ -64,6 +81,10 @@ class SetRoles(Command):
                 state.roles.pop(change.name, None)
             else:
                 state.roles[change.name] = roles[change.name]
+        for scope, rule, bounds in map(astuple, self.rules):
+            state.job_rules[scope] = replace(state.job_rules.get(scope, NO_RULES), **{rule: bounds})
+            if state.job_rules[scope] == NO_RULES:
+                del state.job_rules[scope]
         return APPLIED
 
     def applied_to(self, roles: Mapping[str, RoleRecord], by: str = "") -> dict[str, RoleRecord]:
@@ -74,7 +95,7 @@ class SetRoles(Command):
         return changed
 
     def __str__(self) -> str:
-        return f"set role {', '.join(map(str, self.changes))}"
+        return f"set role {', '.join(map(str, (*self.changes, *self.rules)))}"
 
 
 def validate_roles(roles: Mapping[str, RoleRecord]) -> str | None:
@@ -100,16 +121,22 @@ class RoleSpec(Spec, frozen=True, kw_only=True):
     weight: Annotated[int | float | str | None, doc("Weight of the role's fair share.")] = None
     limit: Annotated[str | None, doc("Quota limit, such as `cpus:8;mem:16GB`, or `none`.")] = None
     guarantee: Annotated[str | None, doc("Quota guarantee, in the same form.")] = None
+    default: Annotated[
+        str | None, doc("Defaults of jobs, such as `cpus:1;mem:2G;time:4h`, or `none`.")
+    ] = None
+    job_max: Annotated[str | None, doc("Maxima of a job, such as `gpus:4;time:3d`.")] = None
+    user_limit: Annotated[str | None, doc("Limit of each user, such as `gpus:2`.")] = None
     force: Annotated[bool, doc("Accept guarantees that exceed the cluster.")] = False
 
 
 def change_from_fields(name: str, given: Mapping[str, Any]) -> SetRoles:
-    """Read `weight`, `limit`, `guarantee` and `force` from a user's request.
+    """Read a `RoleSpec` from a user's request. The name may be that of the `CLUSTER`.
 
     Raises:
         ValueError: A field is invalid. The message names it.
     """
-    check_role(name)
+    if name != CLUSTER:
+        check_role(name)
     spec = load_spec(RoleSpec, given)
     with field_errors("weight"):
         weight = None if spec.weight is None else _weight_milli(spec.weight)
@@ -118,9 +145,19 @@ def change_from_fields(name: str, given: Mapping[str, Any]) -> SetRoles:
     with field_errors("guarantee"):
         guarantee = None if spec.guarantee is None else quantities_from_text(spec.guarantee)
     change = RoleChange(name, weight, limit, guarantee)
-    if change == RoleChange(name):
-        raise ValueError("there is nothing to change: give a weight, a limit or a guarantee")
-    return SetRoles((change,), spec.force)
+    changes = () if change == RoleChange(name) else (change,)
+    rules: list[RuleChange] = []
+    for rule in RULE_NAMES:
+        if (text := getattr(spec, rule)) is not None:
+            with field_errors(rule):
+                rules.append(RuleChange(name, rule, parse_bounds(rule, text)))
+    if changes and name == CLUSTER:
+        raise ValueError("the cluster has no weight or quota, but only rules for jobs")
+    if not (changes or rules):
+        raise ValueError(
+            "there is nothing to change: give a weight, a limit or a guarantee, or a rule for jobs"
+        )
+    return SetRoles(changes, spec.force, tuple(rules))
 
 
 def check_role(name: str) -> None:

@@ -31,6 +31,7 @@ from trimast.master.leader.scheduler.memory.reservations import Reservation
 from trimast.master.leader.scheduler.starts import avoids_until_ms
 from trimast.master.leader.scheduler.starvation import find_provisional_until
 from trimast.master.leader.scheduler.state import WAITING_CHECKED
+from trimast.master.leader.scheduler.user_limits import list_user_limits
 from trimast.master.leader.services.deadlines import UNAVAILABLE, fails_at_ms
 from trimast.master.leader.services.health import count_stoppable
 from trimast.master.leader.state import LeaderState
@@ -46,6 +47,7 @@ from trimast.master.views.jobs.volumes import explain_volumes
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import JOBS, JobInfo
 from trimast.model.jobs.results import describe_full_disk
+from trimast.model.jobs.rules import describe_scope, validate_job_rules
 from trimast.model.resources import milli_text
 from trimast.model.status import FailureKind
 
@@ -202,7 +204,7 @@ def warnings_about(state: LeaderState, name: JobName) -> list[str]:
     if job is None or job.ended_at_ms is not None or not job.info.count:
         return []
     match find_lasting_obstacle(Snapshot(state, job.info)):
-        case Obstacle.QUOTA_TOO_SMALL:
+        case Obstacle.QUOTA_TOO_SMALL | Obstacle.RULE:
             return _explain_quotas(state, job.info)
         case _ if state.agents.are_many_awaited:
             return []  # They are not indexed yet, and examining them all would delay the failover.
@@ -273,6 +275,8 @@ def _find_survey(state: LeaderState, job: JobRecord, surveys: Sequence[AgentSurv
 
 
 def _explain_quotas(state: LeaderState, job: JobInfo) -> list[str]:
+    if broken := validate_job_rules(state.registry.job_rules, job):
+        return [f"{broken}; see: trimast role list"]
     snapshot = Snapshot(state, job)
     count = job.min_started
     needed = job.run.template.resources.amounts.times(count)
@@ -291,6 +295,14 @@ def _explain_quotas(state: LeaderState, job: JobInfo) -> list[str]:
                 f"the rest of the quota of role {job.policy.role} is reserved for another job"
             )
             return limits_against(state, job.policy.role, needed) or [reserved]
+        case Obstacle.USER_LIMIT:
+            owner = state.registry.jobs.records[job.name].owner
+            return [
+                f"{owner or 'its user'} uses {milli_text(used)} of {milli_text(limit)} {name} under"
+                f" the --user-limit of {describe_scope(scope)}"
+                for scope, name, used, limit in list_user_limits(state, owner, job.policy.role)
+                if used + needed.scalar_milli(name) > limit and needed.scalar_milli(name)
+            ]
         case Obstacle.GUARANTEES:
             return ["what is free is not enough, or is set aside for the guarantees of other roles"]
         case _:

@@ -81,7 +81,7 @@ from trimast.master.registry.cluster.maintenance import ScheduleMaintenance, Set
 from trimast.master.registry.cluster.policy import AdoptPolicy, SetPolicy
 from trimast.master.registry.cluster.pool_records import PoolInfo, Stage
 from trimast.master.registry.cluster.pools import MoveMachine, RemovePool, RequestMachines, SetPool
-from trimast.master.registry.cluster.roles import RoleChange, SetRoles
+from trimast.master.registry.cluster.roles import RoleChange, RuleChange, SetRoles
 from trimast.master.registry.command import Command
 from trimast.master.registry.epochs import BeginEpoch, ConfirmQuorum, RecordInternalError
 from trimast.master.registry.frameworks.registration import (
@@ -146,6 +146,7 @@ from trimast.model.ids import AgentId, ExecutorId, JobName, MasterId, OperationI
 from trimast.model.jobs.checkpoints import CheckpointId
 from trimast.model.jobs.info import JOBS
 from trimast.model.jobs.parser import job_from_fields
+from trimast.model.jobs.rules import Bounds
 from trimast.model.jobs.volumes import VolumeKey
 from trimast.model.passwords import Passwords
 from trimast.model.refusal import RefusalReason, Refused
@@ -251,6 +252,7 @@ EVERY_COMMAND: Final[list[Command]] = [
     ScheduleMaintenance((MachineRecord(MachineId("host", "10.0.0.1"), 1, 5, 6, True),)),
     SetMachineMode((MachineId("host"), MachineId(ip="10.0.0.1")), True),
     SetRoles((RoleChange("eng", 2_000), RoleChange("ops", None, _ONE_CPU, _ONE_CPU)), True),
+    SetRoles((), rules=(RuleChange("eng", "job_max", Bounds(_ONE_CPU, 60_000)),)),
     UpdateInstanceStatuses((_ENDED, replace(_ENDED, exit_code=None, signal=9))),
     UpdateInstanceStatuses((a_report(TaskState.RUNNING, 1, fence=1, framework_id=JOBS),)),
     StopInstances(JOB, (1, 2), StopReason.LOST),

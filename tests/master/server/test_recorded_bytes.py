@@ -126,6 +126,7 @@ from trimast.model.jobs.checkpoints import TakenCheckpoint
 from trimast.model.jobs.info import JOBS, JobInfo
 from trimast.model.jobs.parser import job_from_fields
 from trimast.model.jobs.process_options import Environment, VolumeMount
+from trimast.model.jobs.rules import Bounds, JobRules
 from trimast.model.jobs.volumes import VolumeClaim, VolumeKey
 from trimast.model.resource_syntax import Quantities, Quantity
 from trimast.model.resources import Resources
@@ -369,6 +370,7 @@ def a_full_registry() -> RegistryState:
     use = UsageKey("eng", "ann", "web")
     record_usage(state.usage, use, Resources.of({"cpus": 500}), DAY_MS - 1_000, DAY_MS + 3_000)
     state.roles["eng"] = RoleRecord("eng", 2_000, cpus, cpus, "ann")
+    state.job_rules["eng"] = JobRules(job_max=Bounds(cpus, 60_000))
     machine_id = MachineId("host", "10.0.0.1")
     state.machines[machine_id] = MachineRecord(machine_id, 1, 5, 6, is_down=True)
     state.rules_version = COMMAND_VERSION

@@ -17,7 +17,7 @@ from trimast.net.errors import ClusterError
 
 COLUMNS: Final = (
     *("name", "weight", "limit", "guarantee", "used", "offered", "reserved", "frameworks"),
-    *("waiting_jobs", "set_by"),
+    *("waiting_jobs", "default", "job_max", "user_limit", "set_by"),
 )
 _EMPTY: Final = (str(NO_QUANTITIES), str(NOTHING))
 _AMOUNTS: Final = "cpus:8;mem:16GB"
@@ -47,7 +47,7 @@ def list_roles(target: Target, as_json: bool) -> None:
     columns: Sequence[str] = COLUMNS
     if not as_json:
         rows = [_format_tree_row(row) for row in found]
-        columns = [name for name in COLUMNS if any(row[name] for row in rows)]
+        columns = [name for name in COLUMNS if any(row.get(name) for row in rows)]
     print_rows(rows, columns, as_json=as_json, empty_message="no role is set up or in use")
 
 
@@ -71,6 +71,9 @@ class _SetCommand(click.Command):
 @click.option(
     "--guarantee", metavar=_AMOUNTS, help="Quota guarantee: reserved capacity. `none` removes it."
 )
+@click.option("--default", metavar="cpus:1;mem:2G;time:4h", help="For jobs that do not name them.")
+@click.option("--job-max", metavar="gpus:4;time:3d", help="The most that one job may request.")
+@click.option("--user-limit", metavar=_AMOUNTS, help="The most that each user may use at a time.")
 @click.option(
     "--force",
     is_flag=True,
@@ -84,12 +87,14 @@ def set_role(
     guarantee: str | None,
     force: bool,
     target: Target,
+    **rules: str | None,
 ) -> None:
-    """Set the weight or quota of a role. Omitted settings are unchanged.
+    """Set the weight, quota or rules of a role. Omitted settings are unchanged.
 
-    --limit and --guarantee each replace their whole list, so repeat the resources that should stay.
+    Each option replaces its whole list, so repeat the resources that should stay, and `none`
+    removes it. With the NAME /, the rules apply to the whole cluster.
     """
-    given = {"weight": weight, "limit": limit, "guarantee": guarantee, "force": force}
+    given = {"weight": weight, "limit": limit, "guarantee": guarantee, "force": force, **rules}
     with open_api(target) as api:
         settings = {key: value for key, value in given.items() if value is not None}
         api.write("PUT", f"/v1/roles/{quote_name(name)}", settings)
@@ -124,7 +129,7 @@ def remove(name: str, target: Target) -> None:
 def _format_tree_row(row: Role) -> Row:
     """Indent a row by depth, and blank out empty values so that columns can be omitted."""
     blanks = {name: "" for name, value in row.items() if value in _EMPTY}
-    indent = "  " * row["name"].count("/")
+    indent = "  " * row["name"].strip("/").count("/")
     return {**row, **blanks, "name": indent + row["name"], "weight": f"{row['weight']:g}"}
 
 

@@ -894,6 +894,9 @@ class Role(TypedDict):
     frameworks: int
     waiting_jobs: int
     set_by: str
+    default: NotRequired[str]
+    job_max: NotRequired[str]
+    user_limit: NotRequired[str]
 
 # trimast.master.views.services.rollouts.Rollout
 class Rollout(TypedDict):

@@ -46,6 +46,7 @@ HISTORY = """
     members
 """
 OF_THE_CLUSTER = """
+    job_rules
     epoch leader_id agents roles machines pools pool_machines at_ms clock backups identity
     removed_agents restore slurm_ids command_version rules_version changes skew_ms commit_index
     authorities version revoked_masters retired_masters lockout

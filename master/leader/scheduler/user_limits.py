@@ -1,0 +1,52 @@
+"""Computes how much more a user may start under the `user_limit` of roles."""
+
+from collections import Counter
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, NamedTuple
+
+from trimast.master.registry.access.ownership import owner_of_framework
+from trimast.model.framework import is_within_role
+from trimast.model.jobs.info import JOBS
+from trimast.model.jobs.rules import CLUSTER, list_rules
+
+if TYPE_CHECKING:  # The state gives these functions to its allocator.
+    from trimast.master.leader.state import LeaderState
+
+
+class UserLimit(NamedTuple):
+    """One resource of one rule, in thousandths."""
+
+    scope: str
+    name: str
+    used: int
+    limit: int
+
+
+def list_user_limits(state: "LeaderState", owner: str, role: str) -> Iterator[UserLimit]:
+    """Yield the limits on an owner's work in a role. Open offers count as used."""
+    for scope, rules in list_rules(state.registry.job_rules, role):
+        if bounds := rules.user_limit.amounts.each:
+            used = _count_usage(state, owner, scope)
+            for bound in bounds:
+                yield UserLimit(scope, bound.name, used[bound.name], bound.milli)
+
+
+def find_user_headroom(state: "LeaderState", owner: str, role: str) -> dict[str, int]:
+    """Return the thousandths that are left of each limited resource. They may be negative."""
+    left: dict[str, int] = {}
+    for _, name, used, limit in list_user_limits(state, owner, role):
+        left[name] = min(limit - used, left.get(name, limit))
+    return left
+
+
+def _count_usage(state: "LeaderState", owner: str, scope: str) -> Counter[str]:
+    parts = list(state.jobs.usage.by_owner.get(owner, {}).items())
+    for framework_id, held in state.ledger.held.items():
+        if framework_id != JOBS and owner_of_framework(state.registry, framework_id) == owner:
+            for role, resources in held.items():
+                parts += (((role, name), milli) for name, milli in resources.amounts.scalars)
+    used = Counter[str]()
+    for (role, name), milli in parts:
+        if scope == CLUSTER or is_within_role(role, scope):
+            used[name] += milli
+    return used

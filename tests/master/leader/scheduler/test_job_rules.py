@@ -1,0 +1,136 @@
+"""No start breaks the rules of a role, and a user at their limit delays nobody else."""
+
+from collections import Counter
+from random import Random
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from tests.harness.leader.job_cluster import JobCluster, an_agent
+from tests.harness.leader.led_cluster import FRAMEWORK_INFO
+from trimast.master.leader.events import CommandRequested
+from trimast.master.registry.cluster.roles import change_from_fields
+from trimast.master.registry.jobs.submission import SubmitJob
+from trimast.model.jobs.parser import job_from_fields
+from trimast.model.jobs.rules import JobRules, find_defaults, parse_bounds
+
+AGENTS = {"a1": an_agent(cpus=4, mem_mib=4096), "a2": an_agent(cpus=4, mem_mib=4096)}
+
+
+@pytest.fixture
+def cluster() -> JobCluster:
+    cluster = JobCluster()
+    connect_agents(cluster)
+    return cluster
+
+
+def connect_agents(cluster: JobCluster) -> None:
+    for name, info in AGENTS.items():
+        cluster.connect(name, info)
+    cluster.wait(100)
+
+
+def submit(cluster: JobCluster, user: str, name: str, **fields: Any) -> None:
+    info = job_from_fields({"name": name, "command": ["true"], "cpus": 1, "role": "lab"} | fields)
+    cluster.feed(CommandRequested(1, SubmitJob(info), user))
+    cluster.wait(50)
+
+
+def count_cpus(cluster: JobCluster) -> Counter[str]:
+    used = Counter[str]()
+    for task in cluster.registry.tasks.values():
+        if task.holds_resources:
+            used[cluster.registry.owner_of(task)] += (
+                task.info.resources.scalar_milli("cpus") // 1000
+            )
+    return used
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_users_get_their_limits_and_no_more(cluster: JobCluster, seed: int) -> None:
+    random = Random(seed)
+    cluster.set_role(random.choice(["lab", "/"]), user_limit="cpus:2")
+    users = ("ada", "ben", "eva")
+    submitted = Counter[str]()
+    ended = Counter[str]()
+    for step in range(60):
+        running = cluster.all_running
+        if random.random() < 0.3:
+            user = random.choice(users)
+            count = random.choice([1, 1, 5])
+            submit(cluster, user, f"{user}{step}", count=count, role=f"lab/{random.choice('xy')}")
+            submitted[user] += count
+        elif random.random() < 0.1:
+            cluster.elect()
+            connect_agents(cluster)
+        elif running:
+            task_id = random.choice(running)
+            cluster.end(task_id)
+            ended[task_id[:3]] += 1
+        assert max(count_cpus(cluster).values(), default=0) <= 2
+        cluster.wait(200)
+        assert count_cpus(cluster) == Counter({u: min(2, submitted[u] - ended[u]) for u in users})
+
+
+def test_a_user_at_the_limit_gets_no_reservation(cluster: JobCluster) -> None:
+    cluster.set_role("lab", user_limit="cpus:3")
+    submit(cluster, "ben", "flood", cpus=3, count=100)
+    for _ in range(30):
+        cluster.skip(120_000)
+        cluster.wait(100)
+        assert not cluster.leader.state.jobs.reservations.by_job
+    submit(cluster, "ada", "small", count=3)
+    assert count_cpus(cluster) == {"ben": 3, "ada": 3}
+
+
+def test_a_new_maximum_stops_starts_until_it_is_lifted(cluster: JobCluster) -> None:
+    submit(cluster, "ben", "flood", count=100)
+    cluster.set_role("lab", job_max="time:1h")
+    assert count_cpus(cluster) == {"ben": 8}
+    cluster.end(*cluster.all_running, wait_ms=500)
+    assert not count_cpus(cluster)
+    cluster.set_role("lab", job_max="none")
+    cluster.wait(500)
+    assert count_cpus(cluster) == {"ben": 8}
+
+
+def test_a_limit_counts_the_frameworks_of_its_user(cluster: JobCluster) -> None:
+    cluster.set_role("/", user_limit="cpus:3")
+    submit(cluster, "ada", "first", count=2)
+    effects = cluster.framework_subscribes(info=replace(FRAMEWORK_INFO, principal="ada"))
+    assert effects
+    offers = cluster.offers_within(100)
+    assert sum(offer.resources.scalar_milli("cpus") for offer in offers) == 1000
+    submit(cluster, "ada", "second")
+    held = cluster.leader.state.ledger.held.values()
+    assert sum(used.scalar_milli("cpus") for roles in held for used in roles.values()) == 3000
+
+
+@pytest.mark.parametrize(
+    "rule",
+    [
+        *({"job_max": text} for text in ("", "time", "time:0s", "gpus:-1", "time:1h;time:2h")),
+        {"user_limit": "time:1h"},
+        {"default": "gpus:1"},
+        {"default": "mem:2X"},
+    ],
+    ids=str,
+)
+def test_a_malformed_rule_is_refused(rule: dict[str, str]) -> None:
+    with pytest.raises(ValueError, match=f"^{next(iter(rule))}"):
+        change_from_fields("lab", {"weight": 2, **rule})
+
+
+def test_the_nearest_default_applies_within_all_maxima() -> None:
+    rules = {
+        "/": JobRules(
+            parse_bounds("default", "cpus:1;mem:2GB"), parse_bounds("job_max", "time:1d")
+        ),
+        "lab": JobRules(
+            parse_bounds("default", "cpus:8;time:2d"), parse_bounds("job_max", "cpus:4")
+        ),
+    }
+    expected = {"cpus": 4, "memory": 2048}
+    assert find_defaults(rules, "lab/ada", is_service=True) == expected
+    assert find_defaults(rules, "lab/ada", is_service=False) == expected | {"time_limit": "1d"}
