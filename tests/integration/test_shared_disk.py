@@ -76,7 +76,8 @@ def test_old_results_make_room_for_an_image_as_it_arrives(
 def test_an_image_that_is_too_large_fails_its_job_and_leaves_the_disk_free(
     scene: Scene, registry: ImageRegistry
 ) -> None:
-    registry.parts = build_image([ROOM_BYTES])
+    # Root may also use the reserved blocks, and podman keeps a layer once it is complete.
+    registry.parts = build_image([ROOM_BYTES + 128 * MIB])
     name = scene.submit(GREEDY, "true", "--image", registry.image)
     # Each of the three pulls writes most of the disk, which takes a busy machine half a minute.
     assert eventually(lambda: scene.has_finished(GREEDY, name), within_s=240)

@@ -72,6 +72,7 @@ JOBS: Final[tuple[Mapping[str, Any], ...]] = (
         "gpus": 0,
     },
     {"command": ["true"], "terminal": "80x24", "at_most_once": True},
+    {"command": ["true"], "role": "team", "shared": True},
     {"command": "true", "after": ["lasting:any"]},
     {"command": "touch a", "outputs": ["a"], "results": "none", "checkpoint": "ckpt"},
     {"command": "true", "input_from": ["lasting"]},

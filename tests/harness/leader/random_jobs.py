@@ -78,6 +78,8 @@ CHOICES: Final[Mapping[str, Sequence[Any]]] = {
 }
 """The values of each field. None leaves the field out."""
 DRAWN_SEPARATELY: Final = ("name", "after", "input_from", "environment", "provenance")
+OF_TEAMS: Final = ("shared",)
+"""These fields have no effect on a cluster without users."""
 _WITH_ENVIRONMENT: Final = {
     "uris": [ENVIRONMENT_URI],
     "environment": {"digest": ENVIRONMENT["digest"], "python": "3"},

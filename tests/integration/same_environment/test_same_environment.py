@@ -44,6 +44,7 @@ def compare(checkout: Checkout, spelling: Spelling, expected: set[str]) -> None:
     """
     expected = expected | {f"file {path}" for path in checkout.list_files_with_token()}
     here = checkout.observe(spelling.local).facts
+    checkout.run("rm -rf ~/.cache/trimast/notices")  # A later submission does not repeat them.
     there, messages = checkout.observe(spelling.remote)
     differences = {
         key: (here.get(key), there.get(key))
