@@ -50,6 +50,13 @@ def start(cluster: JoinedCluster, name: str, line: str) -> None:
     command = ("sh", "-c", line, PROGRAM)
     cluster.run("submit", "--name", name, "--checkpoint", "ckpt", "--", *command)
     assert eventually(lambda: "up" in cluster.run("logs", name), retry_on=(AssertionError,))
+    # The agent may not have recorded the start yet, and then keeps no checkpoint.
+    assert eventually(lambda: read_state(cluster, name) == "running")
+
+
+def read_state(cluster: JoinedCluster, name: str) -> str:
+    [instance] = json.loads(cluster.run("job", "show", name, "--json"))["instances"]
+    return str(instance["state"])
 
 
 def assert_resumes_at_the_same_paths(cluster: JoinedCluster, name: str) -> None:
