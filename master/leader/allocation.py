@@ -66,6 +66,8 @@ def _inspect(state: LeaderState, now_ms: int, taker: Participant, agent_id: Agen
     offers = state.ledger.offers_of(agent_id)
     if not offers and not is_worth_offering(unused):
         return Prospect.FULL
+    if not state.allocator.admits(taker, agent_id):
+        return Prospect.UNWANTED
     unused += total_of(offer.resources for offer in offers if holder_of(offer) != taker)
     seen = visible_to(unused, taker.role)
     if is_worth_offering(seen) and state.allocator.filters.allows(taker, agent_id, seen, now_ms):

@@ -3,6 +3,7 @@
 from collections import Counter, deque
 from collections.abc import Iterable
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Final
 
 from trimast.master.leader.allocator.allocator import Allocator
@@ -27,6 +28,7 @@ from trimast.master.leader.settings import LeaderSettings
 from trimast.master.leader.steps import Step
 from trimast.master.registry.access.ownership import owner_of_framework
 from trimast.master.registry.clock import ClusterMs, WallMs
+from trimast.master.registry.cluster.agent_rules import admits_framework
 from trimast.master.registry.command import Command
 from trimast.master.registry.frameworks.tasks import LaunchGroup, LaunchTask
 from trimast.master.registry.records import Participant
@@ -141,6 +143,7 @@ class LeaderState:
         self.jobs = JobScheduler(self.registry.jobs)
         self.jobs.queue = JobQueue(self.settings.job_order)
         self.allocator.reserved_quota = self.jobs.reservations.quota_against
+        self.allocator.admits = partial(admits_framework, self.registry)
         self.allocator.user_headroom = self._find_headroom_of_framework
 
     def _find_headroom_of_framework(self, participant: Participant) -> dict[str, int]:

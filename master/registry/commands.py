@@ -6,6 +6,7 @@ from trimast.master.registry import epochs, requests, versions
 from trimast.master.registry.access import auth, handover, lockout, logins, secrets, sign_on
 from trimast.master.registry.checkpoints import copies, rewinds
 from trimast.master.registry.cluster import (
+    agent_rules,
     agents,
     autopilot,
     backups,
@@ -37,6 +38,7 @@ _SUBJECTS: Final = (
     retries,
     copies,
     policy,
+    agent_rules,
     rewinds,
     sign_on,
 )

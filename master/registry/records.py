@@ -6,6 +6,7 @@ from typing import Final, NamedTuple
 
 from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.cluster.agent_lifecycle import LIFECYCLE, AgentPhase, PhaseRules
+from trimast.model.access import is_role_among
 from trimast.model.agent import (
     NO_INCARNATION,
     AgentInfo,
@@ -23,6 +24,7 @@ from trimast.model.operation import Operation
 from trimast.model.passwords import Passwords
 from trimast.model.policy import CREDENTIALS, SettingValues
 from trimast.model.resource_syntax import NO_QUANTITIES, Quantities
+from trimast.model.resources import Resources
 from trimast.model.status_update import GPUS_LABEL, StatusUpdate
 from trimast.model.task import TaskInfo
 from trimast.model.task_lifecycle import TaskState
@@ -79,6 +81,34 @@ class Drain(Value):
     grace_max_ms: int | None = None
 
 
+class Restriction(Value):
+    """The work for which an operator keeps an agent.
+
+    Attributes:
+        roles: The roles that may use the agent, written as in a `Grant`; empty for all.
+        needs_gpus: Whether only work that asks for a GPU may use the agent.
+    """
+
+    roles: tuple[str, ...] = ()
+    needs_gpus: bool = False
+
+    def admits_role(self, role: str) -> bool:
+        return not self.roles or is_role_among(role, self.roles)
+
+    def admits(self, role: str, resources: Resources) -> bool:
+        """Return whether a task of this role and with these resources may start."""
+        lacks_gpus = self.needs_gpus and not resources.amounts.scalar_milli("gpus")
+        return self.admits_role(role) and not lacks_gpus
+
+    def __str__(self) -> str:
+        rules: list[str] = []
+        if self.roles:
+            rules.append(f"roles {','.join(self.roles)}")
+        if self.needs_gpus:
+            rules.append("work that needs gpus")
+        return " and ".join(rules)
+
+
 class Absence(Value):
     """The deadlines of an agent that does not work, as cluster times for the next leader.
 
@@ -129,6 +159,7 @@ class AgentRecord(Value):
         is_successor: Whether it has taken the place of a lost agent, which it can do only once.
         successor_id: The agent that has taken its place while it is absent, or None.
         is_stranded: Whether its data is missed, although it has a successor.
+        restriction: The work for which it is kept, or None if it takes any.
     """
 
     agent_id: AgentId
@@ -153,6 +184,7 @@ class AgentRecord(Value):
     is_successor: bool = False
     successor_id: AgentId | None = None
     is_stranded: bool = False
+    restriction: Restriction | None = None
 
     @property
     def changed_clock_ms(self) -> ClusterMs:
@@ -176,6 +208,12 @@ class AgentRecord(Value):
     def satisfies(self, job: JobInfo) -> bool:
         """Return whether it meets the constraints of a job. This is cheap for a job without any."""
         return not job.policy.constraints or job.accepts(self.attributes)
+
+    def admits(self, job: JobInfo) -> bool:
+        """Return whether its restriction lets instances of a job start."""
+        if self.restriction is None:
+            return True
+        return self.restriction.admits(job.policy.role, job.run.template.resources)
 
     @property
     def is_reachable(self) -> bool:

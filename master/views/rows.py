@@ -4,7 +4,13 @@ from collections.abc import Container
 from dataclasses import dataclass
 
 from trimast.master.leader.state import LeaderState
-from trimast.master.registry.records import AgentRecord, FrameworkRecord, FrameworkState, TaskRecord
+from trimast.master.registry.records import (
+    AgentRecord,
+    FrameworkRecord,
+    FrameworkState,
+    Restriction,
+    TaskRecord,
+)
 from trimast.master.registry.state import RegistryState
 from trimast.master.views.cluster.agent_health import describe_health
 from trimast.master.views.jobs.failure_groups import item_of
@@ -67,6 +73,8 @@ class AgentRow:
         remedy: What an operator can do about `problem`, or "".
         key: The SHA-256 of the public key in its certificate, in hexadecimal. It is "" if the agent
             was revoked, and null if the cluster has no authority.
+        roles: The roles for which it is kept, such as `bio,bio/*`, or "" if any may use it.
+        needs: `gpus` if it is kept for work that needs GPUs, or "".
     """
 
     id: AgentId
@@ -90,6 +98,8 @@ class AgentRow:
     usage: MachineUsage | None
     no_limits_reason: str
     disk_users: tuple[UserDiskUse, ...] | None
+    roles: str
+    needs: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -183,6 +193,7 @@ def agent_row(registry: RegistryState, agent: AgentRecord, leader: LeaderState |
     info = agent.info
     machine = machine_report_of(leader, agent.agent_id)
     health = describe_health(agent, leader)
+    restriction = agent.restriction or Restriction()
     return AgentRow(
         id=agent.agent_id,
         state=health.state,
@@ -205,6 +216,8 @@ def agent_row(registry: RegistryState, agent: AgentRecord, leader: LeaderState |
         usage=machine.usage,
         no_limits_reason=machine.no_limits_reason,
         disk_users=None if machine.disk is None else machine.disk.users,
+        roles=",".join(restriction.roles),
+        needs="gpus" if restriction.needs_gpus else "",
     )
 
 

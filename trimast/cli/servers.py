@@ -46,6 +46,7 @@ agent: Final = ServerGroup(
             "list": ("cluster.agents:agents", "List agents, like `trimast agents`."),
             "drain": ("cluster.agents:drain", "Move the work away from an agent."),
             "activate": ("cluster.agents:activate", "Let a drained agent take work again."),
+            "set": ("cluster.agents:set_rules", "Keep an agent for some roles or for GPU work."),
             "remove": ("cluster.agents:remove", "Remove an agent that will not return."),
             "release-brake": (
                 "cluster.agents:release_brake",

@@ -124,8 +124,7 @@ class Grant(Value):
 
     def names_role(self, role: str) -> bool:
         """Return whether `roles` has this role, or a pattern for one of its ancestors."""
-        parents = tuple(name.removesuffix("*") for name in self.roles if name.endswith("/*"))
-        return role in self.roles or role.startswith(parents)
+        return is_role_among(role, self.roles)
 
     def validate_run(self, role: str, users: Iterable[str]) -> str | None:
         """Return an error if this role or one of these Unix users is not allowed, or None."""
@@ -161,6 +160,12 @@ class Grant(Value):
             if not _WILDCARDS & set(role):
                 return role
         return DEFAULT_ROLE
+
+
+def is_role_among(role: str, patterns: Sequence[str]) -> bool:
+    """Return whether the patterns have this role, or `ANCESTOR/*` for one of its ancestors."""
+    parents = tuple(name.removesuffix("*") for name in patterns if name.endswith("/*"))
+    return role in patterns or role.startswith(parents)
 
 
 def validate_granted_roles(roles: Sequence[str]) -> str | None:

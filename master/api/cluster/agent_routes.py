@@ -9,6 +9,7 @@ from trimast.master.api.router import Body, Call, Count, has_labels, route
 from trimast.master.leader.agents.drain import validate_activation
 from trimast.master.leader.events import BrakeReleased
 from trimast.master.registry.checkpoints.copies import count_only_on
+from trimast.master.registry.cluster.agent_rules import RestrictAgent
 from trimast.master.registry.cluster.agents import DrainAgent, RemoveAgent, TrustAgent
 from trimast.master.registry.records import AgentRecord, Drain
 from trimast.master.registry.request_outcomes import RequestOutcome
@@ -88,6 +89,18 @@ class DrainRequest(Body, frozen=True):
     """
 
     deadline_ms: Count | None = None
+
+
+class RestrictionRequest(Body, frozen=True):
+    """The work for which an agent is kept. A field that is absent stays unchanged.
+
+    Attributes:
+        roles: The roles that may use it, or none for all. `bio/*` stands for all below `bio`.
+        needs_gpus: Whether only work that asks for a GPU may use it.
+    """
+
+    roles: tuple[str, ...] | None = None
+    needs_gpus: bool | None = None
 
 
 class Trust(Body, frozen=True):
@@ -176,6 +189,18 @@ class AgentRoutes:
         if error := validate_activation(call.leader.state, agent):
             raise ApiError(409, error)
         await call.commit(DrainAgent(agent.agent_id, None))
+
+    @route("POST", "/v1/agents/{agent_id}/restrict", Verb.OPERATE)
+    async def restrict_agent(self, call: Call, agent_id: str, body: RestrictionRequest) -> None:
+        """Keep an agent for some roles, or for work that needs GPUs. Running tasks continue.
+
+        Args:
+            agent_id: The id of the agent.
+        """
+        if body.roles is None and body.needs_gpus is None:
+            raise ApiError(400, "nothing to change: give roles or needs_gpus")
+        agent = _find(call, agent_id)
+        await call.commit(RestrictAgent(agent.agent_id, body.roles, body.needs_gpus))
 
     async def _replay_removal(self, call: Call, _outcome: object) -> RemovedAgent:
         return _describe_removal(call, call.request.match_info["agent_id"])

@@ -157,6 +157,7 @@ class Allocator:
         jobs: The participants for jobs that are awake: they may be able to start an instance.
         reserved_quota: Returns the roles and amounts that reservations take from limits.
         user_headroom: Returns what the limits on its user leave to a framework.
+        admits: Returns whether the restriction of an agent lets a framework have offers.
         changed: The agents that were added, removed or resized since the scheduler last looked.
         held_back: The agents whose resources quotas have withheld from a participant, which may get
             them when others use less.
@@ -169,6 +170,7 @@ class Allocator:
     pacer: OfferPacer = field(default_factory=OfferPacer)
     reserved_quota: Callable[[], Iterable[tuple[str, Resources]]] = tuple
     user_headroom: Callable[[Participant], Mapping[str, int]] = lambda _: {}
+    admits: Callable[[Participant, AgentId], bool] = lambda _participant, _agent_id: True
     jobs: dict[Participant, None] = field(default_factory=dict)
     changed: dict[AgentId, None] = field(default_factory=dict)
     held_back: dict[AgentId, None] = field(default_factory=dict)
@@ -238,7 +240,9 @@ class Allocator:
     def may_offer(
         self, participant: Participant, agent_id: AgentId, resources: Resources, now_ms: int
     ) -> bool:
-        """Return whether neither the pacer nor a filter withholds these resources."""
+        """Return whether no restriction, pacer or filter withholds these resources."""
+        if not self.admits(participant, agent_id):
+            return False
         return self.pacer.allows(participant, agent_id) and self.filters.allows(
             participant, agent_id, resources, now_ms
         )
@@ -343,6 +347,8 @@ class Allocator:
                     return _Choice(participant, left, examined)
                 continue
             if not self.pacer.allows(participant, agent_id):
+                continue
+            if not self.admits(participant, agent_id):
                 continue
             seen = left if nothing_reserved else visible_to(left, participant.role)
             allowed = self.allowed(participant)

@@ -12,6 +12,8 @@ from heapq import heappop, heappush
 from itertools import islice
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
 from trimast.master.leader.liveness.states import Condition
 from trimast.master.leader.pools.memory import Demand
 from trimast.master.leader.scheduler.feasibility import (
@@ -87,6 +89,8 @@ def _size_of(pool: PoolRecord) -> tuple[list[int], str]:
 def _imagine(state: LeaderState, machine_id: AgentId, pool: str, shape: AgentTraits) -> Room:
     info = AgentInfo("", 0, shape.resources, shape.attributes)
     agent = AgentRecord(machine_id, info, AgentState.ACTIVE, 0, 0)
+    if registered := state.registry.agents.get(machine_id):
+        agent = replace(agent, restriction=registered.restriction)
     room = Room(agent, shape.resources, shape.resources)
     if abilities := state.pools.abilities.get(pool):
         room.can_bridge = abilities.can_bridge

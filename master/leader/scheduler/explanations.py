@@ -305,6 +305,7 @@ _ORDER = (
     UnschedulableReason.NO_BRIDGE,
     UnschedulableReason.NO_VOLUME,
     UnschedulableReason.TOO_SMALL,
+    UnschedulableReason.RESTRICTED,
     UnschedulableReason.CONSTRAINT,
 )
 """The agents that are closest to running the job come first, since listings show only one line."""
@@ -312,6 +313,7 @@ _ARE = ("is", "are")
 _HAVE = ("has", "have")
 _TEXTS = {
     UnschedulableReason.CONSTRAINT: (("does", "do"), "not match `constraints`"),
+    UnschedulableReason.RESTRICTED: (_ARE, "kept for other work by `trimast agent set`"),
     UnschedulableReason.NO_VOLUME: (
         ("does", "do"),
         "not allow its volumes: see --volume-host-roots",
@@ -373,6 +375,8 @@ def _detail(
         if room.agent.broken_gpus:
             rest += f"; broken GPUs: {_listed([broken.gpu for broken in room.agent.broken_gpus])}"
         return f"{room.agent_id} ({_missing(job, room.total, 'total')}{rest})"
+    if reason is UnschedulableReason.RESTRICTED:
+        return f"{room.agent_id} (only {room.agent.restriction})"
     if reason is CONDITIONS[Condition.UNHEALTHY]:
         return f"{room.agent_id} ({room.status.conditions[Condition.UNHEALTHY]})"
     return room.agent_id

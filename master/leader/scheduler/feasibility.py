@@ -15,7 +15,8 @@ from trimast.master.leader.allocator.scarcity import count_unneeded, scarce_name
 from trimast.master.leader.allocator.shares import times_within
 from trimast.master.leader.liveness.availability import Unavailability, find_unavailability
 from trimast.master.leader.liveness.states import AgentStatus, Connection
-from trimast.master.leader.scheduler.memory.agent_index import Capacity, EligibleAgents
+from trimast.master.leader.scheduler.memory.agent_index import AgentRules, Capacity, EligibleAgents
+from trimast.master.leader.scheduler.memory.needs import is_imagined
 from trimast.master.leader.scheduler.memory.reservations import Purpose
 from trimast.master.leader.scheduler.ready_agents import update_agent_index
 from trimast.master.leader.scheduler.user_limits import find_user_headroom
@@ -23,7 +24,7 @@ from trimast.master.leader.scheduler.volume_pins import Pins, keep_room_on, list
 from trimast.master.leader.state import LeaderState
 from trimast.master.leader.usable_resources import usable_free, usable_total
 from trimast.master.registry.jobs.starts import number_active
-from trimast.master.registry.records import AgentRecord, Participant, TaskRecord
+from trimast.master.registry.records import AgentRecord, Participant, Restriction, TaskRecord
 from trimast.model.attributes import Attribute
 from trimast.model.container import Network
 from trimast.model.framework import Offer
@@ -61,6 +62,8 @@ class UnschedulableReason(StrEnum):
 
     CONSTRAINT = "constraint"
     """The agent's attributes do not match `constraints`."""
+    RESTRICTED = "restricted"
+    """The agent is kept for other roles, or for work that needs GPUs."""
     NO_BRIDGE = "no_bridge"
     """The agent cannot give tasks their own IP address."""
     NO_VOLUME = "no_volume"
@@ -82,6 +85,7 @@ class UnschedulableReason(StrEnum):
     def is_permanent(self) -> bool:
         return self in {
             UnschedulableReason.CONSTRAINT,
+            UnschedulableReason.RESTRICTED,
             UnschedulableReason.NO_BRIDGE,
             UnschedulableReason.NO_VOLUME,
             UnschedulableReason.TOO_SMALL,
@@ -434,6 +438,7 @@ def candidate_agents(
     index = state.jobs.agents
     accounts = state.ledger.accounts
     agents = state.registry.agents
+    excluding = _find_excluding_rules(state, job)
 
     def fits(agent_id: AgentId) -> bool:
         index.examined += 1
@@ -441,7 +446,8 @@ def candidate_agents(
         if not free.scalar_milli("cpus"):  # Every job needs some.
             index.mark_full(agent_id)
         elif is_enough(job, free) and agent_id in agents:
-            return agents[agent_id].satisfies(job)
+            is_excluded = bool(excluding) and index.rules_of(agent_id) in excluding
+            return not is_excluded and agents[agent_id].satisfies(job)
         return False
 
     def is_idle_and_fits(agent_id: AgentId) -> bool:
@@ -452,21 +458,38 @@ def candidate_agents(
     if selected is not None:
         ranked = sorted(selected, key=lambda agent: count_unneeded(needed, selected[agent].total))
         return filter(accepts, ranked)
-    key = (needed, job.run.ports, job.policy.constraints, only_idle)
+    key = (needed, job.run.ports, job.policy.constraints, excluding, only_idle)
     return index.search(key, accepts, scarce_names(needed))
+
+
+def _find_excluding_rules(state: LeaderState, job: JobInfo) -> frozenset[AgentRules]:
+    """Return the rules that keep a job off ready agents. Jobs with equal results share caches."""
+    index = state.jobs.agents
+    index.examined += len(index.rules)
+    return frozenset(rules for rules in index.rules if not _is_admitted(job, rules.restriction))
+
+
+def _is_admitted(job: JobInfo, restriction: Restriction | None) -> bool:
+    if restriction is None:
+        return True
+    if is_imagined(job):  # It is a lower bound of several jobs, of which some may need GPUs.
+        return restriction.admits_role(job.policy.role)
+    return restriction.admits(job.policy.role, job.run.template.resources)
 
 
 def _eligible_agents(state: LeaderState, job: JobInfo) -> list[tuple[int, list[AgentId]]]:
     """Return groups of agents, each with the number of instances that one of them could run."""
     update_agent_index(state)
     index = state.jobs.agents
+    excluding = _find_excluding_rules(state, job)
     selected = index.select(job.policy.constraints)
     if selected is not None:
         index.scanned += len(selected)
         return [
             (count_fitting(job, capacity.total, _UNLIMITED), [agent_id])
             for agent_id, capacity in selected.items()
-            if _validate_capacity(job, capacity) is None
+            if capacity.rules not in excluding
+            and _validate_capacity(job, capacity) is None
             and job.accepts(index.groups[capacity][agent_id])
         ]
     volumes = tuple(host_volumes_of(job.run.template))
@@ -477,6 +500,7 @@ def _eligible_agents(state: LeaderState, job: JobInfo) -> list[tuple[int, list[A
         job.policy.constraints,
         needs_bridge(job),
         volumes,
+        excluding,
     )
     found = index.eligible.get(key)
     unseen: dict[Capacity, dict[AgentId, tuple[Attribute, ...]]] = {}
@@ -491,7 +515,7 @@ def _eligible_agents(state: LeaderState, job: JobInfo) -> list[tuple[int, list[A
     found.seen = len(index.added)
     index.scanned += len(unseen)
     for capacity, agents in unseen.items():
-        if _validate_capacity(job, capacity) is None:
+        if capacity.rules not in excluding and _validate_capacity(job, capacity) is None:
             per_agent = count_fitting(job, capacity.total, _UNLIMITED)
             index.scanned += len(agents)
             _, agent_ids = found.groups.setdefault(capacity, (per_agent, []))
@@ -505,6 +529,8 @@ def unschedulable_reason(job: JobInfo, room: Room) -> UnschedulableReason | Unav
     # Permanent reasons come first, so that a passing one never suggests that waiting helps.
     if not agent.satisfies(job):
         return UnschedulableReason.CONSTRAINT
+    if not _is_admitted(job, agent.restriction):
+        return UnschedulableReason.RESTRICTED
     if reason := _validate_capacity(job, Capacity(room.total, room.can_bridge, room.volume_roots)):
         return reason
     if unavailability := find_unavailability(agent, room.status):

@@ -212,6 +212,7 @@ def _list_waiting_on(state: LeaderState, agent_id: AgentId) -> Iterator[JobInfo]
             needs.homes == {agent_id}
             and not needs.writers
             and registry.agents[agent_id].satisfies(job)
+            and registry.agents[agent_id].admits(job)
             and registry.total_on(agent_id).covers(needed)
             and times_within(needed, headroom, 1)
         ):

@@ -33,7 +33,7 @@ REMOVED_MAX: Final = 10_000
 RETURN_WITHIN_MS: Final = 90 * DAY_MS
 """How long the key and the id of an agent outlast its record."""
 DRAINED_RETENTION_MS: Final = 90 * DAY_MS
-"""A drained machine may be in repair. Once it is forgotten, it would get work when it boots."""
+"""A drained or restricted machine may be in repair. Once it is forgotten, it would get any work."""
 FORMER_HOSTS_MS: Final = 90 * DAY_MS
 FORMER_HOSTS_MAX: Final = 200
 
@@ -89,6 +89,7 @@ class AdmitAgent(Command):
                 agent,
                 admitted_at_ms=known.admitted_at_ms,
                 drain=known.drain,
+                restriction=known.restriction,
                 last_port=known.last_port,
                 broken_gpus=known.broken_gpus,
                 joined_ms=known.joined_ms,
@@ -518,7 +519,7 @@ def is_dead(agent: AgentRecord, retention_ms: int, at_ms: ClusterMs) -> bool:
     """Return whether an agent has been unreachable or stopped for the whole retention period."""
     if agent.is_reachable or agent.is_removed:
         return False
-    if agent.drain is not None:
+    if agent.drain is not None or agent.restriction is not None:
         retention_ms = max(retention_ms, DRAINED_RETENTION_MS)
     return at_ms >= agent.changed_clock_ms + retention_ms
 

@@ -338,6 +338,9 @@ def _validate_launch(state: RegistryState, command: LaunchTask | LaunchGroup) ->
     agent = state.agents.get(first.agent_id)
     if agent is None or not agent.is_reachable:
         return refused(RefusalReason.AGENT_GONE, "Agent removed")
+    restriction = agent.restriction
+    if restriction is not None and not restriction.admits(command.role, command.takes):
+        return refused(RefusalReason.NOT_ALLOWED, f"Agent is kept for {restriction}")
     executor = executor_key(command.framework_id, first)
     others: dict[TaskKey, None] = {}
     if executor is not None:

@@ -174,7 +174,7 @@ def _spare_slots(state: RegistryState, job: JobInfo, agent_id: AgentId) -> int:
     agent = state.agents.get(agent_id)
     if agent is None or not agent.rules.accepts_tasks:
         return -1
-    if not agent.satisfies(job):
+    if not agent.satisfies(job) or not agent.admits(job):
         return -1
     if job.policy.max_per_agent is None:
         return job.count

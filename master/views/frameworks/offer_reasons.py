@@ -31,6 +31,7 @@ class Verdict(Enum):
     """
 
     CLOSED = "no new tasks: see trimast agents"
+    RESTRICTED = "kept for other roles, or for frameworks with GPU_RESOURCES: see trimast agents"
     LIMITED = "withheld by a quota limit or by the guarantees of other roles"
     FULL = "too few free resources for an offer"
     RESERVED_FOR_JOB = "reserved for a job that has waited a long time"
@@ -65,6 +66,8 @@ def _verdict_for(
     allocator = state.allocator
     if agent_id not in allocator.agents:
         return Verdict.CLOSED
+    if not allocator.admits(participant, agent_id):
+        return Verdict.RESTRICTED
     free = offerable(state, agent_id)
     if not is_worth_offering(free):
         is_reserved = is_worth_offering(usable_free(state, agent_id))

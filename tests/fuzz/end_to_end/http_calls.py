@@ -79,6 +79,7 @@ CALLS: Final = (
     _Call("GET", "/v1/agents/{agent_id}/isolation"),
     _Call("POST", "/v1/agents/none/drain", body={"deadline_ms": 1_000}),
     _Call("POST", "/v1/agents/{agent_id}/activate"),
+    _Call("POST", "/v1/agents/none/restrict", body={"roles": ["a/*"], "needs_gpus": True}),
     _Call("DELETE", "/v1/agents/none"),
     _Call("GET", f"{_SANDBOX}/download?path=stdout&fence=0"),
     _Call("GET", f"{_SANDBOX}/file?path=stdout&offset=0"),

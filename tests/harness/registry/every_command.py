@@ -47,6 +47,7 @@ from trimast.master.registry.checkpoints.rewinds import (
     RetryFromCheckpoint,
     RetryVersionFromCheckpoint,
 )
+from trimast.master.registry.cluster.agent_rules import RestrictAgent
 from trimast.master.registry.cluster.agents import (
     AdmitAgent,
     DrainAgent,
@@ -213,6 +214,7 @@ EVERY_COMMAND: Final[list[Command]] = [
     DrainAgent(AGENT, Drain(5)),
     DrainAgent(AGENT, Drain(None)),
     DrainAgent(AGENT, None),
+    RestrictAgent(AGENT, ("bio/*",), needs_gpus=False),
     RemoveAgent(AGENT),
     TrustAgent(AGENT, AGENT_INFO.traits),
     AdmitFramework(FRAMEWORK, FRAMEWORK_INFO),

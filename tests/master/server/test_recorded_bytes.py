@@ -70,6 +70,7 @@ from trimast.master.registry.records import (
     JobVolume,
     MachineId,
     MachineRecord,
+    Restriction,
     RoleRecord,
     SecretKey,
     TaskRecord,
@@ -330,6 +331,7 @@ def a_full_registry() -> RegistryState:
         agent_id=AgentId("S7"),
         claimed=SMALL,
         copy=AgentCopy("10.0.0.2:5051", 7),
+        restriction=Restriction(("bio/*",), needs_gpus=True),
     )
     state.agents[distrusted.agent_id] = distrusted
     state.index_task(TaskRecord(FRAMEWORK, a_task(TaskId("t9")), 99, 1_099, role="eng/ml"))

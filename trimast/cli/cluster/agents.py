@@ -32,6 +32,8 @@ OPTIONAL_COLUMNS = (
     "usage",
     "disk_users",
     "no_limits_reason",
+    "roles",
+    "needs",
 )
 DISK_USERS_SHOWN = 3
 COLUMNS = (
@@ -70,7 +72,8 @@ def agents(target: Target, state: str | None, labels: tuple[str, ...], as_json: 
 
 
 def _to_cells(row: AgentRow, *, as_json: bool) -> dict[str, object]:
-    cells: dict[str, object] = dict(row)
+    cells: dict[str, object] = {"roles": "", "needs": ""}  # Masters of 1.2 send none of these.
+    cells.update(row)
     usage = row.get("usage")
     if usage and not as_json:
         cells["usage"] = _format_usage(usage)
@@ -175,6 +178,31 @@ def activate(agent: str, target: Target) -> None:
         agent_id = _resolve(api, agent)
         api.write("POST", f"{_path(agent_id)}/activate")
     click.echo(f"{agent_id} accepts tasks", err=True)
+
+
+@click.command("set")
+@click.argument("agent", shell_complete=complete_agent)
+@click.option("--roles", metavar="bio,bio/*,..", help="Only these roles may use it.")
+@click.option(
+    "--needs", type=click.Choice(["gpus", "none"]), help="Only work that asks for this may use it."
+)
+@masters_options
+def set_rules(agent: str, roles: str | None, needs: str | None, target: Target) -> None:
+    """Keep an agent for some roles, or for work that needs its GPUs.
+
+    The value `none` removes a rule. Running tasks continue. AGENT is an id or a hostname.
+    """
+    changes: dict[str, object] = {}
+    if roles is not None:
+        changes["roles"] = [] if roles == "none" else [role.strip() for role in roles.split(",")]
+    if needs is not None:
+        changes["needs_gpus"] = needs == "gpus"
+    if not changes:
+        raise InvalidUsage("nothing to change: give --roles or --needs")
+    with open_api(target) as api:
+        agent_id = _resolve(api, agent)
+        api.write("POST", f"{_path(agent_id)}/restrict", changes)
+    click.echo(f"the rules of {agent_id} are set; see: trimast agents", err=True)
 
 
 @click.command()

@@ -68,6 +68,8 @@ class AgentRow(TypedDict):
     usage: MachineUsage | None
     no_limits_reason: str
     disk_users: list[UserDiskUse] | None
+    roles: NotRequired[str]
+    needs: NotRequired[str]
 
 # trimast.model.status.AgentSummary
 class AgentSummary(TypedDict):

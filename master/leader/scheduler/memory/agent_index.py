@@ -6,6 +6,7 @@ iteration. Later searches resume at a cursor.
 """
 
 from bisect import bisect_left
+from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Iterator
 from dataclasses import dataclass, field
 from heapq import merge
@@ -13,6 +14,7 @@ from itertools import filterfalse
 from typing import Final, NamedTuple
 
 from trimast.master.leader.allocator.scarcity import scarce_names
+from trimast.master.registry.records import Restriction
 from trimast.model.attributes import Attribute
 from trimast.model.ids import AgentId
 from trimast.model.jobs.info import Constraint
@@ -28,12 +30,22 @@ _AttributeKey = tuple[str, str | None]
 """The name and value of an attribute. As in a `Constraint`, None stands for any value."""
 
 
+class AgentRules(NamedTuple):
+    """The rules that operators have set for the jobs on an agent."""
+
+    restriction: Restriction | None = None
+
+
+NO_RULES: Final = AgentRules()
+
+
 class Capacity(NamedTuple):
     """What an agent can run when it is idle."""
 
     total: Resources
     can_bridge: bool
     volume_roots: tuple[str, ...]
+    rules: AgentRules = NO_RULES
 
 
 @dataclass(slots=True)
@@ -98,6 +110,7 @@ class AgentIndex:
 
     Attributes:
         groups: The attributes of the agents with each capacity.
+        rules: The number of agents with each set of rules, except for `NO_RULES`.
         eligible: A cache of the agents that could run each kind of instance. It is cleared when an
             agent leaves or changes, but not when one arrives: after a failover, thousands do.
         added: The agents that have arrived while the cache had entries.
@@ -107,6 +120,7 @@ class AgentIndex:
     """
 
     groups: dict[Capacity, dict[AgentId, tuple[Attribute, ...]]] = field(default_factory=dict)
+    rules: Counter[AgentRules] = field(default_factory=Counter)
     eligible: dict[Hashable, EligibleAgents] = field(default_factory=dict)
     added: list[tuple[AgentId, Capacity]] = field(default_factory=list)
     position: int = 0
@@ -126,6 +140,8 @@ class AgentIndex:
         self.remove(agent_id)
         self.groups.setdefault(capacity, {})[agent_id] = attributes
         self._capacity_of[agent_id] = capacity
+        if capacity.rules != NO_RULES:
+            self.rules[capacity.rules] += 1
         for attribute in _keys_of(attributes):
             self._by_attribute.setdefault(attribute, {})[agent_id] = None
         if self.eligible:
@@ -137,12 +153,18 @@ class AgentIndex:
         capacity = self._capacity_of.pop(agent_id, None)
         if capacity is not None:
             self.clear_eligible()
+            if capacity.rules != NO_RULES:
+                self.rules -= Counter([capacity.rules])
             for attribute in _keys_of(self.groups[capacity].pop(agent_id)):
                 del self._by_attribute[attribute][agent_id]
                 if not self._by_attribute[attribute]:
                     del self._by_attribute[attribute]
             if not self.groups[capacity]:
                 del self.groups[capacity]
+
+    def rules_of(self, agent_id: AgentId) -> AgentRules:
+        capacity = self._capacity_of.get(agent_id)
+        return NO_RULES if capacity is None else capacity.rules
 
     def select(self, constraints: Iterable[Constraint]) -> dict[AgentId, Capacity] | None:
         """Return the only agents that may satisfy the constraints, or None unless they are few."""

@@ -110,6 +110,11 @@ def _sort_key(need: Need) -> tuple[object, ...]:
     return constraints, len(scalars), need.instances, scalars, need.stay_ms, -need.priority
 
 
+def is_imagined(job: JobInfo) -> bool:
+    """Return whether a job comes from `imagine_job`."""
+    return not job.name
+
+
 @lru_cache(1_024)
 def imagine_job(need: Need, role: str) -> JobInfo:
     """Return a job that has this need and no other, so that `feasibility.py` can judge the need."""

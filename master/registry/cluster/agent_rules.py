@@ -1,0 +1,69 @@
+"""The rules that operators set for the use of an agent. They stop no running task."""
+
+from msgspec.structs import replace
+
+from trimast.master.registry.command import Command, Commit
+from trimast.master.registry.outcome import APPLIED, Outcome, refused
+from trimast.master.registry.records import Participant, Restriction
+from trimast.master.registry.state import RegistryState
+from trimast.model.access import validate_granted_roles
+from trimast.model.ids import AgentId
+from trimast.model.refusal import RefusalReason, Refused
+
+
+class RestrictAgent(Command):
+    """Changes the fields of an agent's `Restriction`. None leaves a field unchanged."""
+
+    SINCE = 4
+
+    agent_id: AgentId
+    roles: tuple[str, ...] | None = None
+    needs_gpus: bool | None = None
+
+    def apply(self, state: RegistryState, _commit: Commit) -> Outcome:
+        if refusal := _validate_agent(state, self.agent_id):
+            return refusal
+        agent = state.agents[self.agent_id]
+        if error := validate_granted_roles(self.roles or ()):
+            return refused(RefusalReason.INVALID, f"roles: {error}")
+        if self.needs_gpus and not agent.info.resources.amounts.scalar_milli("gpus"):
+            detail = f"needs: {self.agent_id} has no GPUs, so nothing could run there"
+            return refused(RefusalReason.INVALID, detail)
+        restriction = agent.restriction or Restriction()
+        if self.roles is not None:
+            restriction = replace(restriction, roles=self.roles)
+        if self.needs_gpus is not None:
+            restriction = replace(restriction, needs_gpus=self.needs_gpus)
+        stored = None if restriction == Restriction() else restriction
+        state.agents[self.agent_id] = replace(agent, restriction=stored)
+        return APPLIED
+
+    def __str__(self) -> str:
+        changes: list[str] = []
+        if self.roles is not None:
+            changes.append(f"roles {','.join(self.roles) or 'none'}")
+        if self.needs_gpus is not None:
+            changes.append("needs gpus" if self.needs_gpus else "needs none")
+        return f"set agent {self.agent_id}: {'; '.join(changes)}"
+
+
+def _validate_agent(state: RegistryState, agent_id: AgentId) -> Refused | None:
+    if not state.has_rules_of_2_0:
+        detail = "rules for agents need release 2.0 on all masters; see: trimast status"
+        return refused(RefusalReason.INVALID, detail)
+    if agent_id not in state.agents:
+        return refused(RefusalReason.AGENT_UNKNOWN, f"there is no agent {agent_id}")
+    return None
+
+
+def admits_framework(state: RegistryState, participant: Participant, agent_id: AgentId) -> bool:
+    """Return whether an agent's restriction lets it be offered to a framework in a role."""
+    agent = state.agents.get(agent_id)
+    if agent is None or agent.restriction is None:
+        return True
+    if agent.restriction.needs_gpus:
+        # An offer precedes the tasks. As in Mesos, this capability announces that they use GPUs.
+        framework = state.frameworks.get(participant.framework_id)
+        if framework is None or "GPU_RESOURCES" not in framework.info.capabilities:
+            return False
+    return agent.restriction.admits_role(participant.role)

@@ -1,0 +1,124 @@
+"""Jobs and frameworks obey the rules that operators set for agents."""
+
+from random import Random
+
+import pytest
+from msgspec.structs import replace
+
+from tests.harness.leader.job_cluster import JobCluster, an_agent
+from tests.harness.leader.led_cluster import AGENT, FRAMEWORK_INFO, a_task, updates_in
+from trimast.master.registry.cluster.agent_rules import RestrictAgent
+from trimast.master.views.jobs.explanations import explanation
+from trimast.model.ids import AgentId
+from trimast.model.resource_syntax import resources_from_text
+from trimast.model.task_lifecycle import TaskState
+
+WITH_GPUS = replace(an_agent(), resources=resources_from_text("cpus:4;mem:4000;gpus:4"))
+
+
+@pytest.fixture
+def cluster() -> JobCluster:
+    cluster = JobCluster()
+    cluster.connect(AGENT, WITH_GPUS)
+    return cluster
+
+
+def running(cluster: JobCluster) -> set[str]:
+    return {task_id.partition(".")[0] for task_id in cluster.all_running}
+
+
+def explain(cluster: JobCluster, name: str) -> str:
+    return "\n".join(explanation(cluster.leader.state, cluster.job(name)))
+
+
+def test_a_restriction_outlasts_a_failover_until_it_is_removed(cluster: JobCluster) -> None:
+    cluster.decide(RestrictAgent(AGENT, ("bio/*",), needs_gpus=True))
+    cluster.elect()
+    cluster.connect(AGENT, WITH_GPUS)
+    cluster.submit(name="other", role="nlp", gpus=1)
+    cluster.submit(name="plain", role="bio/cho")
+    cluster.submit(name="train", role="bio/cho", gpus=1)
+    cluster.wait(2_000)
+    assert running(cluster) == {"train"}
+    assert "(only roles bio/* and work that needs gpus)" in explain(cluster, "other")
+    cluster.decide(RestrictAgent(AGENT, needs_gpus=False))
+    cluster.wait(2_000)
+    assert running(cluster) == {"train", "plain"}
+    cluster.decide(RestrictAgent(AGENT, roles=()))
+    cluster.wait(2_000)
+    assert running(cluster) == {"train", "plain", "other"}
+
+
+def test_a_gpu_job_is_found_behind_smaller_jobs_without_gpus(cluster: JobCluster) -> None:
+    cluster.connect("a2", an_agent(cpus=1))
+    cluster.decide(RestrictAgent(AGENT, needs_gpus=True))
+    for number in range(40):
+        cluster.submit(name=f"plain{number}", memory=10 + number)
+    cluster.submit(name="train", gpus=1)
+    assert running(cluster) == {"plain0", "train"}
+
+
+def test_restrictions_wait_for_the_rules_of_2_0(cluster: JobCluster) -> None:
+    cluster.registry.rules_version = 3
+    cluster.decide(RestrictAgent(AGENT, ("bio",)))
+    assert cluster.registry.agents[AGENT].restriction is None
+
+
+def test_a_framework_of_another_role_loses_the_agent(cluster: JobCluster) -> None:
+    cluster.framework_subscribes()
+    offer = cluster.next_offer()
+    cluster.decide(RestrictAgent(AGENT, ("bio",)))
+    assert not cluster.leader.state.ledger.open_offers
+    [update] = updates_in(cluster.accept(a_task(), offers=[offer.offer_id]))
+    assert update.state in {TaskState.DROPPED, TaskState.LOST}
+    assert not cluster.offers_within(2_000)
+    cluster.decide(RestrictAgent(AGENT, ()))
+    assert cluster.offers_within(2_000)
+
+
+@pytest.mark.parametrize("capability", ["GPU_RESOURCES", "MULTI_ROLE"])
+def test_only_frameworks_for_gpus_are_offered_an_agent_that_needs_them(
+    cluster: JobCluster, capability: str
+) -> None:
+    cluster.decide(RestrictAgent(AGENT, needs_gpus=True))
+    cluster.framework_subscribes(info=replace(FRAMEWORK_INFO, capabilities=frozenset({capability})))
+    assert bool(cluster.offers_within(2_000)) == (capability == "GPU_RESOURCES")
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_random_restrictions_are_obeyed_and_keep_no_other_job_waiting(seed: int) -> None:
+    random = Random(seed)
+    cluster = JobCluster()
+    rules: dict[AgentId, tuple[str, bool]] = {}
+    for name in ("a1", "a2", "a3"):
+        rules[cluster.connect(name, WITH_GPUS)] = ("", False)
+    waiting: dict[str, tuple[str, int]] = {}
+
+    def is_allowed(name: str, agent_id: AgentId) -> bool:
+        role, gpus = waiting[name]
+        kept_for, needs_gpus = rules[agent_id]
+        return kept_for in ("", role) and gpus >= needs_gpus
+
+    for step in range(40):
+        before = len(cluster.started)
+        if random.random() < 0.1:
+            cluster.elect()
+            for agent_id in rules:
+                cluster.connect(agent_id, WITH_GPUS)
+        agent_id = random.choice(list(rules))
+        kept_for = random.choice(("", "bio", "bio", "nlp"))
+        needs_gpus = random.random() < 0.6
+        rules[agent_id] = (kept_for, needs_gpus)
+        cluster.decide(RestrictAgent(agent_id, tuple(kept_for.split()), needs_gpus))
+        role = random.choice(("bio", "nlp"))
+        gpus = random.randrange(2)
+        waiting[f"job{step}"] = (role, gpus)
+        cluster.submit(name=f"job{step}", role=role, gpus=gpus)
+        cluster.wait(2_000)
+        while cluster.all_running:
+            cluster.end(*cluster.all_running, wait_ms=200)
+        for run in cluster.started[before:]:
+            name = run.task.task_id.partition(".")[0]
+            assert is_allowed(name, run.task.agent_id)
+            del waiting[name]
+        assert not any(is_allowed(name, agent_id) for name in waiting for agent_id in rules)
