@@ -19,7 +19,7 @@ from trimast.master.registry.access.ownership import (
     owner_of_task,
     validate_access,
 )
-from trimast.master.registry.cluster.agent_rules import RestrictAgent
+from trimast.master.registry.cluster.agent_rules import PlanDrain, RestrictAgent
 from trimast.master.registry.cluster.agents import DrainAgent, RemoveAgent, TrustAgent
 from trimast.master.registry.cluster.autopilot import ConfigureAutopilot
 from trimast.master.registry.cluster.backups import ReleaseHold
@@ -40,7 +40,7 @@ from trimast.model.status import RECENT_LOG_PATH
 from trimast.net.server.http_guard import Routes
 
 _CLUSTER_COMMANDS: Final = (
-    *(DrainAgent, RestrictAgent, RemoveAgent, TrustAgent, ConfirmQuorum, BeginDrill),
+    *(DrainAgent, PlanDrain, RestrictAgent, RemoveAgent, TrustAgent, ConfirmQuorum, BeginDrill),
     *(ScheduleMaintenance, SetMachineMode, ReleaseHold, ConfigureAutopilot),
 )
 

@@ -6,7 +6,7 @@ Only here do agents and frameworks learn of a command: nothing is announced befo
 from trimast.master.leader.access_rules import on_access_decided
 from trimast.master.leader.agent_changes import follow_agent_rules
 from trimast.master.leader.agents.absences import on_absences_decided
-from trimast.master.leader.agents.drain import follow_drain, on_drain_decided
+from trimast.master.leader.agents.drain import follow_drain
 from trimast.master.leader.agents.loss import (
     drop_deleted_agent,
     on_agent_marked_unreachable,
@@ -49,7 +49,7 @@ from trimast.master.leader.state import LeaderState
 from trimast.master.registry.access.auth import AccessCommand
 from trimast.master.registry.access.handover import HandOverJobs
 from trimast.master.registry.access.teams import choose_owner
-from trimast.master.registry.cluster.agent_rules import RestrictAgent
+from trimast.master.registry.cluster.agent_rules import PlanDrain, RestrictAgent
 from trimast.master.registry.cluster.agents import (
     AdmitAgent,
     DrainAgent,
@@ -207,9 +207,9 @@ def on_command_decided(
             return on_acknowledgement_decided(state, command, outcome)
         case AcknowledgeOperation() as command:
             return on_operation_acknowledgement_decided(state, command, outcome)
-        case DrainAgent() as command:
-            return on_drain_decided(state, command, event, now_ms)
-        case RestrictAgent() as command if not isinstance(outcome, Refused):
+        case DrainAgent() as command if not isinstance(outcome, Refused):
+            return _respond_to_operator(event) + follow_drain(state, command.agent_id, now_ms)
+        case RestrictAgent() | PlanDrain() as command if not isinstance(outcome, Refused):
             return _respond_to_operator(event) + follow_agent_rules(state, command.agent_id, now_ms)
         case TrustAgent() as command:
             return _respond_to_operator(event) + on_agent_trusted(state, command, outcome, now_ms)

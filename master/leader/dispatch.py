@@ -84,6 +84,7 @@ class Leader:
     state: LeaderState
 
     def handle(self, event: ev.LeaderEvent, now_ms: int) -> list[LeaderEffect]:
+        self.state.now_ms = now_ms
         effects = self._react(event, now_ms)
         effects = refuse_repetitions(self.state, effects, now_ms)
         effects = put_rules_first(self.state, effects)

@@ -31,7 +31,7 @@ from trimast.master.registry.clock import ClusterMs, WallMs
 from trimast.master.registry.cluster.agent_rules import admits_framework
 from trimast.master.registry.command import Command
 from trimast.master.registry.frameworks.tasks import LaunchGroup, LaunchTask
-from trimast.master.registry.records import Participant
+from trimast.master.registry.records import MachineRecord, Participant
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import AgentId, FrameworkId, OfferId, OperationId, TaskId, TaskKey
 from trimast.model.operation import Operation
@@ -82,6 +82,7 @@ class LeaderState:
         id_prefix: The prefix of all generated ids. The epoch follows and makes them unique.
         wall_offset_ms: The wall clock minus the monotonic clock. The server updates it.
         clock_offset_ms: The cluster clock minus the monotonic clock. It is fixed for the epoch.
+        now_ms: The monotonic time of the latest event.
         uncounted_ms: The time during which this leader could not hear its clients, and which
             deadlines do not count. The server sets it.
         agents: Whether each agent works. Only `apply_agent_event` changes it.
@@ -98,6 +99,7 @@ class LeaderState:
         due_ms: The next run of each periodic task.
         past_usage: The past usage by role and user, as far as it has been recomputed.
         days_to_count: The days that are still missing from `past_usage`.
+        maintenance_windows: The windows that the scheduler's index of agents knows.
     """
 
     registry: RegistryState
@@ -126,11 +128,13 @@ class LeaderState:
     due_ms: dict[PeriodicTask, int] = field(default_factory=dict)
     past_usage: dict[tuple[str, str], Counter[str]] = field(default_factory=dict)
     days_to_count: list[int] = field(default_factory=list)
+    maintenance_windows: set[MachineRecord] = field(default_factory=set)
     pools: PoolMemory = field(default_factory=PoolMemory)
     retention: RetentionMemory = field(default_factory=RetentionMemory)
     evacuation: EvacuationMemory = field(default_factory=EvacuationMemory)
     last_offers_ms: int = -1_000_000
     allocation_runs: int = 0
+    now_ms: int = 0
     uncounted_ms: int = 0
     jobs: JobScheduler = field(init=False)
     _ids_given: int = 0

@@ -9,11 +9,8 @@ from aiohttp import web
 from trimast.auth.access_log import record_refused
 from trimast.auth.principal import current_user
 from trimast.master.auth.basic_auth import request_principal
-from trimast.master.leader.agents.drain import (
-    find_down_machines,
-    machine_ids_of,
-    validate_activation,
-)
+from trimast.master.leader.agents.drain import find_down_machines, validate_activation
+from trimast.master.leader.closing_times import machine_ids_of
 from trimast.master.leader.events import CommandRequested, ConversionRequested, LeaderEvent
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.cluster.agents import DrainAgent, RemoveAgent

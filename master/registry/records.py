@@ -81,6 +81,13 @@ class Drain(Value):
     grace_max_ms: int | None = None
 
 
+class PlannedDrain(Value):
+    """A drain that the leader begins at a cluster time."""
+
+    at_ms: int
+    drain: Drain
+
+
 class Restriction(Value):
     """The work for which an operator keeps an agent.
 
@@ -160,6 +167,7 @@ class AgentRecord(Value):
         successor_id: The agent that has taken its place while it is absent, or None.
         is_stranded: Whether its data is missed, although it has a successor.
         restriction: The work for which it is kept, or None if it takes any.
+        planned_drain: Its next drain. Until then, it takes the batch jobs that end in time.
     """
 
     agent_id: AgentId
@@ -185,6 +193,7 @@ class AgentRecord(Value):
     successor_id: AgentId | None = None
     is_stranded: bool = False
     restriction: Restriction | None = None
+    planned_drain: PlannedDrain | None = None
 
     @property
     def changed_clock_ms(self) -> ClusterMs:

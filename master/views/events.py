@@ -10,7 +10,7 @@ from typing import Final, assert_never
 
 from msgspec.structs import replace
 
-from trimast.master.registry.cluster.agent_rules import RestrictAgent
+from trimast.master.registry.cluster.agent_rules import PlanDrain, RestrictAgent
 from trimast.master.registry.cluster.agents import (
     AdmitAgent,
     DrainAgent,
@@ -161,7 +161,7 @@ def log_events(
             return [LogEvent(*at, Subject.AGENT, command.agent_id, "trusted", trusted[:DETAIL_MAX])]
         case MarkAgentUnreachable() | DrainAgent() | ConvertResources() | RecordBrokenGpus():
             return [_agent_event(at, registry, command)]
-        case RestrictAgent():
+        case RestrictAgent() | PlanDrain():
             detail = str(command)[:DETAIL_MAX]
             return [LogEvent(*at, Subject.AGENT, command.agent_id, "rules changed", detail)]
         case UpdateAgent(is_stopping=True):

@@ -75,6 +75,7 @@ class AgentRow:
             was revoked, and null if the cluster has no authority.
         roles: The roles for which it is kept, such as `bio,bio/*`, or "" if any may use it.
         needs: `gpus` if it is kept for work that needs GPUs, or "".
+        drain_at_ms: When its planned drain begins, or null.
     """
 
     id: AgentId
@@ -100,6 +101,7 @@ class AgentRow:
     disk_users: tuple[UserDiskUse, ...] | None
     roles: str
     needs: str
+    drain_at_ms: int | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -194,6 +196,9 @@ def agent_row(registry: RegistryState, agent: AgentRecord, leader: LeaderState |
     machine = machine_report_of(leader, agent.agent_id)
     health = describe_health(agent, leader)
     restriction = agent.restriction or Restriction()
+    drain_at_ms = None
+    if agent.planned_drain is not None:
+        drain_at_ms = agent.planned_drain.at_ms + registry.clock.skew_ms
     return AgentRow(
         id=agent.agent_id,
         state=health.state,
@@ -218,6 +223,7 @@ def agent_row(registry: RegistryState, agent: AgentRecord, leader: LeaderState |
         disk_users=None if machine.disk is None else machine.disk.users,
         roles=",".join(restriction.roles),
         needs="gpus" if restriction.needs_gpus else "",
+        drain_at_ms=drain_at_ms,
     )
 
 

@@ -9,7 +9,7 @@ from trimast.master.api.router import Body, Call, Count, has_labels, route
 from trimast.master.leader.agents.drain import validate_activation
 from trimast.master.leader.events import BrakeReleased
 from trimast.master.registry.checkpoints.copies import count_only_on
-from trimast.master.registry.cluster.agent_rules import RestrictAgent
+from trimast.master.registry.cluster.agent_rules import PlanDrain, RestrictAgent
 from trimast.master.registry.cluster.agents import DrainAgent, RemoveAgent, TrustAgent
 from trimast.master.registry.records import AgentRecord, Drain
 from trimast.master.registry.request_outcomes import RequestOutcome
@@ -86,9 +86,12 @@ class DrainRequest(Body, frozen=True):
 
     Attributes:
         deadline_ms: The time after which its remaining tasks are killed. By default, they finish.
+        at_ms: When the drain begins, since the Unix epoch; by default now. Until then, the agent
+            takes the batch jobs that end in time. `deadline_ms` counts from then.
     """
 
     deadline_ms: Count | None = None
+    at_ms: Count | None = None
 
 
 class RestrictionRequest(Body, frozen=True):
@@ -173,14 +176,18 @@ class AgentRoutes:
         Args:
             agent_id: The id of the agent.
         """
+        agent = _find(call, agent_id)
+        if body.at_ms is not None:
+            await call.commit(PlanDrain(agent.agent_id, body.at_ms, body.deadline_ms))
+            return
         deadline_ms: int | None = None
         if body.deadline_ms is not None:
             deadline_ms = call.leader.clock_ms() + body.deadline_ms
-        await call.commit(DrainAgent(_find(call, agent_id).agent_id, Drain(deadline_ms)))
+        await call.commit(DrainAgent(agent.agent_id, Drain(deadline_ms)))
 
     @route("POST", "/v1/agents/{agent_id}/activate", Verb.OPERATE)
     async def activate_agent(self, call: Call, agent_id: str) -> None:
-        """Let a drained agent accept tasks again.
+        """Let a drained agent accept tasks again, or cancel a planned drain.
 
         Args:
             agent_id: The id of the agent.

@@ -20,7 +20,7 @@ STUB: Final = Path(responses.__file__).with_suffix(".pyi")
 
 ADDED_KEYS: Final[Mapping[str, set[str]]] = {
     "Access": {"group_grants", "groups", "removed_masters"},
-    "AgentRow": {"needs", "roles"},
+    "AgentRow": {"drain_at_ms", "needs", "roles"},
     "AgentSummary": {"failed_starts"},
     "AttemptRow": {"has_checkpoint"},
     "AuditCheck": {"copy_error", "is_partial"},

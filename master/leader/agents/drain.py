@@ -4,8 +4,8 @@ from collections.abc import Iterable
 from typing import Final
 
 from trimast.master.leader.agent_changes import update_allocator
-from trimast.master.leader.effects import LeaderEffect, RespondToOperator, SendOrder, propose
-from trimast.master.leader.events import CommandDecided
+from trimast.master.leader.closing_times import follow_maintenance_schedule, machine_ids_of
+from trimast.master.leader.effects import LeaderEffect, SendOrder, propose
 from trimast.master.leader.jobs.stops import stop_attempts
 from trimast.master.leader.liveness.links import AgentLink
 from trimast.master.leader.periodic import PeriodicTask
@@ -20,20 +20,12 @@ from trimast.master.registry.records import AgentRecord, MachineId, TaskRecord
 from trimast.master.registry.services.targets import next_version
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import JOBS, InstanceId
-from trimast.model.refusal import Refused
 
 MOVED_MAX: Final = 20
 """The most services to move in one check."""
 STOPPED_MAX: Final = 200
-
-
-def on_drain_decided(
-    state: LeaderState, command: DrainAgent, event: CommandDecided, now_ms: int
-) -> list[LeaderEffect]:
-    response = RespondToOperator(event.correlation_id, event.outcome, event.index)
-    if isinstance(event.outcome, Refused):
-        return [response]
-    return [response, *follow_drain(state, command.agent_id, now_ms)]
+BEGUN_MAX: Final = 100
+"""The most planned drains to begin in one check."""
 
 
 def follow_drain(state: LeaderState, agent_id: AgentId, now_ms: int) -> list[LeaderEffect]:
@@ -69,16 +61,6 @@ def _grace_max_ms(agent: AgentRecord) -> int | None:
     return agent.drain.grace_max_ms
 
 
-def machine_ids_of(state: LeaderState, agent: AgentRecord) -> tuple[MachineId, ...]:
-    """Return the ids by which a maintenance schedule can name the agent's machine."""
-    link = state.agents.link_of.get(agent.agent_id)
-    hostname = agent.info.hostname.lower()
-    ip = hostname
-    if link is not None and link.ip_address:
-        ip = link.ip_address
-    return MachineId(hostname, ip), MachineId(hostname), MachineId(ip=ip)
-
-
 def find_down_machines(state: LeaderState, agent: AgentRecord) -> list[MachineId]:
     """Return the ids under which the agent's machine is down for maintenance."""
     records = map(state.registry.machines.get, machine_ids_of(state, agent))
@@ -96,13 +78,19 @@ def validate_activation(state: LeaderState, agent: AgentRecord) -> str | None:
 
 
 def drain_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
-    """Move services that fit elsewhere off draining agents, and stop all tasks at the deadline."""
+    """Begin planned drains, move services that fit elsewhere, and stop tasks at the deadline."""
     state.reschedule(PeriodicTask.DRAIN_AGENTS, now_ms, is_more=False)
+    follow_maintenance_schedule(state)
     effects: list[LeaderEffect] = []
-    for agent in state.registry.agents.values():
+    due: list[DrainAgent] = []
+    agents = state.registry.agents.values()
+    for agent in [agent for agent in agents if agent.drain or agent.planned_drain]:
+        plan = agent.planned_drain
         if agent.drain is not None:
             effects += _drain(state, agent, now_ms)
-    return effects
+        elif plan is not None and state.clock_ms(now_ms) >= plan.at_ms:
+            due.append(DrainAgent(agent.agent_id, plan.drain))
+    return effects + [propose(state, command, now_ms) for command in due[:BEGUN_MAX]]
 
 
 def _drain(state: LeaderState, agent: AgentRecord, now_ms: int) -> list[LeaderEffect]:

@@ -21,7 +21,7 @@ from trimast.model.resource_kind import kinds_in
 from trimast.model.resources import Resources, milli_text
 from trimast.model.status import BRAKE_REMEDY
 from trimast.model.strings import pluralize
-from trimast.model.units import duration_text, format_clock
+from trimast.model.units import duration_text, format_clock, format_duration
 
 HolderOf = Callable[[AgentId, str], str]
 
@@ -301,6 +301,7 @@ _ORDER = (
     UnschedulableReason.MAX_PER_AGENT,
     UnschedulableReason.FAILING,
     UnschedulableReason.NO_DATA,
+    UnschedulableReason.CLOSING,
     *UNAVAILABILITY_NAMES,
     UnschedulableReason.NO_BRIDGE,
     UnschedulableReason.NO_VOLUME,
@@ -328,6 +329,10 @@ _TEXTS = {
     ),
     UnschedulableReason.TOO_SMALL: (_ARE, "too small"),
     UnschedulableReason.MAX_PER_AGENT: (_HAVE, "reached `max_per_agent`"),
+    UnschedulableReason.CLOSING: (
+        _HAVE,
+        "a planned drain or maintenance, and `time_limit` does not end the job before",
+    ),
     UnschedulableReason.FAILING: (
         ("fails", "fail"),
         "every instance of it, so attempts there are backing off",
@@ -377,6 +382,8 @@ def _detail(
         return f"{room.agent_id} ({_missing(job, room.total, 'total')}{rest})"
     if reason is UnschedulableReason.RESTRICTED:
         return f"{room.agent_id} (only {room.agent.restriction})"
+    if reason is UnschedulableReason.CLOSING:
+        return f"{room.agent_id} ({format_duration(room.time_left_ms or 0)} left)"
     if reason is CONDITIONS[Condition.UNHEALTHY]:
         return f"{room.agent_id} ({room.status.conditions[Condition.UNHEALTHY]})"
     return room.agent_id

@@ -13,12 +13,14 @@ from typing import Final, NamedTuple
 
 from trimast.master.leader.allocator.scarcity import count_unneeded, scarce_names
 from trimast.master.leader.allocator.shares import times_within
+from trimast.master.leader.closing_times import find_closing_ms
 from trimast.master.leader.liveness.availability import Unavailability, find_unavailability
 from trimast.master.leader.liveness.states import AgentStatus, Connection
 from trimast.master.leader.scheduler.memory.agent_index import AgentRules, Capacity, EligibleAgents
 from trimast.master.leader.scheduler.memory.needs import is_imagined
 from trimast.master.leader.scheduler.memory.reservations import Purpose
 from trimast.master.leader.scheduler.ready_agents import update_agent_index
+from trimast.master.leader.scheduler.time_limits import longest_stay_ms
 from trimast.master.leader.scheduler.user_limits import find_user_headroom
 from trimast.master.leader.scheduler.volume_pins import Pins, keep_room_on, list_next_starts
 from trimast.master.leader.state import LeaderState
@@ -74,6 +76,8 @@ class UnschedulableReason(StrEnum):
     """The agent could not run the instance even if it were idle."""
     MAX_PER_AGENT = "max_per_agent"
     """The agent already runs `max_per_agent` instances of the job."""
+    CLOSING = "closing"
+    """The instance might still run at the agent's planned drain, or in its maintenance window."""
     FAILING = "failing"
     """Every instance of the job fails on the agent."""
     RESERVED = "reserved"
@@ -115,6 +119,7 @@ class Room:
         volume_slots: How many instances their volumes allow there.
         has_environment: Whether the job's environment is probably built there.
         is_releasable: Whether it is an idle machine of a pool.
+        time_left_ms: The time until batch jobs must have left, or None.
     """
 
     agent: AgentRecord
@@ -131,6 +136,7 @@ class Room:
     volume_slots: int = _UNLIMITED
     has_environment: bool = False
     is_releasable: bool = False
+    time_left_ms: int | None = None
 
     @property
     def agent_id(self) -> AgentId:
@@ -217,6 +223,8 @@ class Snapshot:
             can_bridge=link is None or link.can_bridge,
             volume_roots=("/",) if link is None else link.volume_roots,
         )
+        if room.agent.planned_drain or cluster.registry.machines:
+            room.time_left_ms = _time_until(cluster, find_closing_ms(cluster, room.agent))
         self.rooms[agent_id] = room
         if self.pins is not None:
             room.volume_slots = self.pins.count_on(agent_id)
@@ -466,7 +474,33 @@ def _find_excluding_rules(state: LeaderState, job: JobInfo) -> frozenset[AgentRu
     """Return the rules that keep a job off ready agents. Jobs with equal results share caches."""
     index = state.jobs.agents
     index.examined += len(index.rules)
-    return frozenset(rules for rules in index.rules if not _is_admitted(job, rules.restriction))
+    return frozenset(
+        rules
+        for rules in index.rules
+        if not _is_admitted(job, rules.restriction)
+        or _is_too_late(job, _time_until(state, rules.closing_ms))
+    )
+
+
+def _time_until(state: LeaderState, clock_ms: int | None) -> int | None:
+    return None if clock_ms is None else clock_ms - state.clock_ms(state.now_ms)
+
+
+def find_slack_ms(job: JobInfo, time_left_ms: int | None) -> int | None:
+    """Return for how much longer a job can start on an agent that closes, or None for ever.
+
+    The result is negative if it is too late. Services are exempt, because a drain moves them. So
+    are imagined jobs, which may stand for services.
+    """
+    if time_left_ms is None or job.policy.is_service or is_imagined(job):
+        return None
+    stay_ms = longest_stay_ms(job)
+    return -1 if stay_ms is None else time_left_ms - stay_ms
+
+
+def _is_too_late(job: JobInfo, time_left_ms: int | None) -> bool:
+    slack_ms = find_slack_ms(job, time_left_ms)
+    return slack_ms is not None and slack_ms < 0
 
 
 def _is_admitted(job: JobInfo, restriction: Restriction | None) -> bool:
@@ -529,12 +563,14 @@ def unschedulable_reason(job: JobInfo, room: Room) -> UnschedulableReason | Unav
     # Permanent reasons come first, so that a passing one never suggests that waiting helps.
     if not agent.satisfies(job):
         return UnschedulableReason.CONSTRAINT
-    if not _is_admitted(job, agent.restriction):
+    if agent.restriction and not _is_admitted(job, agent.restriction):
         return UnschedulableReason.RESTRICTED
     if reason := _validate_capacity(job, Capacity(room.total, room.can_bridge, room.volume_roots)):
         return reason
     if unavailability := find_unavailability(agent, room.status):
         return unavailability
+    if room.time_left_ms is not None and _is_too_late(job, room.time_left_ms):
+        return UnschedulableReason.CLOSING
     if room.volume_slots <= 0:
         return UnschedulableReason.NO_DATA
     if job.policy.max_per_agent is not None and room.running >= job.policy.max_per_agent:

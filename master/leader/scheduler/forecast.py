@@ -10,7 +10,13 @@ from copy import copy
 from typing import Final, NamedTuple
 
 from trimast.master.leader.allocator.scarcity import count_unneeded
-from trimast.master.leader.scheduler.feasibility import Room, Snapshot, count_placeable
+from trimast.master.leader.closing_times import find_closing_ms
+from trimast.master.leader.scheduler.feasibility import (
+    Room,
+    Snapshot,
+    count_placeable,
+    find_slack_ms,
+)
 from trimast.master.leader.scheduler.memory.outlooks import NEVER_MS, Outlook, Slot
 from trimast.master.leader.scheduler.placement import missing_share
 from trimast.master.leader.scheduler.time_limits import (
@@ -91,10 +97,15 @@ class AgentForecast:
             latest = self._list_times(limit, lambda use: use.end.latest_ms)
         unneeded = count_unneeded(self._job.run.template.resources, self._room.total)
         missing = missing_share(self._job, self._room)
+        too_late_ms = NEVER_MS
+        slack_ms = find_slack_ms(self._job, self._room.time_left_ms)
+        if slack_ms is not None and slack_ms >= 0:
+            too_late_ms = self._now_ms + slack_ms + 1
+            self._expire_by(too_late_ms)
         return [
             Slot(likely_ms, latest_ms, unneeded, missing, self.agent_id)
             for likely_ms, latest_ms in zip(likely, latest, strict=True)
-            if likely_ms < NEVER_MS
+            if likely_ms < too_late_ms
         ]
 
     def find_in_the_way(self, count: int, start_ms: int) -> Iterator[TaskRecord]:
@@ -291,6 +302,7 @@ def _read_inputs(state: LeaderState, job: JobInfo, agent_id: AgentId) -> object:
         job,
         registry.restore,
         registry.agents[agent_id],
+        find_closing_ms(state, registry.agents[agent_id]),
         state.ledger.accounts[agent_id].total,
         state.agents.status(agent_id),
         link.link_id,

@@ -2,6 +2,7 @@
 
 from trimast.master.leader.allocator.allocator import Allocator
 from trimast.master.leader.allocator.ledger import OfferLedger
+from trimast.master.leader.closing_times import find_closing_ms
 from trimast.master.leader.scheduler.memory.agent_index import AgentRules, Capacity
 from trimast.master.leader.state import LeaderState
 from trimast.master.leader.usable_resources import usable_total
@@ -54,7 +55,7 @@ def _index_agent(state: LeaderState, agent_id: AgentId) -> None:
         total=usable_total(state, agent_id),
         can_bridge=link.can_bridge,
         volume_roots=link.volume_roots,
-        rules=AgentRules(agent.restriction),
+        rules=AgentRules(agent.restriction, find_closing_ms(state, agent)),
     )
     state.jobs.agents.add(agent_id, capacity, agent.attributes)
     state.jobs.backlog.reexamine([agent_id])

@@ -1,14 +1,19 @@
 """The rules that operators set for the use of an agent. They stop no running task."""
 
+from typing import Final
+
 from msgspec.structs import replace
 
 from trimast.master.registry.command import Command, Commit
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
-from trimast.master.registry.records import Participant, Restriction
+from trimast.master.registry.records import Drain, Participant, PlannedDrain, Restriction
 from trimast.master.registry.state import RegistryState
 from trimast.model.access import validate_granted_roles
 from trimast.model.ids import AgentId
 from trimast.model.refusal import RefusalReason, Refused
+from trimast.model.units import DAY_MS, format_timestamp
+
+PLANNED_DAYS_MAX: Final = 366
 
 
 class RestrictAgent(Command):
@@ -45,6 +50,43 @@ class RestrictAgent(Command):
         if self.needs_gpus is not None:
             changes.append("needs gpus" if self.needs_gpus else "needs none")
         return f"set agent {self.agent_id}: {'; '.join(changes)}"
+
+
+class PlanDrain(Command):
+    """Plans the next drain of an agent. Any `DrainAgent` ends the plan.
+
+    Attributes:
+        at_ms: The wall clock time at which the drain begins.
+        deadline_ms: The time after `at_ms` at which remaining tasks are killed, or None for never.
+    """
+
+    SINCE = 4
+
+    agent_id: AgentId
+    at_ms: int
+    deadline_ms: int | None = None
+
+    def apply(self, state: RegistryState, commit: Commit) -> Outcome:
+        if refusal := _validate_agent(state, self.agent_id):
+            return refusal
+        agent = state.agents[self.agent_id]
+        if self.at_ms <= commit.at_ms:
+            detail = f"{format_timestamp(self.at_ms)} has passed; to drain now, give no time"
+            return refused(RefusalReason.INVALID, detail)
+        if self.at_ms > commit.at_ms + PLANNED_DAYS_MAX * DAY_MS:
+            detail = f"{format_timestamp(self.at_ms)} is more than {PLANNED_DAYS_MAX} days ahead"
+            return refused(RefusalReason.INVALID, detail)
+        if agent.drain is not None:
+            detail = f"{self.agent_id} is drained; first: trimast agent activate {self.agent_id}"
+            return refused(RefusalReason.INVALID, detail)
+        begin_ms = self.at_ms - commit.skew_ms
+        deadline_ms = None if self.deadline_ms is None else begin_ms + self.deadline_ms
+        plan = PlannedDrain(begin_ms, Drain(deadline_ms))
+        state.agents[self.agent_id] = replace(agent, planned_drain=plan)
+        return APPLIED
+
+    def __str__(self) -> str:
+        return f"drain agent {self.agent_id} at {format_timestamp(self.at_ms)}"
 
 
 def _validate_agent(state: RegistryState, agent_id: AgentId) -> Refused | None:

@@ -89,6 +89,7 @@ class AdmitAgent(Command):
                 agent,
                 admitted_at_ms=known.admitted_at_ms,
                 drain=known.drain,
+                planned_drain=known.planned_drain,
                 restriction=known.restriction,
                 last_port=known.last_port,
                 broken_gpus=known.broken_gpus,
@@ -255,7 +256,7 @@ class TrustAgent(Command):
 
 
 class DrainAgent(Command):
-    """Starts or stops draining an agent.
+    """Starts or stops draining an agent. Either replaces a planned drain.
 
     Attributes:
         drain: None makes the agent accept tasks again.
@@ -271,10 +272,14 @@ class DrainAgent(Command):
         machine = state.pool_machines.get(self.agent_id)
         if machine is not None and machine.stage.is_leaving:
             return refused(RefusalReason.INVALID, f"pool {machine.pool} is releasing {machine.id}")
-        if agent.drain == self.drain:
+        if agent.drain == self.drain and agent.planned_drain is None:
             return refused(RefusalReason.NOTHING_TO_DO, f"{self.agent_id} is already in that state")
         state.agents[self.agent_id] = replace(
-            agent, drain=self.drain, changed_at_ms=commit.at_ms, change_skew_ms=commit.skew_ms
+            agent,
+            drain=self.drain,
+            planned_drain=None,
+            changed_at_ms=commit.at_ms,
+            change_skew_ms=commit.skew_ms,
         )
         return APPLIED
 

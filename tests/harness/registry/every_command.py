@@ -47,7 +47,7 @@ from trimast.master.registry.checkpoints.rewinds import (
     RetryFromCheckpoint,
     RetryVersionFromCheckpoint,
 )
-from trimast.master.registry.cluster.agent_rules import RestrictAgent
+from trimast.master.registry.cluster.agent_rules import PlanDrain, RestrictAgent
 from trimast.master.registry.cluster.agents import (
     AdmitAgent,
     DrainAgent,
@@ -215,6 +215,7 @@ EVERY_COMMAND: Final[list[Command]] = [
     DrainAgent(AGENT, Drain(None)),
     DrainAgent(AGENT, None),
     RestrictAgent(AGENT, ("bio/*",), needs_gpus=False),
+    PlanDrain(AGENT, 1_800_000_000_000, 5),
     RemoveAgent(AGENT),
     TrustAgent(AGENT, AGENT_INFO.traits),
     AdmitFramework(FRAMEWORK, FRAMEWORK_INFO),

@@ -11,7 +11,7 @@ from aiohttp.test_utils import make_mocked_request
 
 from tests.harness.leader.led_cluster import AGENT, AGENT_INFO, a_cluster_with_agent_and_framework
 from trimast.auth.principal import ANYBODY, acting_for
-from trimast.master.leader.agents.drain import machine_ids_of
+from trimast.master.leader.closing_times import machine_ids_of
 from trimast.master.leader.effects import RespondToOperator
 from trimast.master.leader.events import CommandRequested, LeaderEvent
 from trimast.master.leader.state import LeaderState

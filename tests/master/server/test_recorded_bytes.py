@@ -70,6 +70,7 @@ from trimast.master.registry.records import (
     JobVolume,
     MachineId,
     MachineRecord,
+    PlannedDrain,
     Restriction,
     RoleRecord,
     SecretKey,
@@ -332,6 +333,7 @@ def a_full_registry() -> RegistryState:
         claimed=SMALL,
         copy=AgentCopy("10.0.0.2:5051", 7),
         restriction=Restriction(("bio/*",), needs_gpus=True),
+        planned_drain=PlannedDrain(8, Drain(9)),
     )
     state.agents[distrusted.agent_id] = distrusted
     state.index_task(TaskRecord(FRAMEWORK, a_task(TaskId("t9")), 99, 1_099, role="eng/ml"))

@@ -2,10 +2,12 @@
 
 import sys
 from collections.abc import Iterator
+from datetime import datetime
 from itertools import groupby, takewhile
 
 import click
 
+from trimast.cli.cluster.times import parse_planned_time
 from trimast.cli.completion import complete_agent
 from trimast.cli.connection import Target, masters_options, open_api
 from trimast.cli.errors import InvalidUsage, cli_errors
@@ -61,10 +63,10 @@ def agents(target: Target, state: str | None, labels: tuple[str, ...], as_json: 
         empty_message = "no agents; add one: trimast join --help"
     print_rows(
         [_to_cells(row, as_json=as_json) for row in rows],
-        COLUMNS,
+        (*COLUMNS, "drain_at_ms" if as_json else "drain_at"),
         as_json=as_json,
         empty_message=empty_message,
-        optional_columns=OPTIONAL_COLUMNS,
+        optional_columns=(*OPTIONAL_COLUMNS, "drain_at"),
     )
     if distrusted and not as_json:
         agent_id = distrusted[0]["id"]
@@ -72,8 +74,11 @@ def agents(target: Target, state: str | None, labels: tuple[str, ...], as_json: 
 
 
 def _to_cells(row: AgentRow, *, as_json: bool) -> dict[str, object]:
-    cells: dict[str, object] = {"roles": "", "needs": ""}  # Masters of 1.2 send none of these.
+    # Masters of 1.2 send none of these.
+    cells: dict[str, object] = {"roles": "", "needs": "", "drain_at_ms": None}
     cells.update(row)
+    drain_at_ms = row.get("drain_at_ms")
+    cells["drain_at"] = _format_local_time(drain_at_ms) if drain_at_ms else ""
     usage = row.get("usage")
     if usage and not as_json:
         cells["usage"] = _format_usage(usage)
@@ -111,12 +116,18 @@ def _format_usage(usage: MachineUsage) -> str:
 @click.option(
     "--deadline", help="Kill remaining tasks after this duration, such as 10m.  [default: never]"
 )
+@click.option(
+    "--at", metavar="TIME", help="Begin at this local time: 18:00, 'Fri 18:00' or 2027-01-08T18:00."
+)
 @masters_options
-def drain(agent: str, deadline: str | None, waits: bool, target: Target) -> None:
+def drain(agent: str, deadline: str | None, at: str | None, waits: bool, target: Target) -> None:
     """Stop scheduling tasks on an agent, and migrate its services to other agents.
 
     Other tasks run until they finish or the deadline passes. AGENT is an id, or a hostname if only
     one agent runs on that host. A repeated drain replaces the deadline, or removes it.
+
+    With --at, the agent first goes on with the jobs whose time limit ends before then, and the
+    deadline counts from then. `trimast agent activate` cancels that.
     """
     from trimast.model.units import duration_ms  # `trimast agents` must start fast.
 
@@ -124,10 +135,16 @@ def drain(agent: str, deadline: str | None, waits: bool, target: Target) -> None
         deadline_ms = None if deadline is None else duration_ms(deadline)
     except ValueError as error:
         raise click.BadParameter(str(error), param_hint="--deadline") from None
+    request = {"deadline_ms": deadline_ms}
+    outcome = "accepts no new tasks"
+    if at is not None:
+        at_ms = _parse_at_ms(at)
+        request["at_ms"] = at_ms
+        outcome = f"drains at {_format_local_time(at_ms)}"
     with open_api(target, waits=waits) as api:
         agent_id = _resolve(api, agent)
-        api.write("POST", f"{_path(agent_id)}/drain", {"deadline_ms": deadline_ms})
-        click.echo(f"{agent_id} accepts no new tasks; see: trimast agents", err=True)
+        api.write("POST", f"{_path(agent_id)}/drain", request)
+        click.echo(f"{agent_id} {outcome}; see: trimast agents", err=True)
         if waits:
             updates: Iterator[AgentDetails] = api.watch(_path(agent_id))
             # Print what remains whenever it changes, and stop when nothing does.
@@ -137,8 +154,23 @@ def drain(agent: str, deadline: str | None, waits: bool, target: Target) -> None
             _warn_about_results(agent_id, drained["results"])
 
 
+def _parse_at_ms(text: str) -> int:
+    now = datetime.now()  # noqa: DTZ005 (The offset of the local zone may change until then.)
+    try:
+        return max(0, round(1000 * parse_planned_time(text, now).timestamp()))
+    except (ValueError, OverflowError):
+        message = f"{text!r} is not a valid time (examples: 18:00, 'Fri 18:00', 2027-01-08T18:00)"
+        raise click.BadParameter(message, param_hint="--at") from None
+
+
+def _format_local_time(wall_ms: int) -> str:
+    return datetime.fromtimestamp(wall_ms / 1000).astimezone().strftime("%a %Y-%m-%d %H:%M %Z")
+
+
 def _describe_remainder(details: AgentDetails) -> str:
     """Return what a drain still waits for, or "" if it is complete."""
+    if details["agent"].get("drain_at_ms"):
+        return "the drain has not begun"
     if tasks := details["agent"]["tasks"]:
         return f"tasks remaining: {tasks}"
     if checkpoints := details.get("checkpoints"):
@@ -173,7 +205,7 @@ def _warn_about_results(agent_id: str, results: dict[str, int]) -> None:
 @click.argument("agent", shell_complete=complete_agent)
 @masters_options
 def activate(agent: str, target: Target) -> None:
-    """Let a drained agent accept tasks again."""
+    """Let a drained agent accept tasks again, or cancel a planned drain."""
     with open_api(target) as api:
         agent_id = _resolve(api, agent)
         api.write("POST", f"{_path(agent_id)}/activate")

@@ -70,6 +70,7 @@ class AgentRow(TypedDict):
     disk_users: list[UserDiskUse] | None
     roles: NotRequired[str]
     needs: NotRequired[str]
+    drain_at_ms: NotRequired[int | None]
 
 # trimast.model.status.AgentSummary
 class AgentSummary(TypedDict):

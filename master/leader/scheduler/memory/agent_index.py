@@ -31,9 +31,14 @@ _AttributeKey = tuple[str, str | None]
 
 
 class AgentRules(NamedTuple):
-    """The rules that operators have set for the jobs on an agent."""
+    """The rules that operators have set for the jobs on an agent.
+
+    Attributes:
+        closing_ms: The cluster time by which batch jobs must have left, or None.
+    """
 
     restriction: Restriction | None = None
+    closing_ms: int | None = None
 
 
 NO_RULES: Final = AgentRules()

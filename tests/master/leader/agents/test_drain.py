@@ -14,6 +14,7 @@ from tests.harness.leader.led_cluster import (
     orders_in,
 )
 from trimast.master.leader.agents import drain
+from trimast.master.leader.closing_times import machine_ids_of
 from trimast.master.leader.effects import Propose
 from trimast.master.leader.events import AgentDisconnected, CommandRequested
 from trimast.master.registry.cluster.agents import DrainAgent
@@ -122,11 +123,11 @@ def test_a_machine_is_named_by_its_address_while_that_is_known() -> None:
     cluster = a_cluster_with_agent_and_framework()
     state = cluster.leader.state
     agent = cluster.registry.agents[AGENT]
-    assert MachineId(ip="host-1") in drain.machine_ids_of(state, agent)
+    assert MachineId(ip="host-1") in machine_ids_of(state, agent)
     state.agents.link_of[AGENT].ip_address = "10.0.0.1"
-    assert MachineId(ip="10.0.0.1") in drain.machine_ids_of(state, agent)
+    assert MachineId(ip="10.0.0.1") in machine_ids_of(state, agent)
     cluster.feed(AgentDisconnected(LINK))
-    assert MachineId(ip="host-1") in drain.machine_ids_of(state, agent)
+    assert MachineId(ip="host-1") in machine_ids_of(state, agent)
 
 
 @pytest.mark.parametrize("is_down", [True, False])

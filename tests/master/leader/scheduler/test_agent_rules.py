@@ -7,7 +7,10 @@ from msgspec.structs import replace
 
 from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.leader.led_cluster import AGENT, FRAMEWORK_INFO, a_task, updates_in
-from trimast.master.registry.cluster.agent_rules import RestrictAgent
+from trimast.master.registry.cluster.agent_rules import PlanDrain, RestrictAgent
+from trimast.master.registry.cluster.agents import DrainAgent
+from trimast.master.registry.cluster.maintenance import ScheduleMaintenance
+from trimast.master.registry.records import MachineId, MachineRecord
 from trimast.master.views.jobs.explanations import explanation
 from trimast.model.ids import AgentId
 from trimast.model.resource_syntax import resources_from_text
@@ -122,3 +125,63 @@ def test_random_restrictions_are_obeyed_and_keep_no_other_job_waiting(seed: int)
             assert is_allowed(name, run.task.agent_id)
             del waiting[name]
         assert not any(is_allowed(name, agent_id) for name in waiting for agent_id in rules)
+
+
+def wall_ms_in(cluster: JobCluster, delay_ms: int) -> int:
+    return cluster.leader.state.wall_ms(cluster.now_ms) + delay_ms
+
+
+def test_an_agent_takes_what_ends_in_time_and_then_drains(cluster: JobCluster) -> None:
+    cluster.decide(PlanDrain(AGENT, wall_ms_in(cluster, 120_000), deadline_ms=5_000))
+    cluster.set_clock(3_600_000)
+    cluster.elect()
+    cluster.connect(AGENT, WITH_GPUS)
+    cluster.submit(name="endless")
+    cluster.submit(name="long", time_limit="2m")
+    cluster.submit(name="short", time_limit="1m", kill_grace="1s")
+    cluster.deploy(count=1)
+    cluster.wait(60_000)
+    cluster.submit(name="late", time_limit="1m", kill_grace="1s")
+    assert running(cluster) == {"short", "web"}
+    assert "a planned drain or maintenance" in explain(cluster, "late")
+    assert cluster.registry.agents[AGENT].drain is None
+    cluster.wait(62_000)
+    agent = cluster.registry.agents[AGENT]
+    assert agent.drain is not None
+    assert agent.planned_drain is None
+    assert not cluster.killed
+    cluster.wait(5_000)
+    assert cluster.killed == set(cluster.all_running)
+
+
+def test_an_activation_cancels_a_planned_drain(cluster: JobCluster) -> None:
+    cluster.decide(PlanDrain(AGENT, wall_ms_in(cluster, 5_000)))
+    cluster.submit(name="endless")
+    assert not running(cluster)
+    cluster.decide(DrainAgent(AGENT, None))
+    cluster.wait(10_000)
+    assert running(cluster) == {"endless"}
+    assert cluster.registry.agents[AGENT].drain is None
+
+
+def test_no_room_is_reserved_that_is_free_only_too_late(cluster: JobCluster) -> None:
+    cluster.submit(name="first", cpus=3, time_limit="50m")
+    cluster.settle()
+    cluster.decide(PlanDrain(AGENT, wall_ms_in(cluster, 3_600_000)))
+    cluster.submit(name="wide", cpus=4, time_limit="20m")
+    cluster.wait(320_000)
+    assert not cluster.leader.state.jobs.reservations.by_job
+
+
+def test_a_maintenance_window_keeps_jobs_away_and_stops_nothing(cluster: JobCluster) -> None:
+    cluster.submit(name="earlier")
+    start_ns = wall_ms_in(cluster, 60_000) * 1_000_000
+    window = MachineRecord(MachineId(WITH_GPUS.hostname), 0, start_ns, duration_ns=20 * 10**9)
+    cluster.decide(ScheduleMaintenance((window,)))
+    cluster.submit(name="long", time_limit="3d")
+    cluster.submit(name="short", time_limit="10s", kill_grace="1s")
+    cluster.wait(75_000)
+    assert running(cluster) == {"earlier", "short"}
+    assert not cluster.killed
+    cluster.wait(10_000)
+    assert running(cluster) == {"earlier", "short", "long"}

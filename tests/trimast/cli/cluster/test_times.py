@@ -1,0 +1,30 @@
+"""The times that `agent drain --at` accepts."""
+
+from datetime import datetime
+
+import pytest
+
+from trimast.cli.cluster.times import parse_planned_time
+
+MONDAY_NOON = datetime.fromisoformat("2027-01-04T12:00")
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ("18:00", "2027-01-04T18:00"),
+        ("9:30", "2027-01-05T09:30"),
+        ("Fri 18:00", "2027-01-08T18:00"),
+        ("monday 12:00", "2027-01-11T12:00"),
+        ("2027-02-01 08:00", "2027-02-01T08:00"),
+        ("2027-02-01T08:00Z", "2027-02-01T09:00+01:00"),
+    ],
+)
+def test_a_time_without_a_date_is_the_next_that_matches(text: str, expected: str) -> None:
+    assert parse_planned_time(text, MONDAY_NOON) == datetime.fromisoformat(expected)
+
+
+@pytest.mark.parametrize("text", ["", "Fri", "25:00", "soon 18:00", "1800", "2027-13-01"])
+def test_other_texts_are_refused(text: str) -> None:
+    with pytest.raises(ValueError, match=r"."):
+        parse_planned_time(text, MONDAY_NOON)
