@@ -50,7 +50,7 @@ TOP_LEVEL: Final = {
 _CLUSTER: Final = {
     "Observe": {
         "events": ("cluster.events:events", "Stream cluster events."),
-        "usage": ("cluster.roles:usage", "Show resource usage by role, user or job."),
+        "usage": ("cluster.usage:usage", "Show resource usage by role, user or job."),
         "web": ("proxy:open_web", "Open the web UI."),
         "prometheus": ("cluster.prometheus:prometheus", "Print a Prometheus configuration."),
         "health": ("cluster.health:health", "Check whether a master or an agent is ready."),
