@@ -13,7 +13,7 @@ NOWHERE = ("--master", "127.0.0.1:1", "--timeout", "0")
 @pytest.mark.parametrize(
     ("arguments", "told"),
     [
-        (("job", "cancel", "caf\udce9"), r"'NAME...': 'caf\xe9' is not valid UTF-8"),
+        (("job", "cancel", "caf\udce9"), r"'[NAME]...': 'caf\xe9' is not valid UTF-8"),
         (("run", "--user", "\udce9", "--", "true"), r"'--user': '\xe9' is not"),
         (
             ("submit", "--constraint", "a", "--constraint", "\udce9", "--", "true"),

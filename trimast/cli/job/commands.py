@@ -2,14 +2,15 @@
 
 import json
 import sys
-from collections.abc import Iterable, Sequence
-from typing import Final
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, Final
 
 import click
 
 from trimast.cli.completion import complete_job
-from trimast.cli.connection import Target, masters_options, open_jobs, resolve_masters
+from trimast.cli.connection import Target, masters_options, open_api, open_jobs, resolve_masters
 from trimast.cli.errors import InvalidUsage, cli_errors
+from trimast.cli.job.filters import add_filters, filters_to_query
 from trimast.cli.job.progress import JobWatch
 from trimast.cli.job.provenance import describe_provenance
 from trimast.cli.lazy_group import LazyGroup
@@ -23,6 +24,8 @@ from trimast.net.errors import Conflict, Denied, InvalidRequest, NotFound
 from trimast.process.clock import wall_ms
 
 _NUMBER_DIGITS_MAX: Final = 15
+_FILTERED_ACTIONS: Final = ("cancel", "hold", "release")
+_NAMES_SHOWN: Final = 10
 
 names_argument = click.argument(
     "names", metavar="NAME...", nargs=-1, required=True, shell_complete=complete_job
@@ -166,7 +169,7 @@ _OPTION_HINTS: Final = {
     ("retry", "--failed"): "without options, it retries the failed and cancelled instances",
     ("retry", "--all"): "to repeat the instances that are done, submit the job again",
     ("retry", "--time"): "use --time-limit, with a unit as in 90m",
-    ("cancel", "--all"): "name the jobs, which `trimast jobs` lists",
+    ("cancel", "--all"): "select the jobs with a filter, such as --mine",
 }
 """What to do instead of an option that users guess, by action and option."""
 
@@ -185,12 +188,29 @@ class ActionCommand(click.Command):
 
 
 def _add_action(action: str, help_text: str, confirmation: str, if_unchanged: str) -> None:
+    has_filters = action in _FILTERED_ACTIONS
+    if has_filters:
+        help_text += "\n\nInstead of names, the filters of `trimast jobs` can select the jobs."
+
     @job.command(action, cls=ActionCommand, help=help_text)
-    @names_argument
+    @click.argument(
+        "names",
+        metavar="[NAME]..." if has_filters else "NAME...",
+        nargs=-1,
+        required=not has_filters,
+        shell_complete=complete_job,
+    )
     @masters_options
-    def command(names: tuple[str, ...], target: Target, reason: str = "") -> None:
+    def command(
+        names: tuple[str, ...], target: Target, reason: str = "", yes: bool = False, **filters: Any
+    ) -> None:
+        _check_selection(names, filters)
         if action not in ("cancel", "move"):
             names = tuple(require_job(name, action) for name in names)
+        if not names:
+            names = _select_jobs(target, action, filters)
+            if names and action == "cancel" and not yes:
+                _confirm_cancellation()
         with open_jobs(target) as client:
             if action == "move":
                 names = tuple(_require_instance(client, name) for name in names)
@@ -207,6 +227,49 @@ def _add_action(action: str, help_text: str, confirmation: str, if_unchanged: st
     if action in ("cancel", "hold"):
         text = "The reason, which is shown with the job."
         command.params.insert(1, click.Option(["--reason"], default="", help=text))
+    if action == "cancel":
+        text = "Do not ask before cancelling the jobs that filters select."
+        command.params.insert(1, click.Option(["-y", "--yes"], is_flag=True, help=text))
+    if has_filters:
+        add_filters(command)
+
+
+def _check_selection(names: Sequence[str], filters: Mapping[str, Any]) -> None:
+    # An unset variable of a script must not select the jobs of everybody.
+    for option, value in filters.items():
+        if value == "":
+            raise InvalidUsage(f"--{option} is empty; give it a value, or leave it out")
+    if bool(names) == any(filters.values()):
+        raise InvalidUsage("pass either the names of jobs, or filters such as --mine or --owner")
+
+
+def _select_jobs(target: Target, action: str, filters: Mapping[str, Any]) -> tuple[str, ...]:
+    """Return the names of the jobs that an action with filters applies to, and announce them."""
+    with open_api(target) as api:
+        found: list[JobRow] = list(api.list("/v1/jobs", **filters_to_query(api, filters)))
+    rows = [row for row in found if row["ended_at_ms"] is None]
+    if action == "release":
+        rows = [row for row in rows if row["is_held"]]
+    if not rows:
+        click.echo(f"no job to {action} matches these filters", err=True)
+        return ()
+    shown = ", ".join(row["name"] for row in rows[:_NAMES_SHOWN])
+    if len(rows) > _NAMES_SHOWN:
+        shown += f" and {len(rows) - _NAMES_SHOWN:,} more"
+    amount = pluralize(len(rows), "job")
+    if owners := sorted({row["owner"] for row in rows} - {""}):
+        amount += f" of {', '.join(owners)}"
+    running = pluralize(sum(row["running"] for row in rows), "running instance")
+    click.echo(printable(f"This will {action} {amount}, with {running}: {shown}"), err=True)
+    # Running jobs come last, or the waiting ones would start on the resources that they free.
+    rows.sort(key=lambda row: row["running"] > 0)
+    return tuple(row["name"] for row in rows)
+
+
+def _confirm_cancellation() -> None:
+    if not sys.stdin.isatty():
+        raise InvalidUsage("nothing was cancelled: confirm with --yes")
+    click.confirm("Continue?", abort=True, err=True)
 
 
 def _require_instance(client: JobApi, text: str) -> str:

@@ -11,6 +11,7 @@ from typing import Any, Final
 import click
 
 from trimast.cli.connection import Target, masters_options, open_api
+from trimast.cli.job.filters import add_filters, filters_to_query
 from trimast.cli.output import completed_option, format_empty_listing, json_option, print_rows
 from trimast.model.units import format_duration
 from trimast.net.client.api_client import PAGE_ITEMS, ApiClient, quote_name
@@ -18,7 +19,6 @@ from trimast.net.client.responses import ClusterSummary, JobExplanation, JobRow
 from trimast.net.errors import ClusterError, NotFound
 
 COUNTS: Final = ("count", "running", "unreachable", "waiting", "done", "failed", "cancelled")
-STATES: Final = ("waiting", "running", "done", "failed", "cancelled")
 COLUMNS: Final = ("name", "state", *COUNTS, "priority", "owner")
 TABLE_COLUMNS: Final = (*COLUMNS, "age", "took", "reason")
 JSON_COLUMNS: Final = (*COLUMNS, "submitted_at_ms", "ended_at_ms", "reason")
@@ -29,11 +29,8 @@ OTHER_LINES: Final = 5
 SCREEN_ROWS_MIN: Final = 5
 
 
+@add_filters
 @click.command()
-@click.option("--name", metavar="PATTERN", help="Only jobs with this name, such as 'sweep*'.")
-@click.option("--state", type=click.Choice(STATES, case_sensitive=False), help="Only such jobs.")
-@click.option("-u", "--owner", "--user", metavar="USER", help="Only jobs of this user.")
-@click.option("--label", multiple=True, metavar="KEY[=VALUE]", help="Only jobs with this label.")
 @click.option("--all", "shows_all", is_flag=True, help="Do not stop after one screen.")
 @completed_option
 @json_option
@@ -43,10 +40,10 @@ def jobs(target: Target, shows_all: bool, completed: bool, as_json: bool, **filt
 
     A terminal shows as many jobs as fit on its screen. A pipe and --json get all of them.
     """
-    query = {**filters, "completed": completed}
     empty_message = _describe_empty(filters, completed=completed)
     footer = ""
     with open_api(target) as api:
+        query = {**filters_to_query(api, filters), "completed": completed}
         if sys.stdout.isatty() and not (shows_all or as_json):
             found, footer = _fetch_screenful(api, query)
         else:
@@ -97,7 +94,7 @@ def _fetch_screenful(api: ApiClient, query: Mapping[str, Any]) -> tuple[list[Job
     del found[rows_max:]
     return found, (
         f"These are the {selection} {len(found)} jobs.{_describe_totals(api)}\n"
-        "For the rest, add --all, or filter with --state, --owner or --name."
+        "For the rest, add --all, or filter with --mine, --state, --owner or --name."
     )
 
 
