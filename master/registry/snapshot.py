@@ -132,9 +132,12 @@ def _add_header(state: RegistryState, header: Header) -> None:
     state.access.retired_masters = header.retired_masters
 
 
-def _add_usage(state: RegistryState, record: tuple[int, UsageKey, Resources]) -> None:
-    day, use, used = record
-    state.usage.setdefault(day, {})[use] = used
+def _usage(table: _Table) -> Any:
+    """Store each usage key of each day or month as one record."""
+    return _listed(
+        lambda state: ((day, *use) for day, uses in table(state).items() for use in uses.items()),
+        lambda state, record: table(state).setdefault(record[0], {}).__setitem__(*record[1:]),
+    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -177,9 +180,8 @@ class RegistrySnapshot:
         lambda s: s.requests.records.values(), lambda s, request: s.requests.restore(request)
     )
     forgotten_requests: list[tuple[str, int]] = _items(lambda s: s.requests.forgotten_index)
-    usage: list[tuple[int, UsageKey, Resources]] = _listed(
-        lambda s: ((day, *use) for day, uses in s.usage.items() for use in uses.items()), _add_usage
-    )
+    usage: list[tuple[int, UsageKey, Resources]] = _usage(lambda s: s.usage)
+    monthly_usage: list[tuple[int, UsageKey, Resources]] = _usage(lambda s: s.monthly_usage)
     identities: list[IdentityRecord] = _listed(
         lambda s: s.access.identities.values(), lambda s, record: s.access.put_identity(record)
     )

@@ -10,7 +10,14 @@ from msgspec.structs import replace
 from trimast.master.registry.access.auth_state import AccessState
 from trimast.master.registry.clock import ClockReading, ClusterMs
 from trimast.master.registry.cluster.pool_records import PoolMachine, PoolRecord
-from trimast.master.registry.cluster.usage import Usage, UsageKey, record_usage
+from trimast.master.registry.cluster.usage import (
+    RETENTION_DAYS,
+    Usage,
+    UsageKey,
+    archive_days,
+    archive_task,
+    record_usage,
+)
 from trimast.master.registry.collections import (
     UndoLog,
     add,
@@ -62,6 +69,7 @@ from trimast.model.resource_kind import plain
 from trimast.model.resources import NOTHING, Resources, total_of, total_scalars
 from trimast.model.status_update import ExitStage
 from trimast.model.task_lifecycle import TERMINAL_STATES, TaskState
+from trimast.model.units import DAY_MS
 
 COMPLETED_TASKS_MAX: Final = 10_000
 COMPLETED_FRAMEWORKS_MAX: Final = 1_000
@@ -86,7 +94,7 @@ class RegistryState:
         roles: The roles that operators have configured. All others have the defaults.
         job_rules: The rules of the roles that have some, and of the `CLUSTER`.
         machines: The machines in the maintenance schedule, in schedule order.
-        usage: The resource usage of finished tasks.
+        usage, monthly_usage: The resource usage of finished tasks, by day and then by month.
         states_of: The number of tasks in each reported state, by framework.
         at_ms: The leader's wall clock for the current command.
         clock: The cluster clock at the latest command; see `clock.py`.
@@ -125,6 +133,7 @@ class RegistryState:
     pools: dict[str, PoolRecord] = field(default_factory=dict)
     pool_machines: dict[AgentId, PoolMachine] = field(default_factory=dict)
     usage: Usage = field(default_factory=dict)
+    monthly_usage: Usage = field(default_factory=dict)
     at_ms: int = field(default=0, repr=False, compare=False)
     clock: ClockReading = field(default_factory=ClockReading, repr=False, compare=False)
     extra_bytes: Counter[FrameworkId] = field(default_factory=Counter)
@@ -496,13 +505,13 @@ class RegistryState:
 
     def _record_usage(self, task: TaskRecord, used: Resources) -> None:
         key = self.usage_key_of(task)
-        record_usage(
-            self.usage,
-            key,
-            used.amounts,
-            task.launched_clock_ms,
-            self.clock_ms,
-        )
+        start_ms = task.launched_clock_ms
+        end_ms = self.clock_ms
+        expired = record_usage(self.usage, key, used.amounts, start_ms, end_ms)
+        is_old = start_ms < end_ms - RETENTION_DAYS * DAY_MS
+        if (expired or is_old) and self.has_rules_of_2_0:
+            archive_days(self.monthly_usage, expired, self.clock)
+            archive_task(self.monthly_usage, key, used.amounts, start_ms, self.clock)
 
     def _index_reports(self, task: TaskRecord) -> None:
         owner, task_id = task.key

@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass
+from datetime import date
 from typing import Annotated
 
 import msgspec
@@ -13,7 +14,7 @@ from trimast.master.registry.cluster.roles import RoleSpec, change_from_fields
 from trimast.master.registry.records import RoleRecord
 from trimast.master.views.cluster.role_warnings import validate_guarantees, validate_names
 from trimast.master.views.cluster.roles import RoleRow, role_rows
-from trimast.master.views.cluster.usage import UsageBy, UsageRow, usage_rows, validate_period
+from trimast.master.views.cluster.usage import UsageBy, UsageRow, choose_period, usage_rows
 from trimast.model.access import Verb
 from trimast.model.framework import ROLE_SETTINGS, is_within_role
 from trimast.model.jobs.rules import CLUSTER, NO_RULES, RULE_NAMES, JobRules
@@ -104,27 +105,47 @@ class RoleRoutes:
 
     @route("GET", "/v1/usage", Verb.VIEW)
     async def list_usage(
-        self, call: Call, *, period_ms: Count = 7 * DAY_MS, by: UsageBy = UsageBy.ROLE
+        self,
+        call: Call,
+        *,
+        period_ms: Count = 7 * DAY_MS,
+        first_date: date | None = None,
+        last_date: date | None = None,
+        by: tuple[UsageBy, ...] = (UsageBy.ROLE,),
     ) -> Listing[UsageRow]:
         """List the resources that tasks have requested in a period, ordered by name.
 
         Args:
             period_ms: The length of the period that ends now, at most 92 days. Its first day
                 counts in full.
-            by: What to sum the usage by.
+            first_date: The first day of the period, in UTC. It overrides `period_ms`. Beyond the
+                last 92 days, the period must consist of whole months.
+            last_date: The last day of the period, in UTC; by default, today.
+            by: What to sum the usage by. Each role includes its descendants.
         """
-        if error := validate_period(period_ms):
-            raise ApiError(400, error)
+        if len(set(by)) < len(by):
+            raise ApiError(400, "by: each value may be given only once")
         now_ms = wall_ms()
+        try:
+            period = choose_period(
+                call.registry.clock,
+                now_ms,
+                by,
+                period_ms=period_ms,
+                first_date=first_date,
+                last_date=last_date,
+            )
+        except ValueError as error:
+            raise ApiError(400, str(error)) from None
         rows = []
         part = Slice()
-        for row in usage_rows(call.registry, max(0, now_ms - period_ms), now_ms, by):
+        for row in usage_rows(call.registry, period, now_ms, by):
             if row is not None:
                 rows.append(row)
             if part.is_over:
                 await rest()
                 part = Slice()
-        return Listing(rows, key=lambda row: f"/{row.name}", row=lambda row: row)
+        return Listing(rows, key=lambda row: "/" + "\t".join(row.group), row=lambda row: row)
 
 
 async def _change(call: Call, name: str, settings: dict[str, object]) -> None:

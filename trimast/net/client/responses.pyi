@@ -1065,6 +1065,7 @@ class UsageRow(TypedDict):
     cpu_hours: float
     mem_gib_hours: float
     gpu_hours: float
+    group: NotRequired[list[str]]
 
 # trimast.model.disk_use.UserDiskUse
 class UserDiskUse(TypedDict):

@@ -43,7 +43,7 @@ DETAILS_OF_LISTED = """
 """
 HISTORY = """
     completed_tasks completed_frameworks usage requests unused_attempts revoked_users accounts
-    members
+    members monthly_usage
 """
 OF_THE_CLUSTER = """
     job_rules
