@@ -42,6 +42,8 @@ from trimast.replication.replicated_log import LogStatus, PeerStatus
 
 CRON_JOBS_MAX: Final = 500
 """How many cron jobs have a series of their own."""
+OTHER_ROLES_MAX: Final = 500
+"""How many roles without settings have series. Users can create any number of them."""
 _RESOURCES: Final = (
     ("cpus", "trimast_master_cpus", "CPU cores", 1),
     ("mem", "trimast_master_memory_bytes", "Memory", MIB),
@@ -392,16 +394,16 @@ def _cron_successes(registry: RegistryState) -> Metric:
 
 
 def _role_metrics(registry: RegistryState, leader: LeaderState | None) -> Iterator[Metric]:
-    """Yield the metrics of the roles that operators configured.
-
-    Other roles are omitted, since users can create any number of them.
-    """
-    if not registry.roles:
+    """Yield the metrics of the roles that are configured or in use."""
+    rows = role_rows(registry, leader)
+    if not rows:
         return
-    rows = [row for row in role_rows(registry, leader) if row.settings.name in registry.roles]
+    others = [row for row in rows if row.settings.name not in registry.roles]
+    others.sort(key=lambda row: row.settings.name.count("/"))  # Parents include their children.
+    rows = [row for row in rows if row.settings.name in registry.roles] + others[:OTHER_ROLES_MAX]
     weights = GaugeMetricFamily(
         "trimast_master_role_weight",
-        "Weight of each configured role. A weight of 2 doubles the role's share.",
+        "Weight of each role. A weight of 2 doubles the role's share.",
         labels=["name"],
     )
     for row in rows:
@@ -410,7 +412,7 @@ def _role_metrics(registry: RegistryState, leader: LeaderState | None) -> Iterat
     for resource, name, description, unit in _RESOURCES:
         family = GaugeMetricFamily(
             name.replace("master", "master_role"),
-            f"{description} of each configured role: quota limit, quota "
+            f"{description} of each role: quota limit, quota "
             "guarantee, and amount used or reserved. At the limit, the role's work waits.",
             labels=["name", "of"],
         )

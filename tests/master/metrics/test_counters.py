@@ -141,7 +141,7 @@ def test_total_used_and_offered_resources_are_shown() -> None:
     assert memory == 1024 * 1024 * 1024
 
 
-def test_only_roles_that_operators_have_set_up_have_metrics() -> None:
+def test_roles_that_are_set_up_or_in_use_have_metrics() -> None:
     cluster = LedCluster()
     cluster.agent_connects()
     cluster.framework_subscribes(info=replace(FRAMEWORK_INFO, roles=("eng/ml",)))
@@ -149,7 +149,8 @@ def test_only_roles_that_operators_have_set_up_have_metrics() -> None:
     cluster.set_role("eng", weight=2.5, limit="mem:1GB")
     value = shown(cluster).get_sample_value
     assert value("trimast_master_role_weight", {"name": "eng"}) == 2.5
-    assert value("trimast_master_role_weight", {"name": "eng/ml"}) is None
+    assert value("trimast_master_role_weight", {"name": "eng/ml"}) == 1
+    assert value("trimast_master_role_cpus", {"name": "eng/ml", "of": "used"}) == 1
     memory = "trimast_master_role_memory_bytes"
     assert value(memory, {"name": "eng", "of": "limit"}) == 1024**3
     assert value(memory, {"name": "eng", "of": "used"}) == 512 * 1024**2
