@@ -1,5 +1,6 @@
 """Selects the jobs of one page, without visiting those of the other pages."""
 
+import shlex
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator, Sequence
 from fnmatch import fnmatchcase
@@ -7,7 +8,9 @@ from functools import partial
 from operator import attrgetter
 from typing import Final
 
-from trimast.master.api.access.redaction import redact_job
+from msgspec.structs import replace
+
+from trimast.master.api.access.redaction import may_read_output, redact_job
 from trimast.master.api.pages import Listing, PageRequest
 from trimast.master.api.router import Call, has_labels
 from trimast.master.registry.jobs.records import JobRecord, JobState
@@ -17,6 +20,7 @@ from trimast.master.views.jobs.rows import JobRow, job_row
 from trimast.model.jobs.names import name_of
 
 _INDEX_DIGITS: Final = 16
+_EXCERPT_CHARS: Final = 200
 _ORDER: Final = attrgetter("index", "info.name")
 """The order of `_key_of`."""
 
@@ -30,6 +34,7 @@ def select_jobs(
     state: JobState | None,
     owner: str,
     search: str,
+    details: bool = False,
 ) -> Listing[JobRow]:
     """Return the jobs that pass all filters of `GET /v1/jobs`, in the order of their submission."""
     registry = call.registry
@@ -54,12 +59,27 @@ def select_jobs(
             and (not labels or has_labels(job.info.run.template.labels, labels))
         )
 
-    return Listing(
-        _find_candidates(registry, state),
-        key=_key_of,
-        row=lambda job: redact_job(registry, job, job_row(registry, job, call.state)),
-        matches=matches,
-    )
+    def describe(job: JobRecord) -> JobRow:
+        row = redact_job(registry, job, job_row(registry, job, call.state))
+        return _with_details(row, job) if details else row
+
+    return Listing(_find_candidates(registry, state), key=_key_of, row=describe, matches=matches)
+
+
+def _with_details(row: JobRow, job: JobRecord) -> JobRow:
+    """Add the command and the error. Both may contain secrets, as the output may."""
+    may_read = may_read_output(job.owner)
+    if row.failed and job.failures:
+        failure = job.failures[-1]
+        error = str(failure.reason)
+        if may_read:
+            error = ": ".join(filter(None, (failure.message or error, failure.last_error_line)))
+        row = replace(row, error=error[:_EXCERPT_CHARS])
+    if not may_read:
+        return row
+    command = job.info.run.template.command
+    line = command.value if command.shell else shlex.join(command.arguments[:_EXCERPT_CHARS])
+    return replace(row, command=line[:_EXCERPT_CHARS])
 
 
 def _key_of(job: JobRecord) -> str:

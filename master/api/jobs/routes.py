@@ -165,6 +165,7 @@ class JobRoutes:
         state: JobState | None = None,
         owner: str = "",
         search: _Name = "",
+        details: bool = False,
     ) -> Listing[JobRow]:
         """List jobs, in the order of their submission.
 
@@ -175,6 +176,7 @@ class JobRoutes:
             state: Only jobs in this state. The state of a finished job implies `completed`.
             owner: Only the jobs of this user.
             search: Only jobs whose name, owner or state contains each of these words, in any case.
+            details: Fill in `command` and `error`, as far as you may read the output of each job.
         """
         if error := validate_pattern(name):
             raise ApiError(400, f"name: {error}")
@@ -186,6 +188,7 @@ class JobRoutes:
             state=state,
             owner=owner,
             search=search,
+            details=details,
         )
 
     @route("POST", "/v1/jobs", Verb.RUN, replay=replay_submission)

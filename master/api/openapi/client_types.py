@@ -26,7 +26,7 @@ ADDED_KEYS: Final[Mapping[str, set[str]]] = {
     "AuditCheck": {"copy_error", "is_partial"},
     "ClusterSummary": {"policy_conflicts", "spares_max", "unstarted_masters"},
     "FailingJob": {"skipped_runs"},
-    "JobRow": {"has_checkpoints", "is_shared", "key"},
+    "JobRow": {"command", "error", "has_checkpoints", "is_shared", "key", "resources"},
     "KnownName": {"template"},
     "MasterStatus": {"ignored_settings"},
     "Role": {"default", "job_max", "user_limit"},

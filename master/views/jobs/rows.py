@@ -3,6 +3,7 @@
 import dataclasses
 from collections.abc import Iterable
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Final
 
 from msgspec import Struct
@@ -34,6 +35,7 @@ from trimast.model.jobs.info import JOBS, items_of, ports_of, task_id_of
 from trimast.model.jobs.items import Parameter
 from trimast.model.jobs.results import describe_full_disk, describe_mixed_inputs
 from trimast.model.jobs.start_error import StartError
+from trimast.model.resources import Resources
 from trimast.model.strings import pluralize
 
 HIDDEN_FAILURES: Final = "it has failures, whose messages need the permission logs"
@@ -95,6 +97,9 @@ class JobRow(Struct, frozen=True, gc=False):
         has_checkpoints: Whether its instances have left checkpoints, from which a retry resumes.
         key: The job's part of its task ids. It is its name, or `NAME~2` if that was taken.
         is_shared: Whether the members of its role may read, control and update it.
+        resources: What each instance requests, such as `cpus:1;mem:128`.
+        command: The start of its command line, or "" unless a listing has `details`.
+        error: How the latest of its failed instances has failed, or "" like `command`.
     """
 
     name: str
@@ -128,6 +133,9 @@ class JobRow(Struct, frozen=True, gc=False):
     has_checkpoints: bool = False
     key: JobName = JobName("")
     is_shared: bool = False
+    resources: str = ""
+    command: str = ""
+    error: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -229,6 +237,7 @@ def job_row(registry: RegistryState, job: JobRecord, state: LeaderState | None =
         name=info.name,
         key=info.name,
         is_shared=info.policy.is_shared,
+        resources=_format_resources(info.run.template.resources),
         count=info.count,
         waiting=info.count,
         priority=info.policy.priority,
@@ -244,6 +253,12 @@ def job_row(registry: RegistryState, job: JobRecord, state: LeaderState | None =
     if has_changed or info.policy.is_service or job.schedule or info.run.calls:
         return _with_progress(row, registry, job, state)
     return row  # Most jobs of a deep queue are like this.
+
+
+@lru_cache(256)
+def _format_resources(resources: Resources) -> str:
+    """Most jobs of a deep queue request the same, and formatting would slow their listing."""
+    return str(resources.amounts)
 
 
 def _with_progress(

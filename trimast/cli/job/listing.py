@@ -20,8 +20,8 @@ from trimast.net.errors import ClusterError, NotFound
 
 COUNTS: Final = ("count", "running", "unreachable", "waiting", "done", "failed", "cancelled")
 COLUMNS: Final = ("name", "state", *COUNTS, "priority", "owner")
-TABLE_COLUMNS: Final = (*COLUMNS, "age", "took", "reason")
-JSON_COLUMNS: Final = (*COLUMNS, "submitted_at_ms", "ended_at_ms", "reason")
+TABLE_COLUMNS: Final = (*COLUMNS, "resources", "age", "took", "reason")
+JSON_COLUMNS: Final = (*COLUMNS, "submitted_at_ms", "ended_at_ms", "reason", "role", "resources")
 EXPLAINED_MAX: Final = 20
 """The maximum number of waiting jobs for which a reason is requested."""
 OTHER_LINES: Final = 5
@@ -48,6 +48,8 @@ def jobs(target: Target, shows_all: bool, completed: bool, as_json: bool, **filt
             found, footer = _fetch_screenful(api, query)
         else:
             found = list(api.list("/v1/jobs", JSON_COLUMNS, **query))
+        for job in found:
+            job.setdefault("resources", "")  # Masters of release 1.2 do not send it.
         if not as_json:
             waiting = (job for job in found if job["state"] == "waiting" and not job["reason"])
             for job in islice(waiting, EXPLAINED_MAX):
@@ -55,9 +57,9 @@ def jobs(target: Target, shows_all: bool, completed: bool, as_json: bool, **filt
     if as_json:
         print_rows(found, JSON_COLUMNS, as_json=True, empty_message=empty_message)
         return
-    optional_columns: Sequence[str] = ("unreachable", "cancelled")
+    optional_columns: Sequence[str] = ("unreachable", "cancelled", "priority", "resources")
     if footer:  # Each job has only one line, so the reason needs all the width that it can get.
-        optional_columns = (*COUNTS, "priority", "owner", "took")
+        optional_columns = (*COUNTS, "priority", "owner", "resources", "took")
     _add_durations(found)
     print_rows(
         found,

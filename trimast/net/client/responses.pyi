@@ -546,6 +546,9 @@ class JobRow(TypedDict):
     has_checkpoints: NotRequired[bool]
     key: NotRequired[str]
     is_shared: NotRequired[bool]
+    resources: NotRequired[str]
+    command: NotRequired[str]
+    error: NotRequired[str]
 
 # trimast.master.api.jobs.routes.JobStates
 class JobStates(TypedDict):

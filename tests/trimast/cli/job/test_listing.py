@@ -81,3 +81,7 @@ def test_long_listings_have_the_same_json(
     monkeypatch.setattr(output, "_MANY_ROWS", 0)
     monkeypatch.setattr(api_client, "LARGE_JSON_BYTES", 0)
     assert list_jobs(cluster, "--json") == short
+
+
+def test_jobs_are_listed_with_their_resources(cluster: ServedCluster) -> None:
+    assert " cpus:100" in list_jobs(cluster)[1]
