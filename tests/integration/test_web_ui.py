@@ -163,7 +163,7 @@ def test_every_view_is_accessible(start_cluster: StartCluster) -> None:
     cluster = start_cluster(masters=1, agents=1)
     run_tasks(cluster, 3)
     views = ["cluster", "jobs", "job/long", "agents", "tasks", "frameworks", "roles", "events"]
-    views.append(f"agent/{cluster.agents[0].agent_id}")
+    views += ["usage", f"agent/{cluster.agents[0].agent_id}"]
     with a_framework(cluster), a_page(cluster.masters[0].http) as page:
         page.get_by_text("4 running").first.wait_for()
         open_view(page, "Frameworks")

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 from axe_playwright_python.sync_playwright import Axe
-from playwright.sync_api import Locator, Page, expect
+from playwright.sync_api import Locator, Page, Route, expect
 
 from tests.harness.cluster.local_cluster import StartCluster
 from tests.harness.programs.browser import a_page, needs_browser
@@ -281,3 +281,35 @@ def test_the_definition_shows_what_the_job_ran(shared_cluster: ClusterFile) -> N
         expect(page.get_by_text("abc123 (dirty)")).to_be_visible()
         page.get_by_text("1 package").click()
         expect(page.get_by_text("six==1.12.0")).to_be_visible()
+
+
+@pytest.mark.long
+def test_the_lists_say_who_uses_what_and_fit_a_laptop(shared_cluster: ClusterFile) -> None:
+    command = f"sleep 1; echo out of luck >&2; exit 3 # {'x' * 300}"
+    with (
+        a_job(shared_cluster, "unlucky", command, role="vision/imaging"),
+        a_page(shared_cluster.masters[0].http) as page,
+    ):
+        connect(shared_cluster.master_addresses).wait(["unlucky"])
+        page.set_viewport_size({"width": 1400, "height": 800})
+
+        def add_gpus(route: Route) -> None:
+            listing = route.fetch().json()
+            for agent in listing["items"]:
+                agent["resources"] += ";gpus:4"
+            route.fulfill(json=listing)
+
+        page.route(re.compile(r"/v1/agents\?"), add_gpus)
+        views = {
+            "agents": ["Requested GPUs", "0 of 4"],
+            "jobs": ["vision/imaging", "memory: 32 MiB", "sleep 1;", ": out of luck"],
+            "usage": ["CPU hours"],
+        }
+        for view, texts in views.items():
+            go(page, view)
+            table = page.get_by_role("region", name=view, exact=True)
+            for text in texts:
+                expect(table).to_contain_text(text)
+            assert table.evaluate("table => table.scrollWidth <= table.clientWidth")
+        page.locator("usage-chart canvas").wait_for()
+        page.unroute_all(behavior="ignoreErrors")

@@ -129,6 +129,8 @@ interface Bodies {
   timeline: Api.Get["/v1/timeline" | "/v1/jobs/{name}/timeline"];
   unfolded: Api.Get["/v1/events"];
   usage: Api.Get[`${Sandbox}/usage`];
+  usage_days: Api.Get["/v1/usage"];
+  usage_sums: Api.Get["/v1/usage"];
   versions: Api.Get["/v1/jobs/{name}/versions"];
 }
 

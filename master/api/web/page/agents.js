@@ -16,6 +16,7 @@ export function agents(state) {
       ["Host", (agent) => agent.name ?? agent.hostname],
       ["Requested cores", (agent) => usage("", "cpus", agent)],
       ["Requested memory", (agent) => usage("", "mem", agent)],
+      items.some((agent) => amountsIn(agent.resources).gpus) && ["Requested GPUs", (agent) => (agent.total.gpus ? usage("", "gpus", agent) : null)],
       ["Busy cores", (agent) => agent.usage ? usage("", "cpus", measured(agent)) : "unknown"],
       ["Used memory", (agent) => agent.usage ? usage("", "mem", measured(agent)) : "unknown"],
       ["CPU wait", cpuWait, true],

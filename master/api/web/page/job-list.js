@@ -1,7 +1,8 @@
 // The search for jobs, and the queue on the first page.
 
+import { duration } from "./chart.js";
 import { badge, bar, can, command, filters, link, loaded, pages, panel, searchField, selectField, table } from "./components.js";
-import { ago, count, number } from "./format.js";
+import { ago, amount, amountsIn, count, number, RESOURCES } from "./format.js";
 import { h } from "./dom.js";
 import { inCluster } from "./operations.js";
 import { leader } from "./state.js";
@@ -22,8 +23,11 @@ export function jobs(state, actions) {
       ["Job", jobName],
       ["State", jobState],
       ["Progress", progress],
-      items.some((job) => job.owner) && ["Owner", (job) => job.owner],
+      ...requestColumns(items),
+      items.some((job) => job.command) && ["Command", (job) => job.command && h("code", { class: "excerpt", title: job.command }, job.command)],
       ["Submitted", (job) => ago(job.submitted_at_ms, state.now)],
+      ["Duration", (job) => job.state !== "waiting" && duration(Math.max(0, (job.ended_at_ms ?? state.now) - job.submitted_at_ms)), true],
+      items.some((job) => job.error) && ["Error", (job) => job.error && h("span", { class: "excerpt", title: job.error }, job.error)],
     ], items, { key: (job) => job.name, label: "jobs", empty: query.text || query.state ? "No job matches." : ["No jobs yet. ", example(state)] })),
     pages(state, response?.data));
 }
@@ -57,11 +61,24 @@ export function queue(state) {
       return lines ? h("ul", { class: "reasons" }, lines.slice(0, 3).map((line) => h("li", {}, line.trim())), lines.length > 3 && h("li", {}, link("more", "job", job.name))) : isWaiting(job) && link("show the reason", "job", job.name);
     };
     return [
-      table([["Job", jobName], ["State", jobState], ["Progress", progress], items.some(reasons) && ["Why it waits", reasons]], items,
+      table([["Job", jobName], ["State", jobState], ["Progress", progress], ...requestColumns(items), items.some(reasons) && ["Why it waits", reasons]], items,
         { key: (job) => job.name, label: "queue", empty: ["No job is running or waiting. ", example(state)] }),
       next && h("p", { class: "sum" }, `These are the newest ${QUEUE_MAX}. Show all `, link("running", "jobs", "", { state: "running" }), " or ", link("waiting", "jobs", "", { state: "waiting" }), " jobs."),
     ];
   }));
+}
+
+/** The columns that say who requests what.
+ * @param {Api.JobRow[]} items @returns {Column<Api.JobRow>[]} */
+function requestColumns(items) {
+  /** @param {Api.JobRow} job */
+  const resources = (job) => h("ul", { class: "amounts" },
+    Object.entries(amountsIn(job.resources ?? "")).map(([name, milli]) => h("li", {}, `${RESOURCES[name] ?? name}: ${amount(name, milli)}`)));
+  return [
+    items.some((job) => job.owner) && ["Owner", (job) => job.owner],
+    items.some((job) => job.role !== "*") && ["Role", (job) => job.role],
+    ["Each instance", resources],
+  ];
 }
 
 /** @param {Api.JobRow} job */

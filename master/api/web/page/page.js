@@ -1,5 +1,6 @@
 // The whole page as a description: header, and the view that the address names.
 
+import { accounting } from "./accounting.js";
 import { attempt } from "./attempt.js";
 import { cluster, leaderLine } from "./cluster.js";
 import { link, panel } from "./components.js";
@@ -15,8 +16,8 @@ import { task } from "./task.js";
 import { tasks } from "./tasks.js";
 
 /** @type {Record<string, (state: State, actions: Actions) => Content>} */
-const VIEWS = { cluster, jobs, job, attempt, agents, agent, tasks, task, frameworks, framework, roles, events };
-const TABS = ["cluster", "jobs", "agents", "tasks", "frameworks", "roles", "events"];
+const VIEWS = { cluster, jobs, job, attempt, agents, agent, tasks, task, frameworks, framework, roles, usage: accounting, events };
+const TABS = ["cluster", "jobs", "agents", "tasks", "frameworks", "roles", "usage", "events"];
 
 /** @param {State} state @param {Actions} actions */
 export function page(state, actions) {

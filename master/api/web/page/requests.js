@@ -1,6 +1,7 @@
 // The requests to the HTTP API that each view needs. See docs/http-api.md.
 
 import { api } from "./api-path.js";
+import { accountingRequests } from "./accounting.js";
 import { attemptRequests } from "./attempt.js";
 import { eventRequests } from "./events.js";
 import { callPolling, queueRequests } from "./job-list.js";
@@ -34,7 +35,7 @@ export function requests(state) {
     case "events":
       return eventRequests(query, ROWS);
     case "jobs":
-      return { jobs: { ...newest("/v1/jobs", { search: query.text ?? "", state: query.state ?? "" }), ...callPolling(state, state.responses.jobs) }, permissions };
+      return { jobs: { ...newest("/v1/jobs", { details: true, search: query.text ?? "", state: query.state ?? "" }), ...callPolling(state, state.responses.jobs) }, permissions };
     case "job":
       return jobRequests(state);
     case "attempt":
@@ -56,6 +57,8 @@ export function requests(state) {
       return { framework: { path: api`/v1/frameworks/${id}`, needs_leader: true, interval_ms: 1000 }, explanation: { path: api`/v1/frameworks/${id}/explanation`, needs_leader: true, interval_ms: 1000 } };
     case "roles":
       return { roles: { path: "/v1/roles", query: { after }, needs_leader: true }, permissions };
+    case "usage":
+      return accountingRequests(query);
     case "frameworks":
       return { frameworks: { path: "/v1/frameworks", query: { after }, ...LIVE } };
     default:

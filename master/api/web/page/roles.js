@@ -16,7 +16,7 @@ export function roles(state) {
   const rows = (data?.items ?? []).map((row) => ({
     ...row, used: amountsIn(row.consumed), offered: amountsIn(row.offered), limit: amountsIn(row.limit), guarantee: amountsIn(row.guarantee),
   }));
-  const names = Object.keys(TITLES).filter((name) => ALWAYS_SHOWN.includes(name) || rows.some((row) => name in row.limit || name in row.guarantee));
+  const names = Object.keys(TITLES).filter((name) => ALWAYS_SHOWN.includes(name) || rows.some((row) => name in row.used || name in row.limit || name in row.guarantee));
   /** @param {string} name @returns {Column<(typeof rows)[number]>} */
   const column = (name) => [TITLES[name], (row) => share(name, row)];
   return panel("Roles", { wide: true, aside: "requested resources, including the roles below each" },
