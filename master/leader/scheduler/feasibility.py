@@ -390,6 +390,13 @@ def _assess_rules(snapshot: Snapshot, wanted: int) -> Verdict:
     return Verdict(times_within(needed, allowed, wanted))
 
 
+def is_at_user_limit(state: LeaderState, job: JobInfo) -> bool:
+    """Return whether no room can help a batch job, because its user must first use less."""
+    if not state.registry.job_rules or job.policy.is_service:
+        return False
+    return assess_limits(Snapshot(state, job), job.min_started).obstacle is Obstacle.USER_LIMIT
+
+
 def find_lasting_obstacle(snapshot: Snapshot) -> Obstacle | None:
     """Return the part of `assess` that would hold even if all other jobs were gone."""
     cluster = snapshot.cluster

@@ -37,6 +37,7 @@ from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.jobs.submission import ControlJob, JobAction
 from trimast.master.registry.services.targets import split_by_version
 from trimast.model.ids import JobName
+from trimast.model.resources import Resources
 
 REQUEUED_MAX: Final = 50
 """The most jobs to reassess, and the most to cancel, in one event loop iteration."""
@@ -119,7 +120,7 @@ def requeue(state: LeaderState, name: JobName, now_ms: int) -> None:
         running = scheduler.number_running(name)
         # Running instances count toward the user's share, whether or not others wait.
         scheduler.queue.count_use(job.info, job.owner, running)
-        use = JobUse(job.owner, job.info.policy.role, job.info.run.template.resources, running)
+        use = JobUse(job.owner, job.info.policy.role, _find_largest_request(job), running)
         if scheduler.usage.set(name, use) and state.registry.job_rules:
             # The user's other jobs may start now, even if no agent has gained room.
             scheduler.searches.woken_at = -1
@@ -148,6 +149,15 @@ def requeue(state: LeaderState, name: JobName, now_ms: int) -> None:
         return  # The job may only lack the agents that have yet to connect to this leader.
     if not _needs_reservation(state.registry.jobs, scheduler, job):
         scheduler.reservations.drop(name)
+
+
+def _find_largest_request(job: JobRecord) -> Resources:
+    """Return what any instance takes at most. During an update, some have earlier versions."""
+    largest = job.info.run.template.resources
+    for version in job.earlier_versions:
+        earlier = version.info.run.template.resources
+        largest += earlier - earlier.common(largest)
+    return largest
 
 
 def _begin_wait(state: LeaderState, job: JobRecord, now_ms: int) -> None:
@@ -312,6 +322,7 @@ def wake_for_room(state: LeaderState) -> None:
             searches.over_quota[role] = quota_now
             # Reservations count against quotas too, but `quota_left` does not include them.
             is_helped = has_released or has_grown(quota_before, quota_now)
+            is_helped |= has_freed and bool(state.registry.job_rules)  # A user may use less.
         if is_helped:
             searches.over_quota.pop(role, None)
             state.allocator.wake(jobs_of(role))

@@ -36,6 +36,7 @@ from trimast.master.leader.scheduler.feasibility import (
     assess_limits,
     count_placeable,
     eligible_agents,
+    is_at_user_limit,
 )
 from trimast.master.leader.scheduler.memory.outlooks import NEVER_MS, Outlooks, Slot
 from trimast.master.leader.scheduler.memory.reservations import Purpose, Reservation
@@ -220,10 +221,26 @@ def _postpone(state: LeaderState, name: JobName) -> None:
     state.jobs.reservations.review_by(now_ms)
 
 
+def _postpone_limited(state: LeaderState) -> None:
+    """Pass over the first claimants whose users are at a limit, without a search for room."""
+    examined = 0
+    while examined < EXAMINED_MAX:
+        claims = state.jobs.waiting.starving.list_strongest()
+        jobs = filter(None, (state.registry.jobs.records.get(claim.name) for claim in claims))
+        limited = [job.info.name for job in jobs if is_at_user_limit(state, job.info)]
+        if not limited:
+            return
+        for name in limited:
+            _postpone(state, name)
+        examined += len(claims)
+
+
 def _reserve_for_starving(state: LeaderState, services: _GetServices) -> Steps[None]:
     """Reserve room for the starving jobs with the strongest claims."""
     for _ in range(ATTEMPTS_MAX):
         yield from _rank_starving(state)
+        if state.registry.job_rules:
+            _postpone_limited(state)
         has_tried = yield from _try_next_claim(state, services)
         if not has_tried:
             return

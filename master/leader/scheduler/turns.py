@@ -48,7 +48,7 @@ WASTED_CHECKS_MAX: Final = 700
 WATCHED_MAX: Final = 32
 READ_AHEAD: Final = 10
 """How many unread jobs a search reads when it reaches their bookmark."""
-_QUOTAS: Final = {Obstacle.QUOTA, Obstacle.GUARANTEES}
+_QUOTAS: Final = {Obstacle.QUOTA, Obstacle.GUARANTEES, Obstacle.USER_LIMIT}
 
 
 class Turn(NamedTuple):

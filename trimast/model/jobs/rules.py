@@ -89,7 +89,8 @@ def find_defaults(rules: Mapping[str, JobRules], role: str, *, is_service: bool)
     defaults: dict[str, Any] = {}
     for name, field in (("cpus", "cpus"), ("mem", "memory")):
         given = (each.default.amounts.milli(name) for each in applying)
-        maxima = filter(None, (each.job_max.amounts.milli(name) for each in applying))
+        bounds = (bound for each in applying for bound in (each.job_max, each.user_limit))
+        maxima = filter(None, (bound.amounts.milli(name) for bound in bounds))
         if milli := next(filter(None, given), None):
             defaults[field] = min([milli, *maxima]) / 1000
     times_ms = [each.job_max.time_ms for each in applying if each.job_max.time_ms]

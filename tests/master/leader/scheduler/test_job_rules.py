@@ -84,6 +84,38 @@ def test_a_user_at_the_limit_gets_no_reservation(cluster: JobCluster) -> None:
     assert count_cpus(cluster) == {"ben": 3, "ada": 3}
 
 
+def test_a_user_at_the_limit_lends_the_guarantee_of_the_role(cluster: JobCluster) -> None:
+    cluster.set_role("lab", guarantee="cpus:8", user_limit="cpus:2")
+    submit(cluster, "ben", "flood", count=100)
+    submit(cluster, "ada", "other", count=60, role="other")
+    cluster.wait(2_000)
+    for task_id in cluster.all_running[:4]:
+        cluster.end(task_id, wait_ms=1_500)
+        assert count_cpus(cluster) == {"ben": 2, "ada": 6}
+
+
+def test_a_queue_at_its_limit_delays_no_reservation(cluster: JobCluster) -> None:
+    cluster.set_role("lab", user_limit="cpus:4")
+    submit(cluster, "ben", "running", count=4)
+    submit(cluster, "eva", "running-too", count=3)
+    for number in range(100):
+        submit(cluster, "ben", f"waiting{number}")
+    submit(cluster, "ada", "large", cpus=4)
+    cluster.skip(301_000)
+    cluster.wait(2_000)
+    assert "large" in cluster.leader.state.jobs.reservations.by_job
+
+
+def test_an_update_does_not_hide_what_a_service_still_uses(cluster: JobCluster) -> None:
+    cluster.set_role("/", user_limit="cpus:4")
+    submit(cluster, "ben", "web", service=True, count=2, cpus=2)
+    cluster.settle(500)
+    submit(cluster, "ben", "web", service=True, count=2, cpus=0.01)
+    submit(cluster, "ben", "batch", count=4)
+    cluster.wait(1_000)
+    assert count_cpus(cluster)["ben"] <= 4
+
+
 def test_a_new_maximum_stops_starts_until_it_is_lifted(cluster: JobCluster) -> None:
     submit(cluster, "ben", "flood", count=100)
     cluster.set_role("lab", job_max="time:1h")
