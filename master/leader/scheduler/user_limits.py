@@ -2,15 +2,23 @@
 
 from collections import Counter
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple, Protocol
 
+from trimast.master.leader.allocator.ledger import OfferLedger
+from trimast.master.leader.scheduler.state import JobScheduler
 from trimast.master.registry.access.ownership import owner_of_framework
+from trimast.master.registry.state import RegistryState
 from trimast.model.framework import is_within_role
 from trimast.model.jobs.info import JOBS
 from trimast.model.jobs.rules import CLUSTER, list_rules
 
-if TYPE_CHECKING:  # The state gives these functions to its allocator.
-    from trimast.master.leader.state import LeaderState
+
+class _State(Protocol):
+    """The parts of `LeaderState`, which gives these functions to its allocator."""
+
+    registry: RegistryState
+    ledger: OfferLedger
+    jobs: JobScheduler
 
 
 class UserLimit(NamedTuple):
@@ -22,7 +30,7 @@ class UserLimit(NamedTuple):
     limit: int
 
 
-def list_user_limits(state: "LeaderState", owner: str, role: str) -> Iterator[UserLimit]:
+def list_user_limits(state: _State, owner: str, role: str) -> Iterator[UserLimit]:
     """Yield the limits on an owner's work in a role. Open offers count as used."""
     for scope, rules in list_rules(state.registry.job_rules, role):
         if bounds := rules.user_limit.amounts.each:
@@ -31,7 +39,7 @@ def list_user_limits(state: "LeaderState", owner: str, role: str) -> Iterator[Us
                 yield UserLimit(scope, bound.name, used[bound.name], bound.milli)
 
 
-def find_user_headroom(state: "LeaderState", owner: str, role: str) -> dict[str, int]:
+def find_user_headroom(state: _State, owner: str, role: str) -> dict[str, int]:
     """Return the thousandths that are left of each limited resource. They may be negative."""
     left: dict[str, int] = {}
     for _, name, used, limit in list_user_limits(state, owner, role):
@@ -39,7 +47,7 @@ def find_user_headroom(state: "LeaderState", owner: str, role: str) -> dict[str,
     return left
 
 
-def _count_usage(state: "LeaderState", owner: str, scope: str) -> Counter[str]:
+def _count_usage(state: _State, owner: str, scope: str) -> Counter[str]:
     parts = list(state.jobs.usage.by_owner.get(owner, {}).items())
     for framework_id, held in state.ledger.held.items():
         if framework_id != JOBS and owner_of_framework(state.registry, framework_id) == owner:
