@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from trimast.auth.principal import current_user
 from trimast.master.api.errors import ApiError
 from trimast.master.api.router import Call
-from trimast.master.registry.jobs.names import choose_key, find_named, list_namesakes, refer_to
+from trimast.master.registry.jobs.names import find_named, list_namesakes, refer_to
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import JobName
@@ -48,30 +48,36 @@ def show_name(registry: RegistryState, key: str) -> str:
     return refer_to(registry, registry.owner_name(current_user()), job)
 
 
-def bind_names(call: Call, info: JobInfo, user: str) -> JobInfo:
-    """Return a job that is submitted for a user, with keys in the place of all names.
+def bind_names(call: Call, info: JobInfo, key: JobName) -> JobInfo:
+    """Return a submitted job with its key, and with those of its dependencies.
 
     Raises:
         ApiError: A dependency is unknown.
     """
-    key = choose_key(call.registry, user, info)
-    known = call.registry.jobs.records.get(key)
-    # A job can be submitted again after its dependencies are gone.
-    earlier = () if known is None else known.info.policy.after
-    gone = (each.job for each in earlier if call.registry.jobs.find(each.job) is None)
-    keys = {name_of(key): key for key in gone}
+    keys = _find_removed_dependencies(call.registry, key)
     policy = info.policy
     for name in (dependency.job for dependency in policy.after):
         if other := find_named(call.registry, call.user, name):
             keys[name] = other.info.name
         elif name not in keys:
             field = "input_from" if name in policy.input_from else "after"
-            problems = (f"{field}: there is no job {name:.250}", _suggest_name(call, name))
-            raise ApiError(400, "; ".join(filter(None, problems)))
+            error = f"{field}: there is no job {name:.250}"
+            if advice := _suggest_name(call, name):
+                error += f"; {advice}"
+            raise ApiError(400, error)
     return replace(info, name=key).with_policy(
         after=tuple(replace(dependency, job=keys[dependency.job]) for dependency in policy.after),
         input_from=tuple(dict.fromkeys(keys[name] for name in policy.input_from)),
     )
+
+
+def _find_removed_dependencies(registry: RegistryState, key: JobName) -> dict[str, JobName]:
+    """Return their keys by name. A job can be submitted again after its dependencies are gone."""
+    known = registry.jobs.records.get(key)
+    if known is None:
+        return {}
+    keys = (dependency.job for dependency in known.info.policy.after)
+    return {name_of(other): other for other in keys if registry.jobs.find(other) is None}
 
 
 def _suggest_name(call: Call, name: str) -> str | None:

@@ -214,11 +214,12 @@ class JobRoutes:
         job = await self._parse(body, {})
         principal = current_principal()
         async with self._names.hold(job.name):  # Otherwise two users could choose the same key.
-            role = _choose_role(call, job, choose_key(call.registry, owner or call.user, job))
+            key = choose_key(call.registry, owner or call.user, job)
+            role = _choose_role(call, job, key)
             rules = call.registry.job_rules
             if defaults := find_defaults(rules, role, is_service=job.policy.is_service):
                 job = await self._parse(body, defaults)
-            job = bind_names(call, job.with_policy(role=role), owner or call.user)
+            job = bind_names(call, job.with_policy(role=role), key)
             job = bind_stored_files(call.registry, job, principal.uploader)
             if known := call.registry.jobs.records.get(job.name):
                 job = await keep_grace_of_1_0(job, known.info, body)
