@@ -41,7 +41,7 @@ from trimast.process.clock import monotonic_ms
 from trimast.replication.replicated_log import LogStatus, PeerStatus
 
 CRON_JOBS_MAX: Final = 500
-"""How many cron jobs have a series of their own."""
+"""The maximum number of cron jobs with a separate time series."""
 OTHER_ROLES_MAX: Final = 500
 """How many roles without settings have series. Users can create any number of them."""
 _RESOURCES: Final = (

@@ -102,7 +102,7 @@ class JobRequest(NamedTuple):
 
     @property
     def stays_in_sandbox(self) -> bool:
-        """Whether it runs in its sandbox even if it inherits the environment."""
+        """Whether the job runs in its sandbox even on a local cluster."""
         return not self.cwd and bool(self.outputs or self.has_inputs or self.checkpoint)
 
     @property

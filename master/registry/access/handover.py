@@ -347,9 +347,8 @@ class HandOverJobs(JobCommand):
             return
         if job.hold_cause is HoldCause.PERMISSIONS:
             ControlJob(name, JobAction.RELEASE).apply(state, commit)
-        if job.owner != before.owner and _can_restart_unnoticed(
-            job, state.jobs.number_running(name)
-        ):
+        has_new_owner = job.owner != before.owner
+        if has_new_owner and _can_restart_unnoticed(job, state.jobs.number_running(name)):
             ControlJob(name, JobAction.RESTART).apply(state, commit)
 
 

@@ -81,8 +81,9 @@ def _list_notices(summary: Summary, limit: int | None) -> list[_Notice]:
         notices.append(_Notice(line, (line, summary.packages)))
     if summary.omissions:
         line = _describe_omissions(summary, limit, is_python=False)
-        is_missed = any(each.is_mentioned or each.cause in _COMMANDS for each in summary.omissions)
-        notices.append(_Notice(line, None if is_missed else summary.omissions))
+        is_broken = any(omission.cause in _COMMANDS for omission in summary.omissions)
+        is_mentioned = any(omission.is_mentioned for omission in summary.omissions)
+        notices.append(_Notice(line, None if is_broken or is_mentioned else summary.omissions))
     if summary.unsent:
         notices.append(_Notice(_describe_unsent(summary.unsent, limit)))
     return notices
