@@ -144,13 +144,14 @@ def _place(
         elif instance is None or not (instance.avoid or instance.is_running):
             new.append(number)
         elif limit > 0:
-            avoid = instance.avoid
-            may_return = state.clock_ms(now_ms) >= avoids_until_ms(state, job, instance)
             if instance.is_running:
                 # This start gives up an attempt that may still work, so it must not fail itself.
-                avoid = _list_faulty_agents(state, snapshot, now_ms)
-                may_return = False
-            agent_id = placer.place_again(avoid, may_return=may_return)
+                faulty = _list_faulty_agents(state, snapshot, now_ms)
+                agent_id = placer.place_again((*faulty, *instance.avoid), may_return=False)
+                agent_id = agent_id or placer.place_again(faulty, may_return=False)
+            else:
+                may_return = state.clock_ms(now_ms) >= avoids_until_ms(state, job, instance)
+                agent_id = placer.place_again(instance.avoid, may_return=may_return)
             if agent_id is None:
                 state.jobs.waiting.back_off(job.name)
             else:

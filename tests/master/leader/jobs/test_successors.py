@@ -11,6 +11,7 @@ from trimast.master.registry.jobs.records import JobState
 from trimast.master.registry.jobs.submission import JobAction
 from trimast.master.views.services.addresses import serving_task
 from trimast.model.ids import AgentId, JobName
+from trimast.model.task_lifecycle import TaskState
 
 JOB = JobName("job")
 AWAY = AgentId("a1")
@@ -85,6 +86,19 @@ def test_an_agent_that_returns_during_the_commit_has_its_attempt_killed() -> Non
     cluster.release_log()
     assert list_started(cluster) == ["job.0.0", "job.0.1"]
     assert cluster.killed == {"job.0.0"}
+
+
+def test_a_successor_avoids_an_agent_on_which_the_instance_has_failed() -> None:
+    cluster = JobCluster()
+    cluster.connect("a2", an_agent(cpus=1))
+    cluster.submit(retries=1, strategy="pack")
+    cluster.connect(AWAY, an_agent(cpus=1))
+    cluster.end("job.0.0", state=TaskState.FAILED, wait_ms=5_000)
+    spare = cluster.connect("a3", an_agent(cpus=4))
+    cluster.wait(2_000)
+    cluster.disconnect(AWAY)
+    cluster.wait(OUTAGE_MS)
+    assert list(cluster.running[spare]) == ["job.0.2"]
 
 
 def test_only_the_successor_gets_the_quota_of_an_attempt() -> None:
