@@ -4,14 +4,13 @@ See docs/scheduling.md for their definitions.
 """
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
+from tests.harness.leader.rule_invariants import is_admitted, is_within, list_uses, rules_left
 from trimast.master.leader.scheduler import starts as scheduling
-from trimast.master.leader.scheduler.memory.queue import QueuePolicy
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.clock import ClusterMs
-from trimast.master.registry.command import Command
 from trimast.master.registry.jobs.records import Instance, JobRecord, JobState, StopReason
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.starts import StartInstances
@@ -23,7 +22,7 @@ from trimast.model.ids import AgentId, JobName, TaskKey
 from trimast.model.jobs.choices import Strategy
 from trimast.model.jobs.info import JOBS, JobInfo, has_writable_volume, host_volumes_of, task_id_of
 from trimast.model.jobs.volumes import VolumeKey
-from trimast.model.ports import as_resources, number_of_ports
+from trimast.model.ports import number_of_ports
 from trimast.model.resources import Resources, total_of
 from trimast.model.task_lifecycle import TaskState
 
@@ -55,10 +54,6 @@ def current(registry: RegistryState, tasks: Iterable[TaskRecord], job: JobInfo) 
         bool(i and i.is_running and i.attempt == each.attempt) or registry.jobs.is_outgoing(each)
         for each, i in found
     )
-
-
-def is_within(role: str, ancestor: str) -> bool:
-    return f"{role}/".startswith(f"{ancestor}/")
 
 
 def quota_left(
@@ -112,8 +107,8 @@ def check_limits(registry: RegistryState, started: Iterable[TaskRecord], since: 
         on_agent = [each for each in tasks if each.agent_id == task.agent_id]
         used = total_of(each.info.resources for each in on_agent)
         given_up = given_up_agents(registry)
-        counted = (other for other in tasks if other.agent_id not in given_up)
-        recent = charged(registry, (other for other in counted if other.fence > since))
+        counted = [t for t in tasks if t.agent_id not in given_up and t.fence > since]
+        recent = charged(registry, counted)
         for holds, limit in (
             (current(registry, tasks, job) <= job.policy.max_parallel, "max_parallel"),
             (len(of_job(on_agent, job)) <= (job.policy.max_per_agent or 999), "max_per_agent"),
@@ -123,6 +118,8 @@ def check_limits(registry: RegistryState, started: Iterable[TaskRecord], since: 
             ),
             (agent.info.resources.covers(used), "the agent's resources"),
             (quota_left(registry, job, recent) >= 0, "a quota"),
+            (rules_left(registry, job, list_uses(registry, counted)) >= 0, "a rule"),
+            (is_admitted(agent, job, task.launched_clock_ms), "a rule of its agent"),
         ):
             require(holds, "limits", f"{task.info.task_id} violates {limit}")
 
@@ -152,8 +149,10 @@ def room_on(
     state: LeaderState, job: JobInfo, agent_id: AgentId, free: Resources, running: int
 ) -> int:
     """Return how many more instances an agent allows beside those that are running there."""
-    attributes = state.registry.agents[agent_id].attributes
-    if not all(each.accepts(attributes) for each in job.policy.constraints):
+    agent = state.registry.agents[agent_id]
+    if not all(each.accepts(agent.attributes) for each in job.policy.constraints):
+        return 0
+    if not is_admitted(agent, job, state.clock_ms(state.now_ms)):
         return 0
     link = state.agents.link_of[agent_id]
     container = job.run.template.container
@@ -186,7 +185,8 @@ def room_for(
         free = free - total_of(taken) if taken else free
         room += room_on(state, job, agent_id, free, len(of_job(here, job)))
     used = charged(registry, tasks) + [(each.role, each.resources) for each in offered]
-    return min(room, quota_left(registry, job, used))
+    allowed = rules_left(registry, job, list_uses(registry, tasks))
+    return min(room, quota_left(registry, job, used), allowed)
 
 
 def check_strategy(
@@ -214,7 +214,7 @@ def check_strategy(
         for each in ready_agents(state)
         if each not in failing
         and each not in reserved
-        and each not in _kept_for_others(registry, job)
+        and each not in kept_for_others(registry, job)
         and room_on(state, job, each, state.ledger.accounts[each].free, running[each])
     ]
     instances = registry.jobs.instances.get(job.name, {})
@@ -338,7 +338,7 @@ def _has_unstarted(registry: RegistryState, job: JobRecord) -> bool:
     return next_version(registry.jobs, job.info.name, next(job.never_tried)) == job.version
 
 
-def _all_versions(registry: RegistryState) -> Iterator[JobRecord]:
+def all_versions(registry: RegistryState) -> Iterator[JobRecord]:
     for job in registry.jobs.records.values():
         yield from split_by_version(registry.jobs, job)
 
@@ -424,7 +424,7 @@ def _fits_new_volumes(registry: RegistryState, job: JobInfo, agent_id: AgentId) 
     return 1000 * (used_mib + needed_mib) <= disk_milli
 
 
-def _barred_by_volumes(registry: RegistryState, job: JobRecord, before_ms: int) -> set[AgentId]:
+def barred_by_volumes(registry: RegistryState, job: JobRecord, before_ms: int) -> set[AgentId]:
     """Return the agents on which their volumes let none of the due instances start."""
     if not job.info.run.claims:
         return set()
@@ -441,7 +441,7 @@ def _barred_by_volumes(registry: RegistryState, job: JobRecord, before_ms: int) 
     return _agents_without_data(registry, job.info, without_writer)
 
 
-def _kept_for_others(registry: RegistryState, job: JobInfo) -> set[AgentId]:
+def kept_for_others(registry: RegistryState, job: JobInfo) -> set[AgentId]:
     """Return the agents that keep room for another service that waits for its data there."""
     return {
         volume.agent_id
@@ -451,127 +451,6 @@ def _kept_for_others(registry: RegistryState, job: JobInfo) -> set[AgentId]:
         for number in (*registry.jobs.waiting.get(other.info.name, ()), *other.never_tried)
         for volume in _volumes_of(registry, other.info, number)
     }
-
-
-def check_order(
-    state: LeaderState,
-    proposed: Sequence[StartInstances],
-    in_flight: Sequence[Command],
-    reserved: Mapping[JobName, Collection[AgentId]],
-    clock_ms: ClusterMs,
-) -> None:
-    """Check that no start of one iteration has taken room that a job before it could use.
-
-    Args:
-        in_flight: The undecided proposals of earlier iterations.
-        reserved: The agents of each reservation before the iteration.
-    """
-    registry = state.registry
-    tasks = holding(registry)
-    earlier = [command for command in in_flight if isinstance(command, StartInstances)]
-    changing = {getattr(command, "job", None) for command in in_flight}
-    free = {agent_id: state.ledger.accounts[agent_id].free for agent_id in ready_agents(state)}
-    due_ms = clock_ms - 2 * state.settings.tick_ms  # A retry returns to the queue with a tick.
-    for at, start in reversed(list(enumerate(proposed))):
-        job = registry.jobs.records[start.job].at_version(start.version)
-        for on in start.starts:
-            taken = job.info.run.template.resources.times(len(on.numbers)) + as_resources(on.ports)
-            free[on.agent_id] += taken
-        uses = _list_uses(registry, tasks, [*earlier, *proposed[:at]])
-        starting = changing | {other.job for other in proposed[: at + 1]}
-        used = charged(registry, (task for task in tasks if task.framework_id != JOBS))
-        used += [(user.info.policy.role, resources) for user, resources in uses]
-        used += [
-            (held.offer.role, held.offer.resources) for held in state.ledger.open_offers.values()
-        ]
-        for rival in _all_versions(registry):
-            info = rival.info
-            if rival.ended_at_ms is not None or info.name in starting:
-                continue
-            if not _goes_before(state, rival, job, uses):
-                continue
-            rooms = _list_rooms(state, rival, free, reserved, due_ms)
-            if not any(rooms.get(on.agent_id) for on in start.starts):
-                continue
-            quota = quota_left(registry, info, used)
-            if quota < float("inf") and reserved.keys() - {info.name}:
-                continue
-            if min(quota, sum(rooms.values())) < info.min_started:
-                continue
-            if not is_due(registry, rival, due_ms) or is_choosy(
-                registry, rival, due_ms, float("inf")
-            ):
-                continue
-            is_withheld = _is_withheld(state, info, list(registry.jobs.records.values()))
-            require(is_withheld, "order", f"{start.job} overtakes {info.name}")
-
-
-_Uses = list[tuple[JobRecord, Resources]]
-
-
-def _list_uses(
-    registry: RegistryState, tasks: list[TaskRecord], starts: list[StartInstances]
-) -> _Uses:
-    """Return the job and the resources of each instance that runs or is proposed."""
-    records = registry.jobs.records
-    uses = [
-        (records[task.instance_id.job], task.info.resources)
-        for task in tasks
-        if task.framework_id == JOBS and task.instance_id.job in records
-    ]
-    for start in starts:
-        if start.job in records:
-            job = records[start.job].at_version(start.version)
-            uses += [(job, job.info.run.template.resources)] * len(start.numbers)
-    return uses
-
-
-def _goes_before(state: LeaderState, rival: JobRecord, job: JobRecord, uses: _Uses) -> bool:
-    """Return whether the rival is first, however CPUs are weighed against other resources."""
-    role = job.info.policy.role
-    if rival.info.policy.role != role:
-        return False
-    if rival.info.policy.priority != job.info.policy.priority:
-        return rival.info.policy.priority > job.info.policy.priority
-    is_older = rival.index < job.index
-    if state.settings.job_order is QueuePolicy.AGE:
-        return is_older
-    if state.settings.job_order is QueuePolicy.NEED:
-        return is_older and job.info.run.template.resources.covers(
-            rival.info.run.template.resources
-        )
-    if any(user.info.name == rival.info.name for user, _ in uses):
-        return False
-    is_running = state.registry.jobs.number_running(job.info.name) > 0
-    if rival.owner == job.owner:
-        return is_older or is_running
-    active = {user.owner for user, _ in uses if user.info.policy.role == role}
-    return rival.owner not in active and (is_older or job.owner in active)
-
-
-def _list_rooms(
-    state: LeaderState,
-    job: JobRecord,
-    free: Mapping[AgentId, Resources],
-    reserved: Mapping[JobName, Collection[AgentId]],
-    due_ms: int,
-) -> dict[AgentId, int]:
-    """Return how many instances a job is clearly entitled to on each agent."""
-    registry, info = state.registry, job.info
-    running = registry.jobs.running_on(info.name)
-    rooms = {
-        agent_id: room_on(state, info, agent_id, resources, running.get(agent_id, 0))
-        for agent_id, resources in free.items()
-    }
-    if not any(rooms.values()) or state.jobs.failing.of(info.name):
-        return {}
-    barred = _barred_by_volumes(registry, job, due_ms) | _kept_for_others(registry, info)
-    for holder in reserved.keys() - {info.name}:
-        left = state.jobs.reservations.by_job.get(holder)
-        is_unchanged = left is not None and set(left.agents) == reserved[holder]
-        if not is_unchanged or not _can_backfill(state, info, holder):
-            barred.update(reserved[holder])
-    return {agent_id: room for agent_id, room in rooms.items() if agent_id not in barred}
 
 
 class Stall(NamedTuple):
@@ -589,7 +468,7 @@ def find_stalls(state: LeaderState, before_ms: int, *, offers: bool) -> Iterator
         offers: Whether open offers count as used resources.
     """
     registry, tasks = state.registry, holding(state.registry)
-    due = [job for job in _all_versions(registry) if is_due(registry, job, before_ms)]
+    due = [job for job in all_versions(registry) if is_due(registry, job, before_ms)]
     possible = [job for job in due if can_start(state, job.info, [], offers=False)]
     reserving = set(state.jobs.reservations.by_job)
     for name in sorted(reserving):
@@ -600,18 +479,18 @@ def find_stalls(state: LeaderState, before_ms: int, *, offers: bool) -> Iterator
             yield Stall("work conservation", name, "cannot use its reservation")
     for job in possible:
         info, name = job.info, job.info.name
-        barred = _barred_by_volumes(registry, job, before_ms) | _kept_for_others(registry, info)
+        barred = barred_by_volumes(registry, job, before_ms) | kept_for_others(registry, info)
         if name not in state.jobs.queue:
             # Only tasks that never exit by themselves may keep a job from waiting for its turn.
             lasting = [each for each in tasks if _is_lasting(registry, each, info)]
             if can_start(state, info, lasting, offers=False, barred=barred):
                 yield Stall("progress", name, "could run, but is not in the queue")
-        is_held_back = any(not _can_backfill(state, info, other) for other in reserving - {name})
+        is_held_back = any(not can_backfill(state, info, other) for other in reserving - {name})
         if is_held_back or state.jobs.failing.of(name):
             continue
         if not can_start(state, info, tasks, offers=offers, barred=barred):
             continue
-        if _is_withheld(state, info, possible):
+        if is_withheld(state, info, possible):
             continue
         if not is_choosy(registry, job, before_ms, float("inf")):
             yield Stall("work conservation", name, "waits beside free resources")
@@ -619,7 +498,7 @@ def find_stalls(state: LeaderState, before_ms: int, *, offers: bool) -> Iterator
             yield Stall("progress", name, "never stops waiting for another agent")
 
 
-def _can_backfill(state: LeaderState, job: JobInfo, holder: JobName) -> bool:
+def can_backfill(state: LeaderState, job: JobInfo, holder: JobName) -> bool:
     """Return whether a job is clearly entitled to all the room that is reserved for another."""
     reservation = state.jobs.reservations.by_job[holder]
     template = job.run.template
@@ -637,10 +516,10 @@ def _is_lasting(registry: RegistryState, task: TaskRecord, waiting: JobInfo) -> 
     return job is None or job.info.policy.is_service or job.info.name == waiting.name
 
 
-def _is_withheld(state: LeaderState, job: JobInfo, possible: list[JobRecord]) -> bool:
+def is_withheld(state: LeaderState, job: JobInfo, possible: list[JobRecord]) -> bool:
     """Return whether another role with a guarantee has a use for resources."""
     registry = state.registry
-    retrying = (other.info for other in _all_versions(registry) if _waiting(registry, other))
+    retrying = (other.info for other in all_versions(registry) if _waiting(registry, other))
     wanting = [each.info.policy.role for each in possible]
     wanting += [each.policy.role for each in retrying if can_start(state, each, [], offers=False)]
     wanting += [role for each in registry.frameworks.values() for role in each.info.roles]
@@ -660,7 +539,7 @@ def find_unfinished(state: LeaderState, clock_ms: ClusterMs) -> list[JobName]:
         for name, job in registry.jobs.records.items()
         if is_due(registry, job, clock_ms) or (name in registry.jobs.waiting and not job.cancelled)
         if _fits_beside_its_data(state, job)
-        if not _is_withheld(state, job.info, []) or _fits_beside_guarantees(state, job.info)
+        if not is_withheld(state, job.info, []) or _fits_beside_guarantees(state, job.info)
     ]
 
 

@@ -7,6 +7,7 @@ import pytest
 
 from tests.harness.leader import invariants
 from tests.harness.leader.backfill_monitor import BackfillMonitor
+from tests.harness.leader.order_invariant import check_order
 from tests.harness.registry.census import check_census
 from trimast.master.leader import takeover
 from trimast.master.leader.dispatch import Leader
@@ -83,9 +84,7 @@ class OrderedLeader(Leader):
         commands = [effect.entry.command for effect in effects if isinstance(effect, Propose)]
         proposed = [command for command in commands if isinstance(command, StartInstances)]
         if proposed and state.epoch == state.registry.epoch:
-            invariants.check_order(
-                state, proposed, self._undecided, reserved, state.clock_ms(now_ms)
-            )
+            check_order(state, proposed, self._undecided, reserved, state.clock_ms(now_ms))
         self._undecided += commands
         return effects
 

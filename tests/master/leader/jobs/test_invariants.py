@@ -36,6 +36,7 @@ from tests.harness.leader.random_cluster import (
 )
 from tests.harness.leader.random_jobs import CHOICES, DRAWN_SEPARATELY, OF_TEAMS
 from tests.harness.leader.rollout_coverage import SITUATIONS, RolloutCoverage
+from tests.harness.leader.rules_run import RandomRulesRun
 from tests.simulation.seeds import with_long
 from trimast.master.leader.scheduler import feasibility, queue_updates, starts
 from trimast.master.leader.scheduler import state as scheduler
@@ -76,6 +77,13 @@ def test_the_invariants_hold(seed: int) -> None:
         check_isolation(history, beside)
         is_same = place_beside_rivals(seed, rivals=0) == place_beside_rivals(seed, rivals=3)
         require(is_same, "strategy", "waiting jobs of other roles have changed a placement")
+
+
+@pytest.mark.parametrize("seed", with_long(SEEDS, short=4))
+def test_the_invariants_hold_under_rules(seed: int) -> None:
+    run = RandomRulesRun(seed)
+    run.run()
+    run.check_progress()
 
 
 def test_a_replacement_may_use_the_quota_of_an_agent_that_was_given_up() -> None:
