@@ -59,6 +59,7 @@ from trimast.master.registry.state import RegistryState
 from trimast.model.ids import JobName
 from trimast.model.jobs.additions import find_required_version
 from trimast.model.jobs.info import JOBS, JobInfo
+from trimast.model.jobs.rules import list_limiting_scopes
 from trimast.model.refusal import RefusalReason, Refused
 
 
@@ -657,9 +658,16 @@ class FinishUpdate(JobCommand):
 
 
 def _validate_role(state: RegistryState, job: JobRecord, info: JobInfo) -> str | None:
-    """A shared job would get another owner with its role, which takes a handover."""
-    is_fixed = job.info.policy.is_shared or not state.has_rules_of_2_0
-    if not is_fixed or info.policy.role == job.info.policy.role:
+    """Refuse a new role where that takes a handover.
+
+    A shared job would get another owner with it. Running instances would leave a user's limit.
+    """
+    roles = (job.info.policy.role, info.policy.role)
+    if roles[0] == roles[1]:
+        return None
+    before, after = (list_limiting_scopes(state.job_rules, role) for role in roles)
+    leaves_limit = before != after and info.name in state.jobs.running
+    if state.has_rules_of_2_0 and not job.info.policy.is_shared and not leaves_limit:
         return None
     return (
         f"there is a job {info.name} with another `role`; choose a new name, or have an"

@@ -79,6 +79,11 @@ def list_rules(rules: Mapping[str, JobRules], role: str) -> list[tuple[str, JobR
     return [(scope, rules[scope]) for scope in scopes if scope in rules]
 
 
+def list_limiting_scopes(rules: Mapping[str, JobRules], role: str) -> list[str]:
+    """Return the scopes whose `user_limit` counts the work in a role."""
+    return [scope for scope, each in list_rules(rules, role) if each.user_limit != NO_BOUNDS]
+
+
 def describe_scope(scope: str) -> str:
     return "the cluster" if scope == CLUSTER else f"role {scope}"
 
