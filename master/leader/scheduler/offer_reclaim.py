@@ -1,7 +1,6 @@
 """Starts waiting instances on resources that frameworks were offered and do not use."""
 
 from collections.abc import Iterable
-from functools import partial
 from itertools import islice
 from typing import Final, NamedTuple
 
@@ -94,7 +93,7 @@ class _Comparison:
         """Advance the search of a role, and return the offers to rescind if it finds a job."""
         self.checks += CHECKS_PER_JOB
         tree = self._state.jobs.queue.tree_of(role)
-        found = search.step(tree, partial(self._is_met, role))
+        found = search.step(tree, lambda need, _user: self._is_met(role, need))
         if isinstance(found, JobClass):
             search.rule_out(found)
             return self._compare_job(found.head)

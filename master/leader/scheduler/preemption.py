@@ -28,6 +28,7 @@ from trimast.master.leader.scheduler.memory.preemption import PreemptionSearch
 from trimast.master.leader.scheduler.memory.reservations import Purpose, Reservation, Reservations
 from trimast.master.leader.scheduler.queue_updates import first_in_line
 from trimast.master.leader.scheduler.stored_reservations import list_changed_records
+from trimast.master.leader.scheduler.user_limits import UserLimitFilter
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.records import JobRecord, StopReason
 from trimast.master.registry.jobs.reports import StopInstances
@@ -86,7 +87,9 @@ def _find_claimants(state: LeaderState, now_ms: int) -> Iterator[JobName]:
     for role in scheduler.queue.roles:
         is_short = order.is_below_guarantee(role)
         # This bounds the work. A job further back cannot preempt until it has moved up.
-        names = islice(scheduler.queue.of(role), JOBS_PER_ROLE_MAX)
+        names = islice(
+            scheduler.queue.of(role, UserLimitFilter(state, role).admits), JOBS_PER_ROLE_MAX
+        )
         for job in filter(None, map(jobs.records.get, names)):
             priority = job.info.policy.priority
             if not is_short and priority - lowest.get(role, priority) < PRIORITY_DISTANCE:

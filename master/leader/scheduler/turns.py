@@ -22,6 +22,7 @@ from trimast.master.leader.scheduler.queue_updates import (
     withdraw,
 )
 from trimast.master.leader.scheduler.starts import STARTED_MAX, find_quantum, try_to_start
+from trimast.master.leader.scheduler.user_limits import UserLimitFilter
 from trimast.master.leader.state import LeaderState
 from trimast.master.leader.takeover import read_band
 from trimast.master.registry.jobs.dependencies import is_blocked, pending_inputs
@@ -103,6 +104,7 @@ class _JobFinder:
         self._now_ms = now_ms
         self._search = _resume_search(state, role)
         self._obstacles: dict[Need, Obstacle | None] = {}
+        self._user_limits = UserLimitFilter(state, role)
         self._own_checks = 1
         self._earlier_checks = self._count_index_checks()
         self._is_over = False
@@ -179,9 +181,12 @@ class _JobFinder:
         else:
             self._end_turn()
 
-    def _is_met(self, section: Section, need: Need) -> bool:
+    def _is_met(self, section: Section, need: Need, user: str) -> bool:
         if need.resources.is_empty:
             return True
+        if not self._user_limits.admits(need, user):
+            self._note_obstacle(Obstacle.USER_LIMIT)
+            return False
         if need not in self._obstacles:
             obstacle = self._find_obstacle(imagine_job(need, self._role))
             self._obstacles[need] = obstacle
@@ -289,6 +294,7 @@ class _JobFinder:
             # Free resources cannot help the role, so it sleeps until a quota grows.
             withdraw(self._state, self._role, self._now_ms)
             searches.over_quota[self._role] = quota_left(self._state, self._role)
+            searches.for_room[self._role] = search  # A submission need not repeat it.
         elif search.wasted_checks:
             search.wasted_checks = 0  # Its results spare new jobs the effort, until room is freed.
         else:

@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from typing import NamedTuple, Protocol
 
 from trimast.master.leader.allocator.ledger import OfferLedger
+from trimast.master.leader.scheduler.memory.needs import Need
 from trimast.master.leader.scheduler.state import JobScheduler
 from trimast.master.registry.access.ownership import owner_of_framework
 from trimast.master.registry.state import RegistryState
@@ -45,6 +46,26 @@ def find_user_headroom(state: _State, owner: str, role: str) -> dict[str, int]:
     for _, name, used, limit in list_user_limits(state, owner, role):
         left[name] = min(limit - used, left.get(name, limit))
     return left
+
+
+class UserLimitFilter:
+    """Rules out the jobs of users at their limit in a role, for as long as no usage changes."""
+
+    def __init__(self, state: _State, role: str) -> None:
+        self._state = state
+        self._role = role
+        self._headrooms: dict[str, dict[str, int]] = {}
+
+    def admits(self, need: Need, user: str) -> bool:
+        """Return False only if no job with this need can start. A service can make room."""
+        if not user or need.is_service or not self._state.registry.job_rules:
+            return True
+        if user not in self._headrooms:
+            self._headrooms[user] = find_user_headroom(self._state, user, self._role)
+        for name, left in self._headrooms[user].items():
+            if need.resources.scalar_milli(name) * need.instances > max(0, left):
+                return False
+        return True
 
 
 def _count_usage(state: _State, owner: str, scope: str) -> Counter[str]:

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from tests.bench.traces.swf_file import Job, TraceError
 from tests.bench.traces.swf_reference import Starts
-from tests.harness.leader.job_cluster import JobCluster, an_agent
+from tests.harness.leader.job_cluster import UncheckedCluster, an_agent
 from trimast.master.config import MasterConfig
 from trimast.master.leader.events import CommandRequested, DeadlinePassed
 from trimast.master.leader.periodic import PeriodicTask
@@ -39,18 +39,13 @@ The others do not run, because there are no failures, frameworks or services.
 """
 
 
-class _UncheckedCluster(JobCluster):
-    def assert_sums_balance(self) -> None:
-        """Skip the check of all agents after each command, which would dominate the CPU time."""
-
-
 class Replay:
     """Submits each job as its user, and plays agents that start and stop tasks at once."""
 
     def __init__(self, processors: int) -> None:
         defaults: dict[str, Any] = {field.name: field.default for field in fields(MasterConfig)}
         settings = LeaderSettings(share_half_life_ms=defaults["share_half_life_ms"])
-        self._cluster = _UncheckedCluster(settings=settings)
+        self._cluster = UncheckedCluster(settings=settings)
         self._has_gangs = processors <= AGENTS_MAX
         agent_sizes = [1] * processors if self._has_gangs else [processors]
         for number, cpus in enumerate(agent_sizes):

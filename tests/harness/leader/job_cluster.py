@@ -263,3 +263,8 @@ class JobCluster(LedCluster):
 
     def _link_of(self, agent_id: AgentId) -> LinkId:
         return self.leader.state.agents.link_of[agent_id].link_id
+
+
+class UncheckedCluster(JobCluster):
+    def assert_sums_balance(self) -> None:
+        """Skip the check of all agents after each command, which would dominate the CPU time."""

@@ -20,6 +20,8 @@ CHILDREN_MAX: Final = 12
 Key = tuple[Any, ...]
 END: Final[Key] = (inf,)
 """Sorts after every other key."""
+IsMet = Callable[[Need, str], bool]
+"""Returns whether a need is met for a user, or for some user if that is empty."""
 _KEY: Final = attrgetter("key")
 _BOUNDS: Final = attrgetter("bounds")
 
@@ -38,6 +40,7 @@ class Node:
         height: The number of levels between the node and the items of its tree.
         revision: Grows with each change below the node, which makes searches examine it again.
         is_loose: Whether `bounds` may be lower than the remaining children require.
+        user: The owner of all jobs below the node, where the queue keeps users apart.
     """
 
     key: Key = END
@@ -47,6 +50,7 @@ class Node:
     height: int = 0
     revision: int = 0
     is_loose: bool = False
+    user: str = ""
 
     def insert(self, item: "Node") -> int:
         """Add an item with a unique key below this root. Return about how many needs were read."""
@@ -168,9 +172,10 @@ class TreeSearch:
     def rule_out(self, node: Node) -> None:
         self._progress[node] = node.revision, END
 
-    def step(self, node: Node, is_met: Callable[[Need], bool]) -> Node | None:
+    def step(self, node: Node, is_met: IsMet, user: str = "") -> Node | None:
         """Return the first remaining leaf if its need is met. Otherwise, advance the search."""
-        if not any(map(is_met, node.bounds)):
+        user = node.user or user
+        if not any(is_met(need, user) for need in node.bounds):
             self.rule_out(node)
             return None
         if not node.children:
@@ -183,7 +188,7 @@ class TreeSearch:
             at = keys.index(lowest)
             child = node.children[at]
             bounds = child.bounds
-            if leaf := self.step(child, is_met):
+            if leaf := self.step(child, is_met, user):
                 return leaf
             node.is_loose |= child.bounds != bounds
             keys[at] = self.next_key(child)

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from trimast.master.leader.allocator.role_tree import PAST_USAGE_SCALE
 from trimast.master.leader.allocator.shares import dominant_share
-from trimast.master.leader.scheduler.memory.need_tree import END, Key, Node
+from trimast.master.leader.scheduler.memory.need_tree import END, IsMet, Key, Node
 from trimast.master.leader.scheduler.memory.needs import Need
 from trimast.master.registry.collections import add_to, drop_key
 from trimast.master.registry.jobs.cohorts import Band, Cohort
@@ -217,7 +217,7 @@ class JobQueue:
         bookmark = self._bookmarks.get(band)
         name = JobName(f" {band}")  # It is unique, and sorts before the name of any job.
         if bookmark is None:
-            need = Need(Resources.of({"cpus": band.cpus_milli_min}))
+            need = Need(Resources.of({"cpus": band.cpus_milli_min}), is_service=False)
             lane_id = _LaneId(band.role, self._lane_user(band.owner), band.priority, Section.UNREAD)
             bookmark = Bookmark(
                 bounds=(need,), lane_id=lane_id, profile=Profile(need, name), band=band
@@ -276,21 +276,30 @@ class JobQueue:
                     names.append(lane.key[-1])
         return names
 
-    def of(self, role: str) -> Iterator[JobName]:
-        """Yield the queued jobs of a role in order. Do not change the queue while iterating."""
+    def of(self, role: str, is_met: IsMet | None = None) -> Iterator[JobName]:
+        """Yield the queued jobs of a role in order. Do not change the queue while iterating.
+
+        Args:
+            is_met: Leaves out the jobs of a user if it is false for their need.
+        """
         tree = self.tree_of(role)
-        # An entry has a unique key, the prefix above a node, the node, and a position in a class.
-        heap: list[tuple[Key, Key, Node, int]] = [(tree.key, (), tree, 0)]
+        # An entry has a unique key, the prefix above a node, the node, a position in a class, and
+        # the user.
+        heap: list[tuple[Key, Key, Node, int, str]] = [(tree.key, (), tree, 0, "")]
         while heap:
-            key, prefix, node, at = heappop(heap)
+            key, prefix, node, at, user = heappop(heap)
+            user = node.user or user
+            if is_met is not None and not any(is_met(need, user) for need in node.bounds):
+                continue
             prefix += node.prefix
             for child in node.children:
-                heappush(heap, (prefix + child.key, prefix, child, 0))
+                heappush(heap, (prefix + child.key, prefix, child, 0, user))
             if isinstance(node, JobClass):
                 yield key[-1]
                 at += 1
                 if at < len(node.members):
-                    heappush(heap, ((*prefix, node.rank, *node.members[at]), prefix, node, at))
+                    key = (*prefix, node.rank, *node.members[at])
+                    heappush(heap, (key, prefix, node, at, user))
 
     def is_next(self, job: JobInfo, user: str, index: int) -> bool:
         """Return whether the job would be first in its role with one running instance fewer."""
@@ -329,7 +338,7 @@ class JobQueue:
         lane_id = job_class.lane_id
         lanes = self._lanes.setdefault((lane_id.role, lane_id.user), {})
         tree = self._trees.setdefault((lane_id.role, lane_id.section), Node())
-        lane = lanes.setdefault(lane_id, Node())
+        lane = lanes.setdefault(lane_id, Node(user=lane_id.user))
         if lane.children:
             tree.remove(lane)
         if job_class.key != END:

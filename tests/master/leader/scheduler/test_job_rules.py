@@ -1,5 +1,6 @@
 """No start breaks the rules of a role, and a user at their limit delays nobody else."""
 
+import dataclasses
 from collections import Counter
 from random import Random
 from typing import Any
@@ -8,10 +9,11 @@ import pytest
 from msgspec.structs import replace
 
 from tests.harness.leader.job_cluster import JobCluster, an_agent
-from tests.harness.leader.led_cluster import FRAMEWORK_INFO
+from tests.harness.leader.led_cluster import FRAMEWORK_INFO, SETTINGS
 from trimast.master.leader.events import CommandRequested
 from trimast.master.registry.cluster.roles import change_from_fields
-from trimast.master.registry.jobs.submission import SubmitJob
+from trimast.master.registry.jobs.submission import JobAction, SubmitJob
+from trimast.model.ids import JobName
 from trimast.model.jobs.parser import job_from_fields
 from trimast.model.jobs.rules import JobRules, find_defaults, parse_bounds
 
@@ -104,6 +106,29 @@ def test_a_queue_at_its_limit_delays_no_reservation(cluster: JobCluster) -> None
     cluster.skip(301_000)
     cluster.wait(2_000)
     assert "large" in cluster.leader.state.jobs.reservations.by_job
+
+
+def test_a_queue_at_its_limit_delays_no_preemption() -> None:
+    cluster = JobCluster(settings=dataclasses.replace(SETTINGS, preempt=True))
+    connect_agents(cluster)
+    cluster.set_role("lab", guarantee="cpus:4", user_limit="cpus:1")
+    submit(cluster, "ben", "running")
+    submit(cluster, "eva", "borrower", count=7, role="other")
+    submit(cluster, "ada", "first")
+    cluster.order(JobName("first"), JobAction.HOLD)
+    for number in range(30):
+        submit(cluster, "ben", f"waiting{number}", priority=5)
+    cluster.order(JobName("first"), JobAction.RELEASE)
+    cluster.settle(8_000)
+    assert count_cpus(cluster) == {"ben": 1, "ada": 1, "eva": 6}
+
+
+def test_running_instances_do_not_leave_a_limit_with_their_job(cluster: JobCluster) -> None:
+    cluster.set_role("lab", user_limit="cpus:2")
+    submit(cluster, "ben", "first", count=2)
+    submit(cluster, "ben", "first", count=2, role="other")
+    submit(cluster, "ben", "second", count=2)
+    assert count_cpus(cluster) == {"ben": 2}
 
 
 def test_an_update_does_not_hide_what_a_service_still_uses(cluster: JobCluster) -> None:

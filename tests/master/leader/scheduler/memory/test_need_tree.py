@@ -13,7 +13,7 @@ def list_matches(tree: Node, ports: int) -> list[Node]:
     search = TreeSearch()
     leaves = []
     while search.next_key(tree) != END:
-        if leaf := search.step(tree, lambda need: need.ports <= ports):
+        if leaf := search.step(tree, lambda need, _user: need.ports <= ports):
             leaves.append(leaf)
             search.rule_out(leaf)
     return leaves
