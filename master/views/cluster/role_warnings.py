@@ -16,6 +16,7 @@ from trimast.model.resources import Resources, total_scalars
 def validate_names(registry: RegistryState, command: SetRoles) -> str | None:
     """Return an error if a limit names a resource that no agent has, or None."""
     limits = [change.limit for change in command.changes if change.limit is not None]
+    limits += [rule.bounds.amounts for rule in command.rules]
     known = [name for name, _ in _total_of_agents(registry).scalars]
     unknown = [amount.name for limit in limits for amount in limit.each if amount.name not in known]
     if command.is_forced or not known or not unknown:

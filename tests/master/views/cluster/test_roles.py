@@ -176,6 +176,8 @@ def test_a_limit_for_something_that_no_agent_has_is_a_mistake() -> None:
     assert validate_names(registry, limit("cpus:3")) is None
     assert validate_names(registry, limit("cpu:3", force=True)) is None
     assert validate_names(LedCluster().registry, limit("cpu:3")) is None, "nobody knows yet"
+    for rule in ("job_max", "user_limit"):
+        assert validate_names(registry, change_from_fields("/", {rule: "gpu:2"}))
 
 
 def test_a_guarantee_of_a_role_includes_those_below_it() -> None:
