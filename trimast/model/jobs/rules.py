@@ -13,6 +13,8 @@ from trimast.model.value import Value
 CLUSTER: Final = "/"
 """Stands for the parent of all roles. It is not a valid name of a role."""
 _TIME: Final = "time"
+_OVERTIME_MS: Final = 15 * 60_000
+"""How far a grace period may reach beyond the maximum time. A task can ignore its signal."""
 
 
 class Bounds(Value):
@@ -134,7 +136,10 @@ def _find_excesses(job: JobInfo, bounds: Bounds) -> Iterator[str]:
             yield f"{bound.name}:{milli_text(milli)}"
     if bounds.time_ms is None or job.policy.is_service:
         return
+    grace_ms = template.kill_grace_ms or 0
     if template.max_completion_ms is None:
         yield "no time limit"
     elif template.max_completion_ms > bounds.time_ms:
         yield f"{_TIME}:{duration_text(template.max_completion_ms)}"
+    elif template.max_completion_ms + grace_ms > bounds.time_ms + _OVERTIME_MS:
+        yield f"a kill_grace of {duration_text(grace_ms)} after its time limit"

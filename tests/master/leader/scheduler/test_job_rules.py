@@ -15,7 +15,7 @@ from trimast.master.registry.cluster.roles import change_from_fields
 from trimast.master.registry.jobs.submission import JobAction, SubmitJob
 from trimast.model.ids import JobName
 from trimast.model.jobs.parser import job_from_fields
-from trimast.model.jobs.rules import JobRules, find_defaults, parse_bounds
+from trimast.model.jobs.rules import JobRules, find_defaults, parse_bounds, validate_job_rules
 
 AGENTS = {"a1": an_agent(cpus=4, mem_mib=4096), "a2": an_agent(cpus=4, mem_mib=4096)}
 
@@ -191,3 +191,15 @@ def test_the_nearest_default_applies_within_all_maxima() -> None:
     expected = {"cpus": 4, "memory": 2048}
     assert find_defaults(rules, "lab/ada", is_service=True) == expected
     assert find_defaults(rules, "lab/ada", is_service=False) == expected | {"time_limit": "1d"}
+
+
+@pytest.mark.parametrize(
+    ("time_limit", "grace", "is_allowed"),
+    [("1d", "15m", True), ("1h", "2h", True), ("1d", "16m", False), ("1s", "30d", False)],
+)
+def test_a_grace_period_does_not_extend_the_maximum_time(
+    time_limit: str, grace: str, is_allowed: bool
+) -> None:
+    rules = {"/": JobRules(job_max=parse_bounds("job_max", "time:1d"))}
+    job = job_from_fields({"command": "true", "time_limit": time_limit, "kill_grace": grace})
+    assert (validate_job_rules(rules, job) is None) is is_allowed
