@@ -37,10 +37,7 @@ def parse_job(
         raise ValueError(f"the description is not valid JSON: {error}") from None
     if not isinstance(given, dict):
         raise ValueError("the description must be a JSON object")
-    named = {name for name, value in given.items() if value is not None}
-    if "memory_limit" in named:
-        named.add("memory")  # A default could exceed it.
-    given |= {name: value for name, value in defaults.items() if name not in named}
+    given |= {name: value for name, value in defaults.items() if given.get(name) is None}
     job = job_from_fields(given, default_store)
     check_launchable(job)
     if not job.name:

@@ -216,8 +216,7 @@ class JobRoutes:
         async with self._names.hold(job.name):  # Otherwise two users could choose the same key.
             key = choose_key(call.registry, owner or call.user, job)
             role = _choose_role(call, job, key)
-            rules = call.registry.job_rules
-            if defaults := find_defaults(rules, role, is_service=job.policy.is_service):
+            if defaults := find_defaults(call.registry.job_rules, job.with_policy(role=role)):
                 job = await self._parse(body, defaults)
             job = bind_names(call, job.with_policy(role=role), key)
             job = bind_stored_files(call.registry, job, principal.uploader)

@@ -90,30 +90,26 @@ def describe_scope(scope: str) -> str:
     return "the cluster" if scope == CLUSTER else f"role {scope}"
 
 
-def find_defaults(rules: Mapping[str, JobRules], role: str, *, is_service: bool) -> dict[str, Any]:
+def find_defaults(rules: Mapping[str, JobRules], job: JobInfo) -> dict[str, Any]:
     """Return the fields that a job gets unless it names them. No default exceeds a maximum."""
-    scoped = [role_rules for _, role_rules in list_rules(rules, role)]
-    given = [role_rules.default for role_rules in scoped]
-    maxima = [role_rules.job_max for role_rules in scoped]
-    maxima += [role_rules.user_limit for role_rules in scoped]
+    applying = [each for _, each in list_rules(rules, job.policy.role)]
     defaults: dict[str, Any] = {}
-    for name, field in (("cpus", "cpus"), ("mem", "memory")):
-        if nearest := _list_amounts(given, name)[:1]:
-            defaults[field] = min(nearest + _list_amounts(maxima, name)) / 1000
-    # Without a default, a job gets the maximum time.
-    times_ms = _list_times_ms(given)[:1] + _list_times_ms(maxima)
-    if times_ms and not is_service:
+    fields = {"cpus": "cpus"}
+    # Any way of naming memory gives a job a limit.
+    if ("mem", None) in job.run.template.limits:
+        fields["mem"] = "memory"
+    for name, field in fields.items():
+        given = (each.default.amounts.milli(name) for each in applying)
+        maxima = list(filter(None, (each.job_max.amounts.milli(name) for each in applying)))
+        if milli := next(filter(None, given), None):
+            defaults[field] = min([milli, *maxima]) / 1000
+        elif maxima and name == "mem":
+            defaults["memory_limit"] = min(maxima) / 1000
+    times_ms = [each.job_max.time_ms for each in applying if each.job_max.time_ms]
+    times_ms += [each.default.time_ms for each in applying if each.default.time_ms][:1]
+    if times_ms and not job.policy.is_service:
         defaults["time_limit"] = duration_text(min(times_ms))
     return defaults
-
-
-def _list_amounts(all_bounds: list[Bounds], name: str) -> list[int]:
-    """Return the thousandths of a resource, from the bounds that have more than 0 of it."""
-    return [milli for bounds in all_bounds if (milli := bounds.amounts.milli(name))]
-
-
-def _list_times_ms(all_bounds: list[Bounds]) -> list[int]:
-    return [bounds.time_ms for bounds in all_bounds if bounds.time_ms]
 
 
 def validate_job_rules(rules: Mapping[str, JobRules], job: JobInfo) -> str | None:

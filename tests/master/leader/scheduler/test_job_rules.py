@@ -189,8 +189,17 @@ def test_the_nearest_default_applies_within_all_maxima() -> None:
         ),
     }
     expected = {"cpus": 4, "memory": 2048}
-    assert find_defaults(rules, "lab/ada", is_service=True) == expected
-    assert find_defaults(rules, "lab/ada", is_service=False) == expected | {"time_limit": "1d"}
+    job = {"command": "true", "role": "lab/ada"}
+    assert find_defaults(rules, job_from_fields(job | {"service": True})) == expected
+    assert find_defaults(rules, job_from_fields(job)) == expected | {"time_limit": "1d"}
+
+
+@pytest.mark.parametrize(("rule", "field"), [("default", "memory"), ("job_max", "memory_limit")])
+def test_only_a_job_that_names_no_memory_gets_it_from_a_rule(rule: str, field: str) -> None:
+    rules = {"/": JobRules(**{rule: parse_bounds(rule, "mem:2G")})}
+    assert find_defaults(rules, job_from_fields({"command": "true"})) == {field: 2048}
+    for memory in ({"memory": "1G"}, {"memory_limit": "1G"}, {"resources": "mem:1024"}):
+        assert not find_defaults(rules, job_from_fields({"command": "true", **memory}))
 
 
 @pytest.mark.parametrize(
