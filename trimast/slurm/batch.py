@@ -275,7 +275,7 @@ class BatchJob:
         if found is None or found[2] not in (*names, *names.values()):
             raise ValueError("is not a valid signal (examples: USR1@90, B:TERM)")
         if "time_limit" not in self.fields:
-            self.warnings.append(f"--signal={text}: the job has no time limit")
+            self.warnings.append(f"--signal={text}: needs --time")
             return {}
         limit_s = duration_ms(self.fields["time_limit"]) // 1000
         delay_s = max(1, limit_s - int(found[3] or _SIGNAL_LEAD_S))

@@ -513,7 +513,7 @@ async def commit_job(call: Call, command: SubmitJob, hold_files: HoldFiles) -> S
 def check_job_rules(call: Call, job: JobInfo) -> None:
     """Refuse a job that could never start. The scheduler checks each start again."""
     if broken := validate_job_rules(call.registry.job_rules, job):
-        raise ApiError(400, f"the job is refused: {broken}; request less, or use another role")
+        raise ApiError(400, f"the job is refused: {broken}; request less, or ask an administrator")
 
 
 def _choose_role(call: Call, job: JobInfo, key: JobName) -> str:
