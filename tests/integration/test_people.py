@@ -264,6 +264,9 @@ def test_the_rules_of_a_role_bind_its_users(cluster: JoinedCluster) -> None:
     assert '"time_limit": "2h"' in json.dumps(define(f"{STRANGER}/flood"))
     cluster.run("job", "retry", "flood", "--time-limit=1d", user=STRANGER, code=1)
     assert "job_max time:2h" in cluster.run("audit")
+    submit(cluster, OWNER, "--name large --cpus 2 --cron @yearly", "true")
+    move = ("handover", OWNER, "large", "--to", STRANGER, "--role", "bio")
+    assert "role bio has --job-max" in cluster.begin(*move).communicate()[1]
     for role in ("bio", "/"):
         cluster.run("role", "remove", role)
     assert eventually(lambda: show(cluster, "flood", STRANGER)["job"]["running"] > 2)

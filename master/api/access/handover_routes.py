@@ -24,6 +24,7 @@ from trimast.model.access import Verb
 from trimast.model.framework import validate_role
 from trimast.model.ids import JobName
 from trimast.model.jobs.names import name_of
+from trimast.model.jobs.rules import validate_job_rules
 
 _Name = Annotated[str, msgspec.Meta(max_length=256)]
 
@@ -109,6 +110,8 @@ def _list_warnings(registry: RegistryState, job: JobRecord, index: int) -> Itera
         )
     if job.held:
         yield f"{name} is still held ({job.held}); run: trimast job release {name}"
+    if broken := validate_job_rules(registry.job_rules, job.info):
+        yield f"{name} cannot start tasks: {broken}"
     if paths := list_outside_paths(job):
         yield f"{name} uses {', '.join(paths)}; make sure that {job.owner} has access"
     if job.info.run.store and job.next:

@@ -141,6 +141,8 @@ def explanation(
     if job.schedule is not None:
         next_run_ms = state.jobs.cron.next_run_ms.get(name, 0)
         lines = list(explain_cron_job(job, job.schedule, next_run_ms))
+        if broken := validate_job_rules(state.registry.job_rules, job.info):
+            lines.append(f"  its runs cannot start: {broken}; see: trimast role list")
         span = job.schedule.find_handled(state.registry.at_ms + _MINUTE_MS)
         if span is not None:
             lines.append(

@@ -13,6 +13,7 @@ from tests.harness.leader.led_cluster import FRAMEWORK_INFO, SETTINGS
 from trimast.master.leader.events import CommandRequested
 from trimast.master.registry.cluster.roles import change_from_fields
 from trimast.master.registry.jobs.submission import JobAction, SubmitJob
+from trimast.master.views.jobs.explanations import explanation
 from trimast.model.ids import JobName
 from trimast.model.jobs.parser import job_from_fields
 from trimast.model.jobs.rules import JobRules, find_defaults, parse_bounds, validate_job_rules
@@ -212,3 +213,10 @@ def test_a_grace_period_does_not_extend_the_maximum_time(
     rules = {"/": JobRules(job_max=parse_bounds("job_max", "time:1d"))}
     job = job_from_fields({"command": "true", "time_limit": time_limit, "kill_grace": grace})
     assert (validate_job_rules(rules, job) is None) is is_allowed
+
+
+def test_a_cron_job_names_the_rule_that_holds_its_runs(cluster: JobCluster) -> None:
+    submit(cluster, "ada", "report", cron="@daily")
+    cluster.set_role("lab", job_max="time:1h")
+    lines = explanation(cluster.leader.state, cluster.registry.jobs.records[JobName("report")])
+    assert "no time limit, but role lab has --job-max" in lines[-1]
