@@ -118,6 +118,7 @@ def test_each_user_has_their_own_names(cluster: JoinedCluster, tmp_path: Path) -
         for command in ("logs fit", "logs score.0", "task logs fit.0"):
             assert cluster.run(*command.split(), user=user) == f"{user} fit\n"
         assert cluster.run("logs", f"{user}/fit.0") == f"{user} fit\n"
+    assert cluster.run("explain", "job", "fit", user=MEMBER).startswith("fit: ")
     for task_id, user in (("fit.0.0", OWNER), ("fit~2.0.0", MEMBER)):
         assert cluster.run("task", "logs", task_id) == f"{user} fit\n"
     listed = json.loads(cluster.run("jobs", "--completed", "--name=fit", "--json", user=MEMBER))

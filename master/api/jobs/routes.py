@@ -357,7 +357,10 @@ class JobRoutes:
         state = call.leader.state
         surveys = await run_in_slices(survey_agents(state, job))
         job = refresh_job(call, job)
-        return explain_job(state, job, surveys, with_messages=may_read)
+        explained = explain_job(state, job, surveys, with_messages=may_read)
+        key = job.info.name
+        explained.lines[0] = explained.lines[0].replace(key, show_name(call.registry, key), 1)
+        return explained
 
     @route("POST", "/v1/jobs/{name}/cancel", Verb.CONTROL, replay=replay_action)
     async def cancel_job(self, call: Call, name: str, body: JobActionRequest) -> JobActionResult:
