@@ -26,6 +26,7 @@ from trimast.jobs.environments.sources import Sources, sends_local_code
 from trimast.jobs.environments.summary import Summary, summarize
 from trimast.jobs.environments.user_code import add_local_modules, add_user_python
 from trimast.jobs.request import JobRequest
+from trimast.jobs.script_files import find_copied_script
 from trimast.jobs.selection import Selection
 
 if TYPE_CHECKING:
@@ -145,7 +146,8 @@ def _list_unsent_arguments(plan: Plan) -> list[str]:
     if job.inherits_environment or job.cwd or job.has_image or job.uris:
         return []
     arguments = (word.partition("=")[2] or word for word in job.words[1:])
-    paths = [path for path in dict.fromkeys(arguments) if _names_data(path)]
+    script = find_copied_script(job)
+    paths = [path for path in dict.fromkeys(arguments) if path != script and _names_data(path)]
     if not paths:
         return []
     sent = {entry.path for entry in plan.selection.entries}

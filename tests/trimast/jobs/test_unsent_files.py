@@ -68,6 +68,11 @@ def test_a_file_that_the_job_may_have_gets_no_hint(line: str, is_local: bool) ->
     assert not summarize(line, is_local=is_local).unsent
 
 
+def test_a_batch_script_travels_with_its_job() -> None:
+    Path("fit.sh").write_text("#!/bin/sh\n#SBATCH -t 10\ntrue\n")
+    assert summarize("fit.sh data/a.csv").unsent == ["data/a.csv"]
+
+
 def test_a_notice_is_repeated_only_after_a_change() -> None:
     def list_topics() -> list[str]:
         return [line.partition(":")[0] for line in describe_news(summarize("--project . true"))]
