@@ -7,10 +7,10 @@ from typing import Final
 
 from trimast.jobs.description import BadDescription
 from trimast.jobs.request import JobRequest
+from trimast.model.jobs.choices import BATCH_ENTRY
 
 DIRECTIVE: Final = "#SBATCH"
 BATCH_SUFFIXES: Final = (".sbatch", ".slurm")
-BATCH_ENTRY: Final = ("/bin/bash", "-c", 'eval "$TRIMAST_SLURM_RUNTIME"', "slurm-job")
 SCRIPT_POSITION: Final = "TRIMAST_SLURM_SCRIPT_POSITION"
 """The variable that says which word after `BATCH_ENTRY` stands for the copy of the script."""
 _HEAD_BYTES: Final = 256 * 1024

@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from trimast.jobs.description import new_name, validate_utf8
 from trimast.jobs.request import JobRequest, parse_job
-from trimast.jobs.script_files import BATCH_ENTRY, SCRIPT_POSITION, is_batch_script
+from trimast.jobs.script_files import SCRIPT_POSITION, is_batch_script
 from trimast.model.jobs.arrays import parse_array
-from trimast.model.jobs.choices import SLURM_IDS, SLURM_SCRIPT, SLURM_SIGNAL
+from trimast.model.jobs.choices import BATCH_ENTRY, SLURM_IDS, SLURM_SCRIPT, SLURM_SIGNAL
 from trimast.model.jobs.threads import OPENMP_VARIABLE
 from trimast.model.strings import validate_argument
 from trimast.model.units import duration_ms, parse_size_mib

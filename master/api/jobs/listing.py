@@ -17,6 +17,7 @@ from trimast.master.registry.jobs.records import JobRecord, JobState
 from trimast.master.registry.jobs.state import INDEXES_PER_BLOCK
 from trimast.master.registry.state import RegistryState
 from trimast.master.views.jobs.rows import JobRow, job_row
+from trimast.model.jobs.choices import BATCH_ENTRY
 from trimast.model.jobs.names import name_of
 
 _INDEX_DIGITS: Final = 16
@@ -79,6 +80,7 @@ def _with_details(row: JobRow, job: JobRecord) -> JobRow:
         return row
     command = job.info.run.template.command
     line = command.value if command.shell else shlex.join(command.arguments[:_EXCERPT_CHARS])
+    line = line.removeprefix(f"{shlex.join(BATCH_ENTRY)} ")
     return replace(row, command=line[:_EXCERPT_CHARS])
 
 

@@ -5,6 +5,7 @@ from pathlib import Path
 
 from tests.harness.clients.job_output import EVE
 from tests.harness.clients.served_cluster import ServedCluster
+from trimast.model.jobs.choices import BATCH_ENTRY
 from trimast.model.task_lifecycle import TaskState
 
 
@@ -19,3 +20,10 @@ def test_only_readers_of_the_output_see_the_command(tmp_path: Path) -> None:
         [row] = cluster.client.api.list("/v1/jobs", completed=True, details=True)
         assert row["command"] == ""
         assert row["error"] == cluster.core.job("fit").failures[-1].reason
+
+
+def test_a_batch_script_is_listed_without_its_wrapper(tmp_path: Path) -> None:
+    with closing(ServedCluster(tmp_path)) as cluster:
+        cluster.core.submit(name="fit", command=[*BATCH_ENTRY, "sh", "fit.sh"])
+        [row] = cluster.client.api.list("/v1/jobs", details=True)
+        assert row["command"] == "sh fit.sh"

@@ -89,6 +89,8 @@ SLURM_IDS: Final = "TRIMAST_SLURM_IDS"
 and of the instance, with a space between them."""
 
 
+BATCH_ENTRY: Final = ("/bin/bash", "-c", 'eval "$TRIMAST_SLURM_RUNTIME"', "slurm-job")
+"""The words that precede the command of a Slurm script."""
 SLURM_SCRIPT: Final = "TRIMAST_SLURM_SCRIPT"
 """The variable with the copy of a Slurm script."""
 SLURM_SIGNAL: Final = "TRIMAST_SLURM_SIGNAL"
