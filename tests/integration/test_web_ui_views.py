@@ -219,6 +219,25 @@ def test_ten_thousand_tasks_are_searched_as_the_user_types(tmp_path: Path) -> No
         bring_down(masters.cluster.directory)
 
 
+def test_roles_show_their_rules_and_those_of_the_cluster(shared_cluster: ClusterFile) -> None:
+    def add_rules(route: Route) -> None:
+        plain = dict.fromkeys(("limit", "guarantee", "consumed", "offered", "set_by"), "")
+        role = plain | {"weight": 1, "frameworks": 0, "waiting_jobs": 0}
+        items = [
+            role | {"name": "/", "job_max": "time:3d"},
+            role | {"name": "bio", "user_limit": "gpus:2"},
+        ]
+        response = route.fetch()
+        route.fulfill(response=response, json=response.json() | {"items": items})
+
+    with a_page(shared_cluster.masters[0].http) as page:
+        page.route("**/v1/roles*", add_rules)
+        open_view(page, "Roles")
+        page.get_by_text("whole cluster: job max time:3d").wait_for()
+        expect(page.locator("tbody tr")).to_have_text([re.compile("bio.*user limit gpus:2")])
+        page.unroute_all(behavior="ignoreErrors")
+
+
 def test_agents_show_what_their_machines_use(shared_cluster: ClusterFile) -> None:
     overloaded = MachineUsage(
         cpus=4,

@@ -8,12 +8,15 @@ import { amount, amountsIn, number } from "./format.js";
 /** @type {Record<string, string>} */
 const TITLES = { cpus: "Cores", mem: "Memory", disk: "Disk", gpus: "GPUs" };
 const ALWAYS_SHOWN = ["cpus", "mem"];
+const CLUSTER = "/";
+const RULES = /** @type {const} */ ([["default", "default"], ["job_max", "job max"], ["user_limit", "user limit"]]);
 const NO_BREAK = "\u00a0";
 
 /** @param {State} state */
 export function roles(state) {
   const { data } = state.responses.roles ?? {};
-  const rows = (data?.items ?? []).map((row) => ({
+  const cluster = data?.items.find(({ name }) => name === CLUSTER);
+  const rows = (data?.items ?? []).filter((row) => row !== cluster).map((row) => ({
     ...row, used: amountsIn(row.consumed), offered: amountsIn(row.offered), limit: amountsIn(row.limit), guarantee: amountsIn(row.guarantee),
   }));
   const names = Object.keys(TITLES).filter((name) => ALWAYS_SHOWN.includes(name) || rows.some((row) => name in row.used || name in row.limit || name in row.guarantee));
@@ -26,9 +29,16 @@ export function roles(state) {
       ...names.map(column),
       ["Frameworks", ({ frameworks }) => number(frameworks), true],
       ["Waiting jobs", ({ waiting_jobs: waiting }) => number(waiting), true],
+      ["Rules", rules],
       ["Set by", ({ set_by: name }) => name],
     ], rows, { key: ({ name }) => name, label: "roles", empty: "No role is set up or in use." })), pages(state, data),
+    cluster && h("p", { class: "sum" }, "The rules of the whole cluster: ", rules(cluster)),
     can(state, "admin") && h("p", { class: "sum" }, "Change the share of a role: ", command(inCluster(state, "trimast role set eng --weight 2 --limit 'cpus:8;mem:16GB'"))));
+}
+
+/** @param {Pick<Api.Role, "default" | "job_max" | "user_limit">} role */
+function rules(role) {
+  return RULES.filter(([key]) => role[key] && role[key] !== "none").map(([key, title]) => `${title} ${role[key]}`).join(", ");
 }
 
 /** A bar needs a limit.
