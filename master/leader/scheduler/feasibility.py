@@ -383,7 +383,7 @@ def _assess_rules(snapshot: Snapshot, wanted: int) -> Verdict:
     if validate_job_rules(registry.job_rules, job):
         return Verdict(0, Obstacle.RULE)
     needed = job.run.template.resources
-    left = find_user_headroom(snapshot.cluster, record.owner, job.policy.role)
+    left = find_user_headroom(snapshot.cluster, record.user, job.policy.role)
     # Only a service stops its own instances to make room. No room is reserved for other jobs.
     freed = needed.amounts.times(snapshot.stopped if job.policy.is_service else 0)
     allowed = {name: max(0, milli + freed.scalar_milli(name)) for name, milli in left.items()}

@@ -174,7 +174,7 @@ def _is_next(state: LeaderState, job: JobRecord, task: TaskRecord, now_ms: int) 
     if task.role != info.policy.role:  # Its resources count toward the job's former role.
         return False
     if state.registry.job_rules:
-        left = find_user_headroom(state, job.owner, info.policy.role)
+        left = find_user_headroom(state, job.user, info.policy.role)
         if min(left.values(), default=0) < 0 or validate_job_rules(state.registry.job_rules, info):
             return False
     # One failure is enough: a broken agent would fail a whole queue before any backoff.

@@ -120,7 +120,7 @@ def requeue(state: LeaderState, name: JobName, now_ms: int) -> None:
         running = scheduler.number_running(name)
         # Running instances count toward the user's share, whether or not others wait.
         scheduler.queue.count_use(job.info, job.owner, running)
-        use = JobUse(job.owner, job.info.policy.role, _find_largest_request(job), running)
+        use = JobUse(job.user, job.info.policy.role, _find_largest_request(job), running)
         if scheduler.usage.set(name, use) and state.registry.job_rules:
             # The user's other jobs may start now, even if no agent has gained room.
             scheduler.searches.woken_at = -1

@@ -31,19 +31,19 @@ class UserLimit(NamedTuple):
     limit: int
 
 
-def list_user_limits(state: _State, owner: str, role: str) -> Iterator[UserLimit]:
-    """Yield the limits on an owner's work in a role. Open offers count as used."""
+def list_user_limits(state: _State, user: str, role: str) -> Iterator[UserLimit]:
+    """Yield the limits on a user's work in a role. Open offers count as used."""
     for scope, rules in list_rules(state.registry.job_rules, role):
         if bounds := rules.user_limit.amounts.each:
-            used = _count_usage(state, owner, scope)
+            used = _count_usage(state, user, scope)
             for bound in bounds:
                 yield UserLimit(scope, bound.name, used[bound.name], bound.milli)
 
 
-def find_user_headroom(state: _State, owner: str, role: str) -> dict[str, int]:
+def find_user_headroom(state: _State, user: str, role: str) -> dict[str, int]:
     """Return the thousandths that are left of each limited resource. They may be negative."""
     left: dict[str, int] = {}
-    for _, name, used, limit in list_user_limits(state, owner, role):
+    for _, name, used, limit in list_user_limits(state, user, role):
         left[name] = min(limit - used, left.get(name, limit))
     return left
 
@@ -68,10 +68,10 @@ class UserLimitFilter:
         return True
 
 
-def _count_usage(state: _State, owner: str, scope: str) -> Counter[str]:
-    parts = list(state.jobs.usage.by_owner.get(owner, {}).items())
+def _count_usage(state: _State, user: str, scope: str) -> Counter[str]:
+    parts = list(state.jobs.usage.by_user.get(user, {}).items())
     for framework_id, held in state.ledger.held.items():
-        if framework_id != JOBS and owner_of_framework(state.registry, framework_id) == owner:
+        if framework_id != JOBS and owner_of_framework(state.registry, framework_id) == user:
             for role, resources in held.items():
                 parts += (((role, name), milli) for name, milli in resources.amounts.scalars)
     used = Counter[str]()

@@ -11,7 +11,7 @@ from trimast.master.registry.state import RegistryState
 from trimast.model.access import validate_granted_roles
 from trimast.model.ids import AgentId
 from trimast.model.refusal import RefusalReason, Refused
-from trimast.model.units import DAY_MS, format_timestamp
+from trimast.model.units import DAY_MS, duration_text, format_timestamp
 
 PLANNED_DAYS_MAX: Final = 366
 
@@ -86,7 +86,10 @@ class PlanDrain(Command):
         return APPLIED
 
     def __str__(self) -> str:
-        return f"drain agent {self.agent_id} at {format_timestamp(self.at_ms)}"
+        description = f"drain agent {self.agent_id} at {format_timestamp(self.at_ms)}"
+        if self.deadline_ms is not None:
+            description += f", with a deadline of {duration_text(self.deadline_ms)}"
+        return description
 
 
 def _validate_agent(state: RegistryState, agent_id: AgentId) -> Refused | None:

@@ -32,6 +32,7 @@ class Cohort(Value):
     """
 
     owner: str
+    submitter: str
     count: int
     policy: JobPolicy
     resources: Resources
@@ -59,6 +60,7 @@ def find_cohort(job: JobRecord) -> Cohort | None:
         return None
     return Cohort(
         owner=job.owner,
+        submitter=job.submitter,
         count=job.info.count,
         policy=job.info.policy,
         resources=run.template.resources,

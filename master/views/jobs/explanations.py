@@ -298,11 +298,11 @@ def _explain_quotas(state: LeaderState, job: JobInfo) -> list[str]:
             )
             return limits_against(state, job.policy.role, needed) or [reserved]
         case Obstacle.USER_LIMIT:
-            owner = state.registry.jobs.records[job.name].owner
+            user = state.registry.jobs.records[job.name].user
             return [
-                f"{owner or 'its user'} uses {milli_text(used)} of {milli_text(limit)} {name} under"
+                f"{user or 'its user'} uses {milli_text(used)} of {milli_text(limit)} {name} under"
                 f" the --user-limit of {describe_scope(scope)}"
-                for scope, name, used, limit in list_user_limits(state, owner, job.policy.role)
+                for scope, name, used, limit in list_user_limits(state, user, job.policy.role)
                 if used + needed.scalar_milli(name) > limit and needed.scalar_milli(name)
             ]
         case Obstacle.GUARANTEES:

@@ -10,7 +10,7 @@ from trimast.model.resources import Resources
 
 
 class JobUse(NamedTuple):
-    owner: str
+    user: str
     role: str
     per_instance: Resources
     instances: int
@@ -20,11 +20,13 @@ class JobUse(NamedTuple):
 class UserUsage:
     """The usage of jobs by user, as `requeue` has last seen each job.
 
+    A shared job counts for its submitter. Otherwise, sharing would double a user's limit.
+
     Attributes:
-        by_owner: The thousandths in use, by owner, and then by role and resource.
+        by_user: The thousandths in use, by user, and then by role and resource.
     """
 
-    by_owner: dict[str, Counter[tuple[str, str]]] = field(default_factory=dict)
+    by_user: dict[str, Counter[tuple[str, str]]] = field(default_factory=dict)
     _uses: dict[JobName, JobUse] = field(default_factory=dict)
 
     def set(self, job: JobName, use: JobUse | None) -> bool:
@@ -45,4 +47,4 @@ class UserUsage:
 
     def _add(self, use: JobUse, sign: int) -> None:
         for name, milli in use.per_instance.scalars:
-            add_to(self.by_owner, use.owner, (use.role, name), sign * use.instances * milli)
+            add_to(self.by_user, use.user, (use.role, name), sign * use.instances * milli)

@@ -132,6 +132,14 @@ def test_running_instances_do_not_leave_a_limit_with_their_job(cluster: JobClust
     assert count_cpus(cluster) == {"ben": 2}
 
 
+def test_a_shared_job_counts_for_its_submitter(cluster: JobCluster) -> None:
+    cluster.set_role("lab", user_limit="cpus:2")
+    submit(cluster, "ben", "own", count=2)
+    submit(cluster, "ben", "of-ben", shared=True)
+    submit(cluster, "ada", "of-ada", shared=True)
+    assert cluster.all_running == ["of-ada.0.0", "own.0.0", "own.1.0"]
+
+
 def test_an_update_does_not_hide_what_a_service_still_uses(cluster: JobCluster) -> None:
     cluster.set_role("/", user_limit="cpus:4")
     submit(cluster, "ben", "web", service=True, count=2, cpus=2)
