@@ -50,6 +50,7 @@ def describe_agent(state: AgentState) -> agent_link.Hello:
         stall=state.stall,
         health_error=state.health_error,
         merges_checkpoints=True,
+        sets_time_limits=True,
         incarnation=state.incarnation,
         is_stopping=state.is_ending_tasks,
         cluster_uuid=state.cluster_uuid,

@@ -70,7 +70,12 @@ from trimast.agent.core.state import (
     Stamps,
     StartAllowed,
 )
-from trimast.agent.core.tasks.checks import on_probe_completed, on_probe_due, on_time_up
+from trimast.agent.core.tasks.checks import (
+    on_probe_completed,
+    on_probe_due,
+    on_set_time_limit,
+    on_time_up,
+)
 from trimast.agent.core.tasks.exceeded_limits import on_disk_exceeded
 from trimast.agent.core.tasks.exits import (
     on_disk_was_full,
@@ -426,6 +431,8 @@ def _execute(
             return on_kill_tasks(state, order, event.epoch, stamps, now_ms)
         case ev.PauseTasks() as order:
             return on_pause_tasks(state, order, event.epoch)
+        case agent_link.SetTimeLimit() as order:
+            return on_set_time_limit(state, order)
         case ExecutorMessage() | ShutDownExecutor() | KeepVolumes() if not is_registered:
             return [RefuseOrder(OrderRefusal.NOT_WELCOMED, event.epoch)]
         case KeepVolumes() as order:

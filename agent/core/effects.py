@@ -125,6 +125,15 @@ class KillProcess(Value):
     fence: int
 
 
+class WriteTimeLimit(Value):
+    """Write the time limit of a task into its sandbox; see `TIME_LIMIT_FILE`."""
+
+    agent_id: AgentId
+    key: TaskKey
+    fence: int
+    limit_ms: int
+
+
 class PauseProcess(Value):
     """Pause or resume all processes of a task. `ProcessPaused` follows."""
 
@@ -287,6 +296,7 @@ AgentEffect = (
     | TerminateProcess
     | KillProcess
     | PauseProcess
+    | WriteTimeLimit
     | ResizeProcess
     | RefuseOrder
     | LogRegistered

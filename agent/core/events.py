@@ -56,6 +56,7 @@ Order = (
     | RunTasks
     | KillTasks
     | PauseTasks
+    | agent_link.SetTimeLimit
     | agent_link.ReportsTaken
     | agent_link.Ping
     | agent_link.AgentRejected

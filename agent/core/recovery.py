@@ -155,6 +155,8 @@ def _replay_accepted(state: AgentState, record: rec.TaskAccepted) -> None:
     if state.ended.get(record.key, 0) >= record.fence:
         return
     held = state.tasks.get(record.key)
+    if held is not None and held.fence == record.fence:  # Its time limit may have changed.
+        held.metadata = replace(held.metadata, watch=record.metadata.watch)
     if held is not None and held.fence >= record.fence:
         return
     if held is not None:

@@ -17,7 +17,9 @@ from trimast.agent.sandbox.file_clock import FileClock
 from trimast.auth.principal import current_principal
 from trimast.model.access import Handover, Verb
 from trimast.model.ids import JOBS, AgentId, FrameworkId, LaunchId, TaskId, TaskKey
+from trimast.model.jobs.choices import TIME_LIMIT_FILE
 from trimast.process.clock import monotonic_ms
+from trimast.process.user_paths import open_task_file
 
 START_DELAY_S: Final = 0.05
 """The delay of each new sandbox of a user whose old ones are deleted too slowly."""
@@ -425,3 +427,12 @@ def owner_of(sandbox: Path) -> str:
             return file.read(_OWNER_BYTES_MAX).decode()
     except (OSError, ValueError):
         return ""
+
+
+def write_time_limit(sandbox: Path, limit_ms: int) -> None:
+    """Write the `TIME_LIMIT_FILE` of a running task. Raises OSError."""
+    descriptor = open_task_file(sandbox / TIME_LIMIT_FILE, os.O_WRONLY | os.O_CREAT)
+    with os.fdopen(descriptor, "w") as file:
+        os.fchmod(descriptor, 0o644)
+        os.ftruncate(descriptor, 0)
+        file.write(f"{limit_ms // 1000}\n")

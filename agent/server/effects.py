@@ -27,7 +27,7 @@ from trimast.agent.runtime.containerizer import Containerizer
 from trimast.agent.runtime.prober import Prober
 from trimast.agent.sandbox.disk_usage import DiskLimits
 from trimast.agent.sandbox.result_checker import ResultChecker
-from trimast.agent.sandbox.sandboxes import Sandboxes
+from trimast.agent.sandbox.sandboxes import Sandboxes, write_time_limit
 from trimast.agent.sandbox.volumes import Volumes
 from trimast.agent.server.journal import JournalWriter
 from trimast.agent.server.master_link import MasterLink
@@ -154,6 +154,8 @@ class EffectPerformer:
                 | fx.ResizeProcess()
             ):
                 self._control_process(effect)
+            case fx.WriteTimeLimit():
+                self._write_time_limit(effect)
             case fx.UploadResults():
                 self._upload(effect)
             case fx.TakeCheckpoint():
@@ -271,6 +273,13 @@ class EffectPerformer:
             remedy = f"an operator can allow it: trimast agent trust {effect.agent_id}"
             log.warning("claims_not_trusted", claims=effect.distrusted, remedy=remedy)
         self._on_admitted(effect.distrusted)
+
+    def _write_time_limit(self, order: fx.WriteTimeLimit) -> None:
+        sandbox = self._sandboxes.path(order.agent_id, order.key, order.fence)
+        try:
+            write_time_limit(sandbox, order.limit_ms)
+        except OSError as error:
+            log.warning("time_limit_not_written", **_log_fields(order), error=str(error))
 
     def _upload(self, order: fx.UploadResults) -> None:
         sandbox = self._sandboxes.path(order.agent_id, order.key, order.fence)

@@ -33,6 +33,7 @@ from trimast.master.leader.jobs.cron import budget_for, on_cron_run_decided
 from trimast.master.leader.jobs.handover import on_handover_decided
 from trimast.master.leader.jobs.reports import on_instance_reports_decided
 from trimast.master.leader.jobs.stops import kill_tasks, on_instances_stopped, on_job_action_decided
+from trimast.master.leader.jobs.time_limits import list_attempts, send_time_limits
 from trimast.master.leader.jobs.volumes import on_volumes_changed, on_volumes_claimed
 from trimast.master.leader.operator_commands import on_operators_conversion_decided
 from trimast.master.leader.periodic import PeriodicTask
@@ -93,6 +94,7 @@ from trimast.master.registry.jobs.submission import (
     ScaleJob,
     SubmitJob,
 )
+from trimast.master.registry.jobs.time_limits import ChangeTimeLimit
 from trimast.master.registry.jobs.volume_commands import AdoptVolumes, DeleteVolume
 from trimast.master.registry.outcome import Outcome
 from trimast.master.registry.records import TaskRecord
@@ -235,6 +237,10 @@ def on_command_decided(
             return _respond_to_operator(event) + on_job_action_decided(
                 state, command, event, now_ms
             )
+        case ChangeTimeLimit() as command if not isinstance(outcome, Refused):
+            update_jobs(state, (command.job,), now_ms)
+            attempts = list_attempts(state.registry, command.job)
+            return _respond_to_operator(event) + send_time_limits(state, attempts)
         case FinishUpdate() | FinishRestart() as command:
             return on_rollout_finished(state, command, event, now_ms)
         case RecordProgress() as command:

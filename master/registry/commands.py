@@ -19,7 +19,15 @@ from trimast.master.registry.cluster import (
 from trimast.master.registry.command import Command
 from trimast.master.registry.frameworks import registration as frameworks
 from trimast.master.registry.frameworks import reservations, tasks
-from trimast.master.registry.jobs import cron, reports, retries, starts, submission, volume_commands
+from trimast.master.registry.jobs import (
+    cron,
+    reports,
+    retries,
+    starts,
+    submission,
+    time_limits,
+    volume_commands,
+)
 from trimast.master.registry.results import eviction, lost_results
 from trimast.master.registry.services import progress, surges, survivors
 
@@ -41,6 +49,7 @@ _SUBJECTS: Final = (
     agent_rules,
     rewinds,
     sign_on,
+    time_limits,
 )
 
 

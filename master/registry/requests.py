@@ -4,6 +4,7 @@ from trimast.master.registry.command import Command, Commit
 from trimast.master.registry.jobs.records import StopReason
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.submission import ControlJob, ScaleJob, SubmitJob
+from trimast.master.registry.jobs.time_limits import ChangeTimeLimit
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
 from trimast.master.registry.request_outcomes import (
     DETAIL_CHARS_MAX,
@@ -75,7 +76,7 @@ def _find_revision(state: RegistryState, command: Command) -> JobRevision | None
     match command:
         case SubmitJob():
             name = command.info.name
-        case ControlJob() | ScaleJob() | StopInstances():
+        case ControlJob() | ScaleJob() | StopInstances() | ChangeTimeLimit():
             name = command.job
         case _:
             return None

@@ -31,7 +31,14 @@ SERVER: Final = f"echo {OUTPUT}; exec sleep 600"
 LOOKING: Final = ("job show", "job attempts", "job versions", "job explain")
 READING: Final = ("job logs", "task logs .0", "task files .0", "task exec .0 -- true")
 CONTROLLING: Final = (
-    *("job hold", "job release", "task pause .0", "task resume .0", "job restart"),
+    *(
+        "job time-limit 1h",
+        "job hold",
+        "job release",
+        "task pause .0",
+        "task resume .0",
+        "job restart",
+    ),
     *("job cancel", "job retry"),
 )
 CONDITIONAL: Final = (
@@ -48,6 +55,7 @@ from trimast.net.errors import ClusterError
 
 api = connect(()).api
 BODIES = {"scale": {"count": 1}, "rollback": {"version": 1}, "pull": {"nonce": 1}}
+BODIES["time-limit"] = {"time_limit": "1h"}
 QUERIES = {"file": {"path": "stdout"}, "logs": {"search": "conf"}}
 
 
@@ -274,6 +282,45 @@ def test_the_rules_of_a_role_bind_its_users(cluster: JoinedCluster) -> None:
     cluster.run("cancel", "flood", user=STRANGER)
 
 
+def test_the_time_limit_of_a_running_job_changes(cluster: JoinedCluster, tmp_path: Path) -> None:
+    def set_limit(limit: str, user: str = STRANGER, code: int = 0) -> str:
+        arguments = ("job", "time-limit", f"{STRANGER}/slow", limit)
+        return cluster.run(*arguments, user=user, code=code)
+
+    cluster.run("role", "set", "bio", "--job-max=time:2h")
+    script = "#!/bin/bash\n#SBATCH --time=60 --signal=B:USR1@3000\n"
+    script += "trap 'echo warned' USR1; echo ready; while true; do sleep 0.1; done\n"
+    path = tmp_path / "slow.sh"
+    path.write_text(script)
+    submission = ("submit", "--name=slow", "--file=slow.sh", "slow.sh")
+    cluster.run(*submission, user=STRANGER)
+    await_output(cluster, "slow", "ready", STRANGER)
+    assert "maximum of 2h" in set_limit("3h", code=2)
+    set_limit("5h", user=OPERATOR)
+    set_limit("4h")
+    set_limit("5h", code=2)
+    assert "slow to 5h, beyond the maximum" in cluster.run("audit")
+    cluster.run("submit", "--priority=-1", *submission[1:], user=STRANGER)
+    cluster.run("job", "retry", "slow", user=STRANGER)
+    assert "warned" not in cluster.run("logs", "slow", user=STRANGER)
+    set_limit("50m")
+    await_output(cluster, "slow", "warned", STRANGER)
+    set_limit("1s")
+    assert eventually(lambda: show(cluster, "slow", STRANGER)["job"]["state"] == "failed")
+    assert "time limit" in cluster.run("job", "show", "slow", user=STRANGER)
+    assert "has finished" in set_limit("1h", code=1)
+
+    submit(cluster, STRANGER, "--name slower --count 9 --max-parallel 1", SERVER)
+    cluster.run("job", "time-limit", f"{STRANGER}/slower", "5h", user=OPERATOR)
+    more = submit(cluster, STRANGER, "--name slower --count 10 --max-parallel 1", SERVER, code=1)
+    assert "above the maximum" in more
+    cluster.run("job", "retry", "slower", "--memory=200", user=STRANGER)
+    versions = cluster.run("job", "versions", "slower", "--json", user=STRANGER)
+    assert sorted(re.findall(r'"time_limit": "(\w+)"', versions)) == ["2h", "5h"]
+    cluster.run("cancel", "slower", user=STRANGER)
+    cluster.run("role", "remove", "bio")
+
+
 def start_job(cluster: JoinedCluster, name: str, *, is_shared: bool) -> None:
     submit(cluster, OWNER, f"--name {name} --role vision {'--shared' * is_shared}", SERVER)
     await_output(cluster, name, OUTPUT, OWNER)
@@ -314,7 +361,7 @@ def test_every_command_for_a_job(cluster: JoinedCluster, user: str, is_shared: b
     start_job(cluster, name, is_shared=is_shared)
 
     def run(command: str, job: str, code: int) -> str:
-        line = re.sub(r"^\w+ \w+", rf"\g<0> {job}", command).replace(" .0", ".0")
+        line = re.sub(r"^\w+ [\w-]+", rf"\g<0> {job}", command).replace(" .0", ".0")
         return cluster.run(*line.split(), user=user, code=code)
 
     is_allowed = may_use(user, is_shared=is_shared)

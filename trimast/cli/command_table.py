@@ -156,6 +156,7 @@ _EQUIVALENTS: Final = {
     "job pull": "pull",
     "job rollback": "rollback",
     "job scale": "scale",
+    "job time-limit": "time-limit",
     "job versions": "versions",
     "task files": "files",
     "task pause": "pause",

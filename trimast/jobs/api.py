@@ -211,6 +211,12 @@ class JobApi:
         submission: Submission = self.api.write("POST", path, {"count": count})
         return submission
 
+    def set_time_limit(self, name: str, time_limit: str) -> JobActionResult:
+        """Change the time limit of the running and all later attempts of a job."""
+        path = f"{_path(self.resolve(name))}/time-limit"
+        result: JobActionResult = self.api.write("POST", path, {"time_limit": time_limit})
+        return result
+
     def versions(self, name: str) -> ServiceVersions:
         """Return the recent versions of a service."""
         history: ServiceVersions = self.api.get(f"{_path(name)}/versions")

@@ -21,6 +21,7 @@ from trimast.model.agent import (
 from trimast.model.disk_use import DiskUse
 from trimast.model.framework import FrameworkInfo
 from trimast.model.ids import (
+    JOBS,
     AgentId,
     ExecutorId,
     ExecutorKey,
@@ -156,6 +157,17 @@ class PauseTask(Value):
         return TaskKey(self.framework_id, self.task_id)
 
 
+class SetTimeLimit(Value):
+    """An order to change the time limit of a job's task, counted from its start."""
+
+    task_id: TaskId
+    limit_ms: int
+
+    @property
+    def key(self) -> TaskKey:
+        return TaskKey(JOBS, self.task_id)
+
+
 class ReportsTaken(Value):
     """The agent may delete these reports: they are committed, or no longer needed."""
 
@@ -276,6 +288,7 @@ Order = (
     | RunTask
     | KillTask
     | PauseTask
+    | SetTimeLimit
     | ReportsTaken
     | ExecutorMessage
     | ShutDownExecutor
@@ -309,6 +322,7 @@ class Hello(Value):
         cluster_uuid: The id of the cluster that has registered it, or "" if it knows none.
         health_error: See `Health`.
         merges_checkpoints: Whether it knows `CheckpointPlan.changes`, unlike release 1.2.
+        sets_time_limits: Whether it knows `SetTimeLimit`, unlike release 1.2.
     """
 
     link_id: LinkId
@@ -329,6 +343,7 @@ class Hello(Value):
     cluster_uuid: str = ""
     health_error: str = ""
     merges_checkpoints: bool = False
+    sets_time_limits: bool = False
 
 
 class StopAnnounced(Value):

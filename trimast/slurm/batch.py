@@ -278,9 +278,13 @@ class BatchJob:
             self.warnings.append(f"--signal={text}: needs --time")
             return {}
         limit_s = duration_ms(self.fields["time_limit"]) // 1000
-        delay_s = max(1, limit_s - int(found[3] or _SIGNAL_LEAD_S))
+        lead_s = int(found[3] or _SIGNAL_LEAD_S)
+        delay_s = max(1, limit_s - lead_s)
         target = "script" if "B" in (found[1] or "") else "task"
-        return {SLURM_SIGNAL: f"{delay_s} {names.get(found[2], found[2])} {target}"}
+        return {
+            SLURM_SIGNAL: f"{delay_s} {names.get(found[2], found[2])} {target}",
+            "TRIMAST_SLURM_SIGNAL_LEAD": str(lead_s),
+        }
 
 
 def describe_array(fields: Mapping[str, Any]) -> dict[str, str]:

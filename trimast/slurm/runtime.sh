@@ -169,10 +169,19 @@ _mirror() {
 }
 
 # Sends the signal $2 to the processes $3 after $1 seconds, unless the script exits first.
+# The delay follows the time limit, which the agent writes into the sandbox. A longer limit repeats the signal.
 _signal_later() {
-    timeout --foreground "$1" tail -f -s 0.2 --pid="$_script" /dev/null
-    (($? != 124)) || _send_signal "$2" "$3"
-}
+    local _delay=$1 _limit _sent_delay=
+    SECONDS=0
+    while true; do
+        timeout --foreground 1 tail -f -s 0.2 --pid="$_script" /dev/null
+        (($? == 124)) || return
+        if read -r _limit <"$MESOS_SANDBOX/.trimast-time-limit"; then _delay=$((_limit - TRIMAST_SLURM_SIGNAL_LEAD)); fi
+        ((SECONDS >= _delay)) || continue
+        if [[ -z $_sent_delay ]] || ((_delay > _sent_delay)); then _send_signal "$2" "$3"; fi
+        _sent_delay=$_delay
+    done
+} 2>/dev/null
 
 _run_job() {
     local _command=("$@") _input=$TRIMAST_SLURM_INPUT _output=$TRIMAST_SLURM_OUTPUT _error=$TRIMAST_SLURM_ERROR

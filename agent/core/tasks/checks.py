@@ -1,14 +1,20 @@
-"""Schedules the checks of running tasks, reports their results, and kills unhealthy tasks."""
+"""Schedules the checks and time limits of running tasks, and kills the tasks that fail them."""
 
-from trimast.agent.core.effects import AgentEffect, RunProbe
+from msgspec.structs import replace
+
+from trimast.agent.core.effects import AgentEffect, RunProbe, WriteTimeLimit
 from trimast.agent.core.events import ProbeCompleted
+from trimast.agent.core.records import TaskAccepted
 from trimast.agent.core.state import AgentState, Stamps
 from trimast.agent.core.tasks.kill import grace_of, kill_task
 from trimast.agent.core.tasks.reports import make_report, write_report
 from trimast.agent.core.tasks.task import Phase, ProbePurpose, ProbeState, Task, TaskMonitoring
 from trimast.agent.core.timers import Timer, TimerKind
+from trimast.agent.core.write_ahead import write
+from trimast.model.agent_link import SetTimeLimit
 from trimast.model.checks import Check, CheckResult, HealthCheck
 from trimast.model.ids import JOBS
+from trimast.model.jobs.choices import SLURM_SIGNAL
 from trimast.model.status_update import StatusReason, StatusSource
 from trimast.model.task_lifecycle import TaskState
 from trimast.model.units import duration_text
@@ -20,23 +26,21 @@ TIMER_OF = {ProbePurpose.HEALTH: TimerKind.HEALTH_CHECK, ProbePurpose.CHECK: Tim
 
 
 def begin_watching(state: AgentState, task: Task, now_ms: int, *, is_recovered: bool) -> None:
-    """Start the timers for a task's checks and time limit.
+    """Start the timers for a task's checks, and note when its time limit began to count.
 
     Args:
         is_recovered: True if the task was started before the agent restarted.
     """
+    if is_recovered:
+        started_ms = min(now_ms, task.start_ticks * TICK_MS)
+    else:
+        started_ms = now_ms
+    task.watched_since_ms = started_ms
     watch = task.metadata.watch
     if watch is None:
         return
     if watch.check is not None and task.check is None:
         task.check = CheckResult(watch.check.probe.kind)
-    if is_recovered:
-        started_ms = min(now_ms, task.start_ticks * TICK_MS)
-    else:
-        started_ms = now_ms
-    if watch.max_completion_ms is not None:
-        due_ms = started_ms + watch.max_completion_ms
-        state.timers.set(Timer(TimerKind.COMPLETION, task.key), due_ms)
     for purpose in ProbePurpose:
         check = _check_of(watch, purpose)
         if check is not None:
@@ -45,12 +49,40 @@ def begin_watching(state: AgentState, task: Task, now_ms: int, *, is_recovered: 
             state.timers.set(Timer(TIMER_OF[purpose], task.key), now_ms + delay_ms)
 
 
+def apply_time_limit(state: AgentState, task: Task) -> list[AgentEffect]:
+    """Set the timer for the time limit of a task, if its process runs."""
+    watch = task.metadata.watch
+    if watch is None or watch.max_completion_ms is None or task.watched_since_ms is None:
+        return []
+    due_ms = task.watched_since_ms + watch.max_completion_ms
+    state.timers.set(Timer(TimerKind.COMPLETION, task.key), due_ms)
+    if SLURM_SIGNAL not in dict(watch.environment):
+        return []
+    assert state.agent_id is not None
+    return [WriteTimeLimit(state.agent_id, task.key, task.fence, watch.max_completion_ms)]
+
+
+def on_set_time_limit(state: AgentState, order: SetTimeLimit) -> list[AgentEffect]:
+    task = state.tasks.get(order.key)
+    if task is None or not task.is_live or task.exit is not None or task.kill is not None:
+        return []
+    watch = task.metadata.watch or TaskMonitoring()
+    if watch.max_completion_ms == order.limit_ms:
+        return []
+    watch = replace(watch, max_completion_ms=order.limit_ms)
+    task.metadata = replace(task.metadata, watch=watch)
+    # Release 1.2 can read this record, unlike one of a new kind.
+    record = TaskAccepted(task.key, task.fence, task.stream.settled, task.metadata)
+    return [write(state, [record]), *apply_time_limit(state, task)]
+
+
 def stop_watching(state: AgentState, task: Task) -> None:
     """End the checks and the time limit of a task whose process has exited.
 
     Otherwise, they could turn its success into a failure while its termination is delayed.
     """
     state.timers.cancel(Timer(TimerKind.COMPLETION, task.key))
+    task.watched_since_ms = None
     task.probes.clear()  # This also discards the result of a probe in progress.
 
 

@@ -23,7 +23,7 @@ from trimast.agent.core.gpus import TooFewGpus, choose_gpus, gpu_variables, hidi
 from trimast.agent.core.log_effects import LogTaskRecovered, OrderRefusal, RefuseOrder
 from trimast.agent.core.records import ProcessSpawned, Record, TaskAccepted
 from trimast.agent.core.state import AgentState, Consequence, ReportsWritten, Stamps, StartAllowed
-from trimast.agent.core.tasks.checks import begin_watching, is_time_up
+from trimast.agent.core.tasks.checks import apply_time_limit, begin_watching, is_time_up
 from trimast.agent.core.tasks.kill import force_when_due, grace_of, terminate_started
 from trimast.agent.core.tasks.reports import finish_task, forget, make_report, write_report
 from trimast.agent.core.tasks.task import Kill, Phase, Task, TaskMetadata, TaskMonitoring
@@ -235,6 +235,7 @@ def on_process_started(
         running = make_report(state, stamps, task, TaskState.RUNNING)
         effects += write_report(state, task, spawned, running)
     begin_watching(state, task, now_ms, is_recovered=is_recovered)
+    effects += apply_time_limit(state, task)
     if event.asked is not None and task.kill is None:
         # SIGTERM was sent before the agent restarted. It is not repeated, because many programs
         # exit immediately on a second SIGTERM.

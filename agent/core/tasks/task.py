@@ -277,6 +277,7 @@ class Task:
         full_disk: Set if its writes may have failed. The launcher repeats that after a restart.
         wants_links, has_volumes: Whether links to its volumes in its executor's sandbox were
             requested, and whether they exist.
+        watched_since_ms: When its time limit began to count, or None unless its process runs.
         healthy, check: The latest results of its checks.
         acknowledged: Acknowledged statuses that its executor may still resend.
         pid, start_ticks, boot_id: Identify its main process; pid is 0 while there is none.
@@ -311,6 +312,7 @@ class Task:
     full_disk: FullDisk | None = None
     wants_links: bool = False
     has_volumes: bool = False
+    watched_since_ms: int | None = field(default=None, compare=False)
     healthy: bool | None = None
     check: CheckResult | None = None
     probes: dict[ProbePurpose, ProbeState] = field(default_factory=dict)

@@ -5,6 +5,7 @@ from collections.abc import Callable
 from trimast.master.api.jobs.retry_routes import RetryRoutes
 from trimast.master.api.jobs.routes import JobRoutes
 from trimast.master.api.jobs.stored_files import HoldFiles
+from trimast.master.api.jobs.time_limit_routes import TimeLimitRoutes
 from trimast.master.api.services.version_routes import VersionRoutes
 from trimast.master.server.change_watch import ChangeWatch
 from trimast.model.policy import ClusterPolicy
@@ -13,9 +14,10 @@ from trimast.model.policy import ClusterPolicy
 def build_job_routes(
     changes: ChangeWatch, hold_files: HoldFiles, policy: Callable[[], ClusterPolicy] = ClusterPolicy
 ) -> list[object]:
-    """Return the owners of the routes that put the files of jobs to use."""
+    """Return the owners of the routes that submit and change jobs."""
     return [
         JobRoutes(changes, hold_files, policy),
         RetryRoutes(hold_files),
+        TimeLimitRoutes(),
         VersionRoutes(hold_files),
     ]

@@ -96,7 +96,7 @@ class RetryResult:
         name: The name of the job, also if the request said `last`.
         is_changed: False if there was nothing to do.
         version: The version that the job has after this retry.
-        warnings: Why no agent can ever run the job. It is empty if one can.
+        warnings: Why no agent can ever run the job, and whether it has lost an exemption.
         item: Always "".
     """
 
@@ -176,12 +176,17 @@ class RetryRoutes:
         if refusal := validate_index(name, job, check_index):
             raise ApiError.from_refusal(refusal)
         only = await _select_like(call, job, body)
-        command = _build_command(job, body, only, _derive_version(call, job, body))
+        info = _derive_version(call, job, body)
+        command = _build_command(job, body, only, info)
         async with require_files(self._hold_files, call, command):
             response = await call.commit(command)
         log.info("job_action_requested", job=name, action=JobAction.RETRY, reason=body.reason)
         is_changed = not isinstance(response.outcome, Refused)
-        return _describe(call, find_revision(call, name), is_changed=is_changed)
+        result = _describe(call, find_revision(call, name), is_changed=is_changed)
+        has_lost_exemption = info is not None and not info.is_exempt_from_time_max
+        if is_changed and job.info.is_exempt_from_time_max and has_lost_exemption:
+            result.warnings.append("the new version does not get the time limit above the maximum")
+        return result
 
 
 def _build_command(
@@ -247,13 +252,16 @@ def _derive_version(call: Call, job: JobRecord, body: RetryRequest) -> JobInfo |
         info = _apply_changes(job.info, body)
     except ValueError as error:
         raise ApiError(400, str(error)) from None
+    has_same_time = info.time_limit_ms == job.info.time_limit_ms
+    if info.is_exempt_from_time_max and principal.validate_permission(Verb.OPERATE):
+        info = info.with_policy(time_limit_change=None)  # An operator has allowed other work.
     check_job_rules(call, info)
     if body.update is not None:
         info = bind_stored_files(call.registry, info, principal.uploader, keeps_uploaders=False)
         # The masters cannot tell whether a tag has moved, or a shared directory has changed.
         if is_tag(image_name_of(info.run.template)) or body.update.runs_in_place:
             return info
-    return None if info.runs_like(job.info) else info
+    return None if has_same_time and info.runs_like(job.info) else info
 
 
 def _apply_changes(info: JobInfo, body: RetryRequest) -> JobInfo:

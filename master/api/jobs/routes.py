@@ -491,7 +491,11 @@ async def commit_job(call: Call, command: SubmitJob, hold_files: HoldFiles) -> S
     job = command.info
     request_id = command.request_id
     before = call.registry.jobs.records.get(job.name)
-    check_job_rules(call, job)
+    if before is None:
+        check_job_rules(call, job)
+    else:
+        _check_exemption(before.info, job)
+        check_job_rules(call, job.inherit_time_limit(before.info))
     try:
         async with require_files(hold_files, call, command):
             response = await call.commit(command)
@@ -517,6 +521,17 @@ def check_job_rules(call: Call, job: JobInfo) -> None:
     """Refuse a job that could never start. The scheduler checks each start again."""
     if broken := validate_job_rules(call.registry.job_rules, job):
         raise ApiError(400, f"the job is refused: {broken}; request less, or ask an administrator")
+
+
+def _check_exemption(known: JobInfo, job: JobInfo) -> None:
+    """Refuse an update that would extend an operator's exemption to more work."""
+    is_extended = job.count > known.count or job.policy.role != known.policy.role
+    if known.is_exempt_from_time_max and is_extended:
+        raise ApiError(
+            409,
+            f"{name_of(job.name)} has a time limit above the maximum, so it can get neither more "
+            "instances nor another role; choose a new name, or see: trimast job time-limit",
+        )
 
 
 def _choose_role(call: Call, job: JobInfo, key: JobName) -> str:

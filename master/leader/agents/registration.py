@@ -17,6 +17,7 @@ from trimast.master.leader.agents.missing_tasks import report_task_gone
 from trimast.master.leader.effects import CloseAgentLink, LeaderEffect, SendOrder, propose
 from trimast.master.leader.events import CommandDecided
 from trimast.master.leader.frameworks.offers import withdraw_offers_of_agent
+from trimast.master.leader.jobs.time_limits import send_time_limits
 from trimast.master.leader.jobs.volumes import adopt_volumes, send_volumes
 from trimast.master.leader.link_traffic import ResultAudit
 from trimast.master.leader.liveness.events import (
@@ -274,6 +275,7 @@ def _activate(
     """Send what has waited for the end of the handshake."""
     record = state.registry.agents[link.agent_id]
     effects = resend_kills(link, record, tasks)
+    effects += send_time_limits(state, tasks)
     effects += publish_survivors(state, link.link_id, now_ms)
     if record.is_audit_due and link.incarnation.id:
         state.traffic.audits[link.agent_id] = ResultAudit(link.link_id)

@@ -81,7 +81,7 @@ def find_provisional_until(state: LeaderState, holder: JobInfo) -> int | None:
     The result is None if the reservation is firm. That bounds how long its job is put off.
     """
     since_ms = state.jobs.waiting.starving.since_ms.get(holder.name)
-    if since_ms is None or holder.run.template.max_completion_ms is None:
+    if since_ms is None or holder.time_limit_ms is None:
         return None
     target_ms = since_ms + _allowance_ms(holder)
     if target_ms <= state.clock_ms(state.jobs.reservations.now_ms):
@@ -92,7 +92,7 @@ def find_provisional_until(state: LeaderState, holder: JobInfo) -> int | None:
 def is_more_urgent(state: LeaderState, job: JobInfo, holder: JobInfo) -> bool:
     """Return whether a starving job may take over the provisional reservation of its peer."""
     is_peer = (job.policy.role, job.policy.priority) == (holder.policy.role, holder.policy.priority)
-    if not is_peer or job.run.template.max_completion_ms is None:
+    if not is_peer or job.time_limit_ms is None:
         return False
     until_ms = find_provisional_until(state, holder)
     return (
@@ -101,7 +101,7 @@ def is_more_urgent(state: LeaderState, job: JobInfo, holder: JobInfo) -> bool:
 
 
 def _allowance_ms(job: JobInfo) -> int:
-    limit_ms = job.run.template.max_completion_ms
+    limit_ms = job.time_limit_ms
     if job.policy.is_service:
         return 0
     if limit_ms is None:

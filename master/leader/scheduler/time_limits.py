@@ -15,13 +15,12 @@ REPORT_MS: Final = 5_000
 
 def allowed_run_ms(job: JobInfo) -> int | None:
     """Return the time from the start of a process to its last stop, or None if it is unlimited."""
-    template = job.run.template
-    if template.max_completion_ms is None or job.policy.is_service:
+    if job.time_limit_ms is None or job.policy.is_service:
         return None
     if not job.run.store:
-        return template.max_completion_ms
+        return job.time_limit_ms
     # An upload follows the grace period, and gets another one if it is stopped.
-    return template.max_completion_ms + (template.kill_grace_ms or 0) + UPLOAD_MS
+    return job.time_limit_ms + (job.run.template.kill_grace_ms or 0) + UPLOAD_MS
 
 
 def allowed_stop_ms(job: JobInfo) -> int:

@@ -19,6 +19,7 @@ from trimast.master.registry.jobs.records import StopReason
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.retries import RetryWithVersion
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, ScaleJob, SubmitJob
+from trimast.master.registry.jobs.time_limits import ChangeTimeLimit
 from trimast.master.registry.jobs.volume_commands import DeleteVolume
 from trimast.master.registry.state import RegistryState
 from trimast.model.access import Grant, Verb, validate_permission, validate_run
@@ -31,6 +32,7 @@ OWNED_COMMANDS: Final = (
     SubmitJob,
     ControlJob,
     ScaleJob,
+    ChangeTimeLimit,
     StopInstances,
     RequestKill,
     RemoveFramework,
@@ -70,6 +72,13 @@ def validate_access(
                 error = validate_start(user, grant, job)
             if error is None and isinstance(command, RetryWithVersion):
                 return validate_stored_files(state, command.info, user)
+            return error
+        case ChangeTimeLimit():
+            # A user who may no longer use the role must not prolong their work in it.
+            error = validate_permission(user, grant, Verb.CONTROL, owner_of_job(state, command.job))
+            job = state.jobs.records.get(command.job)
+            if error is None and job is not None:
+                return validate_start(user, grant, job)
             return error
         case RequestKill():
             owner = owner_of_task(state, command.framework_id, command.task_id)

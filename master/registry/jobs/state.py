@@ -442,7 +442,7 @@ def _reduce_version(version: VersionRecord, reduced: JobInfo) -> VersionRecord:
         reduced.run.template,
         resources=version.info.run.template.resources,
         limits=version.info.run.template.limits,
-        max_completion_ms=version.info.run.template.max_completion_ms,
+        max_completion_ms=version.info.time_limit_ms,
     )
     info = reduced.with_run(template=template, options=version.info.run.options, items=())
     return replace(version, info=replace(info, provenance=version.info.provenance))

@@ -122,7 +122,7 @@ class SubmitJob(JobCommand):
             return refused(RefusalReason.INVALID, f"volumes: {error}")
         if known is None:
             return self._add_job(state, commit, size, user)
-        info = self.info.inherit_provenance(known.info)
+        info = self.info.inherit_provenance(known.info).inherit_time_limit(known.info)
         if self.keeps_count and not info.run.items:
             info = replace(info, count=known.info.count)
         if info.policy.scale is not None:  # The count of the job file is only the initial one.

@@ -82,7 +82,7 @@ def define_job(
         "scale": scale and {"min": scale.min, "max": scale.max, "cpu": scale.cpu_milli / 1000},
         "update": _describe_update_limits(info.policy),
         "at_most_once": info.policy.is_at_most_once,
-        "time_limit": task.max_completion_ms and duration_text(task.max_completion_ms),
+        "time_limit": info.time_limit_ms and duration_text(info.time_limit_ms),
         **_describe_options(info.run.options, may_read_output=may_read_output),
         "kill_grace": grace_ms is not None and duration_text(grace_ms),
         "priority": info.policy.priority,

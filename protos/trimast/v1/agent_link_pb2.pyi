@@ -307,6 +307,7 @@ class MasterMessage(_message.Message):
     VERIFY_RESULTS_FIELD_NUMBER: _builtins.int
     WRITE_MANIFEST_FIELD_NUMBER: _builtins.int
     COPY_CHECKPOINT_FIELD_NUMBER: _builtins.int
+    SET_TIME_LIMIT_FIELD_NUMBER: _builtins.int
     GREETING_FIELD_NUMBER: _builtins.int
     epoch: _builtins.int
     """The epoch of the leader. Agents reject lower epochs than they have seen."""
@@ -341,6 +342,8 @@ class MasterMessage(_message.Message):
     @_builtins.property
     def copy_checkpoint(self) -> Global___CopyCheckpoint: ...
     @_builtins.property
+    def set_time_limit(self) -> Global___SetTimeLimit: ...
+    @_builtins.property
     def greeting(self) -> Global___Greeting: ...
     def __init__(
         self,
@@ -361,13 +364,14 @@ class MasterMessage(_message.Message):
         verify_results: Global___VerifyResults | None = ...,
         write_manifest: Global___WriteManifest | None = ...,
         copy_checkpoint: Global___CopyCheckpoint | None = ...,
+        set_time_limit: Global___SetTimeLimit | None = ...,
         greeting: Global___Greeting | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "copy_checkpoint", b"copy_checkpoint", "framework_updated", b"framework_updated", "greeting", b"greeting", "keep_volumes", b"keep_volumes", "kill", b"kill", "launches", b"launches", "pause", b"pause", "ping", b"ping", "rejected", b"rejected", "shutdown", b"shutdown", "taken", b"taken", "to_executor", b"to_executor", "verify_results", b"verify_results", "welcome", b"welcome", "what", b"what", "write_manifest", b"write_manifest"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "copy_checkpoint", b"copy_checkpoint", "framework_updated", b"framework_updated", "greeting", b"greeting", "keep_volumes", b"keep_volumes", "kill", b"kill", "launches", b"launches", "pause", b"pause", "ping", b"ping", "rejected", b"rejected", "set_time_limit", b"set_time_limit", "shutdown", b"shutdown", "taken", b"taken", "to_executor", b"to_executor", "verify_results", b"verify_results", "welcome", b"welcome", "what", b"what", "write_manifest", b"write_manifest"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "copy_checkpoint", b"copy_checkpoint", "epoch", b"epoch", "framework_updated", b"framework_updated", "greeting", b"greeting", "keep_volumes", b"keep_volumes", "kill", b"kill", "launches", b"launches", "pause", b"pause", "ping", b"ping", "rejected", b"rejected", "shutdown", b"shutdown", "taken", b"taken", "to_executor", b"to_executor", "verify_results", b"verify_results", "welcome", b"welcome", "what", b"what", "write_manifest", b"write_manifest"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "copy_checkpoint", b"copy_checkpoint", "epoch", b"epoch", "framework_updated", b"framework_updated", "greeting", b"greeting", "keep_volumes", b"keep_volumes", "kill", b"kill", "launches", b"launches", "pause", b"pause", "ping", b"ping", "rejected", b"rejected", "set_time_limit", b"set_time_limit", "shutdown", b"shutdown", "taken", b"taken", "to_executor", b"to_executor", "verify_results", b"verify_results", "welcome", b"welcome", "what", b"what", "write_manifest", b"write_manifest"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["welcome", "launches", "kill", "taken", "ping", "rejected", "pause", "to_executor", "shutdown", "keep_volumes", "access", "framework_updated", "verify_results", "write_manifest", "copy_checkpoint", "greeting"]  # noqa: Y015
+    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["welcome", "launches", "kill", "taken", "ping", "rejected", "pause", "to_executor", "shutdown", "keep_volumes", "access", "framework_updated", "verify_results", "write_manifest", "copy_checkpoint", "set_time_limit", "greeting"]  # noqa: Y015
     _WhichOneofArgType_what: _TypeAlias = _typing.Literal["what", b"what"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_what) -> _WhichOneofReturnType_what | None: ...
 
@@ -467,6 +471,7 @@ class Hello(_message.Message):
     KEEPS_CHECKPOINTS_FIELD_NUMBER: _builtins.int
     HEALTH_ERROR_FIELD_NUMBER: _builtins.int
     MERGES_CHECKPOINTS_FIELD_NUMBER: _builtins.int
+    SETS_TIME_LIMITS_FIELD_NUMBER: _builtins.int
     agent_id: _builtins.str
     """Empty if the agent was never registered."""
     epoch_seen: _builtins.int
@@ -497,6 +502,8 @@ class Hello(_message.Message):
     """As in Health."""
     merges_checkpoints: _builtins.bool
     """Whether it knows CheckpointPlan.changes. True since release 2.0."""
+    sets_time_limits: _builtins.bool
+    """Whether it knows SetTimeLimit. True since release 2.0."""
     @_builtins.property
     def description(self) -> Global___AgentDescription: ...
     @_builtins.property
@@ -535,10 +542,11 @@ class Hello(_message.Message):
         keeps_checkpoints: _builtins.bool = ...,
         health_error: _builtins.str = ...,
         merges_checkpoints: _builtins.bool = ...,
+        sets_time_limits: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["description", b"description", "incarnation", b"incarnation"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "broken_gpus", b"broken_gpus", "can_bridge", b"can_bridge", "cluster_uuid", b"cluster_uuid", "description", b"description", "epoch_seen", b"epoch_seen", "health_error", b"health_error", "incarnation", b"incarnation", "inventory_digest", b"inventory_digest", "is_short_of_space", b"is_short_of_space", "is_stopping", b"is_stopping", "job_volumes", b"job_volumes", "keeps_checkpoints", b"keeps_checkpoints", "keeps_job_volumes", b"keeps_job_volumes", "link_version", b"link_version", "merges_checkpoints", b"merges_checkpoints", "moved_from", b"moved_from", "stall", b"stall", "volume_roots", b"volume_roots"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "broken_gpus", b"broken_gpus", "can_bridge", b"can_bridge", "cluster_uuid", b"cluster_uuid", "description", b"description", "epoch_seen", b"epoch_seen", "health_error", b"health_error", "incarnation", b"incarnation", "inventory_digest", b"inventory_digest", "is_short_of_space", b"is_short_of_space", "is_stopping", b"is_stopping", "job_volumes", b"job_volumes", "keeps_checkpoints", b"keeps_checkpoints", "keeps_job_volumes", b"keeps_job_volumes", "link_version", b"link_version", "merges_checkpoints", b"merges_checkpoints", "moved_from", b"moved_from", "sets_time_limits", b"sets_time_limits", "stall", b"stall", "volume_roots", b"volume_roots"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1527,6 +1535,31 @@ class PauseTask(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___PauseTask: _TypeAlias = PauseTask  # noqa: Y015
+
+@_typing.final
+class SetTimeLimit(_message.Message):
+    """Changes the time limit of a job's task. It is repeated at each registration."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TASK_ID_FIELD_NUMBER: _builtins.int
+    LIMIT_MS_FIELD_NUMBER: _builtins.int
+    task_id: _builtins.str
+    limit_ms: _builtins.int
+    """Counted from the start of the task's process."""
+    def __init__(
+        self,
+        *,
+        task_id: _builtins.str = ...,
+        limit_ms: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["limit_ms", b"limit_ms", "task_id", b"task_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___SetTimeLimit: _TypeAlias = SetTimeLimit  # noqa: Y015
 
 @_typing.final
 class StatusUpdates(_message.Message):

@@ -54,7 +54,15 @@ HELD = (HeldTask(KEY.framework_id, KEY.task_id, 7),)
 def test_a_new_agent_sends_a_hello_without_an_id() -> None:
     agent = new_agent()
     assert agent.handle(ev.LinkOpened(LINK), 0) == [
-        agent_link.Hello(LINK, None, INFO, inventory_digest(()), 0, merges_checkpoints=True)
+        agent_link.Hello(
+            LINK,
+            None,
+            INFO,
+            inventory_digest(()),
+            0,
+            merges_checkpoints=True,
+            sets_time_limits=True,
+        )
     ]
 
 
@@ -82,7 +90,13 @@ def test_a_known_agent_sends_its_id_epoch_and_task_digest() -> None:
     assert agent.handle(ev.LinkClosed(LINK, "gone"), 0) == [fx.OpenLink(EPOCH)]
     assert agent.handle(ev.LinkOpened(LinkId(2)), 1) == [
         agent_link.Hello(
-            LinkId(2), AGENT, INFO, inventory_digest(HELD), EPOCH, merges_checkpoints=True
+            LinkId(2),
+            AGENT,
+            INFO,
+            inventory_digest(HELD),
+            EPOCH,
+            merges_checkpoints=True,
+            sets_time_limits=True,
         )
     ]
 
@@ -359,5 +373,6 @@ def test_the_id_of_the_cluster_is_stored_once_and_survives_a_restart(order: ev.O
             EPOCH,
             cluster_uuid="blue",
             merges_checkpoints=True,
+            sets_time_limits=True,
         )
     ]

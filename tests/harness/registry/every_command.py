@@ -123,6 +123,7 @@ from trimast.master.registry.jobs.submission import (
     SetJobAside,
     SubmitJob,
 )
+from trimast.master.registry.jobs.time_limits import ChangeTimeLimit
 from trimast.master.registry.jobs.volume_commands import AdoptVolumes, DeleteVolume
 from trimast.master.registry.records import (
     Absence,
@@ -145,7 +146,7 @@ from trimast.model.agent import BrokenGpu, HeldVolume, Incarnation
 from trimast.model.command import CommandInfo
 from trimast.model.ids import AgentId, ExecutorId, JobName, MasterId, OperationId, TaskId, TaskKey
 from trimast.model.jobs.checkpoints import CheckpointId
-from trimast.model.jobs.info import JOBS
+from trimast.model.jobs.info import JOBS, TimeLimitChange
 from trimast.model.jobs.parser import job_from_fields
 from trimast.model.jobs.rules import Bounds
 from trimast.model.jobs.volumes import VolumeKey
@@ -265,6 +266,7 @@ EVERY_COMMAND: Final[list[Command]] = [
     RetryWithVersion(JOB, JobAction.RETRY, info=FULL_JOB, check_index=3, has_new_code=True),
     FinishUpdate(JOB, 3, "why"),
     ScaleJob(JOB, 3, "why"),
+    ChangeTimeLimit(JOB, TimeLimitChange(60_000, is_exempt=True), check_index=3),
     SurgeInstances(JOB, (1, 2), SurgeStep.BEGIN),
     RunCronJob(JOB, 60_000),
     SetPool(PoolInfo("cpu", "local", TWO_CORES, env=(("NAME", "value"),))),

@@ -60,6 +60,7 @@ names_argument = click.argument(
         **dict.fromkeys(("rm", "delete", "purge"), "trimast job forget"),
         "run": "trimast submit",
         "update": "trimast submit --name NAME ...",
+        **dict.fromkeys(("set", "extend"), "trimast job time-limit"),
         "requeue": "trimast job retry",
         "cp": "trimast job fetch",
         "port-forward": "trimast job forward",
@@ -138,6 +139,22 @@ def scale(name: str, count: int, waits: bool, target: Target) -> None:
             click.echo(f"trimast: {printable(warning)}", err=True)
         if waits:
             sys.exit(JobWatch(masters, client, result["name"]).wait_for_rollout(result["version"]))
+
+
+@job.command("time-limit")
+@click.argument("name", shell_complete=complete_job)
+@click.argument("duration")
+@masters_options
+def set_time_limit(name: str, duration: str, target: Target) -> None:
+    """Change the time limit of a job, without restarting it.
+
+    DURATION, such as 1h30m, counts from the start of each attempt, so older attempts are stopped.
+    Only an operator may exceed the maximum.
+    """
+    with open_jobs(target) as client:
+        result = client.set_time_limit(require_job(name, "time-limit"), duration)
+    verb = "now has" if result["is_changed"] else "already has"
+    click.echo(f"{result['name']} {verb} the time limit {duration}", err=True)
 
 
 def parse_instance(text: str) -> tuple[str, int | None]:

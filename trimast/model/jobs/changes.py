@@ -70,14 +70,22 @@ def with_time_limit(job: JobInfo, time_limit: str) -> JobInfo:
     if job.run.calls:
         raise ValueError("time_limit: a map has sent that with its function; call `map` again")
     old_ms = job.run.template.max_completion_ms
-    new_ms = _parse({"time_limit": time_limit}).run.template.max_completion_ms
+    new_ms = parse_time_limit_ms(time_limit)
+    job = job.with_policy(time_limit_change=None)
     job = _with_template(job, max_completion_ms=new_ms)
     delay, _, signal = _slurm_variables(job).get(SLURM_SIGNAL, "").partition(" ")
-    if not (delay.isdecimal() and old_ms and new_ms):
+    if not (delay.isdecimal() and old_ms):
         return job
     # The warning of `#SBATCH --signal` keeps its distance from the limit.
     delay_s = max(1, int(delay) + (new_ms - old_ms) // 1000)
     return _with_variables(job, {SLURM_SIGNAL: f"{delay_s} {signal}"})
+
+
+def parse_time_limit_ms(time_limit: str) -> int:
+    """Parse a `time_limit` by the rules of a submission. Raises ValueError."""
+    limit_ms = _parse({"time_limit": time_limit}).time_limit_ms
+    assert limit_ms is not None
+    return limit_ms
 
 
 def _parse(fields: Mapping[str, Any]) -> JobInfo:

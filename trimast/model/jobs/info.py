@@ -153,6 +153,17 @@ class JobRun(Value):
     parameters: Annotated[tuple[str, ...], Since(3)] = ()
 
 
+class TimeLimitChange(Value):
+    """A time limit that replaces the submitted one.
+
+    Attributes:
+        is_exempt: Whether an operator has allowed it although it exceeds a maximum.
+    """
+
+    limit_ms: int
+    is_exempt: bool = False
+
+
 class JobPolicy(Value):
     """When, where and how often the instances of a job run. A change applies in place.
 
@@ -181,6 +192,7 @@ class JobPolicy(Value):
             default, and None for no limit.
         max_unavailable: How many instances may be down after a planned stop; None for the default.
         is_shared: Whether the job belongs to the members of its role.
+        time_limit_change: The latest `ChangeTimeLimit` of this version, or None.
     """
 
     is_service: bool
@@ -204,6 +216,7 @@ class JobPolicy(Value):
     progress_deadline_ms: Annotated[int | None, Since(2)] = 0
     max_unavailable: Annotated[int | None, Since(2)] = None
     is_shared: Annotated[bool, Since(4)] = False
+    time_limit_change: Annotated[TimeLimitChange | None, Since(4)] = None
 
 
 class JobInfo(Value):
@@ -237,6 +250,18 @@ class JobInfo(Value):
         """The number of allocated and static ports of an instance."""
         return self.run.ports + number_of_ports(self.run.template.resources)
 
+    @property
+    def time_limit_ms(self) -> int | None:
+        """The time limit of each attempt, or None. The template has only the submitted one."""
+        if change := self.policy.time_limit_change:
+            return change.limit_ms
+        return self.run.template.max_completion_ms
+
+    @property
+    def is_exempt_from_time_max(self) -> bool:
+        change = self.policy.time_limit_change
+        return change is not None and change.is_exempt
+
     def runs_like(self, other: "JobInfo") -> bool:
         """Return whether both jobs have the same tasks, so that none has to be replaced."""
         return self.run == other.run
@@ -247,7 +272,9 @@ class JobInfo(Value):
         Whether a service may surge depends on its volumes, so that setting goes with them.
         """
         placed = self.with_policy(
-            constraints=other.policy.constraints, max_per_agent=other.policy.max_per_agent
+            constraints=other.policy.constraints,
+            max_per_agent=other.policy.max_per_agent,
+            time_limit_change=other.policy.time_limit_change,
         )
         surges = other.policy.update.surges
         if surges != self.policy.update.surges and _data_of(other.run) != _data_of(self.run):
@@ -266,6 +293,10 @@ class JobInfo(Value):
         if self.provenance == earlier.provenance or not self.runs_like(earlier):
             return self
         return replace(self, provenance=earlier.provenance)
+
+    def inherit_time_limit(self, earlier: "JobInfo") -> "JobInfo":
+        """Return the job with the changed time limit of an earlier submission."""
+        return self.with_policy(time_limit_change=earlier.policy.time_limit_change)
 
     def with_run(self, **changes: Any) -> "JobInfo":
         """Return a copy in which these fields of `run` are changed."""
@@ -317,6 +348,7 @@ def task_of(
         agent_id=agent_id,
         resources=resources_of(job, ports),
         container=_assign_ports(job.run.template.container, ports),
+        max_completion_ms=job.time_limit_ms,
     )
 
 

@@ -112,6 +112,12 @@ def find_defaults(rules: Mapping[str, JobRules], job: JobInfo) -> dict[str, Any]
     return defaults
 
 
+def find_time_max_ms(rules: Mapping[str, JobRules], role: str) -> int | None:
+    """Return the longest time limit that a job of this role may have, or None."""
+    maxima_ms = (role_rules.job_max.time_ms for _, role_rules in list_rules(rules, role))
+    return min(filter(None, maxima_ms), default=None)
+
+
 def validate_job_rules(rules: Mapping[str, JobRules], job: JobInfo) -> str | None:
     """Return the rule under which a job can never start, or None."""
     for scope, each in list_rules(rules, job.policy.role):
@@ -130,12 +136,12 @@ def _find_excesses(job: JobInfo, bounds: Bounds) -> Iterator[str]:
         milli *= job.min_started
         if milli > bound.milli:
             yield f"{bound.name}:{milli_text(milli)}"
-    if bounds.time_ms is None or job.policy.is_service:
+    if bounds.time_ms is None or job.policy.is_service or job.is_exempt_from_time_max:
         return
     grace_ms = template.kill_grace_ms or 0
-    if template.max_completion_ms is None:
+    if job.time_limit_ms is None:
         yield "no time limit"
-    elif template.max_completion_ms > bounds.time_ms:
-        yield f"{_TIME}:{duration_text(template.max_completion_ms)}"
-    elif template.max_completion_ms + grace_ms > bounds.time_ms + _OVERTIME_MS:
+    elif job.time_limit_ms > bounds.time_ms:
+        yield f"{_TIME}:{duration_text(job.time_limit_ms)}"
+    elif job.time_limit_ms + grace_ms > bounds.time_ms + _OVERTIME_MS:
         yield f"a kill_grace of {duration_text(grace_ms)} after its time limit"
