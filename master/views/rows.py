@@ -148,6 +148,7 @@ class TaskRow:
         unacknowledged: The number of status updates that its framework has not acknowledged.
         gpus: The numbers of its GPUs.
         item: The item or the parameters of its instance, as in the list of instances.
+        owner: The user to whom its job or framework belongs, or "" if unknown.
     """
 
     id: TaskId
@@ -164,6 +165,7 @@ class TaskRow:
     paused: bool
     gpus: str = ""
     item: str = ""
+    owner: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -289,6 +291,7 @@ def task_row(registry: RegistryState, task: TaskRecord) -> TaskRow:
         paused=state is TaskState.RUNNING and latest is not None and latest.is_paused,
         gpus=task.gpus,
         item=_find_item(registry, task),
+        owner=registry.owner_of(task),
     )
 
 

@@ -297,12 +297,22 @@ def test_the_lists_say_who_uses_what_and_fit_a_laptop(shared_cluster: ClusterFil
             listing = route.fetch().json()
             for agent in listing["items"]:
                 agent["resources"] += ";gpus:4"
+                agent.update(roles="biology,biology/*,vision", needs="gpus", drain_at_ms=2 * 10**12)
             route.fulfill(json=listing)
 
         page.route(re.compile(r"/v1/agents\?"), add_gpus)
+
+        def add_owners(route: Route) -> None:
+            listing = route.fetch().json()
+            for task in listing["items"]:
+                task["owner"] += "vision-student"
+            route.fulfill(json=listing)
+
+        page.route(re.compile(r"/v1/tasks\?"), add_owners)
         views = {
-            "agents": ["Requested GPUs", "0 of 4"],
+            "agents": ["Requested GPUs", "0 of 4", "biology/*", "work with gpus", "2033"],
             "jobs": ["vision/imaging", "memory: 32 MiB", "sleep 1;", ": out of luck"],
+            "tasks": ["Owner", "vision-student"],
             "usage": ["CPU hours"],
         }
         for view, texts in views.items():

@@ -30,6 +30,7 @@ ADDED_KEYS: Final[Mapping[str, set[str]]] = {
     "KnownName": {"template"},
     "MasterStatus": {"ignored_settings"},
     "Role": {"default", "job_max", "user_limit"},
+    "TaskRow": {"owner"},
     "UsageRow": {"group"},
 }
 """The keys that masters of release 1.2 do not send, by class. They become `NotRequired`."""

@@ -59,6 +59,7 @@ class FinishedTask(NamedTuple):
             unacknowledged=0,
             paused=False,
             item=item_of(job, attempt.number),
+            owner=job.owner,
         )
 
     def to_record(self) -> TaskRecord:

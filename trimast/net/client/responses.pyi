@@ -1024,6 +1024,7 @@ class TaskRow(TypedDict):
     paused: bool
     gpus: str
     item: str
+    owner: NotRequired[str]
 
 # trimast.master.api.results.sandbox_routes.TaskUsage
 class TaskUsage(TypedDict):

@@ -13,7 +13,7 @@ export function agents(state) {
     loaded(state.responses.agents, ({ items }) => table([
       ["Agent", (agent) => link(short(agent.id), "agent", agent.id)],
       ["State", (agent) => [badge(agent.state), agent.problem ? h("div", { class: "quiet" }, agent.problem) : null, agent.broken_gpus ? [" ", badge("failed", "broken GPUs")] : null]],
-      ["Host", (agent) => agent.name ?? agent.hostname],
+      ["Host", (agent) => [agent.name ?? agent.hostname, ...rules(agent).map((fact) => fact[1] && h("div", { class: "quiet" }, fact.join(" ")))]],
       ["Requested cores", (agent) => usage("", "cpus", agent)],
       ["Requested memory", (agent) => usage("", "mem", agent)],
       items.some((agent) => amountsIn(agent.resources).gpus) && ["Requested GPUs", (agent) => (agent.total.gpus ? usage("", "gpus", agent) : null)],
@@ -24,6 +24,13 @@ export function agents(state) {
       ["Version", (agent) => agent.version],
       ["Since", (agent) => ago(agent.changed_at_ms, state.now)],
     ], items.map(withAmounts), { key: (agent) => agent.id, label: "agents", empty: "No agents have registered yet." })), pages(state, data));
+}
+
+/** The work for which an agent is kept, and its planned drain.
+ * @param {Pick<Api.AgentRow, "roles" | "needs" | "drain_at_ms">} agent @returns {[string, string][]} */
+function rules({ roles = "", needs = "", drain_at_ms }) {
+  const drain = drain_at_ms ? new Date(drain_at_ms).toLocaleString([], { dateStyle: "medium", timeStyle: "short" }) : "";
+  return [["only for roles", roles.replaceAll(",", ", ")], ["only for work with", needs], ["drains at", drain]];
 }
 
 /** @param {Api.AgentRow} row */
@@ -63,7 +70,7 @@ export function agent(state, actions) {
       bars(found),
       facts([
         ["name", found.name], ["host", found.http || found.hostname], ["version", found.version], ["state since", ago(found.changed_at_ms, state.now)],
-        ["limits of tasks", isolation(state.responses.isolation)], ["attributes", found.attributes], ["GPUs in use", found.gpus],
+        ["limits of tasks", isolation(state.responses.isolation)], ["attributes", found.attributes], ["GPUs in use", found.gpus], ...rules(found),
         ["problem", found.problem || found.stall], ["remedy", found.remedy], ["broken GPUs", found.broken_gpus], ["not trusted with", found.distrusted],
       ]),
       can(state, "operate") && buttons(state, agentOperations(found), actions)),

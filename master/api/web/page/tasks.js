@@ -24,6 +24,7 @@ export function taskTable(state, { has_agent = true, empty = "No tasks." }) {
   return loaded(state.responses.tasks, (listing) => [table([
     ["Task", (task) => link(task.id, "task", task.id, { framework: task.framework_id, agent: task.agent_id, fence: task.fence })],
     ["State", (task) => badge(task.paused ? "paused" : task.state)],
+    listing.items.some((task) => task.owner) && ["Owner", (task) => task.owner],
     listing.items.some(ownName) && ["Name", ownName],
     listing.items.some((task) => task.item) && ["Item", (task) => task.item],
     has_agent && ["Agent", (task) => link(short(task.agent_id), "agent", task.agent_id)],
