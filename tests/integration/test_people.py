@@ -295,7 +295,7 @@ def test_the_time_limit_of_a_running_job_changes(cluster: JoinedCluster, tmp_pat
     submission = ("submit", "--name=slow", "--file=slow.sh", "slow.sh")
     cluster.run(*submission, user=STRANGER)
     await_output(cluster, "slow", "ready", STRANGER)
-    assert "maximum of 2h" in set_limit("3h", code=2)
+    assert "--job-max 'time:2h'" in set_limit("3h", code=2)
     set_limit("5h", user=OPERATOR)
     set_limit("4h")
     set_limit("5h", code=2)
@@ -309,6 +309,10 @@ def test_the_time_limit_of_a_running_job_changes(cluster: JoinedCluster, tmp_pat
     assert eventually(lambda: show(cluster, "slow", STRANGER)["job"]["state"] == "failed")
     assert "time limit" in cluster.run("job", "show", "slow", user=STRANGER)
     assert "has finished" in set_limit("1h", code=1)
+
+    submit(cluster, STRANGER, "--name lenient --time-limit 1h --kill-grace 1h", SERVER)
+    assert "kill_grace" in cluster.run("job", "time-limit", "lenient", "2h", user=STRANGER, code=2)
+    cluster.run("cancel", "lenient", user=STRANGER)
 
     submit(cluster, STRANGER, "--name slower --count 9 --max-parallel 1", SERVER)
     cluster.run("job", "time-limit", f"{STRANGER}/slower", "5h", user=OPERATOR)

@@ -9,9 +9,8 @@ from trimast.master.registry.jobs.time_limits import ChangeTimeLimit, validate_t
 from trimast.model.access import Verb
 from trimast.model.jobs.changes import parse_time_limit_ms
 from trimast.model.jobs.info import JobInfo, TimeLimitChange
-from trimast.model.jobs.rules import find_time_max_ms
+from trimast.model.jobs.rules import validate_time_limit
 from trimast.model.refusal import Refused
-from trimast.model.units import duration_text
 
 
 class TimeLimitRequest(Body, frozen=True):
@@ -59,15 +58,12 @@ def _validate_agents(call: Call, job: JobInfo) -> str | None:
 
 def _allow_change(call: Call, job: JobInfo, limit_ms: int) -> TimeLimitChange:
     """Return the change to this limit, or raise ApiError if the caller may not have it."""
-    max_ms = find_time_max_ms(call.registry.job_rules, job.policy.role)
-    if max_ms is None or limit_ms <= max_ms:
-        return TimeLimitChange(limit_ms)
+    change = TimeLimitChange(limit_ms)
+    broken = validate_time_limit(call.registry.job_rules, job.with_policy(time_limit_change=change))
+    if broken is None:
+        return change
     is_operator = current_principal().validate_permission(Verb.OPERATE) is None
     is_within_exemption = job.is_exempt_from_time_max and limit_ms <= (job.time_limit_ms or 0)
     if is_operator or is_within_exemption:
         return TimeLimitChange(limit_ms, is_exempt=True)
-    raise ApiError(
-        400,
-        f"time_limit: {duration_text(limit_ms)} exceeds the maximum of {duration_text(max_ms)} for "
-        f"role {job.policy.role} (--job-max); request less, or ask an operator to set it",
-    )
+    raise ApiError(400, f"the change is refused: {broken}; request less, or ask an operator")

@@ -112,10 +112,13 @@ def find_defaults(rules: Mapping[str, JobRules], job: JobInfo) -> dict[str, Any]
     return defaults
 
 
-def find_time_max_ms(rules: Mapping[str, JobRules], role: str) -> int | None:
-    """Return the longest time limit that a job of this role may have, or None."""
-    maxima_ms = (role_rules.job_max.time_ms for _, role_rules in list_rules(rules, role))
-    return min(filter(None, maxima_ms), default=None)
+def validate_time_limit(rules: Mapping[str, JobRules], job: JobInfo) -> str | None:
+    """Return the maximum time that a job exceeds, or None. Rules on resources are ignored."""
+    times = {
+        scope: JobRules(job_max=Bounds(time_ms=each.job_max.time_ms))
+        for scope, each in list_rules(rules, job.policy.role)
+    }
+    return validate_job_rules(times, job)
 
 
 def validate_job_rules(rules: Mapping[str, JobRules], job: JobInfo) -> str | None:
