@@ -1,4 +1,4 @@
-"""What the rules for jobs and machines allow, computed without the scheduler's code."""
+"""Checks the rules for jobs and machines without the scheduler's code."""
 
 from collections.abc import Iterable
 from math import inf
