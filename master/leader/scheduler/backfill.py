@@ -25,6 +25,8 @@ FORECAST_MAX: Final = 200
 """The approximate limit of tasks and slots to examine in one event loop iteration."""
 COST_PER_AGENT: Final = 5
 """Examining an agent costs as much as this many tasks."""
+EXITS_MAX: Final = 2_000
+"""The most forecast exits to sum up in one event loop iteration."""
 SEARCH_EVERY_MS: Final = 10_000
 SEARCH_MS_PER_AGENT: Final = 50
 """The pause between two searches for a better place. It grows with their cost."""
@@ -154,7 +156,36 @@ def update_starts(state: LeaderState, job: JobInfo, reservation: Reservation) ->
             late += forecast.find_in_the_way(count, deadlines_ms.get(forecast.agent_id, NEVER_MS))
         # A task that has changed since its forecast is judged again in the next pass.
         yield [task.instance_id for task in late if state.registry.tasks.get(task.key) is task]
+    yield from _lend_extra_room(state, job, reservation, agents)
     return slots
+
+
+def _lend_extra_room(
+    state: LeaderState, job: JobInfo, reservation: Reservation, agents: Counter[AgentId]
+) -> Steps[None]:
+    """Release the free resources that a job will not need even when it starts."""
+    reservations = state.jobs.reservations
+    cost = 0
+    for agent_id in agents:
+        if cost >= EXITS_MAX:
+            yield ()
+            cost = 0
+        if not reservations.holds(job.name, agents):
+            return
+        outlook = reservation.outlooks.get(agent_id)
+        if outlook is None or agent_id not in state.registry.agents:
+            continue
+        cost += COST_PER_AGENT + len(outlook.exits)
+        start_ms = reservation.starts_ms.get(agent_id, 0)
+        exits = (exit_ for exit_ in outlook.exits if exit_.latest_ms <= start_ms)
+        before = reservation.count_missing(agent_id)
+        reservations.set_leaving(job.name, agent_id, exits, state.registry.tasks)
+        missing = reservation.count_missing(agent_id)
+        free = state.ledger.accounts[agent_id].free
+        # Every job needs some CPU time.
+        has_extra = free.scalar_milli("cpus") > missing.scalar_milli("cpus")
+        if has_extra and not missing.covers(before):
+            reservations.note_released([agent_id])
 
 
 def _find_starts(

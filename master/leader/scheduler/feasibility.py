@@ -157,7 +157,7 @@ class Snapshot:
 
     Args:
         may_backfill: Whether the instances would start at once, and so may use reserved room that
-            they leave in time.
+            they leave in time, or that leaving tasks make up for.
         is_barred: Returns whether the job must leave all free resources of an agent alone.
 
     Attributes:

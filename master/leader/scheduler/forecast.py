@@ -17,7 +17,7 @@ from trimast.master.leader.scheduler.feasibility import (
     count_placeable,
     find_slack_ms,
 )
-from trimast.master.leader.scheduler.memory.outlooks import NEVER_MS, Outlook, Slot
+from trimast.master.leader.scheduler.memory.outlooks import NEVER_MS, Exit, Outlook, Slot
 from trimast.master.leader.scheduler.placement import missing_share
 from trimast.master.leader.scheduler.time_limits import (
     START_MS,
@@ -31,7 +31,7 @@ from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.records import TaskRecord
 from trimast.model.ids import AgentId, JobName, TaskKey
 from trimast.model.jobs.info import JOBS, JobInfo
-from trimast.model.resources import NOTHING, Resources
+from trimast.model.resources import NOTHING, Resources, total_scalars
 from trimast.model.task_lifecycle import TaskState
 
 GUESS_MIN_MS: Final = 60_000
@@ -82,6 +82,7 @@ class AgentForecast:
         """Return up to `limit` slots, with all that `is_current` needs to know."""
         return Outlook(
             slots=self._list_slots(limit),
+            exits=list(self._list_exits()),
             limit=limit,
             size=len(self._uses),
             expires_ms=self._expires_ms,
@@ -107,6 +108,23 @@ class AgentForecast:
             for likely_ms, latest_ms in zip(likely, latest, strict=True)
             if likely_ms < too_late_ms
         ]
+
+    def _list_exits(self) -> Iterator[Exit]:
+        """Yield the tasks with a known end, and those that the job must wait for in any case.
+
+        An overdue task is left out, since it is stopped only if it is in the way.
+        """
+        overdue_keys = {task.key for task, _ in self.overdue}
+        lasting = (use.resources for use in self._uses if use.end.likely_ms == NEVER_MS)
+        most = self._room.total - self._room.total.common(total_scalars(lasting))
+        needed = self._job.run.template.resources.amounts
+        for use in self._uses:
+            if use.task_key is None or use.task_key in overdue_keys:
+                continue
+            if use.end.latest_ms < NEVER_MS:
+                yield Exit(use.end.latest_ms, use.task_key, use.resources)
+            elif use.end.likely_ms < NEVER_MS and not most.covers(needed + use.resources.amounts):
+                yield Exit(0, use.task_key, use.resources)
 
     def find_in_the_way(self, count: int, start_ms: int) -> Iterator[TaskRecord]:
         """Yield the overdue tasks that must stop, so that `count` instances fit at `start_ms`."""
@@ -159,7 +177,7 @@ class AgentForecast:
             if task.framework_id == JOBS:
                 yield _Use(task.info.resources, self._predict(task), task.instance_id.job, task.key)
                 continue
-            yield _Use(task.info.resources, self._guess(task))
+            yield _Use(task.info.resources, self._guess(task), task_key=task.key)
             if task.info.executor is not None and task.executor_key not in executors:
                 executors.add(task.executor_key)
                 yield _Use(task.info.executor.resources, self._guess(task))

@@ -120,7 +120,8 @@ def requeue(state: LeaderState, name: JobName, now_ms: int) -> None:
         running = scheduler.number_running(name)
         # Running instances count toward the user's share, whether or not others wait.
         scheduler.queue.count_use(job.info, job.owner, running)
-        use = JobUse(job.user, job.info.policy.role, _find_largest_request(job), running)
+        request = _find_largest_request(job)
+        use = JobUse(job.user, job.info.policy.role, request, running, job.info.time_limit_ms)
         if scheduler.usage.set(name, use) and state.registry.job_rules:
             # The user's other jobs may start now, even if no agent has gained room.
             scheduler.searches.woken_at = -1
@@ -297,6 +298,7 @@ def wake_for_room(state: LeaderState) -> None:
     freed = state.ledger.take_freed()
     for agent_id in freed:
         scheduler.agents.mark_freed(agent_id)
+        scheduler.reservations.forget_exited(agent_id, state.registry.tasks)
         if agent_id not in state.allocator.agents:
             update_usage_outside(state.allocator, state.ledger, agent_id)
     has_released = scheduler.reservations.has_released

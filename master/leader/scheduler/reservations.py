@@ -196,7 +196,7 @@ def _rank_starving(state: LeaderState) -> Steps[None]:
         job = state.registry.jobs.records.get(name)
         if since_ms > cutoff_ms or job is None:  # The removal of a job is announced later.
             return
-        starving.rank_first(make_claim(job, since_ms))
+        starving.rank_first(make_claim(state, job, since_ms))
         if examined % EXAMINED_MAX == 0:
             yield ()
 

@@ -6,6 +6,7 @@ docs/decisions/0148-the-order-of-reservations.md.
 
 from typing import Final
 
+from trimast.master.leader.allocator.shares import WHOLE_CLUSTER, dominant_share
 from trimast.master.leader.scheduler.memory.starving_jobs import Claim
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.records import JobRecord
@@ -15,8 +16,6 @@ from trimast.model.jobs.info import JobInfo
 
 ALLOWANCE_FACTOR: Final = 2
 """A job should start before it has waited for this multiple of its time limit."""
-ALLOWANCE_MAX_MS: Final = 36 * 3_600_000
-"""No job gets a reservation before a peer whose wait began this much earlier."""
 UNLIMITED_ALLOWANCE_MS: Final = 900_000
 """The allowance without a time limit. It is short, because such a job is never backfilled."""
 
@@ -62,13 +61,13 @@ def _find_release(jobs: JobsState, job: JobRecord) -> int:
     return since_ms
 
 
-def make_claim(job: JobRecord, since_ms: int) -> Claim:
+def make_claim(state: LeaderState, job: JobRecord, since_ms: int) -> Claim:
     """Return the claim of a job whose wait counts from this cluster time."""
     policy = job.info.policy
     return Claim(
         is_batch=not policy.is_service,
         negated_priority=-policy.priority,
-        target_ms=since_ms + _allowance_ms(job.info),
+        target_ms=since_ms + _find_allowance_ms(state, job.info),
         log_index=job.index,
         name=job.info.name,
         role=policy.role,
@@ -80,13 +79,12 @@ def find_provisional_until(state: LeaderState, holder: JobInfo) -> int | None:
 
     The result is None if the reservation is firm. That bounds how long its job is put off.
     """
-    since_ms = state.jobs.waiting.starving.since_ms.get(holder.name)
-    if since_ms is None or holder.time_limit_ms is None:
+    claim = state.jobs.waiting.starving.claims.get(holder.name)
+    if claim is None or holder.time_limit_ms is None:
         return None
-    target_ms = since_ms + _allowance_ms(holder)
-    if target_ms <= state.clock_ms(state.jobs.reservations.now_ms):
+    if claim.target_ms <= state.clock_ms(state.jobs.reservations.now_ms):
         return None
-    return target_ms
+    return claim.target_ms
 
 
 def is_more_urgent(state: LeaderState, job: JobInfo, holder: JobInfo) -> bool:
@@ -100,10 +98,16 @@ def is_more_urgent(state: LeaderState, job: JobInfo, holder: JobInfo) -> bool:
     )
 
 
-def _allowance_ms(job: JobInfo) -> int:
+def _find_allowance_ms(state: LeaderState, job: JobInfo) -> int:
+    """Return for how long younger jobs may get a reservation before this one."""
     limit_ms = job.time_limit_ms
     if job.policy.is_service:
         return 0
     if limit_ms is None:
         return UNLIMITED_ALLOWANCE_MS
-    return min(ALLOWANCE_FACTOR * limit_ms, ALLOWANCE_MAX_MS)
+    # Waits follow the length of the running work, so that bounds the allowance.
+    usual_ms = state.jobs.usage.mean_time_limit_ms or UNLIMITED_ALLOWANCE_MS
+    # The wider a job is, the longer its reservation takes to fill, and the earlier it must begin.
+    needed = job.run.template.resources.amounts.times(job.min_started)
+    share = min(WHOLE_CLUSTER, dominant_share(needed.scalars, state.allocator.order.cluster))
+    return min(ALLOWANCE_FACTOR * limit_ms, usual_ms) * (WHOLE_CLUSTER - share) // WHOLE_CLUSTER

@@ -5,12 +5,12 @@ from typing import NamedTuple
 from tests.harness.leader.invariants import require
 from trimast.master.leader.scheduler.feasibility import Snapshot
 from trimast.master.leader.scheduler.forecast import AgentForecast, is_current
-from trimast.master.leader.scheduler.memory.reservations import Purpose, Reservation
+from trimast.master.leader.scheduler.memory.reservations import Leaving, Purpose, Reservation
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.starts import StartInstances
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import JOBS
-from trimast.model.resources import total_of
+from trimast.model.resources import Resources, total_of
 
 
 class _Loan(NamedTuple):
@@ -41,7 +41,7 @@ class BackfillMonitor:
             for assignment in start.starts:
                 agent_id = assignment.agent_id
                 reserved = reservation.per_instance.times(reservation.agents[agent_id])
-                free = state.ledger.accounts[agent_id].free
+                free = state.ledger.accounts[agent_id].free + _sum_leaving(state, holder, agent_id)
                 if free.scalar_milli("cpus") >= reserved.scalar_milli("cpus"):
                     continue
                 due_ms = reservation.starts_ms.get(agent_id, 0)
@@ -70,6 +70,14 @@ class BackfillMonitor:
         for loan in self._loans:
             detail = f"{loan.job} is still starting on {loan.agent_id}, and delays {loan.holder}"
             require(not _is_in_the_way(state, loan, now_ms), "backfill", detail)
+
+
+def _sum_leaving(state: LeaderState, holder: JobName, agent_id: AgentId) -> Resources:
+    """Return what a reservation expects from tasks that run. Other jobs may use as much."""
+    leaving = state.jobs.reservations.by_job[holder].leaving.get(agent_id, Leaving())
+    keys = {exit_.task_key for exit_ in leaving.exits}
+    tasks = state.registry.tasks_of_agent(agent_id)
+    return total_of(t.info.resources.amounts for t in tasks if t.key in keys and t.holds_resources)
 
 
 def _check_outlooks(state: LeaderState) -> None:

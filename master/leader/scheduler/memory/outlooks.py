@@ -3,7 +3,8 @@
 from typing import Final, NamedTuple
 
 from trimast.master.registry.jobs.records import JobRecord
-from trimast.model.ids import AgentId
+from trimast.model.ids import AgentId, TaskKey
+from trimast.model.resources import Resources
 
 NEVER_MS: Final = 1 << 62
 
@@ -23,6 +24,14 @@ class Slot(NamedTuple):
     agent_id: AgentId
 
 
+class Exit(NamedTuple):
+    """A task that has exited if the job starts at this time or later."""
+
+    latest_ms: int
+    task_key: TaskKey
+    resources: Resources
+
+
 class Outlook(NamedTuple):
     """The first slots of one agent for one job, up to `limit`.
 
@@ -34,6 +43,7 @@ class Outlook(NamedTuple):
     """
 
     slots: list[Slot]
+    exits: list[Exit]
     limit: int
     size: int
     expires_ms: int

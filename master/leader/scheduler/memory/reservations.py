@@ -1,18 +1,22 @@
 """The resources and quotas that are set aside for jobs."""
 
 from collections import Counter
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum, auto
+from typing import NamedTuple
 
-from trimast.master.leader.scheduler.memory.outlooks import NEVER_MS, Outlooks
+from trimast.master.leader.scheduler.memory.outlooks import NEVER_MS, Exit, Outlooks
 from trimast.master.leader.scheduler.time_limits import longest_stay_ms
 from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.collections import drop_key
 from trimast.master.registry.jobs.records import JobRecord
-from trimast.model.ids import AgentId, JobName
+from trimast.master.registry.records import TaskRecord
+from trimast.model.ids import AgentId, JobName, TaskKey
 from trimast.model.jobs.info import InstanceId, JobInfo
-from trimast.model.resources import NOTHING, Resources
+from trimast.model.resources import NOTHING, Resources, total_scalars
+
+_Tasks = Mapping[TaskKey, TaskRecord]
 
 
 class Purpose(Enum):
@@ -22,6 +26,13 @@ class Purpose(Enum):
     """Other instances were stopped for the job."""
     REPLACEMENT = auto()
     """Instances of the service were stopped, and must be able to start again."""
+
+
+class Leaving(NamedTuple):
+    """The tasks of an agent that exit before the reserved job starts, and their scalars."""
+
+    exits: Sequence[Exit] = ()
+    total: Resources = NOTHING
 
 
 @dataclass(slots=True)
@@ -40,6 +51,7 @@ class Reservation:
         has_volumes: Whether the job has named volumes.
         held_since_ms: The cluster time since which a starving job has held each agent.
         starts_ms: When that job starts on each agent at the latest, where time limits show it.
+        leaving: The tasks whose resources that job will get. See `Reservations.set_leaving`.
         searched_ms: The time of the last search for a better place.
         outlooks: The last forecast for each agent, reserved or not.
     """
@@ -58,6 +70,7 @@ class Reservation:
     has_volumes: bool = False
     held_since_ms: dict[AgentId, int] = field(default_factory=dict)
     starts_ms: dict[AgentId, int] = field(default_factory=dict)
+    leaving: dict[AgentId, Leaving] = field(default_factory=dict)
     searched_ms: int = 0
     outlooks: Outlooks = field(default_factory=dict)
 
@@ -102,6 +115,12 @@ class Reservation:
             return False
         stay_ms = longest_stay_ms(job)
         return stay_ms is not None and now_ms + stay_ms <= start_ms
+
+    def count_missing(self, agent_id: AgentId) -> Resources:
+        """Return what the job needs of an agent's free resources, beside those of leaving tasks."""
+        needed = self.per_instance.times(self.agents[agent_id])
+        leaving = self.leaving.get(agent_id)
+        return needed if leaving is None else needed - needed.common(leaving.total)
 
 
 @dataclass(slots=True)
@@ -176,7 +195,28 @@ class Reservations:
         for agent_id, start_ms in starts_ms.items():
             if start_ms > max(self.now_ms, reservation.starts_ms.get(agent_id, 0)):
                 self.note_released([agent_id])
+        for agent_id, start_ms in reservation.starts_ms.items():
+            if starts_ms.get(agent_id, 0) < start_ms:
+                reservation.leaving.pop(agent_id, None)
         reservation.starts_ms = starts_ms
+
+    def set_leaving(
+        self, name: JobName, agent_id: AgentId, exits: Iterable[Exit], tasks: _Tasks
+    ) -> None:
+        """Record the tasks that exit before a job starts on an agent, unless they have already.
+
+        The job gets their resources, so it withholds that much less of the free ones. The rest are
+        the "extra nodes" of EASY, which other jobs may use for any time.
+        """
+        left = [e for e in exits if (task := tasks.get(e.task_key)) and task.holds_resources]
+        total = total_scalars(exit_.resources for exit_ in left)
+        self.by_job[name].leaving[agent_id] = Leaving(left, total)
+
+    def forget_exited(self, agent_id: AgentId, tasks: _Tasks) -> None:
+        """Update the leaving tasks of an agent. Call this before its freed resources are used."""
+        for name in self.by_agent.get(agent_id, ()):
+            if leaving := self.by_job[name].leaving.get(agent_id):
+                self.set_leaving(name, agent_id, leaving.exits, tasks)
 
     def note_released(self, agent_ids: Collection[AgentId]) -> None:
         """Record that room which was withheld on these agents may be available again."""
@@ -218,6 +258,7 @@ class Reservations:
                 drop_key(self.by_agent, agent_id, name)
                 reservation.held_since_ms.pop(agent_id, None)
                 reservation.starts_ms.pop(agent_id, None)
+                reservation.leaving.pop(agent_id, None)
 
     def release_spare_slots(self, name: JobName) -> None:
         """Keep only as many slots on agents as a job's reservation has instances."""
@@ -229,9 +270,10 @@ class Reservations:
         """Return the resources of an agent that this job, or any framework, must leave alone."""
         reserved = NOTHING
         for reservation in self._binding(self.by_agent.get(agent_id, ()), against):
-            if may_backfill and against and reservation.lends_to(against, agent_id, self.now_ms):
-                continue
-            reserved += reservation.per_instance.times(reservation.agents[agent_id])
+            if against is None or not may_backfill:
+                reserved += reservation.per_instance.times(reservation.agents[agent_id])
+            elif not reservation.lends_to(against, agent_id, self.now_ms):
+                reserved += reservation.count_missing(agent_id)
         return reserved
 
     def quota_against(self, against: JobInfo | None = None) -> Iterator[tuple[str, Resources]]:

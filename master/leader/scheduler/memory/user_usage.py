@@ -14,6 +14,7 @@ class JobUse(NamedTuple):
     role: str
     per_instance: Resources
     instances: int
+    time_limit_ms: int | None
 
 
 @dataclass(slots=True)
@@ -28,6 +29,15 @@ class UserUsage:
 
     by_user: dict[str, Counter[tuple[str, str]]] = field(default_factory=dict)
     _uses: dict[JobName, JobUse] = field(default_factory=dict)
+    _limited_milli: int = 0
+    """The CPUs of the instances that have a time limit."""
+    _limited_milli_ms: int = 0
+    """The sum of their CPUs times their limits."""
+
+    @property
+    def mean_time_limit_ms(self) -> int | None:
+        """The mean time limit of the running instances that have one, weighted by their CPUs."""
+        return self._limited_milli_ms // self._limited_milli if self._limited_milli else None
 
     def set(self, job: JobName, use: JobUse | None) -> bool:
         """Replace the use of a job. Return whether somebody may now use less than before."""
@@ -43,8 +53,14 @@ class UserUsage:
             self._add(after, 1)
         if before is None:
             return False
-        return after is None or after[:-1] != before[:-1] or after.instances < before.instances
+        if after is None or after.instances < before.instances:
+            return True
+        return after._replace(instances=before.instances) != before
 
     def _add(self, use: JobUse, sign: int) -> None:
         for name, milli in use.per_instance.scalars:
             add_to(self.by_user, use.user, (use.role, name), sign * use.instances * milli)
+        if use.time_limit_ms is not None:
+            cpus_milli = sign * use.instances * use.per_instance.scalar_milli("cpus")
+            self._limited_milli += cpus_milli
+            self._limited_milli_ms += cpus_milli * use.time_limit_ms

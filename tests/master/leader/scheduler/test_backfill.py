@@ -11,7 +11,6 @@ from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.scheduler import backfill
 from trimast.master.leader.scheduler.memory.reservations import Purpose, Reservation
 from trimast.master.leader.scheduler.reservations import RESERVE_AFTER_MS, maintain_reservations
-from trimast.master.leader.scheduler.starvation import ALLOWANCE_MAX_MS
 from trimast.master.registry.jobs.records import StopReason
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.submission import ControlJob, JobAction
@@ -24,6 +23,7 @@ from trimast.model.task_lifecycle import TaskState
 A1 = AgentId("a1")
 WIDE = JobName("wide")
 MINUTE_MS = 60_000
+DAY_MS = 24 * 60 * MINUTE_MS
 
 
 def skip(cluster: SteppedCluster, skipped_ms: int = 0) -> None:
@@ -351,14 +351,70 @@ def test_a_gang_leaves_an_idle_agent_to_others_if_enough_are_freed_together() ->
     assert cluster.all_running == ["job.0.0", "wide.0.0", "wide.1.0"]
 
 
+@pytest.mark.parametrize("running", [{"time_limit": "1h"}, {}])
+@pytest.mark.parametrize("small", [{"time_limit": "2h"}, {}, {"at_most_once": True}])
+def test_small_jobs_use_what_the_reserved_job_will_not_need(
+    running: dict[str, Any], small: dict[str, Any]
+) -> None:
+    cluster = with_agents(8)
+    run(cluster, "long", cpus=5, **running)
+    starve(cluster, cpus=5)
+    run(cluster, "small", count=9, **small)
+    skip(cluster)
+    assert len(cluster.all_running) == 4
+    cluster.end("long.0.0")
+    assert cluster.all_running == ["small.0.0", "small.1.0", "small.2.0", "wide.0.0"]
+
+
+def test_what_leaving_tasks_free_is_kept_for_the_reserved_job() -> None:
+    cluster = with_agents(8)
+    run(cluster, "long", cpus=2, count=3, time_limit="1h")
+    starve(cluster, cpus=7)
+    run(cluster, "small", count=9)
+    for number in range(3):
+        assert sum(task_id.startswith("small") for task_id in cluster.all_running) == 1
+        cluster.end(f"long.{number}.0")
+    assert cluster.all_running == ["small.0.0", "wide.0.0"]
+
+
+def test_a_gang_lends_the_cores_that_it_will_not_need() -> None:
+    cluster = with_agents(8, 8)
+    run(cluster, "long", cpus=8, time_limit="1h")
+    run(cluster, "short", cpus=2, time_limit="30m")
+    starve(cluster, cpus=5, gang=True, count=2)
+    run(cluster, "small", count=9)
+    assert sum(task_id.startswith("small") for task_id in cluster.all_running) == 3
+
+
+def test_nothing_is_lent_if_any_of_several_unlimited_tasks_may_end_the_wait() -> None:
+    cluster = with_agents(8)
+    run(cluster, "long", cpus=3, count=2)
+    starve(cluster, cpus=5)
+    run(cluster, "small")
+    assert cluster.all_running == ["long.0.0", "long.1.0"]
+
+
+@pytest.mark.parametrize(("running_limit", "holder"), [("1h", WIDE), ("1d", "short")])
+def test_a_job_is_passed_over_for_longer_where_the_running_work_is_longer(
+    running_limit: str, holder: str
+) -> None:
+    cluster = with_agents(8)
+    run(cluster, "long", cpus=8, time_limit=running_limit)
+    starve(cluster, time_limit="7d")
+    skip(cluster, 30 * MINUTE_MS)
+    cluster.submit(name="short", time_limit="1m")
+    skip(cluster, RESERVE_AFTER_MS)
+    assert list(cluster.scheduler.reservations.by_job) == [holder]
+
+
 @pytest.mark.parametrize("has_failover", [False, True])
 @pytest.mark.parametrize(
     ("older", "lead_ms", "younger", "first"),
     [
         ({"time_limit": "5h"}, MINUTE_MS, {"time_limit": "1h"}, "younger"),
-        ({"time_limit": "7d"}, ALLOWANCE_MAX_MS, {"time_limit": "1s"}, "older"),
+        ({"time_limit": "7d"}, 10 * DAY_MS, {"time_limit": "1s"}, "older"),
         ({"time_limit": "7d", "priority": 1}, MINUTE_MS, {"time_limit": "1s"}, "older"),
-        ({"priority": -1}, 2 * ALLOWANCE_MAX_MS, {"time_limit": "7d"}, "younger"),
+        ({"priority": -1}, 20 * DAY_MS, {"time_limit": "7d"}, "younger"),
         ({}, MINUTE_MS, {"priority": 1, "role": "team"}, "older"),
         ({}, MINUTE_MS, {"cpus": 1}, "older"),
     ],
@@ -369,9 +425,9 @@ def test_the_next_reservation_goes_by_priority_and_then_by_target_start(
     cluster = with_agents(4)
     run(cluster, "long", cpus=4, time_limit="30d")
     starve(cluster, priority=1)
-    cluster.submit(**{"name": "older", "cpus": 4, **older})
+    cluster.submit(**{"name": "older", "cpus": 2, **older})
     skip(cluster, lead_ms)
-    cluster.submit(**{"name": "younger", "cpus": 4, **younger})
+    cluster.submit(**{"name": "younger", "cpus": 2, **younger})
     skip(cluster, RESERVE_AFTER_MS)
     if has_failover:
         cluster.elect()
@@ -397,11 +453,11 @@ def test_the_next_reservation_goes_by_priority_and_then_by_target_start(
 def test_a_shorter_peer_takes_a_reservation_over_only_while_explain_says_so(
     waited_ms: int, fields: dict[str, Any], holder: str
 ) -> None:
-    cluster = with_agents(4)
-    run(cluster, "long", time_limit="7d")
+    cluster = with_agents(4, 4)
+    run(cluster, "long", cpus=3, count=2, time_limit="7d")
     starve(cluster, time_limit="1h")
     skip(cluster, waited_ms)
-    assert ("until 1970-01-01T02:17Z, a shorter job" in explain_start(cluster)) == (not waited_ms)
+    assert ("until 1970-01-01T01:17Z, a shorter job" in explain_start(cluster)) == (not waited_ms)
     cluster.submit(**{"cpus": 4, "time_limit": "1m", **fields})
     skip(cluster, RESERVE_AFTER_MS)
     assert list(cluster.scheduler.reservations.by_job) == [holder]
