@@ -44,6 +44,12 @@ def format_table(results: Mapping[str, Figures]) -> Iterator[str]:
         yield f"| {scheduler} | {cells} |"
 
 
+def format_ratios(figures: Figures, reference: Figures) -> str:
+    """Return a last line for the table."""
+    ratios = (f"{figures[title] / of:.2f}" if of else "-" for title, of in reference.items())
+    return f"| ratio to EASY | {' | '.join(ratios)} |"
+
+
 def draw_plot(results: Mapping[str, Figures]) -> Iterator[str]:
     """Yield the lines of an SVG with a bar chart for each figure. The last scheduler stands out."""
     titles = next(iter(results.values()))

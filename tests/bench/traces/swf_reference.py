@@ -1,15 +1,16 @@
-"""Textbook schedulers as yardsticks. Processors are interchangeable, and scheduling takes no time.
+"""Textbook schedulers as yardsticks. They choose agents by best fit, and take no time.
 
 Source: Lifka, "The ANL/IBM SP Scheduling System", JSSPP 1995.
 """
 
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from heapq import heappop, heappush
 from math import inf
 from typing import Final, NamedTuple
 
 from tests.bench.traces.swf_file import Job
+from tests.bench.traces.swf_machine import Machine
 
 OVERDUE_S: Final = 24 * 3600
 
@@ -49,11 +50,13 @@ POLICIES: Final = {
 
 
 class EasyScheduler:
-    """EASY backfill: only the head of the queue has a reservation."""
+    """EASY backfill: only the head of the queue has a reservation, which is for any agents."""
 
-    def __init__(self, processors: int, policy: Policy) -> None:
+    def __init__(self, machine: Machine, policy: Policy) -> None:
+        self._machine = machine
         self._policy = policy
-        self._free = processors
+        self._free = [machine.cores] * machine.agents
+        self._agents_of: dict[Job, list[int]] = {}
         self._now_s = 0.0
         self._queue: list[Job] = []
         self._exits: list[tuple[float, Job]] = []
@@ -70,38 +73,55 @@ class EasyScheduler:
                 self._queue.append(arrivals.popleft())
             while self._exits and self._exits[0][0] == self._now_s:
                 _, job = heappop(self._exits)
-                self._free += job.processors
+                self._add_cores(self._free, job, 1)
             self._queue.sort(key=lambda job: self._policy.queue_order(job, self._now_s))
-            while self._queue and self._queue[0].processors <= self._free:
-                self._start(self._queue[0])
+            while self._queue and self._try_to_start(self._queue[0]):
+                pass
             if self._queue:
                 self._backfill()
         return self._starts
 
     def _backfill(self) -> None:
         head, *others = self._queue
-        # The extra processors are those that the head will not need even at its reserved start.
-        extra = self._free - head.processors
+        instances, cores = self._machine.shape(head.processors)
+        later = list(self._free)  # The free cores at the reserved start.
         reserved_s = self._now_s
-        ends = [(self._starts[job] + _limit_s(job), job.processors) for _, job in self._exits]
-        for end_s, processors in sorted(ends):
-            if extra >= 0 and end_s > reserved_s:
+        for end_s, job in sorted((self._starts[j] + _limit_s(j), j) for _, j in self._exits):
+            if end_s > reserved_s and sum(free >= cores for free in later) >= instances:
                 break
-            extra += processors
+            self._add_cores(later, job, 1)
             reserved_s = end_s
         if reserved_s == inf:
             return  # The head waits for a job without a limit, so any other could delay it.
         for job in sorted(others, key=lambda job: self._policy.backfill_order(job, self._now_s)):
-            if job.processors > self._free:
+            _, taken = self._machine.shape(job.processors)
+            if taken > max(self._free):
                 continue
             if self._now_s + _limit_s(job) <= reserved_s:
-                self._start(job)
-            elif job.processors <= extra:
-                extra -= job.processors
-                self._start(job)
+                self._try_to_start(job)
+                continue
+            # The job may spoil only the extra agents, which the head will not need even then.
+            extra = sum(free >= cores for free in later) - instances
+            spoiled = {agent for agent, free in enumerate(later) if 0 <= free - cores < taken}
+            if self._try_to_start(job, spoiled, extra):
+                self._add_cores(later, job, -1)
 
-    def _start(self, job: Job) -> None:
+    def _try_to_start(self, job: Job, avoided: Collection[int] = (), extra: int = 0) -> bool:
+        """Start a job if it fits, with at most `extra` of the avoided agents."""
+        instances, cores = self._machine.shape(job.processors)
+        fitting = [agent for agent, free in enumerate(self._free) if free >= cores]
+        fitting.sort(key=lambda agent: (agent in avoided, self._free[agent]))
+        chosen = fitting[:instances]
+        if len(chosen) < instances or sum(agent in avoided for agent in chosen) > extra:
+            return False
         self._queue.remove(job)
         self._starts[job] = self._now_s
-        self._free -= job.processors
+        self._agents_of[job] = chosen
+        self._add_cores(self._free, job, -1)
         heappush(self._exits, (self._now_s + job.run_s, job))
+        return True
+
+    def _add_cores(self, free: list[int], job: Job, sign: int) -> None:
+        _, cores = self._machine.shape(job.processors)
+        for agent in self._agents_of[job]:
+            free[agent] += sign * cores

@@ -7,6 +7,7 @@ from operator import itemgetter
 from typing import Any, Final
 
 from tests.bench.traces.swf_file import Job, TraceError
+from tests.bench.traces.swf_machine import Machine
 from tests.bench.traces.swf_reference import Starts
 from tests.harness.leader.job_cluster import UncheckedCluster, an_agent
 from trimast.master.config import MasterConfig
@@ -17,13 +18,11 @@ from trimast.master.registry.jobs.submission import SubmitJob
 from trimast.model.ids import AgentId, JobName, TaskId
 from trimast.model.jobs.info import InstanceId
 from trimast.model.jobs.parser import job_from_fields
-from trimast.model.jobs.validation import GANG_MAX
 from trimast.model.task_lifecycle import TaskState
 from trimast.model.units import DAY_MS
 
-AGENTS_MAX: Final = GANG_MAX
-"""A larger machine is modeled as one agent, since a gang could not have a task per processor."""
 _BEGIN_MS: Final = 60_000
+_CORE_MIB: Final = 128
 _HOUR_MS: Final = 3_600_000
 _PAUSES_MS: Final = {
     PeriodicTask.MAKE_OFFERS: 0,
@@ -42,14 +41,14 @@ The others do not run, because there are no failures, frameworks or services.
 class Replay:
     """Submits each job as its user, and plays agents that start and stop tasks at once."""
 
-    def __init__(self, processors: int) -> None:
+    def __init__(self, machine: Machine) -> None:
         defaults: dict[str, Any] = {field.name: field.default for field in fields(MasterConfig)}
         settings = LeaderSettings(share_half_life_ms=defaults["share_half_life_ms"])
         self._cluster = UncheckedCluster(settings=settings)
-        self._has_gangs = processors <= AGENTS_MAX
-        agent_sizes = [1] * processors if self._has_gangs else [processors]
-        for number, cpus in enumerate(agent_sizes):
-            self._cluster.connect(f"a{number}", an_agent(cpus=cpus, mem_mib=128 * cpus))
+        self._machine = machine
+        agent = an_agent(cpus=machine.cores, mem_mib=_CORE_MIB * machine.cores)
+        for number in range(machine.agents):
+            self._cluster.connect(f"a{number}", agent)
         self._jobs: dict[JobName, Job] = {}
         self._exits: list[tuple[int, TaskId, AgentId]] = []
         self._paused_until_ms = dict.fromkeys(_PAUSES_MS, 0)
@@ -71,10 +70,10 @@ class Replay:
 
     def _submit(self, job: Job) -> None:
         spec: dict[str, Any] = {"name": f"job{job.line}", "command": ["true"], "memory": 64}
-        if self._has_gangs:
-            spec |= {"cpus": 1, "count": job.processors, "gang": True}
-        else:
-            spec |= {"cpus": job.processors}
+        instances, cores = self._machine.shape(job.processors)
+        spec["cpus"] = cores
+        if instances > 1:
+            spec |= {"count": instances, "gang": True}
         if job.limit_s is not None:
             spec["time_limit"] = f"{job.limit_s}s"
         try:

@@ -11,6 +11,7 @@ import pytest
 from tests.bench.traces.swf import main
 from tests.bench.traces.swf_figures import summarize
 from tests.bench.traces.swf_file import Job, read_trace
+from tests.bench.traces.swf_machine import Machine
 from tests.bench.traces.swf_reference import POLICIES, EasyScheduler
 from tests.bench.traces.swf_replay import Replay
 
@@ -35,7 +36,7 @@ def test_an_untidy_trace_is_replayed(
         Job(submit_s=10, line=6, run_s=60, processors=4, limit_s=60, user=7),
         Job(submit_s=50, line=5, run_s=100, processors=2, limit_s=None, user=-1),
     ]
-    assert main([str(path), "--plot", str(tmp_path / "plot.svg")]) == 0
+    assert main([str(path), "--one-agent", "--plot", str(tmp_path / "plot.svg")]) == 0
     output = capsys.readouterr().out
     assert "1 skipped: no run time\n1 skipped: wider than the machine" in output
     assert "| Trimast | 0.2 | 1.1 | 0.0 | 0.2 |" in output
@@ -76,11 +77,12 @@ def generate_jobs(processors: int) -> list[Job]:
     return sorted(jobs)
 
 
-@pytest.mark.parametrize("processors", [8, 80_000])
-def test_the_schedule_of_a_busy_machine_is_valid_and_beats_easy(processors: int) -> None:
+@pytest.mark.parametrize("machine", [Machine(8, 1), Machine(4, 8), Machine(1, 80_000)], ids=str)
+def test_the_schedule_of_a_busy_machine_is_valid_and_beats_easy(machine: Machine) -> None:
+    processors = machine.agents * machine.cores
     jobs = generate_jobs(processors)
-    easy = EasyScheduler(processors, POLICIES["EASY"]).run(jobs)
-    trimast = Replay(processors).run(jobs)
+    easy = EasyScheduler(machine, POLICIES["EASY"]).run(jobs)
+    trimast = Replay(machine).run(jobs)
     for starts in (easy, trimast):
         assert all(starts[job] >= job.submit_s for job in jobs)
         changes = [(starts[job], job.processors) for job in jobs]
