@@ -263,7 +263,9 @@ def _is_dormant(jobs: JobsState, cohort: Cohort) -> bool:
         return True
     # A dependency may have been submitted again, and then holds up only the younger members.
     oldest = min(indexes, key=indexes.__getitem__)
-    return bool(pending_dependencies(jobs, jobs.records[oldest]))
+    pending = pending_dependencies(jobs, jobs.records[oldest])
+    # The end of a single instance requeues only the jobs that have been read.
+    return any(dependency.number is None for dependency in pending)
 
 
 def _resume_individual(state: LeaderState, name: JobName, now_ms: int) -> None:

@@ -250,7 +250,8 @@ class _CommonFields(TypedDict, total=False):
     max_per_agent: int | None
     """Maximum number of instances on one agent. Range: 1 to 10000. Default: no limit."""
     after: list[str] | tuple[str, ...] | None
-    """Dependencies: jobs that must succeed before this one starts. `JOB:any` may also fail."""
+    """Dependencies: jobs, or instances such as `JOB.3`, that must succeed before this job starts.
+    `JOB:any` may also fail."""
     update: UpdateFields | None
     """Pace of the rolling updates of a service."""
     scale: ScaleFields | None

@@ -65,7 +65,11 @@ _TABLE: Final = {
         ),
         _Row("N,nodes:", "must allow one node, except in submitit and Hydra, which start a gang"),
         _Row("t,time:", "`time_limit`; a plain number means minutes", "time_limit"),
-        _Row("d,dependency:", "`after`, for `afterok` and `afterany` with names of jobs", "after"),
+        _Row(
+            "d,dependency:",
+            "`after`, for `afterok` and `afterany` with `JOB` or `JOB_INDEX`",
+            "after",
+        ),
         _Row(
             "C,constraint:",
             "`constraints`: `a&b` needs agents that have the attributes `a` and `b`",

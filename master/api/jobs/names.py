@@ -1,5 +1,7 @@
 """Translates between the names that a caller uses and the keys of jobs."""
 
+import re
+from collections.abc import Mapping
 from itertools import islice
 from typing import Final
 
@@ -12,7 +14,7 @@ from trimast.master.registry.jobs.names import find_named, list_namesakes, refer
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import JobName
-from trimast.model.jobs.info import JobInfo
+from trimast.model.jobs.info import Dependency, JobInfo
 from trimast.model.jobs.names import LAST, name_of
 from trimast.net.errors import ErrorReason
 
@@ -54,21 +56,41 @@ def bind_names(call: Call, info: JobInfo, key: JobName) -> JobInfo:
     Raises:
         ApiError: A dependency is unknown.
     """
-    keys = _find_removed_dependencies(call.registry, key)
+    removed_keys = _find_removed_dependencies(call.registry, key)
     policy = info.policy
-    for name in (dependency.job for dependency in policy.after):
-        if other := find_named(call.registry, call.user, name):
-            keys[name] = other.info.name
-        elif name not in keys:
-            field = "input_from" if name in policy.input_from else "after"
-            error = f"{field}: there is no job {name:.250}"
-            if advice := _suggest_name(call, name):
-                error += f"; {advice}"
-            raise ApiError(400, error)
-    return replace(info, name=key).with_policy(
-        after=tuple(replace(dependency, job=keys[dependency.job]) for dependency in policy.after),
-        input_from=tuple(dict.fromkeys(keys[name] for name in policy.input_from)),
-    )
+    after: list[Dependency] = []
+    input_from: dict[JobName, None] = {}
+    for dependency in policy.after:
+        field = "input_from" if dependency.job in policy.input_from else "after"
+        bound = _bind_dependency(call, dependency, field, removed_keys)
+        after.append(bound)
+        if field == "input_from":
+            input_from[bound.job] = None
+    return replace(info, name=key).with_policy(after=tuple(after), input_from=tuple(input_from))
+
+
+def _bind_dependency(
+    call: Call, dependency: Dependency, field: str, removed_keys: Mapping[str, JobName]
+) -> Dependency:
+    """Return a dependency with the key of its job. Raises ApiError."""
+    name = dependency.job
+    number = dependency.number
+    other = find_named(call.registry, call.user, name)
+    if other is None and name in removed_keys:
+        return replace(dependency, job=removed_keys[name])
+    if other is None and field == "after" and number is None:
+        other, number = _find_by_array_index(call, name) or (None, None)
+    if other is None:
+        error = f"{field}: there is no job {name:.250}"
+        if advice := _suggest_name(call, name):
+            error += f"; {advice}"
+        raise ApiError(400, error)
+    if number is not None and number >= other.info.count:
+        last = other.info.count - 1
+        raise ApiError(400, f"after: there is no {dependency}; the last instance is {last}")
+    if number is not None and other.info.policy.is_gang:
+        raise ApiError(400, f"after: {dependency} is a member of a gang; name the whole job")
+    return replace(dependency, job=other.info.name, number=number)
 
 
 def _find_removed_dependencies(registry: RegistryState, key: JobName) -> dict[str, JobName]:
@@ -80,16 +102,23 @@ def _find_removed_dependencies(registry: RegistryState, key: JobName) -> dict[st
     return {name_of(other): other for other in keys if registry.jobs.find(other) is None}
 
 
-def _suggest_name(call: Call, name: str) -> str | None:
-    """Recognize Slurm's JOB_INDEX, a name without its random suffix, and the jobs of others."""
+def _find_by_array_index(call: Call, name: str) -> tuple[JobRecord, int] | None:
+    """Return the job and the number of the instance that Slurm calls JOB_INDEX, or None."""
     stem, _, index = name.rpartition("_")
     array = look_up(call, stem)
-    if array is not None and index.isdecimal():
-        items = array.info.run.items
-        if not items or index in items:
-            number = items.index(index) if items else index
-            shown = show_name(call.registry, array.info.name)
-            return f"the instance with the index {index:.20} is {shown}.{number}"
+    if array is None or not re.fullmatch("[0-9]{1,9}", index):
+        return None
+    items = array.info.run.items
+    if not items:
+        return array, int(index)
+    return (array, items.index(index)) if index in items else None
+
+
+def _suggest_name(call: Call, name: str) -> str | None:
+    """Recognize Slurm's JOB_INDEX, a name without its random suffix, and the jobs of others."""
+    if found := _find_by_array_index(call, name):
+        array, number = found
+        return f"that instance is {show_name(call.registry, array.info.name)}.{number}"
     user = call.user
     jobs = call.registry.jobs
     recent = islice(reversed(jobs.records.values()), _SUGGESTED_JOBS_MAX)

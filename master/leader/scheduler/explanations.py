@@ -14,7 +14,7 @@ from trimast.master.leader.scheduler.feasibility import Room, UnschedulableReaso
 from trimast.master.registry.jobs.cron import EARLIER_RUN, format_utc_time
 from trimast.master.registry.jobs.images import awaits_digest
 from trimast.master.registry.jobs.records import CronState, JobRecord
-from trimast.model.ids import AgentId, JobName
+from trimast.model.ids import AgentId
 from trimast.model.jobs.info import JobInfo, UpdatePace
 from trimast.model.ports import PORTS, number_of_ports
 from trimast.model.resource_kind import kinds_in
@@ -54,7 +54,7 @@ class Queue:
 
     jobs_ahead: int
     instances_ahead: int
-    waits_for: tuple[JobName, ...] = ()
+    waits_for: tuple[str, ...] = ()
     reserved: tuple[AgentId, ...] = ()
     expected_start: str = ""
     next_try_ms: int | None = None

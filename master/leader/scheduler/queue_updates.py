@@ -37,6 +37,7 @@ from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.jobs.submission import ControlJob, JobAction
 from trimast.master.registry.services.targets import split_by_version
 from trimast.model.ids import JobName
+from trimast.model.jobs.info import Dependency
 from trimast.model.resources import Resources
 
 REQUEUED_MAX: Final = 50
@@ -66,6 +67,8 @@ def update_jobs(state: LeaderState, names: Iterable[JobName], now_ms: int) -> No
             if not was_queued:
                 due_ms = now_ms + RECLAIM_OFFERS_AFTER_MS
                 state.schedule_by(PeriodicTask.RECLAIM_OFFERS, due_ms, now_ms)
+        if name in scheduler.waiting.watched_numbers:
+            _release_watchers_of_instances(state, name, now_ms)
         if (job is None or job.ended_at_ms is not None) and name in jobs.dependents:
             _release_dependents(state, name, now_ms)
         if job is not None and job.ended_at_ms is not None and scheduler.queue:
@@ -79,11 +82,26 @@ def _release_dependents(state: LeaderState, name: JobName, now_ms: int) -> None:
     """Requeue the dependents of a finished job. Starts wait only for those that it may release."""
     scheduler = state.jobs
     dependents = state.registry.jobs.dependents[name]
-    released = scheduler.waiting.watchers.get(name, {})
+    released = scheduler.waiting.watchers.get(Dependency(name), {})
     if not scheduler.inheritance.is_complete:
         released = dependents  # An unread job watches nothing yet.
     scheduler.backlog.defer(dependents)
     requeue_soon(state, scheduler.backlog, released, now_ms)
+
+
+def _release_watchers_of_instances(state: LeaderState, name: JobName, now_ms: int) -> None:
+    """Requeue the jobs that wait for single instances of a changed job, if those have finished."""
+    jobs = state.registry.jobs
+    waiting = state.jobs.waiting
+    job = jobs.records.get(name)
+    numbers = list(waiting.watched_numbers[name])
+    if job is not None and job.ended_at_ms is None:
+        # This spares a call for each instance that has yet to start.
+        begun = (number for number in numbers if number < job.next or job.withdrawn)
+        numbers = [number for number in begun if jobs.find_outcome(job, number)]
+    for number in numbers:
+        released = waiting.watchers[Dependency(name, number=number)]
+        requeue_soon(state, state.jobs.backlog, released, now_ms)
 
 
 def requeue_soon(
@@ -177,8 +195,8 @@ def _is_schedulable(state: LeaderState, job: JobRecord, now_ms: int) -> bool:
     if is_blocked(jobs, job) or pending_inputs(jobs, job):
         pending = pending_dependencies(jobs, job) or pending_inputs(jobs, job)
         if pending and not job.held:
-            newest = max(jobs.select(pending), key=lambda dependency: dependency.index)
-            scheduler.waiting.watch(name, newest.info.name)  # It is likely to finish last.
+            newest = max(pending, key=lambda dependency: jobs.records[dependency.job].index)
+            scheduler.waiting.watch(name, newest)  # It is likely to finish last.
         if validate_dependencies(jobs, job) is not None and not job.cancelled:
             scheduler.backlog.doomed[name] = None
             state.schedule_by(PeriodicTask.REQUEUE_JOBS, now_ms, now_ms)

@@ -53,10 +53,15 @@ def _estimate_last_activity(registry: RegistryState, job: JobRecord) -> int:
 
 def _find_release(jobs: JobsState, job: JobRecord) -> int:
     """Return when a job was submitted, or when its last dependency finished."""
-    since_ms = job.submitted_clock_ms
+    since_ms: int = job.submitted_clock_ms
     for dependency in job.info.policy.after:
         record = jobs.find(dependency.job)
-        if record is not None and record.ended_at_ms is not None:
+        if record is None:
+            continue
+        if dependency.number is not None:
+            if attempt := jobs.attempts.latest(dependency.job, dependency.number):
+                since_ms = max(since_ms, attempt.ended_at_ms - record.submit_skew_ms)
+        elif record.ended_at_ms is not None:
             since_ms = max(since_ms, record.ended_clock_ms)
     return since_ms
 

@@ -6,7 +6,7 @@ from typing import Final
 from trimast.master.registry.jobs.records import JobRecord, JobState
 from trimast.master.registry.jobs.state import JobsState
 from trimast.model.ids import AgentId, JobName
-from trimast.model.jobs.info import JobInfo
+from trimast.model.jobs.info import Dependency, JobInfo
 from trimast.model.jobs.results import INPUT_INSTANCES_MAX, InputSource, JobInput
 from trimast.model.refusal import RefusalReason, Refused
 
@@ -14,20 +14,23 @@ _FORGOTTEN: Final = "the masters no longer know its attempts; submit it again"
 _OUTCOMES: Final = {JobState.FAILED: "failed", JobState.CANCELLED: "been cancelled"}
 
 
-def pending_dependencies(jobs: JobsState, job: JobRecord) -> list[JobName]:
+def pending_dependencies(jobs: JobsState, job: JobRecord) -> list[Dependency]:
     """Return the dependencies that have not finished. A job that has started waits for none."""
-    found = (other for _, other in _dependencies(jobs, job, only_required=False) if other)
-    return [other.info.name for other in found if other.ended_at_ms is None]
+    return [
+        dependency
+        for dependency, other in _dependencies(jobs, job, only_required=False)
+        if other is not None and jobs.find_outcome(other, dependency.number) is None
+    ]
 
 
 def validate_dependencies(jobs: JobsState, job: JobRecord) -> str | None:
     """Return why the job can never start because of a dependency, or None."""
-    for name, other in _dependencies(jobs, job, only_required=True):
+    for dependency, other in _dependencies(jobs, job, only_required=True):
         if other is None:
-            if name not in job.met:
-                return f"its dependency {name} was removed"
-        elif (state := jobs.state_of(other)) in _OUTCOMES:
-            return f"its dependency {name} has {_OUTCOMES[state]}"
+            if dependency.job not in job.met:
+                return f"its dependency {dependency} was removed"
+        elif (outcome := jobs.find_outcome(other, dependency.number)) in _OUTCOMES:
+            return f"its dependency {dependency} has {_OUTCOMES[outcome]}"
     return None
 
 
@@ -70,10 +73,10 @@ def find_input(jobs: JobsState, job: JobRecord, name: JobName) -> JobRecord | No
     return other
 
 
-def pending_inputs(jobs: JobsState, job: JobRecord) -> list[JobName]:
+def pending_inputs(jobs: JobsState, job: JobRecord) -> list[Dependency]:
     """Return the unfinished jobs in `input_from`. Even a job that has started waits for them."""
-    found = (find_input(jobs, job, dependency.job) for dependency in job.info.policy.after)
-    return [other.info.name for other in found if other and other.ended_at_ms is None]
+    found = (find_input(jobs, job, name) for name in job.info.policy.input_from)
+    return [Dependency(other.info.name) for other in found if other and other.ended_at_ms is None]
 
 
 def locate_input(jobs: JobsState, job: JobRecord, name: JobName) -> JobInput:
@@ -134,7 +137,7 @@ def dependents_of(jobs: JobsState, name: JobName) -> list[JobName]:
 
 def _dependencies(
     jobs: JobsState, job: JobRecord, *, only_required: bool
-) -> Iterator[tuple[JobName, JobRecord | None]]:
+) -> Iterator[tuple[Dependency, JobRecord | None]]:
     """Yield each dependency with its record, which is None if it was removed."""
     if job.next:  # The job has started.
         return
@@ -144,4 +147,4 @@ def _dependencies(
         other = jobs.records.get(dependency.job)
         if other is not None and other.index > job.index:
             other = None  # This is a later job with the same name.
-        yield dependency.job, other
+        yield dependency, other

@@ -181,6 +181,31 @@ class JobsState:
             return JobState.CANCELLED
         return JobState.DONE
 
+    def find_outcome(self, record: JobRecord, number: int | None) -> JobState | None:
+        """Return how an instance, or else the whole job, has finished, or None if it has not."""
+        has_ended = record.ended_at_ms is not None
+        if number is None:
+            return self.state_of(record) if has_ended else None
+        if self.instance(record.info.name, number) is not None:
+            return None
+        if record.failed >> number & 1:
+            return JobState.FAILED
+        if record.withdrawn >> number & 1:
+            return JobState.CANCELLED
+        if number < record.next and not record.again >> number & 1:
+            return JobState.DONE
+        return JobState.CANCELLED if has_ended else None
+
+    def has_satisfied(self, record: JobRecord, dependent: JobInfo) -> bool:
+        """Return whether a job has succeeded, or at least the instances that a dependent needs."""
+        needed = [
+            dependency.number
+            for dependency in dependent.policy.after
+            if dependency.job == record.info.name and not dependency.may_fail
+        ]
+        outcomes = (self.find_outcome(record, number) for number in needed or [None])
+        return all(outcome is JobState.DONE for outcome in outcomes)
+
     def count_unfinished(self) -> dict[JobState, int]:
         """Return the numbers of running and of waiting jobs."""
         running = len(self.census.running_of)
@@ -284,11 +309,10 @@ class JobsState:
             drop_key(self.dependents, dependency.job, job)
             if dependency.job not in self.dependents:
                 drop_key(self.awaited, name_of(dependency.job), dependency.job)
-        if self.state_of(record) is not JobState.DONE:
-            return
         for name in self.dependents.get(job, ()):
             dependent = self.records[name]
-            if dependent.index > record.index:  # Else it waited for an earlier job of this name.
+            # An older dependent has waited for an earlier job of this name.
+            if dependent.index > record.index and self.has_satisfied(record, dependent.info):
                 self.records[name] = replace(dependent, met=(*dependent.met, job))
 
     def retire(self, job: JobName) -> None:

@@ -147,8 +147,9 @@ class SubmitJob(JobCommand):
             if other is None:
                 # The result of an evicted job can still satisfy the dependency.
                 past = state.jobs.past[dependency.job]
-                if not dependency.may_fail and state.jobs.state_of(past) is not JobState.DONE:
-                    detail = f"after: {dependency.job} did not succeed; submit it again first"
+                outcome = state.jobs.find_outcome(past, dependency.number)
+                if not dependency.may_fail and outcome is not JobState.DONE:
+                    detail = f"after: {dependency} did not succeed; submit it again first"
                     return refused(RefusalReason.INVALID, detail)
                 met.append(dependency.job)
             elif other.schedule is not None:

@@ -3,10 +3,11 @@
 from collections.abc import Callable
 from typing import Any, Final
 
-from msgspec.structs import asdict
+from msgspec.structs import asdict, replace
 
 from trimast.master.registry.jobs.images import current_image, find_pin, pinned_image_of
 from trimast.master.registry.jobs.records import JobRecord, VersionRecord
+from trimast.model.ids import JobName
 from trimast.model.jobs.choices import COUNT_MAX, KILL_GRACE_S, OomPolicy
 from trimast.model.jobs.image_reference import is_tag
 from trimast.model.jobs.info import JobInfo, JobPolicy, items_of
@@ -49,7 +50,8 @@ def define_job(
     dependencies: list[str] = []
     for dependency in info.policy.after:
         suffix = ":any" if dependency.may_fail else ""
-        dependencies.append(show(dependency.job) + suffix)
+        shown = replace(dependency, job=JobName(show(dependency.job)))
+        dependencies.append(f"{shown}{suffix}")
     # False and empty values are dropped below, so `condition and value` is an optional field.
     fields = {
         **command_fields,

@@ -342,7 +342,7 @@ def _queue_before(state: LeaderState, job: JobRecord) -> Queue:
         jobs_ahead=sum(count > 0 for count in waiting_ahead),
         instances_ahead=sum(waiting_ahead),
         has_more_ahead=has_more_ahead,
-        waits_for=tuple(pending_dependencies(jobs, job) or pending_inputs(jobs, job)),
+        waits_for=tuple(map(str, pending_dependencies(jobs, job) or pending_inputs(jobs, job))),
         reserved=reserved_agents,
         expected_start=_describe_start(state, job, reservation),
         next_try_ms=None if wake_at_ms is None else state.to_wall(wake_at_ms),

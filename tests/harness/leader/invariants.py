@@ -350,10 +350,10 @@ def is_due(registry: RegistryState, job: JobRecord, before_ms: int) -> bool:
         return False
     for dependency in () if job.next else info.policy.after:
         other = jobs.records.get(dependency.job)
-        if other is not None and (
-            other.ended_at_ms is None
-            or not (dependency.may_fail or jobs.state_of(other) is JobState.DONE)
-        ):
+        if other is None:
+            continue
+        outcome = jobs.find_outcome(other, dependency.number)
+        if outcome is None or not (dependency.may_fail or outcome is JobState.DONE):
             return False
     waiting = _waiting(registry, job)
     due = [each for each in waiting.values() if each.not_before_ms <= before_ms]

@@ -98,9 +98,10 @@ def draw_fields(random: Random, name: str, others: Sequence[str]) -> dict[str, A
         if fields["uris"] and not (fields["image"] or fields["cwd"]):
             fields |= _WITH_ENVIRONMENT
         if others and random.random() < 0.25:
-            fields["after"] = [random.choice(others) + random.choice(("", ":any"))]
+            other = random.choice(others)
+            fields["after"] = [other + random.choice(("", ":any", ".0", ".1:any"))]
             if random.random() < 0.25:
-                fields["input_from"] = [fields["after"][0].removesuffix(":any")]
+                fields["input_from"] = [other]
         if parse(fields | {"name": name}) is not None:
             return fields | {"name": name}
 

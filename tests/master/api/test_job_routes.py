@@ -214,6 +214,16 @@ async def test_a_dependency_without_its_suffix_gets_a_hint(edge: JobEdge, send: 
 
 
 @served
+async def test_a_dependency_may_name_an_instance(edge: JobEdge, send: Send) -> None:
+    await send("POST /v1/jobs", {"name": "array", "command": ["true"], "array": "1-3"})
+    await send("POST /v1/jobs", {**JOB, "after": ["array_2", "array.2:any"]})
+    explained = await send("GET /v1/jobs/job/explanation")
+    assert "  it is waiting for dependencies: array.1, array.2" in explained["lines"]
+    refused = await send("POST /v1/jobs", {**JOB, "name": "other", "after": ["array.3"]})
+    assert refused["error"] == "after: there is no array.3; the last instance is 2"
+
+
+@served
 async def test_a_name_in_the_style_of_slurm_leads_to_ours(edge: JobEdge, send: Send) -> None:
     await send("POST /v1/jobs", {"name": "train-1f", "command": ["true"], "array": "1-3"})
     for name, advice in (

@@ -342,8 +342,8 @@ JOB_OPTIONS: Final = (
     JobOption(
         "--after",
         "after",
-        "Dependencies: jobs that must succeed before this one starts. JOB:any may also fail. "
-        "Can be repeated.",
+        "Dependencies: jobs, or instances such as JOB.3, that must succeed before this job "
+        "starts. JOB:any may also fail. Can be repeated.",
         kind="list",
         metavar="JOB",
     ),

@@ -66,14 +66,19 @@ class Constraint(Value):
 
 
 class Dependency(Value):
-    """Another job that must finish before this one starts.
+    """Another job, or one instance of it, that must finish before this job starts.
 
     Attributes:
         may_fail: Start this job even if the other one has failed.
+        number: The instance, or None for the whole job.
     """
 
     job: JobName
     may_fail: bool = False
+    number: Annotated[int | None, Since(4)] = None
+
+    def __str__(self) -> str:
+        return self.job if self.number is None else f"{self.job}.{self.number}"
 
 
 class UpdatePace(Value):

@@ -181,10 +181,7 @@ def _build_policy(spec: JobSpec, update: UpdatePace, array_limit: int | None) ->
         constraints=constraints,
         strategy=spec.strategy,
         max_per_agent=spec.max_per_agent,
-        after=tuple(
-            Dependency(JobName(text.removesuffix(ANY_END)), text.endswith(ANY_END))
-            for text in (*after, *input_from)
-        ),
+        after=(*map(_parse_dependency, after), *map(Dependency, input_from)),
         input_from=tuple(input_from),
         cron=None if spec.cron is None else build_cron(spec.cron),
         retries=spec.retries if isinstance(spec.retries, int) else None,
@@ -501,6 +498,15 @@ def _resolve_port(spec: HealthSpec, ports: int) -> tuple[int, int | None]:
             known = "a number, because `ports` is 0"
         raise ValueError(f"health.port: must be {known}, not {spec.port!r}")
     return _OWN_PORT, names.index(spec.port)
+
+
+def _parse_dependency(text: str) -> Dependency:
+    """Parse `JOB` or `JOB.NUMBER`, with an optional `:any`."""
+    may_fail = text.endswith(ANY_END)
+    target = text.removesuffix(ANY_END)
+    if instance := re.fullmatch(r"(.+)\.([0-9]{1,9})", target):
+        return Dependency(JobName(instance[1]), may_fail, int(instance[2]))
+    return Dependency(JobName(target), may_fail)
 
 
 def constraint_from_text(text: str) -> Constraint:

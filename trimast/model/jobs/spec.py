@@ -619,7 +619,8 @@ class JobSpec(Spec, frozen=True, kw_only=True):
     after: Annotated[
         Dependencies,
         doc(
-            "Dependencies: jobs that must succeed before this one starts. `JOB:any` may also fail.",
+            "Dependencies: jobs, or instances such as `JOB.3`, that must succeed before this job"
+            " starts. `JOB:any` may also fail.",
             metavar="JOB",
         ),
     ] = []

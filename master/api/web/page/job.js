@@ -124,7 +124,7 @@ function definition({ responses }, _actions, { job: row }) {
   /** @param {string} name @param {any} value */
   const show = (name, value) => {
     if (name === "command") return h("pre", {}, commandLine(value));
-    if (name === "after") return value.map((/** @type {string} */ each) => [link(each, "job", each.replace(/:any$/, "")), " "]);
+    if (name === "after") return value.map((/** @type {string} */ each) => [link(each, "job", each.replace(/(\.\d+)?(:any)?$/, "")), " "]);
     if (name === "memory" || name === "memory_limit") return `${number(value)} MiB`;
     if (Array.isArray(value)) return value.join(", ") + (name === "items" && value.length < row.count ? ", …" : "");
     return typeof value === "object" ? Object.entries(value).map((pair) => pair.join(": ")).join(", ") : value === true ? "yes" : value;

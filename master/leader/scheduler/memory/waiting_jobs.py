@@ -11,6 +11,7 @@ from trimast.master.leader.scheduler.memory.starving_jobs import StarvingJobs
 from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.collections import add_key, drop_key
 from trimast.model.ids import AgentId, JobName
+from trimast.model.jobs.info import Dependency
 
 
 @dataclass(slots=True)
@@ -31,6 +32,7 @@ class WaitingJobs:
         backing_off: The jobs to requeue at the next tick, because time alone may help them.
         watchers: The jobs that watch each dependency. A blocked job watches only one of its
             unfinished dependencies, since the end of no other can release it.
+        watched_numbers: The instances of each job that `watchers` has.
     """
 
     since_ms: dict[JobName, int] = field(default_factory=dict)
@@ -41,16 +43,24 @@ class WaitingJobs:
     """The entries of `retry_at_ms`, earliest first."""
     backing_off: dict[JobName, None] = field(default_factory=dict)
     starving: StarvingJobs = field(default_factory=StarvingJobs)
-    watchers: dict[JobName, dict[JobName, None]] = field(default_factory=dict)
-    _watched: dict[JobName, JobName] = field(default_factory=dict)
+    watchers: dict[Dependency, dict[JobName, None]] = field(default_factory=dict)
+    watched_numbers: dict[JobName, dict[int, None]] = field(default_factory=dict)
+    _watched: dict[JobName, Dependency] = field(default_factory=dict)
 
-    def watch(self, name: JobName, dependency: JobName) -> None:
-        self._watched[name] = dependency
-        add_key(self.watchers, dependency, name)
+    def watch(self, name: JobName, dependency: Dependency) -> None:
+        watched = Dependency(dependency.job, number=dependency.number)
+        self._watched[name] = watched
+        add_key(self.watchers, watched, name)
+        if watched.number is not None:
+            add_key(self.watched_numbers, watched.job, watched.number)
 
     def unwatch(self, name: JobName) -> None:
-        if dependency := self._watched.pop(name, None):
-            drop_key(self.watchers, dependency, name)
+        watched = self._watched.pop(name, None)
+        if watched is None:
+            return
+        drop_key(self.watchers, watched, name)
+        if watched.number is not None and watched not in self.watchers:
+            drop_key(self.watched_numbers, watched.job, watched.number)
 
     def begin_wait(self, name: JobName, clock_ms: ClusterMs) -> None:
         """Record that a job is queued. A wait that has begun already continues."""

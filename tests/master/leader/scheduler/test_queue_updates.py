@@ -4,6 +4,7 @@ from collections.abc import Callable
 
 import pytest
 
+from tests.harness.leader.job_cluster import an_agent
 from tests.harness.leader.stepped_cluster import with_agents
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.scheduler import queue_updates
@@ -17,6 +18,7 @@ from trimast.master.leader.scheduler.queue_updates import (
 )
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.lifecycle import LONGEST_DELAY_MS
+from trimast.master.registry.jobs.records import JobState
 from trimast.master.registry.jobs.submission import ControlJob, JobAction
 from trimast.model.ids import AgentId, JobName
 from trimast.model.task_lifecycle import TaskState
@@ -169,6 +171,43 @@ def test_only_the_failure_of_a_dependency_dooms_a_job_and_its_retry_revives_it()
     cluster.decide(*cluster.step(requeue_jobs))
     cluster.decide(ControlJob(first, JobAction.RETRY))
     assert JOB in backlog.outdated
+
+
+@pytest.mark.parametrize("has_failover", [False, True])
+@pytest.mark.parametrize(
+    ("suffix", "result", "expected"),
+    [
+        ("", TaskState.FINISHED, JobState.RUNNING),
+        ("", TaskState.FAILED, JobState.CANCELLED),
+        (":any", TaskState.FAILED, JobState.RUNNING),
+    ],
+)
+def test_a_job_can_wait_for_one_instance(
+    suffix: str, result: TaskState, expected: JobState, has_failover: bool
+) -> None:
+    cluster = with_agents(4)
+    cluster.submit(name="array", count=3)
+    cluster.submit(after=[f"array.1{suffix}"])
+    cluster.end("array.0.0", state=TaskState.FAILED)
+    assert cluster.state() is JobState.WAITING
+    if has_failover:
+        cluster.elect()
+        cluster.connect("a1", an_agent(cpus=4))
+    cluster.end("array.1.0", state=result)
+    assert (cluster.state(), cluster.state("array")) == (expected, JobState.RUNNING)
+    assert not cluster.scheduler.waiting.watched_numbers
+
+
+def test_an_instance_still_counts_after_its_failed_job_is_forgotten() -> None:
+    cluster = with_agents(2)
+    array = cluster.submit(name="array", count=2)
+    cluster.submit(after=["array.1"])
+    cluster.order(JOB, JobAction.HOLD)
+    cluster.end("array.0.0", state=TaskState.FAILED)
+    cluster.end("array.1.0")
+    cluster.order(array, JobAction.FORGET)
+    cluster.order(JOB, JobAction.RELEASE)
+    assert cluster.all_running == ["job.0.0"]
 
 
 @pytest.mark.parametrize("change", [queue_updates.wake, queue_updates.withdraw])
