@@ -241,7 +241,7 @@ class _CommonFields(TypedDict, total=False):
     """Let the members of the role read, control and update the job. It runs as the role's Unix
     user, with the role's secrets and volumes. Default: `false`."""
     constraints: list[str] | tuple[str, ...] | None
-    """Constraints on the attributes of agents. All of them must hold. Example: `["rack=r1",
+    """Constraints on the attributes of agents. All of them must hold. Example: `["rack=r1|r2",
     "os!=old", "ssd"]`."""
     strategy: Literal["pack", "spread", "balance"] | None
     """Placement strategy: `pack` fills one agent after another, `spread` uses as many agents as

@@ -24,6 +24,8 @@ if TYPE_CHECKING:
     from trimast.model.jobs.grid import Grid
 
 _SIGNAL_LEAD_S: Final = 60
+_STEP: Final = re.compile(r"^[ \t]*(?:time |exec )?srun( (?:\\\n|[^\n#;|&])*)", re.MULTILINE)
+"""Matches a line that begins with `srun`, and its arguments."""
 _ECHOED_OPTIONS: Final = {
     "account": "SLURM_JOB_ACCOUNT",
     "cpus-per-gpu": "SLURM_CPUS_PER_GPU",
@@ -89,6 +91,7 @@ class BatchJob:
         self.fields = dict(self._request.fields)
         self.waits = self._request.find("wait") is not None
         self._check_script()
+        self._check_steps()
         job_name = explicit.get("name") or self._request.parse("job-name", str)
         if not job_name and self._request.find("wrap"):
             job_name = "wrap"
@@ -154,6 +157,24 @@ class BatchJob:
             if line.startswith(("#PBS", "#BSUB")):
                 raise Untranslatable(
                     f"{path}:{number}: {line}: write it as an #SBATCH line, or pass --ignore-pbs"
+                )
+
+    def _check_steps(self) -> None:
+        """Refuse the MPI steps that can be recognized. `runtime.sh` refuses the others."""
+        text = self._script.text
+        for step in _STEP.finditer(text):
+            options = step[1].replace("\\\n", " ")
+            mpi = re.search(r"\s--mpi[= ](\w+)", options)
+            if mpi is None or mpi[1] in ("none", "list"):
+                continue
+            tasks = self._request.tasks_per_node
+            if count := re.search(r"\s(?:-n ?|--ntasks[= ])([0-9]{1,9})\b", options):
+                tasks = int(count[1])
+            if tasks > 1:
+                number = text.count("\n", 0, step.start()) + 1
+                raise Untranslatable(
+                    f"{self._script.path}:{number}: srun --mpi={mpi[1]}: cannot start MPI"
+                    f" programs; use mpiexec -n {tasks}"
                 )
 
     def _round_time_limit(self) -> None:

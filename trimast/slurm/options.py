@@ -72,7 +72,7 @@ _TABLE: Final = {
         ),
         _Row(
             "C,constraint:",
-            "`constraints`: `a&b` needs agents that have the attributes `a` and `b`",
+            "`constraints`: `a&b` needs both of these attributes, and alternatives need one",
             "constraints",
             "--constraint",
         ),

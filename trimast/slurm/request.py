@@ -293,9 +293,17 @@ def _parse_gres(text: str) -> dict[str, tuple[int, str]]:
 
 
 def _parse_features(text: str) -> list[str]:
-    if set(text) & set("|*[]()"):
-        raise ValueError("alternatives and counts are not supported; choose one feature")
-    return text.replace("&", " ").replace(",", " ").split()
+    """Return the constraints for `a&b`, `a|b` or `(a|b)&c`."""
+    terms = text.replace("&", " ").replace(",", " ").split()
+    constraints = []
+    for term in terms:
+        is_grouped = term[0] + term[-1] in ("()", "[]")
+        constraint = term[1:-1] if is_grouped else term
+        is_ambiguous = "|" in term and len(terms) > 1 and not is_grouped
+        if is_ambiguous or set(constraint) & set("*[]()"):
+            raise ValueError("must have the form a&b, a|b or (a|b)&c; counts are not supported")
+        constraints.append(constraint)
+    return constraints
 
 
 def _parse_time(text: str) -> str | None:

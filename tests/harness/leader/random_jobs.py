@@ -65,7 +65,7 @@ CHOICES: Final[Mapping[str, Sequence[Any]]] = {
     "health": (None, None, {"command": "true"}),
     "priority": (0, 0, 5, 50),
     "role": ROLES,
-    "constraints": (None, None, ["rack=a"], ["rack!=a"]),
+    "constraints": (None, None, None, ["rack=a"], ["rack!=a"], ["rack=b|none"]),
     "strategy": (None, "pack", "spread", "balance"),
     "max_per_agent": (None, None, 1, 2),
     "cron": (*[None] * 19, "* * * * *"),

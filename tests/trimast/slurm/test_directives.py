@@ -35,6 +35,9 @@ def prepare(directive: str, options: str = "", *, is_local: bool = True) -> Prep
         ("-t 5 -t 0:30", "", {"time_limit": "1m"}),
         ("--time=00:00:00 --no-requeue --requeue", "", {}),
         ("-Qa 1-9:2%3 -C 'a&b'", "", {"array": "1-9:2%3", "constraints": ["a", "b"]}),
+        ("-a [0-4] -C 'a|b'", "", {"array": "[0-4]", "constraints": ["a|b"]}),
+        ("-a [0-4%2] -C '[a|b]&c'", "", {"array": "[0-4%2]", "constraints": ["a|b", "c"]}),
+        ("-n2\nsrun -n 1 --mpi=pmix a\n# srun --mpi=pmix b\nsrun --mpi=none c", "", {"cpus": 2}),
         ("--nice --no-requeue", "", {"priority": -100, "at_most_once": True}),
         ("--comment='a #1' --uid=ada", "", {"labels": {"comment": "a #1"}, "user": "ada"}),
         ("-D /data --mincpus=3", "", {"cwd": "/data", "cpus": 3}),
@@ -69,7 +72,8 @@ def test_directives_become_fields_unless_the_command_line_overrides_them(
         ("--mem-per-gpu=1G", "no GPU"),
         ("--gres=scratch:10G", "NAME:COUNT"),
         ("-c $CPUS", "number of CPUs"),
-        ("-C 'a|b'", "alternatives"),
+        ("-C 'a&b|c'", "(a|b)&c"),
+        ("-C 'a*2'", "counts"),
         ("-d afternotok:a", "only afterok"),
         ("-a 1-2 -o %A.out", "overwrite"),
         ("-a x", "list of indexes"),
@@ -83,6 +87,14 @@ def test_directives_become_fields_unless_the_command_line_overrides_them(
 def test_a_refusal_names_the_line(directive: str, reason: str) -> None:
     with pytest.raises(InvalidUsage, match=rf"^job\.sh:3: .*{re.escape(reason)}"):
         prepare(directive)
+
+
+@pytest.mark.parametrize(
+    "lines", ["-n2\nsrun --mpi=pmix a", "-c2\n  time srun -n2 \\\n --mpi pmix a"]
+)
+def test_an_mpi_step_is_refused_at_the_submission(lines: str) -> None:
+    with pytest.raises(InvalidUsage, match=r"^job\.sh:4: srun --mpi=pmix: .* mpiexec -n 2"):
+        prepare(lines)
 
 
 def test_all_that_is_harmless_is_one_warning(capsys: pytest.CaptureFixture[str]) -> None:

@@ -59,7 +59,7 @@ def test_each_task_of_srun_gets_its_rank_its_gpu_and_all_input() -> None:
         ("srun -n3 true", "needs 3 CPUs"),
         ("srun --gres=gpu:1 true", "needs 1 GPUs"),
         ("srun --multi-prog x", "--multi-prog"),
-        ("srun --mpi=pmix true", "use mpiexec"),
+        ("type=pmix; srun --mpi=$type true", "use mpiexec"),
         ("SLURM_MPI_TYPE=pmix srun true", "use mpiexec"),
         ("srun --export=NONE true", "use env"),
         ("scontrol show hostnames 'n[1-2]'", "one node"),

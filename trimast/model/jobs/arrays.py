@@ -6,7 +6,8 @@ from typing import Final
 INDEXES_MAX: Final = 100_000
 _NUMBER: Final = "[0-9]{1,9}"
 _RANGE: Final = f"({_NUMBER})(?:-({_NUMBER})(?::({_NUMBER}))?)?"
-ARRAY_PATTERN: Final = f"{_RANGE}(?:,{_RANGE})*(?:%{_NUMBER})?"
+ARRAY_PATTERN: Final = rf"\[?{_RANGE}(?:,{_RANGE})*\]?(?:%{_NUMBER}\]?)?"
+"""Slurm allows brackets around the indexes."""
 
 
 def parse_array(text: str) -> tuple[list[int], int | None]:
@@ -19,7 +20,7 @@ def parse_array(text: str) -> tuple[list[int], int | None]:
         raise ValueError(
             f"{text[:40]!r} is not a list of indexes (examples: 1-30,45 or 0-100:10 or 1-30%4)"
         )
-    ranges, _, limit = text.partition("%")
+    ranges, _, limit = text.replace("]", "").partition("%")
     if limit and not int(limit):
         raise ValueError("the limit after % must be at least 1")
     indexes: list[int] = []

@@ -39,27 +39,37 @@ PEERS: Final = "TRIMAST_PEERS"
 
 
 class Constraint(Value):
-    """A condition on the attributes of an agent, such as `rack=r1`, `os!=old` or `ssd`.
+    """A condition on the attributes of an agent, such as `rack=r1|r2`, `os!=old` or `ssd`.
 
     Attributes:
         text: None accepts any value.
+        alternatives: Further values that count like `text`, or without one, further names.
     """
 
     name: str
     text: str | None = None
     is_negated: bool = False
+    alternatives: Annotated[tuple[str, ...], Since(4)] = ()
 
     def __str__(self) -> str:
         if self.text is None:
-            if self.is_negated:
-                return f"!{self.name}"
-            return self.name
-        operator = "!=" if self.is_negated else "="
-        return f"{self.name}{operator}{self.text}"
+            first = f"!{self.name}" if self.is_negated else self.name
+        else:
+            operator = "!=" if self.is_negated else "="
+            first = f"{self.name}{operator}{self.text}"
+        return "|".join((first, *self.alternatives))
+
+    @property
+    def patterns(self) -> list[tuple[str, str | None]]:
+        """The name and value of each attribute that matches. None stands for any value."""
+        if self.text is None:
+            return [(name, None) for name in (self.name, *self.alternatives)]
+        return [(self.name, text) for text in (self.text, *self.alternatives)]
 
     def accepts(self, attributes: tuple[Attribute, ...]) -> bool:
         found = any(
-            attribute.name == self.name and self.text in (None, attribute.text)
+            attribute.name == name and text in (None, attribute.text)
+            for name, text in self.patterns
             for attribute in attributes
         )
         return found is not self.is_negated

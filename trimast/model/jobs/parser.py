@@ -517,7 +517,11 @@ def constraint_from_text(text: str) -> Constraint:
     else:
         is_negated = name.startswith("!")
     name = name.strip("!").strip()
-    if not name or (equals and not wanted.strip()):
-        raise ValueError(f"{text!r} is not a valid constraint (examples: rack=r1, os!=old, ssd)")
-    value = wanted.strip() if equals else None
-    return Constraint(name, value, is_negated)
+    first, *others = map(str.strip, (wanted if equals else name).split("|"))
+    has_several_attributes = bool(equals) and ("|" in name or "=" in "".join(others))
+    if not all((name, first, *others)) or has_several_attributes:
+        examples = "rack=r1, rack=r1|r2, os!=old, ssd"
+        raise ValueError(f"{text!r} is not a valid constraint (examples: {examples})")
+    if not equals:
+        return Constraint(first, None, is_negated, tuple(others))
+    return Constraint(name, first, is_negated, tuple(others))

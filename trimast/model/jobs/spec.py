@@ -601,7 +601,7 @@ class JobSpec(Spec, frozen=True, kw_only=True):
             "Constraints on the attributes of agents. All of them must hold.",
             option="constraint",
             metavar="ATTRIBUTE=VALUE",
-            example=["rack=r1", "os!=old", "ssd"],
+            example=["rack=r1|r2", "os!=old", "ssd"],
         ),
     ] = []
     strategy: Annotated[

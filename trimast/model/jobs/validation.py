@@ -80,8 +80,8 @@ def check_job(job: JobInfo) -> None:
         )
     if len(job.policy.after) > AFTER_MAX:
         raise ValueError(f"after: must list at most {AFTER_MAX} jobs")
-    if len(job.policy.constraints) > CONSTRAINTS_MAX:
-        raise ValueError(f"constraints: at most {CONSTRAINTS_MAX} are allowed")
+    if sum(len(constraint.patterns) for constraint in job.policy.constraints) > CONSTRAINTS_MAX:
+        raise ValueError(f"constraints: at most {CONSTRAINTS_MAX} are allowed, with alternatives")
     _check_resources(job)
     _check_expansion(job)
     _check_copies(job)

@@ -7,10 +7,10 @@ iteration. Later searches resume at a cursor.
 
 from bisect import bisect_left
 from collections import Counter
-from collections.abc import Callable, Hashable, Iterable, Iterator
+from collections.abc import Callable, Collection, Hashable, Iterable, Iterator
 from dataclasses import dataclass, field
 from heapq import merge
-from itertools import filterfalse
+from itertools import chain, filterfalse
 from typing import Final, NamedTuple
 
 from trimast.master.leader.allocator.scarcity import scarce_names
@@ -176,7 +176,7 @@ class AgentIndex:
         for constraint in constraints:
             if constraint.text is None or constraint.is_negated:
                 continue
-            agent_ids = self._by_attribute.get((constraint.name, constraint.text), {})
+            agent_ids = self._find_having(constraint)
             if len(agent_ids) <= SELECTED_MAX:
                 return {agent_id: self._capacity_of[agent_id] for agent_id in agent_ids}
         return None
@@ -186,12 +186,17 @@ class AgentIndex:
     ) -> Iterable[AgentId]:
         """Return those agents that satisfy the constraints, without a Python call per agent."""
         for constraint in constraints:
-            having = self._by_attribute.get((constraint.name, constraint.text), {})
+            having = self._find_having(constraint)
             if constraint.is_negated:
                 agent_ids = filterfalse(having.__contains__, agent_ids)
             else:
                 agent_ids = filter(having.__contains__, agent_ids)
         return agent_ids
+
+    def _find_having(self, constraint: Constraint) -> Collection[AgentId]:
+        """Return the agents that have one of the attributes that a constraint names."""
+        found = [self._by_attribute.get(pattern, {}) for pattern in constraint.patterns]
+        return found[0] if len(found) == 1 else dict.fromkeys(chain(*found))
 
     def clear_eligible(self) -> None:
         self.eligible.clear()

@@ -231,7 +231,17 @@ def test_an_error_names_the_field(fields: dict[str, Any], fault: str) -> None:
 
 @pytest.mark.parametrize(
     ("text", "is_accepted"),
-    [("rack=r1", True), ("rack=r2", False), ("rack!=r1", False), ("ssd", False), ("!ssd", True)],
+    [
+        ("rack=r1", True),
+        ("rack=r2", False),
+        ("rack!=r1", False),
+        ("ssd", False),
+        ("!ssd", True),
+        ("rack=r2|r1", True),
+        ("rack!=r2|r1", False),
+        ("ssd|rack", True),
+        ("ssd|nvme", False),
+    ],
 )
 def test_constraints_compare_attributes(text: str, is_accepted: bool) -> None:
     attributes = (Attribute("rack", "r1"), Attribute("generation", "3"))
