@@ -75,6 +75,14 @@ def charged(registry: RegistryState, tasks: Iterable[TaskRecord]) -> list[tuple[
     return [(task.role, task.info.resources) for task in tasks if task.agent_id in reachable]
 
 
+def _is_awaited(registry: RegistryState, task: TaskRecord) -> bool:
+    """Return whether an attempt on an unreachable agent has no successor, so it keeps its quota."""
+    if task.framework_id != JOBS or registry.agents[task.agent_id].state is AgentState.ACTIVE:
+        return False
+    job = registry.jobs.records.get(task.instance_id.job)
+    return job is not None and bool(current(registry, [task], job.info))
+
+
 def given_up_agents(registry: RegistryState, missing: Collection[AgentId] = ()) -> set[AgentId]:
     """Return the absent agents with an abandoned attempt. Quotas need not count their tasks.
 
@@ -185,6 +193,7 @@ def room_for(
         free = free - total_of(taken) if taken else free
         room += room_on(state, job, agent_id, free, len(of_job(here, job)))
     used = charged(registry, tasks) + [(each.role, each.resources) for each in offered]
+    used += [(task.role, task.info.resources) for task in tasks if _is_awaited(registry, task)]
     allowed = rules_left(registry, job, list_uses(registry, tasks))
     return min(room, quota_left(registry, job, used), allowed)
 
