@@ -52,6 +52,7 @@ class PeriodicTask(IntEnum):
     FORGET_DEAD_AGENTS = auto()
     RESUME_JOBS = auto()
     EVACUATE_CHECKPOINTS = auto()
+    SPREAD_SERVICES = auto()
 
 
 ON_DEMAND: Final = {
@@ -65,5 +66,6 @@ ON_DEMAND: Final = {
     PeriodicTask.WRITE_MANIFESTS,
     PeriodicTask.FORGET_DEAD_AGENTS,
     PeriodicTask.EVACUATE_CHECKPOINTS,
+    PeriodicTask.SPREAD_SERVICES,
 }
 """The tasks that are scheduled only by the event that gives them work."""

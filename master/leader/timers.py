@@ -45,6 +45,7 @@ from trimast.master.leader.scheduler.queue_updates import requeue_jobs, retry_in
 from trimast.master.leader.scheduler.reservations import maintain_reservations
 from trimast.master.leader.services.autoscaler import scale_services
 from trimast.master.leader.services.rolling_updates import advance_rolling_updates
+from trimast.master.leader.services.spreading import spread_services
 from trimast.master.leader.services.surges import advance_surges
 from trimast.master.leader.state import LeaderState
 from trimast.master.leader.takeover import resume_jobs
@@ -142,6 +143,7 @@ _PERIODIC_TASKS: Final[Mapping[PeriodicTask, Callable[[LeaderState, int], list[L
     PeriodicTask.ADVANCE_ROLLING_UPDATES: advance_rolling_updates,
     PeriodicTask.ADVANCE_SURGES: advance_surges,
     PeriodicTask.SCALE_SERVICES: scale_services,
+    PeriodicTask.SPREAD_SERVICES: spread_services,
     PeriodicTask.SCALE_POOLS: scale_pools,
     PeriodicTask.RUN_CRON_JOBS: run_cron_jobs,
     PeriodicTask.MAINTAIN_RESERVATIONS: maintain_reservations,

@@ -45,6 +45,20 @@ def deploy(
     return subprocess.Popen(arguments, stderr=subprocess.PIPE, text=True)
 
 
+def fetch(address: str) -> str:
+    """Return the response of the local instance at an address, or the error."""
+    try:
+        with urlopen(f"http://127.0.0.1:{address.rpartition(':')[2]}", timeout=5) as reply:
+            return str(reply.read().decode())
+    except OSError as error:
+        return repr(error)
+
+
+def show_status(cluster: ClusterFile) -> str:
+    command = [sys.executable, "-m", "trimast.cli", "status", "--dir", str(cluster.directory)]
+    return subprocess.run(command, capture_output=True, text=True, check=False, timeout=60).stdout
+
+
 def kill_leader(cluster: ClusterFile) -> None:
     leader = asyncio.run(leader_of(cluster, 20)).id
     kill_member(cluster_in(cluster.directory), leader)
@@ -66,11 +80,7 @@ def test_one_instance_is_updated_and_drained_without_a_failed_request(
             addresses[:] = client.show("web")["addresses"]
 
     def request() -> None:
-        try:
-            with urlopen(f"http://127.0.0.1:{addresses[0].rpartition(':')[2]}", timeout=5) as reply:
-                responses.append(reply.read().decode())
-        except (OSError, IndexError) as error:
-            responses.append(repr(error))
+        responses.append(fetch(next(iter(addresses), "none:0")))
 
     def is_surging() -> bool:
         return any("keep running until" in line for line in client.explain("web"))
@@ -96,6 +106,44 @@ def test_one_instance_is_updated_and_drained_without_a_failed_request(
     assert (code, "rolled out" in errors) == (1, False), errors
     assert finish(begin(cluster, "job", "restart", "web"))[0] == 0
     assert finish(begin(cluster, "job", "wait", "--rollout", "web"))[0] == 0
+
+
+def test_a_service_spreads_again_after_maintenance_without_a_failed_request(
+    start_cluster: StartCluster, tmp_path: Path
+) -> None:
+    cluster = start_cluster(masters=1, agents=2)
+    client = connect(cluster.master_addresses)
+    program = f"exec {sys.executable} {SERVER} $PORT {tmp_path}/lives 1"
+    assert finish(deploy(cluster, tmp_path, program, "--count", "2"))[0] == 0
+    addresses = client.show("web")["addresses"]
+    responses: list[str] = []
+
+    def look_up() -> None:
+        addresses[:] = client.show("web")["addresses"]
+
+    def request_all() -> None:
+        responses.extend(map(fetch, list(addresses) or ["none:0"]))
+
+    def list_hosts() -> set[str]:
+        return {row["agent_id"] for row in client.show("web")["instances"] if row["agent_id"]}
+
+    def explains(words: str) -> bool:
+        return any(words in line for line in client.explain("web"))
+
+    agent_ids = list_hosts()
+    assert len(agent_ids) == 2
+    with again_and_again(look_up, 0.5), again_and_again(request_all, 0.03):
+        for agent_id in sorted(agent_ids):
+            assert (done := finish(begin(cluster, "agent", "drain", agent_id, "--wait")))[0] == 0, (
+                done
+            )
+            assert eventually(lambda: explains("it cannot spread"), 60)
+            assert "services on only one agent: web" in show_status(cluster)
+            assert finish(begin(cluster, "agent", "activate", agent_id))[0] == 0
+            assert eventually(lambda: list_hosts() == agent_ids, 120)
+            assert eventually(lambda: not explains("keep running until"), 60)
+    assert set(responses) == {"1"}
+    assert list_hosts() == agent_ids
 
 
 @pytest.mark.long

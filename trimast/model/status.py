@@ -155,6 +155,7 @@ class JobSummary:
         set_aside: The 20 oldest jobs that the leader holds because a command about them has raised.
         forbidden: The 20 oldest cron jobs whose role or Unix user their owners may no longer use.
         omitted: The number of entries that each shortened attribute lacks, by its name.
+        unspread: Up to 20 services with `spread` whose instances all share one of several agents.
     """
 
     running: int
@@ -168,6 +169,7 @@ class JobSummary:
     set_aside: tuple[str, ...] = ()
     forbidden: tuple[str, ...] = ()
     omitted: dict[str, int] = field(default_factory=dict)
+    unspread: tuple[str, ...] = ()
 
 
 def advise_on_set_aside(name: str) -> str:

@@ -118,6 +118,7 @@ def redact_summary(registry: RegistryState, summary: JobSummary) -> JobSummary:
         longest_waiting=waiting and replace(waiting, name=show(waiting.name)),
         set_aside=tuple(map(show, summary.set_aside)),
         forbidden=tuple(map(show, summary.forbidden)),
+        unspread=tuple(map(show, summary.unspread)),
     )
 
 

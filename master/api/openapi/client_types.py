@@ -27,6 +27,7 @@ ADDED_KEYS: Final[Mapping[str, set[str]]] = {
     "ClusterSummary": {"policy_conflicts", "spares_max", "unstarted_masters"},
     "FailingJob": {"skipped_runs"},
     "JobRow": {"command", "error", "has_checkpoints", "is_shared", "key", "resources"},
+    "JobSummary": {"unspread"},
     "KnownName": {"template"},
     "MasterStatus": {"ignored_settings"},
     "Role": {"default", "job_max", "user_limit"},

@@ -124,6 +124,8 @@ def requeue(state: LeaderState, name: JobName, now_ms: int) -> None:
     scheduler = state.jobs
     job = state.registry.jobs.records.get(name)
     scheduler.track(name)
+    if name in scheduler.spreading:
+        state.reschedule(PeriodicTask.SPREAD_SERVICES, now_ms, is_more=False)
     census = state.registry.jobs.census
     if successor := scheduler.inheritance.replace_head(census, name, scheduler.starts.numbers):
         update_jobs(state, (successor,), now_ms)

@@ -73,8 +73,8 @@ def try_to_start(
     if obstacle is not None:
         return obstacle
     _search(snapshot, allowed)
-    # The sample may have missed the agents that hold the data of these instances.
-    for home in filter(None, (find_home(state.registry, info, number) for number in numbers)):
+    # The sample may have missed the agents to which these instances have to go.
+    for home in filter(None, (_find_destination(state, info, number) for number in numbers)):
         snapshot.add(home)
     if snapshot.pins is not None:
         for home in sorted(snapshot.pins.homes):
@@ -97,6 +97,16 @@ def try_to_start(
     if not placed:
         return Obstacle.BUSY
     return _promise(state, snapshot, job, placed, now_ms)
+
+
+def _find_destination(state: LeaderState, job: JobInfo, number: int) -> AgentId | None:
+    """Return the agent with the data of an instance, or the agent to which it spreads, or None."""
+    reservation = state.jobs.reservations.by_job.get(job.name)
+    if reservation is not None:
+        instance = state.registry.jobs.instance(job.name, number)
+        if instance is not None and instance.is_spreading:
+            return next(iter(reservation.agents), None)
+    return find_home(state.registry, job, number)
 
 
 def _keep_quota_for_successors(state: LeaderState, job: JobInfo, numbers: list[int]) -> list[int]:
@@ -136,8 +146,8 @@ def _place(
     placer = Placer(job, snapshot.rooms.values(), state.jobs.ports)
     for number in numbers:
         instance = state.registry.jobs.instance(job.name, number)
-        home = find_home(state.registry, job, number)
-        # The agent with the data goes first, even if the instance would otherwise avoid it.
+        home = _find_destination(state, job, number)
+        # The destination goes first, even if the instance would otherwise avoid it.
         if home is not None and limit > 0 and placer.place_on(home):
             placed.setdefault(home, []).append(number)
             limit -= 1

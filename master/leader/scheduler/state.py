@@ -25,6 +25,7 @@ from trimast.master.leader.scheduler.memory.waiting_jobs import RequeueBacklog, 
 from trimast.master.leader.scheduler.memory.warm_agents import WarmAgents
 from trimast.master.leader.services.memory.rollouts import Rollouts, SurgeClocks
 from trimast.master.leader.services.memory.scaling_history import ScalingHistory
+from trimast.master.leader.services.memory.spreading import Spreading
 from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.jobs.images import awaits_digest
 from trimast.master.registry.jobs.lifecycle import LONGEST_DELAY_MS
@@ -34,6 +35,7 @@ from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.services.targets import next_version
 from trimast.model.ids import JobName
 from trimast.model.jobs.checkpoints import CheckpointSource
+from trimast.model.jobs.choices import Strategy
 from trimast.model.jobs.info import InstanceId, JobInfo
 from trimast.model.ports import PortPicker
 
@@ -53,6 +55,7 @@ class JobScheduler:
         jobs: The registry's jobs. Only `apply` changes them.
         paces: The measured instance duration of each running job.
         scaling: The services with `scale`, in the order of their next examination.
+        spreading: The services with several instances and `spread`, in the same kind of order.
         peers: The fence and the addresses of the most recently started gang.
         changes: The fence and the checkpoints to merge of the most recently resumed gang.
         inputs: The inputs of recently started jobs.
@@ -92,6 +95,7 @@ class JobScheduler:
 
     # Timers.
     scaling: dict[JobName, ScalingHistory] = field(default_factory=dict)
+    spreading: dict[JobName, Spreading] = field(default_factory=dict)
     cron: CronTimes = field(default_factory=CronTimes)
 
     # Caches for the orders that agents get.
@@ -143,6 +147,11 @@ class JobScheduler:
             self.scaling.pop(name, None)
         elif name not in self.scaling:
             self.scaling[name] = ScalingHistory()
+        policy = job.info.policy
+        if not policy.is_service or policy.strategy is not Strategy.SPREAD or job.info.count < 2:
+            self.spreading.pop(name, None)
+        elif name not in self.spreading:
+            self.spreading[name] = Spreading()
         if job.schedule is not None:
             self.cron.check_soon(name)
 
@@ -157,6 +166,7 @@ class JobScheduler:
         self.preemption.unfinished.discard(name)
         self.rollouts.forget(name)
         self.scaling.pop(name, None)
+        self.spreading.pop(name, None)
         self.cron.forget(name)
 
     def startable(self, job: JobRecord, limit: int, clock_ms: ClusterMs) -> list[int]:

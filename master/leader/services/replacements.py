@@ -1,6 +1,6 @@
 """Stops instances of a service only if their replacements can start, and keeps the room for them.
 
-Rolling updates, rolling restarts, drains and moves all use this.
+Rolling updates, rolling restarts, drains, moves and spreading all use this.
 """
 
 from collections import Counter
@@ -60,6 +60,7 @@ class _Option(NamedTuple):
     limit: int
     surges: bool = False
     awaits_slot: bool = False
+    target: AgentId | None = None
 
 
 class Replacement(NamedTuple):
@@ -82,13 +83,29 @@ def replace_instances(
     A healthy instance is replaced by a surge if there is room or will be, and is otherwise stopped
     first. Offers are rescinded only if there is no other room. A gang is replaced as a whole.
     """
-    name = job.info.name
     if _is_reserved_for_another_version(state, job):
         return Replacement([], [])
+    options = _list_options(state, job, numbers, limit, reason, now_ms=now_ms)
+    return _replace(state, job, options, reason, now_ms)
+
+
+def surge_to(
+    state: LeaderState, job: JobRecord, number: int, target: AgentId, now_ms: int
+) -> list[LeaderEffect]:
+    """Begin the surge that spreads an instance to an agent, or return [] if there is no room."""
+    option = _Option([number], 1, surges=True, target=target)
+    return _replace(state, job, [option], StopReason.SPREAD, now_ms).effects
+
+
+def _replace(
+    state: LeaderState, job: JobRecord, options: list[_Option], reason: StopReason, now_ms: int
+) -> Replacement:
+    """Carry out the first of the options that has room."""
+    name = job.info.name
     version = 0
     if reason is StopReason.UPDATED and job.progress is not None:
         version = job.version
-    for option in _list_options(state, job, numbers, limit, reason, now_ms=now_ms):
+    for option in options:
         chosen, agents, offers = _plan_option(state, job, option)
         if not chosen:
             continue
@@ -204,7 +221,15 @@ def _plan_option(state: LeaderState, job: JobRecord, option: _Option) -> Replace
         if agents := find_next_slots(state, job.info, wanted):
             return ReplacementPlan(chosen, agents, [])
         return nothing
-    find = partial(find_replaceable, state, job, option.numbers, option.limit, surges=option.surges)
+    find = partial(
+        find_replaceable,
+        state,
+        job,
+        option.numbers,
+        option.limit,
+        surges=option.surges,
+        target=option.target,
+    )
     plan = find(takes_offers=False)
     if not plan.numbers and state.ledger.open_offers:
         return find(takes_offers=True)
@@ -219,6 +244,7 @@ def find_replaceable(
     *,
     takes_offers: bool,
     surges: bool = False,
+    target: AgentId | None = None,
 ) -> ReplacementPlan:
     """Return the instances that may be stopped, and what their replacements need.
 
@@ -228,6 +254,7 @@ def find_replaceable(
 
     Args:
         surges: The instances keep running, so their replacements need room beside them.
+        target: The only agent to consider, or None for all.
     """
     info = job.info
     registry = state.registry
@@ -239,7 +266,8 @@ def find_replaceable(
         pending = dict.fromkeys(number for number in instances if number not in numbers[:1])
         numbers = numbers[:1]
         limit = 1
-    snapshot = Snapshot(state, info, eligible_agents(state, info))
+    agent_ids = eligible_agents(state, info) if target is None else [target]
+    snapshot = Snapshot(state, info, agent_ids)
     if info.policy.is_gang:
         for room in snapshot.rooms.values():
             room.is_failing = False  # A gang uses failing agents as a last resort.

@@ -71,6 +71,8 @@ def _choose_step(
             return None
         return SurgeStep.RETIRE
     is_stuck = not (instance.is_running or instance.failures) and for_ms >= NO_ROOM_MS
+    if instance.is_spreading and not instance.is_running and instance.avoid:
+        is_stuck = True  # The new attempt has failed or was lost, and nothing requires another.
     # Returning to the outgoing attempt helps only if that is known to run.
     if is_stuck and agents.status(task.agent_id).is_working:
         return SurgeStep.REVERT

@@ -18,6 +18,7 @@ _STOPS: Final = {
     StopReason.LOST: (EndReason.LOST, "its agent was lost"),
     StopReason.DRAINED: (EndReason.DRAINED, "its agent was drained"),
     StopReason.MOVED: (EndReason.MOVED, "a user moved it to another agent"),
+    StopReason.SPREAD: (EndReason.MOVED, "it was moved to spread its service"),
     StopReason.PREEMPTED: (
         EndReason.PREEMPTED,
         "it was preempted by a job with a higher priority or a guarantee",

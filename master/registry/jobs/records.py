@@ -64,6 +64,8 @@ class StopReason(StrEnum):
     DONE = "done"
     """An earlier attempt, on an agent that was unreachable, turned out to have succeeded."""
     IMAGE_CHANGED = "image_changed"
+    SPREAD = "spread"
+    """The instance moves to an agent with fewer instances. It needs the rules of release 2.0."""
 
 
 class Outgoing(Value):
@@ -137,6 +139,11 @@ class Instance(Value):
     def has_done_its_work(self) -> bool:
         """Whether the instance exited normally and is about to be restarted."""
         return not (self.is_running or self.failures or self.losses)
+
+    @property
+    def is_spreading(self) -> bool:
+        """Whether its surge only serves to spread the service, and so may be given up."""
+        return self.outgoing is not None and self.outgoing.reason is StopReason.SPREAD
 
     def without_outgoing(self) -> "Instance":
         """Return the instance after its surge. It gives up a version that has not started yet."""

@@ -156,6 +156,8 @@ def explanation(
         lines.append(
             f"  {surging} of the old instances keep running until their replacements are up"
         )
+    if (spreading := state.jobs.spreading.get(name)) and spreading.summary:
+        lines.append(f"  {spreading.summary}")
     if (scale := job.info.policy.scale) and (history := state.jobs.scaling.get(name)):
         bounds = f"it scales between {scale.min} and {scale.max} instances"
         lines.append("  " + ": ".join(filter(None, (bounds, history.summary))))

@@ -11,6 +11,7 @@ from trimast.master.registry.state import RegistryState
 from trimast.master.views.access.orphans import is_forbidden
 from trimast.master.views.jobs.failure_groups import name_instance
 from trimast.model.ids import JobName, TaskKey
+from trimast.model.jobs.choices import Strategy
 from trimast.model.jobs.info import JOBS, task_id_of
 from trimast.model.status import (
     FailingJob,
@@ -33,7 +34,7 @@ _EXAMINED_MAX: Final = 20
 
 
 def summarize_jobs(registry: RegistryState, now_ms: int) -> JobSummary:
-    """Summarize the unfinished jobs. Only cron jobs and jobs with a problem are visited.
+    """Summarize the unfinished jobs. Only services, cron jobs and jobs with a problem are visited.
 
     Args:
         now_ms: The cluster time.
@@ -55,7 +56,10 @@ def summarize_jobs(registry: RegistryState, now_ms: int) -> JobSummary:
                 failing.append(failure)
         if name in cron_jobs and is_forbidden(registry, job):
             forbidden.append(name)
-    omitted = count_omitted(FAILING_JOBS_MAX, set_aside=set_aside, forbidden=forbidden)
+    unspread = [name for name in census.services if _is_unspread(registry, name)]
+    omitted = count_omitted(
+        FAILING_JOBS_MAX, set_aside=set_aside, forbidden=forbidden, unspread=unspread
+    )
     if unnamed := kinds.total() - len(failing):
         omitted["failing"] = unnamed
     longest: WaitingJob | None = None
@@ -75,7 +79,17 @@ def summarize_jobs(registry: RegistryState, now_ms: int) -> JobSummary:
         set_aside=tuple(set_aside[:FAILING_JOBS_MAX]),
         forbidden=tuple(forbidden[:FAILING_JOBS_MAX]),
         omitted=omitted,
+        unspread=tuple(unspread[:FAILING_JOBS_MAX]),
     )
+
+
+def _is_unspread(registry: RegistryState, name: JobName) -> bool:
+    """Return whether a service that should spread has all of its instances on one agent."""
+    jobs = registry.jobs
+    if len(registry.agents) < 2 or len(jobs.running.get(name, ())) != 1:
+        return False
+    is_replicated = jobs.number_running(name) > 1
+    return is_replicated and jobs.records[name].info.policy.strategy is Strategy.SPREAD
 
 
 def count_unreachable(registry: RegistryState) -> int:

@@ -15,6 +15,7 @@ from trimast.master.registry.jobs.records import Instance, JobRecord, JobState, 
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.starts import StartInstances
 from trimast.master.registry.records import AgentState, JobVolume, TaskRecord
+from trimast.master.registry.services.surges import SurgeInstances
 from trimast.master.registry.services.targets import next_version, split_by_version
 from trimast.master.registry.state import RegistryState
 from trimast.model.container import Network
@@ -227,6 +228,8 @@ def check_strategy(
         and room_on(state, job, each, state.ledger.accounts[each].free, running[each])
     ]
     instances = registry.jobs.instances.get(job.name, {})
+    if any(instances[number].is_spreading for number in start.numbers if number in instances):
+        return  # `check_spreading` has checked its agent.
     avoided = {number: each.avoid for number, each in instances.items() if each.avoid}
     for on in (on for on in start.starts if on.agent_id not in failing):
         kinds = _count_scarce(registry, on.agent_id)
@@ -242,6 +245,20 @@ def check_strategy(
                 better = [each for each in spare if each not in avoided[number]]
                 detail = f"{job.name}.{number} returns to {on.agent_id} and not to {better}"
                 require(not better, "strategy", detail)
+
+
+def check_spreading(state: LeaderState, surge: SurgeInstances) -> None:
+    """Check that a proposed move is the only one, and makes a healthy service more even."""
+    registry = state.registry
+    job = registry.jobs.records[surge.job]
+    tasks = [task for task in of_job(holding(registry), job.info) if task.kill is None]
+    is_serving = all(task.state is TaskState.RUNNING for task in tasks)
+    is_alone = len(surge.numbers) == 1 and len(tasks) == job.info.count and job.progress is None
+    require(is_serving and is_alone, "spreading", f"{surge} disturbs other changes")
+    running = Counter(task.agent_id for task in of_job(holding(registry), job.info))
+    source = registry.task_of_instance(surge.job, surge.numbers[0]).agent_id
+    (target,) = state.jobs.reservations.by_job[surge.job].agents
+    require(running[target] + 1 < running[source], "spreading", f"{surge} gains nothing")
 
 
 def _count_scarce(registry: RegistryState, agent_id: AgentId) -> int:

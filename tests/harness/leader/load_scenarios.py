@@ -272,6 +272,17 @@ def move_a_service(meter: Meter, size: Size) -> dict[str, int]:
     return cluster.peaks
 
 
+def spread_a_service(meter: Meter, size: Size) -> dict[str, int]:
+    """Pack two instances of a service on one agent, and then let the service spread."""
+    cluster = _create_connected_cluster(meter, size)
+    _submit_job(cluster, service=True, count=2, strategy="pack")
+    _wait_until(cluster, lambda: cluster.sent[RunTask] == 2)
+    _report_instances(cluster, TaskState.RUNNING)
+    _submit_job(cluster, service=True, count=2, strategy="spread")
+    _wait_until(cluster, lambda: cluster.sent[RunTask] == 3)
+    return cluster.peaks
+
+
 def drain_all_agents(meter: Meter, size: Size) -> dict[str, int]:
     """Drain all agents with the same deadline, at which their tasks are killed."""
     cluster = _create_connected_cluster(meter, size)
@@ -380,6 +391,7 @@ FULL_SIZES: Final[dict[Scenario, Size]] = {
     reboot_all_agents: Size(agents=1_000, tasks_per_agent=2, frameworks=10),
     update_a_service: Size(agents=300, tasks_per_agent=20, frameworks=10),
     move_a_service: Size(agents=300, tasks_per_agent=20, frameworks=10),
+    spread_a_service: Size(agents=1_000, tasks_per_agent=2, frameworks=10),
     drain_all_agents: Size(agents=140, tasks_per_agent=20, frameworks=10),
 }
 """All scenarios, each with the size at which its iterations must still be short.

@@ -15,11 +15,14 @@ from trimast.master.leader.effects import LeaderEffect, Propose
 from trimast.master.leader.events import CommandDecided, LeaderEvent
 from trimast.master.leader.scheduler import preemption, reservations, starts
 from trimast.master.leader.scheduler.memory.reservations import Purpose
+from trimast.master.leader.services import spreading
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.command import Command
+from trimast.master.registry.jobs.records import StopReason
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.starts import StartInstances
 from trimast.master.registry.records import AgentState
+from trimast.master.registry.services.surges import SurgeInstances
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import AgentId
 from trimast.model.jobs.info import JOBS
@@ -29,13 +32,15 @@ QUIET_MS: Final = 50
 
 
 def shorten_delays(patch: pytest.MonkeyPatch) -> None:
-    """Let reservations, preemption, the end of avoidance and gradual takeovers happen in a run."""
+    """Let reservations, preemption, spreading, the end of avoidance and slow takeovers happen."""
     patch.setattr(takeover, "RESUMED_MAX", 2)
     patch.setattr(takeover, "REMAINDER_AFTER_MS", 50)
     patch.setattr(reservations, "RESERVE_AFTER_MS", 8_000)
     patch.setattr(preemption, "PREEMPT_AFTER_MS", 3_000)
     patch.setattr(preemption, "OWED_AFTER_MS", 1_000)
     patch.setattr(starts, "AVOID_MS", 4_000)
+    patch.setattr(spreading, "INTERVAL_MS", 500)
+    patch.setattr(spreading, "SETTLE_MS", 500)
 
 
 class RegistryMonitor:
@@ -137,6 +142,8 @@ class MonitoredLeader(OrderedLeader):
     def _check_proposal(self, command: Command, now_ms: int) -> None:
         if isinstance(command, StopInstances):
             invariants.check_availability(self.state, command, self.state.clock_ms(now_ms))
+        elif isinstance(command, SurgeInstances) and command.reason is StopReason.SPREAD:
+            invariants.check_spreading(self.state, command)
         elif isinstance(command, StartInstances):
             earlier = [each for each in self._in_flight if isinstance(each, StartInstances)]
             invariants.check_strategy(self.state, command, earlier, self._reserved)

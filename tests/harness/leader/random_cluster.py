@@ -301,6 +301,28 @@ class RandomServiceRun(RandomRun):
             f"rollouts end: {invariants.list_rollouts(self.cluster.registry)}"
         )
 
+    def check_moves_end(self) -> None:
+        """Return all agents and finish the batch jobs. The services must then come to rest."""
+        cluster = self.cluster
+        self._connect_all()
+        for agent_id in self._agents:
+            cluster.decide(DrainAgent(agent_id, None))
+        for name in sorted(self._jobs.keys() - SERVICES):
+            cluster.decide(ControlJob(name, JobAction.CANCEL))
+        quiet_steps = 0
+        for _ in range(100):
+            self._settle(500)
+            instances = (
+                instance
+                for name in SERVICES
+                for instance in cluster.registry.jobs.instances.get(name, {}).values()
+            )
+            is_moving = any(instance.is_spreading for instance in instances)
+            quiet_steps = 0 if is_moving else quiet_steps + 1
+            if quiet_steps == 10:
+                return
+        raise invariants.Violation("spreading: the moves never end")
+
     def _submit(self) -> None:
         self.cluster.decide(draw_service_command(self._random, self._jobs))
 

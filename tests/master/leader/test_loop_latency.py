@@ -41,6 +41,7 @@ from tests.harness.leader.load_scenarios import (
     move_a_service,
     reboot_all_agents,
     run_cron_jobs,
+    spread_a_service,
     update_a_service,
 )
 from tests.harness.line_counter import count_lines
@@ -117,6 +118,7 @@ KNOWN_GROWTH_UNDER_LOAD: Final[dict[Scenario, dict[str, int]]] = {
         "ADVANCE_ROLLING_UPDATES": 251,
         # These walk over all instances of the service.
         "SCALE_SERVICES": 3,
+        "SPREAD_SERVICES": 2,
         "apply SubmitJob": 4,
         "apply SurgeInstances": 2,
         "decided SurgeInstances": 3,
@@ -177,6 +179,7 @@ BATCH_SIZES: Final = {
     "leader.scheduler.starts.SAMPLE": BatchSize(small=10, verified=64),
     "leader.scheduler.starts.STARTED_MAX": BatchSize(small=10, verified=50),
     "leader.scheduler.state.WAITING_CHECKED": BatchSize(small=20, verified=1_000),
+    "leader.services.spreading.EXAMINED_MAX": BatchSize(small=10, verified=100),
     "leader.takeover.RESUMED_MAX": BatchSize(small=10, verified=100),
     "server.admission.PRESENTED_MAX": BatchSize(small=10, verified=100),
 }
@@ -229,6 +232,7 @@ def test_every_periodic_task_is_measured() -> None:
         evacuate_checkpoints,
         forget_all_agents,
         inherit_a_deep_queue,
+        spread_a_service,
     ):
         assert scenario in FULL_SIZES
         kinds.update(scenario(count_lines, replace(SMALL, agents=30)))

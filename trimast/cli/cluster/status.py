@@ -11,6 +11,7 @@ import msgspec
 from trimast.auth.certificate_errors import LOGIN_REMEDY
 from trimast.auth.expiry import EXPIRING
 from trimast.cli.cluster.diagnosis import Diagnosis, best_informed, describe_expiry, diagnose
+from trimast.cli.cluster.problem import NAMED_MAX
 from trimast.cli.cluster.reports import collect_reports, fetch
 from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, LeaderMissing, cli_errors
@@ -214,10 +215,15 @@ def _format_jobs(jobs: JobSummary) -> str:
     since = ""
     if longest is not None:
         since = f" ({longest.name} for {format_duration(longest.waited_ms)})"
+    unspread = ""
+    if jobs.unspread:
+        names = ", ".join(jobs.unspread[:NAMED_MAX])
+        more = ", …" if len(jobs.unspread) > NAMED_MAX else ""
+        unspread = f"; services on only one agent: {names}{more}"
     return (
         f"{jobs.running} running, {jobs.waiting} waiting{since}, "
         f"{sum(jobs.failing_counts.values())} failing; "
-        f"instances: {jobs.instances_running} running, {jobs.instances_waiting} waiting"
+        f"instances: {jobs.instances_running} running, {jobs.instances_waiting} waiting{unspread}"
     )
 
 

@@ -567,6 +567,7 @@ class JobSummary(TypedDict):
     set_aside: list[str]
     forbidden: list[str]
     omitted: dict[str, int]
+    unspread: NotRequired[list[str]]
 
 # trimast.master.views.jobs.volumes.JobVolumeRow
 class JobVolumeRow(TypedDict):

@@ -207,6 +207,7 @@ def test_the_invariants_of_rollouts_hold(seed: int) -> None:
     run = RandomServiceRun(seed)
     run.run()
     run.check_rollouts_end()
+    run.check_moves_end()
     run.check_progress()
 
 
@@ -237,6 +238,7 @@ def test_the_invariants_of_volumes_hold(seed: int) -> None:
     run = RandomVolumeRun(seed)
     run.run()
     run.check_rollouts_end()
+    run.check_moves_end()
     run.check_progress()
 
 
