@@ -165,8 +165,13 @@ def _lend_extra_room(
 ) -> Steps[None]:
     """Release the free resources that a job will not need even when it starts."""
     reservations = state.jobs.reservations
+    # Every job needs some CPU time, so nothing is left of an agent whose CPUs are all needed.
+    cpus_milli = reservation.per_instance.scalar_milli("cpus")
     cost = 0
-    for agent_id in agents:
+    for agent_id, instances in agents.items():
+        agent = state.registry.agents.get(agent_id)
+        if agent is None or agent.info.resources.scalar_milli("cpus") <= instances * cpus_milli:
+            continue
         if cost >= EXITS_MAX:
             yield ()
             cost = 0
@@ -182,7 +187,6 @@ def _lend_extra_room(
         reservations.set_leaving(job.name, agent_id, exits, state.registry.tasks)
         missing = reservation.count_missing(agent_id)
         free = state.ledger.accounts[agent_id].free
-        # Every job needs some CPU time.
         has_extra = free.scalar_milli("cpus") > missing.scalar_milli("cpus")
         if has_extra and not missing.covers(before):
             reservations.note_released([agent_id])
