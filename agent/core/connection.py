@@ -51,6 +51,7 @@ def describe_agent(state: AgentState) -> agent_link.Hello:
         health_error=state.health_error,
         merges_checkpoints=True,
         sets_time_limits=True,
+        shares_gpus=True,
         incarnation=state.incarnation,
         is_stopping=state.is_ending_tasks,
         cluster_uuid=state.cluster_uuid,

@@ -11,7 +11,9 @@ from trimast.agent.core.effects import AgentEffect
 from trimast.agent.core.events import GpusChecked
 from trimast.agent.core.state import AgentState
 from trimast.model.agent_link import BrokenGpus
-from trimast.model.resources import Resources
+from trimast.model.gpu_shares import GPU_MILLI, NO_SLOT, share_in
+from trimast.model.resource_syntax import resources_from_text
+from trimast.model.resources import Resources, milli_text
 from trimast.model.status_update import GPUS_LABEL
 from trimast.model.task import TaskInfo
 
@@ -42,14 +44,19 @@ def on_gpus_checked(state: AgentState, event: GpusChecked) -> list[AgentEffect]:
     return [BrokenGpus(state.link.link_id, event.broken)]
 
 
-def choose_gpus(state: AgentState, needed: Resources) -> tuple[str, ...]:
+def choose_gpus(state: AgentState, needed: Resources, slot: int = NO_SLOT) -> tuple[str, ...]:
     """Return free, healthy GPUs that are close to each other, or raise TooFewGpus.
 
     The result is empty if the agent only counts `gpus` and manages no devices.
+
+    Args:
+        slot: The slot of a share. Its first task takes a free GPU, and the others join that task.
     """
     number = math.ceil(needed.amounts.scalar_milli("gpus") / 1_000)
     if not number or not state.rules.gpus:
         return ()
+    if slot != NO_SLOT and (shared := _join_slot(state, slot, share_in(needed))):
+        return shared
     unavailable = gpus_in_use(state).union(broken.gpu for broken in state.broken_gpus)
     free = [gpu for gpu in state.rules.gpus if gpu not in unavailable]
     if len(free) < number:
@@ -58,6 +65,24 @@ def choose_gpus(state: AgentState, needed: Resources) -> tuple[str, ...]:
             reason += " and healthy"
         raise TooFewGpus(reason)
     return nearest(free, number, state.gpu_topology)
+
+
+def _join_slot(state: AgentState, slot: int, share: int) -> tuple[str, ...]:
+    """Return the GPU of a slot, or () if it has none. Raises TooFewGpus if it has no room."""
+    live = (task.metadata for task in state.tasks.values() if task.is_live)
+    sharing = [metadata for metadata in live if metadata.gpu_slot == slot and metadata.gpus]
+    if not sharing:
+        return ()
+    gpu = sharing[0].gpus[0]
+    if any(broken.gpu == gpu for broken in state.broken_gpus):
+        raise TooFewGpus(f"the task needs a share of GPU {gpu}, which is broken")
+    # Masters that were restored from a backup may not know all tasks of the slot.
+    load = sum(share_in(resources_from_text(metadata.resources)) for metadata in sharing)
+    if load + share > GPU_MILLI:
+        raise TooFewGpus(
+            f"the task needs {milli_text(share)} of GPU {gpu}, but {milli_text(load)} is in use"
+        )
+    return (gpu,)
 
 
 def gpus_in_use(state: AgentState) -> set[str]:
@@ -77,6 +102,14 @@ def gpu_variables(gpus: tuple[str, ...]) -> tuple[tuple[str, str], ...]:
         ("CUDA_DEVICE_ORDER", "PCI_BUS_ID"),
         *((name, ",".join(gpus)) for name in GPU_VARIABLES),
     )
+
+
+def share_variables(info: TaskInfo) -> tuple[tuple[str, str], ...]:
+    """Return the environment variable that tells a task its share. Nothing enforces the share."""
+    share = share_in(info.resources)
+    if not share:
+        return ()
+    return (("TRIMAST_GPU_SHARE", milli_text(share)),)
 
 
 def hiding_variables(state: AgentState, info: TaskInfo) -> tuple[tuple[str, str], ...]:

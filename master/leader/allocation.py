@@ -13,9 +13,10 @@ from trimast.master.leader.scheduler.queue_updates import wake_for_changes
 from trimast.master.leader.scheduler.turns import CHECKS_MAX, take_turn
 from trimast.master.leader.scheduler.volume_pins import keep_room_on
 from trimast.master.leader.state import LeaderState
-from trimast.master.leader.usable_resources import usable_free
+from trimast.master.leader.usable_resources import usable_free, usable_loads
 from trimast.master.registry.records import Participant
 from trimast.model.framework import Offer
+from trimast.model.gpu_shares import NO_SLOT, take
 from trimast.model.ids import AgentId
 from trimast.model.resource_kind import visible_to
 from trimast.model.resources import Resources, total_of
@@ -62,7 +63,7 @@ def allocate(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
 
 def _inspect(state: LeaderState, now_ms: int, taker: Participant, agent_id: AgentId) -> Prospect:
     """Return whether the agent has resources for the taker, now or once others decline them."""
-    unused = state.ledger.accounts[agent_id].free
+    unused = usable_free(state, agent_id)
     offers = state.ledger.offers_of(agent_id)
     if not offers and not is_worth_offering(unused):
         return Prospect.FULL
@@ -78,9 +79,10 @@ def _inspect(state: LeaderState, now_ms: int, taker: Participant, agent_id: Agen
 def offerable(state: LeaderState, agent_id: AgentId) -> Resources:
     """Return the usable free resources that are not reserved for a job."""
     free = usable_free(state, agent_id)
-    if agent_id in state.registry.volumes:
-        free -= free.common(keep_room_on(state, agent_id))
     reservations = state.jobs.reservations
-    if agent_id not in reservations.by_agent:
+    if agent_id not in state.registry.volumes and agent_id not in reservations.by_agent:
         return free
-    return free - free.common(reservations.on(agent_id))
+    loads = usable_loads(state, agent_id)
+    for kept in (*keep_room_on(state, agent_id), *reservations.on(agent_id)):
+        free, loads = take(kept, NO_SLOT, free, loads)
+    return free

@@ -119,6 +119,7 @@ def _order_for_job(state: LeaderState, link_id: LinkId, task: TaskRecord) -> Run
         secrets=_select_secrets(state.registry, job, version, task.info),
         options=_with_volumes(state.registry, task, options),
         checkpoint=_plan_checkpoint(state, link_id, job, task),
+        gpu_slot=task.gpu_slot,
     )
 
 

@@ -332,6 +332,7 @@ class TaskRecord(Value):
             reported as running, on the cluster clock, or 0.
         launched_at_ms, launch_skew_ms: The wall time of the launch, and its skew; see `clock.py`.
         completed_ms: The cluster time at which it became a tombstone, or 0 before release 1.2.
+        gpu_slot: The slot of its share of a GPU, or 0; see `gpu_shares.py`.
     """
 
     framework_id: FrameworkId
@@ -352,6 +353,7 @@ class TaskRecord(Value):
     running_since_ms: int = 0
     launch_skew_ms: int = 0
     completed_ms: int = 0
+    gpu_slot: int = 0
 
     @property
     def launched_clock_ms(self) -> ClusterMs:

@@ -59,6 +59,7 @@ from trimast.master.registry.retention import (
     truncate_task,
 )
 from trimast.model.agent import VolumeRecord
+from trimast.model.gpu_shares import share_in, spare_in
 from trimast.model.identity import is_master_name
 from trimast.model.ids import AgentId, FrameworkId, JobName, MasterId, OperationId, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, task_id_of
@@ -83,6 +84,7 @@ class RegistryState:
         tasks: Tasks that are running or have unacknowledged status updates.
         completed_tasks, completed_frameworks: A bounded number of tombstones, oldest first.
         used: The resources held by the tasks and executors on each agent.
+        gpu_loads: The `SlotLoads` of each agent that runs tasks with a share of a GPU.
         held: The scalar resources held by each framework's tasks and executors, by role. Ranges
             and sets, such as ports, are left out because they cannot be summed across agents.
         reserved: The reserved resources of each agent, including volumes.
@@ -156,6 +158,7 @@ class RegistryState:
     _states_on: dict[AgentId, Counter[TaskState]] = field(default_factory=dict)
     states_of: dict[FrameworkId, Counter[TaskState]] = field(default_factory=dict)
     _holding_of: Counter[FrameworkId] = field(default_factory=Counter)
+    gpu_loads: dict[AgentId, Counter[int]] = field(default_factory=dict)
     changes: UndoLog = field(default_factory=UndoLog, repr=False, compare=False)
 
     def __post_init__(self) -> None:
@@ -189,6 +192,13 @@ class RegistryState:
 
     def used_on(self, agent_id: AgentId) -> Resources:
         return self.used.get(agent_id, NOTHING)
+
+    def taken_on(self, agent_id: AgentId) -> Resources:
+        """Return what is used on the agent, if each shared GPU counts as a whole one."""
+        loads = self.gpu_loads.get(agent_id)
+        if loads is None:
+            return self.used_on(agent_id)
+        return self.used_on(agent_id) + spare_in(loads)
 
     def total_on(self, agent_id: AgentId) -> Resources:
         """Return all resources of the agent, with its reservations applied."""
@@ -432,7 +442,7 @@ class RegistryState:
         for task in tasks:
             info = task.info
             framework_id = task.framework_id
-            if info.executor is not None or task.reports or not task.holds_resources:
+            if info.executor or task.reports or task.gpu_slot or not task.holds_resources:
                 self.index_task(task)
                 continue
             key = TaskKey(framework_id, info.task_id)
@@ -553,6 +563,8 @@ class RegistryState:
     def _count_for_job(self, task: TaskRecord, by: int) -> None:
         if task.framework_id == JOBS:
             self.jobs.count_task(task.instance_id.job, task.agent_id, by)
+        if task.gpu_slot:
+            add_to(self.gpu_loads, task.agent_id, task.gpu_slot, by * share_in(task.info.resources))
 
     def _taken_by(self, task: TaskRecord) -> Resources:
         """Return the resources of the task, plus its executor's unless another task holds them."""

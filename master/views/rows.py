@@ -19,24 +19,31 @@ from trimast.model.agent_link import NO_MACHINE_REPORT, MachineReport
 from trimast.model.attributes import format_attributes
 from trimast.model.disk_use import DiskUse, UserDiskUse
 from trimast.model.framework import Offer
+from trimast.model.gpu_shares import share_in
 from trimast.model.ids import JOBS, AgentId, FrameworkId, OfferId, TaskId
-from trimast.model.resources import Resources
+from trimast.model.resources import Resources, milli_text
 from trimast.model.task_lifecycle import TaskState
 
 
 def gpus_in_use(registry: RegistryState, agent: AgentRecord) -> str:
-    """Return the GPUs in use in numerical order, such as `0: train.0, 1: train.1`."""
+    """Return the GPUs in use in numerical order, such as `0: train.0, 1: infer.0 (0.25)`."""
     if not agent.info.resources.scalar_milli("gpus"):
         return ""  # Most agents have no GPUs, so skip scanning their tasks.
     tasks = registry.tasks_of_agent(agent.agent_id)
     found = [
-        (gpu, task.info.task_id)
+        (gpu, _name_with_share(task))
         for task in tasks
         if not task.state.is_terminal
         for gpu in filter(None, task.gpus.split(","))
     ]
     found.sort(key=lambda pair: (len(pair[0]), pair))
-    return ", ".join(f"{gpu}: {task_id}" for gpu, task_id in found)
+    return ", ".join(f"{gpu}: {name}" for gpu, name in found)
+
+
+def _name_with_share(task: TaskRecord) -> str:
+    if share := share_in(task.info.resources):
+        return f"{task.info.task_id} ({milli_text(share)})"
+    return task.info.task_id
 
 
 def broken_gpus(agent: AgentRecord) -> str:

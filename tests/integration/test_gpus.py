@@ -15,7 +15,7 @@ from tests.harness.programs.browser import a_page, needs_browser, open_view
 from trimast.jobs import submit
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.failover import leader_of
-from trimast.local.lifecycle import cluster_in, kill_member
+from trimast.local.lifecycle import cluster_in, kill_member, revive
 
 BROKEN = "0: its memory has uncorrected errors"
 SETTINGS = "[agent]\ngpu_check_ms = 50\n"
@@ -62,6 +62,28 @@ def test_a_broken_gpu_takes_no_task_also_from_the_next_leader(
     assert eventually(lambda: BROKEN not in trimast(cluster, "agents").stdout, retry_on=(OSError,))
     assert gpus_given(cluster, count=1, each=2) == {b"0,1"}
     assert trimast(cluster, "job", "wait", "large").returncode == 0
+
+
+@pytest.mark.long
+def test_shares_keep_their_gpus_through_a_failover_and_a_restart_of_the_agent(
+    smi: NvidiaSmi, start_cluster: StartCluster
+) -> None:
+    smi.lists(row(0), row(1))
+    cluster = start_cluster(resources="cpus:4;mem:2048;gpus:2")
+    masters = cluster.master_addresses
+    assert "1.5 is not possible" in trimast(cluster, "submit", "--gpus", "1.5", "true").stderr
+    large = ("--name", "large", "--count", "3", "--cpus", "0.1", "--gpus", "0.6")
+    trimast(cluster, "submit", *large, "--", "sleep", "600")
+    assert eventually(lambda: "1: large.1.0 (0.6)" in trimast(cluster, "agents").stdout)
+    assert "gpus:0.4 free" in trimast(cluster, "explain", "large").stdout
+    kill_member(cluster_in(cluster.directory), asyncio.run(leader_of(cluster, 20)).id)
+    kill_member(cluster_in(cluster.directory), "a1")
+    asyncio.run(revive(cluster.directory))
+    line = "echo $TRIMAST_GPUS $TRIMAST_GPU_SHARE"
+    small = submit(line, count=2, gang=True, cpus=0.1, gpus=0.4, masters=masters)
+    small.wait()
+    assert set(small.outputs().values()) == {b"0 0.4\n", b"1 0.4\n"}
+    assert "0: large.0.0 (0.6), 1: large.1.0 (0.6)" in trimast(cluster, "agents").stdout
 
 
 @pytest.mark.skipif(not os.access("/sys/fs/cgroup", os.W_OK), reason="needs root and cgroups")

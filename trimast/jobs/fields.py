@@ -206,8 +206,8 @@ class _CommonFields(TypedDict, total=False):
     memory_limit: float | str | None
     """Memory beyond which an instance is killed, in MiB. Example: `"8G"`. Default: `memory` if that
     is given, otherwise the agent's default."""
-    gpus: int | None
-    """GPUs of each instance. Range: 0 to 1000. Default: `0`."""
+    gpus: float | None
+    """GPUs of each instance: a whole number, or a share of one GPU, such as 0.25. Default: `0`."""
     resources: str | Mapping[str, float] | None
     """Other resources of each instance. Example: `"disk:1000"`."""
     ports: int | None

@@ -103,6 +103,7 @@ class RunTask(Value):
         results: Set for a task of a job with `outputs` or a result store.
         inputs: The results of the jobs in `input_from`.
         checkpoint: Set for a task of a job with `checkpoint`.
+        gpu_slot: The slot of the task's share of a GPU, or 0; see `gpu_shares.py`.
     """
 
     framework_id: FrameworkId
@@ -121,6 +122,7 @@ class RunTask(Value):
     secrets: tuple[TaskSecret, ...] = ()
     options: ProcessOptions = DEFAULT_OPTIONS
     checkpoint: CheckpointPlan | None = None
+    gpu_slot: int = 0
 
     @property
     def key(self) -> TaskKey:
@@ -323,6 +325,7 @@ class Hello(Value):
         health_error: See `Health`.
         merges_checkpoints: Whether it knows `CheckpointPlan.changes`, unlike release 1.2.
         sets_time_limits: Whether it knows `SetTimeLimit`, unlike release 1.2.
+        shares_gpus: Whether it knows `RunTask.gpu_slot`, unlike release 1.2.
     """
 
     link_id: LinkId
@@ -344,6 +347,7 @@ class Hello(Value):
     health_error: str = ""
     merges_checkpoints: bool = False
     sets_time_limits: bool = False
+    shares_gpus: bool = False
 
 
 class StopAnnounced(Value):

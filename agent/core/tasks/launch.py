@@ -19,7 +19,13 @@ from trimast.agent.core.events import (
     StopReason,
 )
 from trimast.agent.core.executors.launch import assign_executor, dispatch_to_executor
-from trimast.agent.core.gpus import TooFewGpus, choose_gpus, gpu_variables, hiding_variables
+from trimast.agent.core.gpus import (
+    TooFewGpus,
+    choose_gpus,
+    gpu_variables,
+    hiding_variables,
+    share_variables,
+)
 from trimast.agent.core.log_effects import LogTaskRecovered, OrderRefusal, RefuseOrder
 from trimast.agent.core.records import ProcessSpawned, Record, TaskAccepted
 from trimast.agent.core.state import AgentState, Consequence, ReportsWritten, Stamps, StartAllowed
@@ -69,7 +75,7 @@ def on_run_tasks(
             effects += forget(state, finished)
         shortage = ""
         try:
-            gpus = choose_gpus(state, run.task.resources)
+            gpus = choose_gpus(state, run.task.resources, run.gpu_slot)
         except TooFewGpus as error:
             gpus = ()
             shortage = str(error)
@@ -305,6 +311,7 @@ def _metadata(state: AgentState, run: RunTask, gpus: tuple[str, ...]) -> TaskMet
         limits=info.limits if is_job else (),
         has_own_network=network_of(info) is not Network.HOST,
         gpus=gpus,
+        gpu_slot=run.gpu_slot,
         results=run.results,
         checkpoint=run.checkpoint,
         kill_signal=int(Signals[options.kill_signal]),
@@ -404,6 +411,7 @@ def task_environment(
         *variables,
         *info.command.environment,
         *gpu_variables(gpus),
+        *share_variables(info),
         *hiding_variables(state, info),
     )
 

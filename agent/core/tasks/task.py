@@ -206,6 +206,7 @@ class TaskMetadata(Value):
         service_ports: The ports of the agent at which the task of a service is reached.
         volume_ids: Its named volumes, which no other task gets while it is live.
         mapped_ports: Pairs of a TCP port of the agent and the port on the bridge that it leads to.
+        gpu_slot: The slot of its share of a GPU, or 0. Live tasks of one slot have the same GPU.
     """
 
     boot_id: str = ""
@@ -230,6 +231,7 @@ class TaskMetadata(Value):
     volume_ids: tuple[str, ...] = ()
     mapped_ports: tuple[tuple[int, int], ...] = ()
     checkpoint: CheckpointPlan | None = None
+    gpu_slot: int = 0
 
 
 NO_METADATA: Final = TaskMetadata()

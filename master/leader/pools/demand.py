@@ -17,13 +17,13 @@ from msgspec.structs import replace
 from trimast.master.leader.liveness.states import Condition
 from trimast.master.leader.pools.memory import Demand
 from trimast.master.leader.scheduler.feasibility import (
-    Room,
     Snapshot,
     assess_limits,
     candidate_agents,
     count_placeable,
 )
 from trimast.master.leader.scheduler.ready_agents import update_agent_index
+from trimast.master.leader.scheduler.room import Room
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.cluster.pool_records import PoolMachine, PoolRecord, Stage
 from trimast.master.registry.jobs.images import awaits_digest
@@ -48,7 +48,7 @@ class _Trial:
 
     Attributes:
         coming: The machines that take no tasks yet, with what would be left of them.
-        taken: What the instances would use of each agent.
+        taken: The resources and the number of the instances that each agent would get, by job.
         planned: What they would use of each role's quota.
         spare: How many more machines each pool may have.
         can_help: Whether the latest job was placed, or only waits for the delay of a pool.
@@ -56,7 +56,7 @@ class _Trial:
 
     demand: Demand
     coming: list[Room] = field(default_factory=list)
-    taken: dict[AgentId, Resources] = field(default_factory=dict)
+    taken: dict[AgentId, list[tuple[Resources, int]]] = field(default_factory=dict)
     planned: dict[str, Resources] = field(default_factory=dict)
     spare: Counter[str] = field(default_factory=Counter)
     can_help: bool = False
@@ -210,7 +210,8 @@ def _place_version(
     for agent_id in agent_ids:
         if startable and agent_id in state.registry.agents:
             room = snapshot.add(agent_id)
-            room.free -= room.free.common(trial.taken.get(agent_id, NOTHING))
+            for resources, instances in trial.taken.get(agent_id, ()):
+                room.place(resources, instances)
             if count := count_placeable(job, room, startable):
                 placed.append((room, count))
                 startable -= count
@@ -244,10 +245,9 @@ def _place_version(
         wanted - left
     )
     for room, count in placed:
-        used = room.free.common(needed.times(count))
-        room.free -= used
+        room.place(needed, count)
         if room.agent_id in snapshot.rooms:
-            trial.taken[room.agent_id] = trial.taken.get(room.agent_id, NOTHING) + used
+            trial.taken.setdefault(room.agent_id, []).append((needed, count))
         elif room.agent_id:
             demand.awaited.setdefault(name, []).append(room.agent_id)
         demand.wanted.add(room.agent_id)

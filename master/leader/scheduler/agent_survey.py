@@ -6,12 +6,12 @@ from typing import Final
 
 from trimast.master.leader.liveness.availability import Unavailability
 from trimast.master.leader.scheduler.feasibility import (
-    Room,
     UnschedulableReason,
     count_fitting,
     count_placeable,
     unschedulable_reason,
 )
+from trimast.master.leader.scheduler.room import Room
 from trimast.model.ids import AgentId
 from trimast.model.jobs.info import JobInfo
 

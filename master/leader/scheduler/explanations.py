@@ -10,10 +10,12 @@ from trimast.master.leader.liveness.availability import (
 )
 from trimast.master.leader.liveness.states import Condition
 from trimast.master.leader.scheduler.agent_survey import NAMED_MAX, AgentSurvey
-from trimast.master.leader.scheduler.feasibility import Room, UnschedulableReason
+from trimast.master.leader.scheduler.feasibility import UnschedulableReason
+from trimast.master.leader.scheduler.room import Room
 from trimast.master.registry.jobs.cron import EARLIER_RUN, format_utc_time
 from trimast.master.registry.jobs.images import awaits_digest
 from trimast.master.registry.jobs.records import CronState, JobRecord
+from trimast.model.gpu_shares import GPU_MILLI, gpus_of, share_in
 from trimast.model.ids import AgentId
 from trimast.model.jobs.info import JobInfo, UpdatePace
 from trimast.model.ports import PORTS, number_of_ports
@@ -304,6 +306,7 @@ _ORDER = (
     UnschedulableReason.CLOSING,
     *UNAVAILABILITY_NAMES,
     UnschedulableReason.NO_BRIDGE,
+    UnschedulableReason.NO_SHARES,
     UnschedulableReason.NO_VOLUME,
     UnschedulableReason.TOO_SMALL,
     UnschedulableReason.RESTRICTED,
@@ -319,6 +322,7 @@ _TEXTS = {
         ("does", "do"),
         "not allow its volumes: see --volume-host-roots",
     ),
+    UnschedulableReason.NO_SHARES: (_ARE, "too old for a share of a GPU: upgrade to release 2.0"),
     UnschedulableReason.NO_BRIDGE: (
         _HAVE,
         "no `bridge` network, which needs root and the Debian package containernetworking-plugins",
@@ -361,9 +365,13 @@ def _detail(
 ) -> str:
     if reason is UnschedulableReason.BUSY:
         needed = job.run.template.resources.scalars
-        short = (name for name, milli in needed if room.free.scalar_milli(name) < milli)
+        free = room.free
+        if room.loads and share_in(job.run.template.resources):
+            # A share comes from one device, so the emptiest one counts.
+            free += gpus_of(max(0, GPU_MILLI - min(room.loads.values())))
+        short = (name for name, milli in needed if free.scalar_milli(name) < milli)
         holder = holder_of(room.agent_id, next(short, ""))
-        missing = _missing(job, room.free, "free")
+        missing = _missing(job, free, "free")
         if holder:
             return f"{room.agent_id} ({missing}; {holder})"
         return f"{room.agent_id} ({missing})"

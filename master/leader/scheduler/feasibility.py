@@ -7,36 +7,48 @@ No other module of the leader has a rule about where or when an instance may run
 import copy
 from collections import Counter
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
-from enum import StrEnum
+from enum import Enum, StrEnum, auto
 from typing import Final, NamedTuple
 
 from trimast.master.leader.allocator.scarcity import count_unneeded, scarce_names
 from trimast.master.leader.allocator.shares import times_within
 from trimast.master.leader.closing_times import find_closing_ms
 from trimast.master.leader.liveness.availability import Unavailability, find_unavailability
-from trimast.master.leader.liveness.states import AgentStatus, Connection
-from trimast.master.leader.scheduler.memory.agent_index import AgentRules, Capacity, EligibleAgents
+from trimast.master.leader.scheduler.memory.agent_index import (
+    NO_RULES,
+    AgentRules,
+    Capacity,
+    EligibleAgents,
+)
 from trimast.master.leader.scheduler.memory.needs import is_imagined
 from trimast.master.leader.scheduler.memory.reservations import Purpose
 from trimast.master.leader.scheduler.ready_agents import update_agent_index
+from trimast.master.leader.scheduler.room import Room
 from trimast.master.leader.scheduler.time_limits import longest_stay_ms
 from trimast.master.leader.scheduler.user_limits import find_user_headroom
 from trimast.master.leader.scheduler.volume_pins import Pins, keep_room_on, list_next_starts
 from trimast.master.leader.state import LeaderState
-from trimast.master.leader.usable_resources import usable_free, usable_total
+from trimast.master.leader.usable_resources import usable_free, usable_loads, usable_total
 from trimast.master.registry.jobs.starts import number_active
-from trimast.master.registry.records import AgentRecord, Participant, Restriction, TaskRecord
+from trimast.master.registry.records import Participant, Restriction, TaskRecord
 from trimast.model.attributes import Attribute
 from trimast.model.container import Network
 from trimast.model.framework import Offer
+from trimast.model.gpu_shares import (
+    NO_LOADS,
+    NO_SLOT,
+    SlotLoads,
+    count_tasks,
+    find_open_slot,
+    gpus_of,
+    share_in,
+)
 from trimast.model.ids import AgentId
 from trimast.model.jobs.info import JOBS, JobInfo, host_volumes_of
 from trimast.model.jobs.rules import validate_job_rules
 from trimast.model.ports import number_of_ports
 from trimast.model.resources import NOTHING, Resources
 
-_READY: Final = AgentStatus(Connection.READY)
 _UNLIMITED: Final = 1 << 30
 _ELIGIBLE_CACHED_MAX: Final = 1_000
 
@@ -68,6 +80,8 @@ class UnschedulableReason(StrEnum):
     """The agent is kept for other roles, or for work that needs GPUs."""
     NO_BRIDGE = "no_bridge"
     """The agent cannot give tasks their own IP address."""
+    NO_SHARES = "no_shares"
+    """The agent runs release 1.2, which knows no shares of a GPU."""
     NO_VOLUME = "no_volume"
     """The agent does not allow a volume of the job."""
     NO_DATA = "no_data"
@@ -91,9 +105,18 @@ class UnschedulableReason(StrEnum):
             UnschedulableReason.CONSTRAINT,
             UnschedulableReason.RESTRICTED,
             UnschedulableReason.NO_BRIDGE,
+            UnschedulableReason.NO_SHARES,
             UnschedulableReason.NO_VOLUME,
             UnschedulableReason.TOO_SMALL,
         }
+
+
+class Preference(Enum):
+    """A kind of agent that a sample of a large cluster must not miss."""
+
+    IDLE = auto()
+    OPEN_SLOT = auto()
+    """One of its shared GPUs has room for the job's share."""
 
 
 class Verdict(NamedTuple):
@@ -101,55 +124,6 @@ class Verdict(NamedTuple):
 
     instances: int
     obstacle: Obstacle | None = None
-
-
-@dataclass(slots=True)
-class Room:
-    """An agent from the point of view of one job.
-
-    Attributes:
-        free: The resources that the job may take.
-        running: The number of instances of the job that run or are starting there.
-        is_failing: Whether every instance of the job fails there.
-        can_bridge: Whether tasks without an image can have their own address. True if unknown.
-        volume_roots: The directories that images may mount. All of them, if unknown.
-        withheld: The free resources that are reserved for other jobs.
-        owed: The reserved resources that are still in use.
-        ports: The ports that were picked for the job and are no longer free.
-        volume_slots: How many instances their volumes allow there.
-        has_environment: Whether the job's environment is probably built there.
-        is_releasable: Whether it is an idle machine of a pool.
-        time_left_ms: The time until batch jobs must have left, or None.
-    """
-
-    agent: AgentRecord
-    total: Resources
-    free: Resources
-    running: int = 0
-    is_failing: bool = False
-    status: AgentStatus = _READY
-    can_bridge: bool = True
-    volume_roots: tuple[str, ...] = ("/",)
-    withheld: Resources = NOTHING
-    owed: Resources = NOTHING
-    ports: list[int] = field(default_factory=list)
-    volume_slots: int = _UNLIMITED
-    has_environment: bool = False
-    is_releasable: bool = False
-    time_left_ms: int | None = None
-
-    @property
-    def agent_id(self) -> AgentId:
-        return self.agent.agent_id
-
-    def add_free(self, resources: Resources) -> None:
-        """Add free resources. Reservations of other jobs are served first."""
-        if self.owed is not NOTHING:
-            paid = resources.common(self.owed)
-            self.owed -= paid
-            self.withheld += paid
-            resources -= paid
-        self.free += resources
 
 
 class Snapshot:
@@ -222,6 +196,8 @@ class Snapshot:
             status=cluster.agents.status(agent_id),
             can_bridge=link is None or link.can_bridge,
             volume_roots=("/",) if link is None else link.volume_roots,
+            loads=usable_loads(cluster, agent_id),
+            shares_gpus=link is None or link.shares_gpus,
         )
         if room.agent.planned_drain or cluster.registry.machines:
             room.time_left_ms = _time_until(cluster, find_closing_ms(cluster, room.agent))
@@ -232,10 +208,9 @@ class Snapshot:
             room.is_failing &= agent_id not in self.pins.homes
         kept = keep_room_on(cluster, agent_id, self.job)
         reservations = cluster.jobs.reservations
-        if kept is not NOTHING or agent_id in reservations.by_agent:
-            room.free = NOTHING
-            room.owed = reservations.on(agent_id, self.job, may_backfill=self._may_backfill) + kept
-            room.add_free(free)
+        if kept or agent_id in reservations.by_agent:
+            reserved = reservations.on(agent_id, self.job, may_backfill=self._may_backfill)
+            room.withhold(reserved + kept)
         return room
 
     def consider(self, numbers: Iterable[int]) -> Pins:
@@ -272,7 +247,7 @@ class Snapshot:
         if not (has_lost and self.cluster.registry.is_written_off(task)):
             self.release_quota(task.participant, task.info.resources)
         if (room := self.rooms.get(task.agent_id)) is not None:
-            room.add_free(task.info.resources)
+            room.add_free(task.info.resources, task.gpu_slot)
             if is_own:
                 room.running -= 1
 
@@ -443,7 +418,7 @@ def _is_idle(state: LeaderState, agent_id: AgentId) -> bool:
 
 
 def candidate_agents(
-    state: LeaderState, job: JobInfo, *, only_idle: bool = False
+    state: LeaderState, job: JobInfo, *, only: Preference | None = None
 ) -> Iterator[AgentId]:
     """Yield the ready agents that may have room now. `unschedulable_reason` has the last word.
 
@@ -465,15 +440,18 @@ def candidate_agents(
             return not is_excluded and agents[agent_id].satisfies(job)
         return False
 
-    def is_idle_and_fits(agent_id: AgentId) -> bool:
-        return _is_idle(state, agent_id) and fits(agent_id)
+    def is_preferred_and_fits(agent_id: AgentId) -> bool:
+        if only is Preference.IDLE:
+            return _is_idle(state, agent_id) and fits(agent_id)
+        loads = usable_loads(state, agent_id)
+        return find_open_slot(share_in(needed), loads) != NO_SLOT and fits(agent_id)
 
-    accepts = is_idle_and_fits if only_idle else fits
+    accepts = fits if only is None else is_preferred_and_fits
     selected = index.select(job.policy.constraints)
     if selected is not None:
         ranked = sorted(selected, key=lambda agent: count_unneeded(needed, selected[agent].total))
         return filter(accepts, ranked)
-    key = (needed, job.run.ports, job.policy.constraints, excluding, only_idle)
+    key = (needed, job.run.ports, job.policy.constraints, excluding, only)
     return index.search(key, accepts, scarce_names(needed))
 
 
@@ -540,6 +518,7 @@ def _eligible_agents(state: LeaderState, job: JobInfo) -> list[tuple[int, list[A
         job.run.ports,
         job.policy.constraints,
         needs_bridge(job),
+        _needs_share(job),
         volumes,
         excluding,
     )
@@ -572,7 +551,8 @@ def unschedulable_reason(job: JobInfo, room: Room) -> UnschedulableReason | Unav
         return UnschedulableReason.CONSTRAINT
     if agent.restriction and not _is_admitted(job, agent.restriction):
         return UnschedulableReason.RESTRICTED
-    if reason := _validate_capacity(job, Capacity(room.total, room.can_bridge, room.volume_roots)):
+    capacity = Capacity(room.total, room.can_bridge, room.volume_roots, NO_RULES, room.shares_gpus)
+    if reason := _validate_capacity(job, capacity):
         return reason
     if unavailability := find_unavailability(agent, room.status):
         return unavailability
@@ -584,10 +564,10 @@ def unschedulable_reason(job: JobInfo, room: Room) -> UnschedulableReason | Unav
         return UnschedulableReason.MAX_PER_AGENT
     if room.is_failing:
         return UnschedulableReason.FAILING
-    if is_enough(job, room.free):
+    if is_enough(job, room.free, room.open_loads):
         return None
-    is_reserved = room.withheld is not NOTHING and is_enough(job, room.free + room.withheld)
-    if is_reserved:
+    has_reserved = room.withheld is not NOTHING or room.open_loads is not room.loads
+    if has_reserved and is_enough(job, room.free + room.withheld, room.loads):
         return UnschedulableReason.RESERVED
     return UnschedulableReason.BUSY
 
@@ -598,7 +578,7 @@ def count_placeable(job: JobInfo, room: Room, limit: int) -> int:
         return 0
     if job.policy.max_per_agent is not None:
         limit = min(limit, job.policy.max_per_agent - room.running)
-    return count_fitting(job, room.free, min(limit, room.volume_slots))
+    return count_fitting(job, room.free, min(limit, room.volume_slots), room.open_loads)
 
 
 def _validate_capacity(job: JobInfo, capacity: Capacity) -> UnschedulableReason | None:
@@ -610,7 +590,14 @@ def _validate_capacity(job: JobInfo, capacity: Capacity) -> UnschedulableReason 
             return UnschedulableReason.NO_VOLUME
     if not is_enough(job, capacity.total):
         return UnschedulableReason.TOO_SMALL
+    if not capacity.shares_gpus and _needs_share(job):
+        return UnschedulableReason.NO_SHARES
     return None
+
+
+def _needs_share(job: JobInfo) -> bool:
+    # An imagined job is a lower bound of several jobs, of which some may need whole GPUs.
+    return bool(share_in(job.run.template.resources)) and not is_imagined(job)
 
 
 def needs_bridge(job: JobInfo) -> bool:
@@ -619,14 +606,20 @@ def needs_bridge(job: JobInfo) -> bool:
     return container is not None and container.network is Network.BRIDGE
 
 
-def is_enough(job: JobInfo, resources: Resources) -> bool:
-    """Return whether the resources suffice for one instance."""
+def is_enough(job: JobInfo, resources: Resources, loads: SlotLoads = NO_LOADS) -> bool:
+    """Return whether the resources and the shared GPUs suffice for one instance."""
+    if loads:
+        share = share_in(job.run.template.resources)
+        if share and find_open_slot(share, loads) != NO_SLOT:
+            resources += gpus_of(share)
     has_ports = not job.run.ports or number_of_ports(resources) >= job.port_count
     return has_ports and resources.covers(job.run.template.resources)
 
 
-def count_fitting(job: JobInfo, resources: Resources, limit: int) -> int:
-    """Return how many instances fit into the resources, up to `limit`."""
+def count_fitting(
+    job: JobInfo, resources: Resources, limit: int, loads: SlotLoads = NO_LOADS
+) -> int:
+    """Return how many instances fit into the resources and the shared GPUs, up to `limit`."""
     if job.run.ports:
         limit = min(limit, number_of_ports(resources) // job.run.ports)
-    return resources.times_covered(job.run.template.resources, limit)
+    return count_tasks(job.run.template.resources, resources, loads, limit)

@@ -11,14 +11,10 @@ from typing import Final, NamedTuple
 
 from trimast.master.leader.allocator.scarcity import count_unneeded
 from trimast.master.leader.closing_times import find_closing_ms
-from trimast.master.leader.scheduler.feasibility import (
-    Room,
-    Snapshot,
-    count_placeable,
-    find_slack_ms,
-)
+from trimast.master.leader.scheduler.feasibility import Snapshot, count_placeable, find_slack_ms
 from trimast.master.leader.scheduler.memory.outlooks import NEVER_MS, Exit, Outlook, Slot
 from trimast.master.leader.scheduler.placement import missing_share
+from trimast.master.leader.scheduler.room import Room
 from trimast.master.leader.scheduler.time_limits import (
     START_MS,
     allowed_run_ms,
@@ -29,6 +25,7 @@ from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.history import definition_of_attempt
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.records import TaskRecord
+from trimast.model.gpu_shares import NO_SLOT
 from trimast.model.ids import AgentId, JobName, TaskKey
 from trimast.model.jobs.info import JOBS, JobInfo
 from trimast.model.resources import NOTHING, Resources, total_scalars
@@ -54,6 +51,7 @@ class _Use(NamedTuple):
     end: _End
     job: JobName | None = None
     task_key: TaskKey | None = None
+    gpu_slot: int = NO_SLOT
 
 
 class AgentForecast:
@@ -137,7 +135,7 @@ class AgentForecast:
             if end_ms <= start_ms:
                 continue
             trial = copy(room)
-            trial.free -= trial.free.common(task.info.resources)
+            trial.occupy(task.info.resources, task.gpu_slot)
             if count_placeable(self._job, trial, count) == count:
                 room = trial
             else:
@@ -159,13 +157,13 @@ class AgentForecast:
 
     def _idle_room(self) -> Room:
         room = copy(self._room)
-        room.free = room.total
+        room.vacate()
         room.running = 0
         room.is_failing = False  # A backoff also passes with time.
         return room
 
     def _occupy(self, room: Room, use: _Use) -> None:
-        room.free -= room.free.common(use.resources)
+        room.occupy(use.resources, use.gpu_slot)
         if use.job == self._job.name:
             room.running += 1
 
@@ -175,7 +173,8 @@ class AgentForecast:
             if not task.holds_resources:
                 continue
             if task.framework_id == JOBS:
-                yield _Use(task.info.resources, self._predict(task), task.instance_id.job, task.key)
+                end = self._predict(task)
+                yield _Use(task.info.resources, end, task.instance_id.job, task.key, task.gpu_slot)
                 continue
             yield _Use(task.info.resources, self._guess(task), task_key=task.key)
             if task.info.executor is not None and task.executor_key not in executors:

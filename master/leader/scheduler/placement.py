@@ -6,14 +6,15 @@ from typing import Final
 
 from trimast.master.leader.allocator.scarcity import count_unneeded, measure_stranding, scarce_names
 from trimast.master.leader.scheduler.feasibility import (
-    Room,
     Snapshot,
     count_placeable,
     unschedulable_reason,
 )
+from trimast.master.leader.scheduler.room import Room
 from trimast.master.registry.jobs.attempts import EndReason
 from trimast.master.registry.jobs.records import StopReason
 from trimast.master.registry.state import RegistryState
+from trimast.model.gpu_shares import GPU_MILLI, find_open_slot, share_in
 from trimast.model.ids import AgentId
 from trimast.model.jobs.choices import Strategy
 from trimast.model.jobs.info import JobInfo, has_writable_volume
@@ -91,7 +92,7 @@ class Placer:
         return best.agent_id
 
     def _take(self, room: Room, count: int) -> None:
-        room.free -= self._job.run.template.resources.times(count)
+        room.place(self._job.run.template.resources, count)
         if self._job.run.ports:
             picked = self._ports.pick(room.agent.info, room.free, count * self._job.run.ports)
             room.free -= as_resources(picked)
@@ -162,23 +163,33 @@ def score(job: JobInfo, room: Room) -> Score:
     stranded = 0
     if scarce_names(room.total):
         unneeded = count_unneeded(job.run.template.resources, room.total)
-        stranded = measure_stranding(job.run.template.resources, room.total, room.free)
+        stranded = measure_stranding(job.run.template.resources, room.total, room.unused)
     return unneeded, _rank_by_strategy(job, room, stranded), room.agent_id
 
 
 def _rank_by_strategy(job: JobInfo, room: Room, stranded: int) -> tuple[int, ...]:
-    free = scarcest_free(room.total, room.free)
+    free = scarcest_free(room.total, room.unused)
+    gap = _measure_gap(job, room)
     must_build = not room.has_environment
     match job.policy.strategy:
         case Strategy.PACK:
-            return stranded, must_build, free
+            return gap, stranded, must_build, free
         case Strategy.SPREAD:
-            return room.running, stranded, -free, must_build
+            return room.running, gap, stranded, -free, must_build
         case Strategy.BALANCE:
             if _lacks_core(job, room):
-                return True, -free, must_build
+                return gap, True, -free, must_build
             # A trickle of instances must not keep every machine of a pool in use.
-            return False, room.is_releasable, stranded, -free, must_build
+            return gap, False, room.is_releasable, stranded, -free, must_build
+
+
+def _measure_gap(job: JobInfo, room: Room) -> int:
+    """Return what the job's share leaves of its GPU. The least is best, so whole GPUs stay free."""
+    share = share_in(job.run.template.resources)
+    if not share:
+        return 0
+    load = room.loads.get(find_open_slot(share, room.loads), 0)
+    return GPU_MILLI - load - share
 
 
 def _lacks_core(job: JobInfo, room: Room) -> bool:
@@ -189,7 +200,7 @@ def _lacks_core(job: JobInfo, room: Room) -> bool:
 
 def missing_share(job: JobInfo, room: Room) -> int:
     """Return the largest resource shortfall for one instance, as a fraction of the total."""
-    free = dict(room.free.scalars)
+    free = dict(room.unused.scalars)
     total = dict(room.total.scalars)
     shortfalls = (
         _WHOLE * (milli - free.get(name, 0)) // total.get(name, 1)

@@ -16,7 +16,6 @@ from trimast.master.leader.jobs.memory.batches import take_batch
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.scheduler.feasibility import (
     Obstacle,
-    Room,
     Snapshot,
     assess,
     assess_limits,
@@ -27,6 +26,7 @@ from trimast.master.leader.scheduler.feasibility import (
 from trimast.master.leader.scheduler.memory.preemption import PreemptionSearch
 from trimast.master.leader.scheduler.memory.reservations import Purpose, Reservation, Reservations
 from trimast.master.leader.scheduler.queue_updates import first_in_line
+from trimast.master.leader.scheduler.room import Room
 from trimast.master.leader.scheduler.stored_reservations import list_changed_records
 from trimast.master.leader.scheduler.user_limits import UserLimitFilter
 from trimast.master.leader.state import LeaderState
@@ -323,7 +323,7 @@ class _Plan:
                 break
             chosen.append(task)
             losses.add(task)
-            trial.add_free(task.info.resources)
+            trial.add_free(task.info.resources, task.gpu_slot)
         if count_placeable(job, trial, count) < count:
             return False
         chosen = self._without_needless(snapshot.rooms[agent_id], chosen, count)
@@ -368,7 +368,7 @@ class _Plan:
             trial = copy(room)
             others = [task for task in tasks if task is not spared]
             for task in others:
-                trial.add_free(task.info.resources)
+                trial.add_free(task.info.resources, task.gpu_slot)
             if count_placeable(self.snapshot.job, trial, count) == count:
                 tasks = others
         return tasks

@@ -30,7 +30,6 @@ from trimast.master.leader.scheduler.backfill import (
 )
 from trimast.master.leader.scheduler.feasibility import (
     Obstacle,
-    Room,
     Snapshot,
     assess,
     assess_limits,
@@ -43,6 +42,7 @@ from trimast.master.leader.scheduler.memory.reservations import Purpose, Reserva
 from trimast.master.leader.scheduler.placement import missing_share
 from trimast.master.leader.scheduler.queue_updates import first_in_line, update_jobs
 from trimast.master.leader.scheduler.ready_agents import update_agent_index
+from trimast.master.leader.scheduler.room import Room
 from trimast.master.leader.scheduler.starvation import (
     find_provisional_until,
     is_more_urgent,
@@ -56,7 +56,7 @@ from trimast.master.registry.services.surges import outgoing_task
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import JOBS, JobInfo
-from trimast.model.resources import NOTHING, Resources, total_of
+from trimast.model.resources import NOTHING, Resources
 
 RESERVE_AFTER_MS: Final = 300_000
 """How long a job waits without starting an instance before room is reserved for it."""
@@ -519,8 +519,9 @@ def _once_batch_work_ends(state: LeaderState, job: JobInfo, staying: _ServiceUsa
 
 def _keep_only(room: Room, job: JobInfo, staying: Sequence[TaskRecord]) -> None:
     """Assume that all other tasks of the agent have finished."""
-    used = total_of(task.info.resources for task in staying)
-    room.free = room.total - room.total.common(used)
+    room.vacate()
+    for task in staying:
+        room.occupy(task.info.resources, task.gpu_slot)
     room.is_failing = False  # A backoff also passes with time.
     room.running = sum(1 for task in staying if task.instance_id.job == job.name)
 

@@ -14,7 +14,7 @@ from trimast.master.leader.run_orders import run_task
 from trimast.master.leader.scheduler.failed_starts import find_blamed_start
 from trimast.master.leader.scheduler.feasibility import (
     Obstacle,
-    Room,
+    Preference,
     Snapshot,
     assess,
     assess_limits,
@@ -27,12 +27,14 @@ from trimast.master.leader.scheduler.memory.pace import Pace
 from trimast.master.leader.scheduler.placement import Placer, find_home, place_with_volumes
 from trimast.master.leader.scheduler.probes import choose_probe
 from trimast.master.leader.scheduler.queue_updates import requeue, update_jobs, wake
+from trimast.master.leader.scheduler.room import Room
 from trimast.master.leader.scheduler.state import JobScheduler
 from trimast.master.leader.scheduler.volume_pins import PINNED_MAX
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.records import Instance, JobRecord
 from trimast.master.registry.jobs.starts import AgentAssignment, StartInstances, limits_on
 from trimast.master.registry.records import TaskRecord
+from trimast.model.gpu_shares import share_in
 from trimast.model.ids import JOBS, AgentId, TaskKey
 from trimast.model.jobs.choices import Strategy
 from trimast.model.jobs.info import JobInfo, task_id_of
@@ -132,8 +134,15 @@ def _search(snapshot: Snapshot, count: int) -> None:
             missing -= 1
         if not missing:
             break
-    if not missing and job.policy.strategy is Strategy.BALANCE:
-        for agent_id in islice(candidate_agents(snapshot.cluster, job, only_idle=True), count):
+    if missing:
+        return
+    if job.policy.strategy is Strategy.BALANCE:
+        idle = candidate_agents(snapshot.cluster, job, only=Preference.IDLE)
+        for agent_id in islice(idle, count):
+            snapshot.add(agent_id)
+    if share_in(job.run.template.resources):
+        sharing = candidate_agents(snapshot.cluster, job, only=Preference.OPEN_SLOT)
+        for agent_id in islice(sharing, SAMPLE):
             snapshot.add(agent_id)
 
 
@@ -262,14 +271,15 @@ def _promise(
     info = job.info
     starts: list[AgentAssignment] = []
     for agent_id, started in placed.items():
-        assignment = AgentAssignment(
-            agent_id, tuple(started), tuple(snapshot.rooms[agent_id].ports)
-        )
+        room = snapshot.rooms[agent_id]
+        assignment = AgentAssignment(agent_id, tuple(started), tuple(room.ports), room.gpu_slots)
         needed = _times(info.run.template.resources, len(started), assignment.ports)
         state.ledger.promise(agent_id, jobs_of(info.policy.role), needed)
         starts.append(assignment)
         if info.policy.strategy is Strategy.BALANCE and len(snapshot.rooms) >= SAMPLE:
             state.jobs.agents.mark_freed(agent_id)  # The next sample has other agents.
+        elif room.gpu_slots:
+            state.jobs.agents.mark_freed(agent_id)  # Searches for an open slot may have passed it.
     # The command carries the version and the limits that it was planned with, so that it is refused
     # if they change before it is applied.
     limits = limits_on(state.registry, info.policy.role)

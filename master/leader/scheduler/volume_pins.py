@@ -22,7 +22,7 @@ from trimast.master.registry.jobs.volumes import (
 from trimast.master.registry.services.targets import next_version
 from trimast.model.ids import AgentId
 from trimast.model.jobs.info import JobInfo
-from trimast.model.resources import NOTHING, Resources
+from trimast.model.resources import Resources
 
 PINNED_MAX: Final = 1_000
 """The most instances of a job whose volumes are examined at a time."""
@@ -165,22 +165,22 @@ def _version_to_start(state: LeaderState, job: JobRecord, number: int) -> JobInf
 
 def keep_room_on(
     state: LeaderState, agent_id: AgentId, against: JobInfo | None = None
-) -> Resources:
+) -> list[Resources]:
     """Return what a job, or any framework, must leave to services that can run only on an agent.
 
     Otherwise, a full cluster would take their room during each restart delay and each reboot.
     """
     if agent_id not in state.registry.volumes:
-        return NOTHING
+        return []
     reservations = state.jobs.reservations
     if against is not None and _has_reserved(state, against, agent_id):
-        return NOTHING  # Instances were stopped on the promise of that room.
-    kept = NOTHING
+        return []  # Instances were stopped on the promise of that room.
+    kept: list[Resources] = []
     for job in sorted(_list_waiting_on(state, agent_id), key=_rank):
         if against is not None and job.name == against.name:
             break  # It goes before the rest, or two services could block each other forever.
         if not _has_reserved(state, job, agent_id):
-            kept += job.run.template.resources.amounts
+            kept.append(job.run.template.resources.amounts)
             reservations.kept_on.setdefault(job.name, {})[agent_id] = None
     return kept
 

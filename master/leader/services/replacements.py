@@ -249,7 +249,7 @@ def find_replaceable(
     """Return the instances that may be stopped, and what their replacements need.
 
     This compares the service with all eligible agents, which exceeds the bound on an event loop
-    iteration from about 400 agents. A plan that was made in batches could be outdated, and stop a
+    iteration from about 350 agents. A plan that was made in batches could be outdated, and stop a
     healthy instance for room that is gone.
 
     Args:

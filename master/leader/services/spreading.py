@@ -14,12 +14,12 @@ from trimast.master.leader.allocator.scarcity import count_unneeded
 from trimast.master.leader.effects import LeaderEffect
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.scheduler.feasibility import (
-    Room,
     Snapshot,
     UnschedulableReason,
     eligible_agents,
     unschedulable_reason,
 )
+from trimast.master.leader.scheduler.room import Room
 from trimast.master.leader.services.health import is_known_up
 from trimast.master.leader.services.memory.spreading import Spreading, Target, TargetSearch
 from trimast.master.leader.services.replacements import surge_to

@@ -412,7 +412,7 @@ def validate_capacity(
     state: RegistryState, agent_id: AgentId, resources: Resources
 ) -> Refused | None:
     """Return a refusal if `resources` do not cover the agent's reservations and tasks."""
-    used = state.used_on(agent_id)
+    used = state.taken_on(agent_id)
     reserved = state.reserved.get(agent_id, NOTHING)
     if not resources.covers(plain(reserved)):
         detail = f"{reserved} is reserved, but the agent now has only {resources}"

@@ -127,7 +127,7 @@ def _validate_conversion(state: RegistryState, command: ConvertResources) -> Ref
     if error is not None:
         return refused(RefusalReason.INVALID, error)
     total = state.total_on(agent_id)
-    available = total - state.used_on(agent_id)
+    available = total - state.taken_on(agent_id)
     if not available.covers(operation.consumed):
         detail = f"{agent_id} has less than {operation.consumed} unused"
         return refused(RefusalReason.NOT_ENOUGH_RESOURCES, detail)

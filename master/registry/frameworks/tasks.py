@@ -359,7 +359,7 @@ def _validate_launch(state: RegistryState, command: LaunchTask | LaunchGroup) ->
     error = validate_parts(command.takes, total)
     if error is not None:
         return refused(RefusalReason.INVALID, error)
-    if not total.covers(state.used_on(first.agent_id) + command.takes):
+    if not total.covers(state.taken_on(first.agent_id) + command.takes):
         detail = f"{first.agent_id} has less than {command.takes} left"
         return refused(RefusalReason.NOT_ENOUGH_RESOURCES, detail)
     return None

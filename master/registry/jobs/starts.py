@@ -21,6 +21,15 @@ from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.services.targets import next_version
 from trimast.master.registry.state import RegistryState
 from trimast.model.framework import DEFAULT_ROLE, ancestor_roles
+from trimast.model.gpu_shares import (
+    NO_LOADS,
+    NO_SLOT,
+    SlotLoads,
+    has_room_in,
+    share_in,
+    take,
+    without_share,
+)
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, InstanceId, JobInfo, resources_of, task_of
 from trimast.model.ports import number_of_ports
@@ -35,11 +44,13 @@ class AgentAssignment(Value):
     Attributes:
         numbers: The instance numbers.
         ports: The ports of all these instances, with as many per instance as the job requests.
+        gpu_slots: The slot of each instance, if the job requests a share of a GPU.
     """
 
     agent_id: AgentId
     numbers: tuple[int, ...]
     ports: tuple[int, ...] = ()
+    gpu_slots: tuple[int, ...] = ()
 
 
 class StartInstances(JobCommand):
@@ -92,9 +103,9 @@ class StartInstances(JobCommand):
         for assignment in self.starts:
             due = [n for n in assignment.numbers if n in waiting or n in replaced]
             del due[slots - len(started) :]
-            # `_ports_with_room` stops when the agent is full, so the other instances keep waiting.
-            for number, ports in zip(
-                due, _ports_with_room(state, planned.info, assignment), strict=False
+            # `_places_with_room` stops when the agent is full, so the other instances keep waiting.
+            for number, (ports, gpu_slot) in zip(
+                due, _places_with_room(state, planned.info, assignment), strict=False
             ):
                 if not can_claim(state, planned.info, number, assignment.agent_id):
                     continue
@@ -111,6 +122,7 @@ class StartInstances(JobCommand):
                     commit=commit,
                     ports=ports,
                     role=self.role,
+                    gpu_slot=gpu_slot,
                 )
                 claim_volumes(state, planned.info, task)
                 started.append(task)
@@ -184,7 +196,7 @@ def _spare_slots(state: RegistryState, job: JobInfo, agent_id: AgentId) -> int:
 def _starts_whole_gang(state: RegistryState, job: JobRecord, command: StartInstances) -> bool:
     """Return whether the command covers all instances of the job and all of them fit."""
     return is_whole_gang(state.jobs, job, command.numbers) and all(
-        len(list(_ports_with_room(state, job.info, assignment))) == len(assignment.numbers)
+        len(list(_places_with_room(state, job.info, assignment))) == len(assignment.numbers)
         for assignment in command.starts
     )
 
@@ -199,6 +211,7 @@ def start_attempt(
     ports: tuple[int, ...],
     role: str,
     behind: TaskId | None = None,
+    gpu_slot: int = NO_SLOT,
 ) -> TaskRecord:
     job = job.at_version(next_version(state.jobs, job.info.name, number))
     if instance.version != job.version:  # Earlier failures say nothing about this one.
@@ -224,6 +237,7 @@ def start_attempt(
         role=role,
         behind=behind,
         job_instance=InstanceId(job.info.name, number, attempt),
+        gpu_slot=gpu_slot,
     )
     state.add_task(task)
     if ports:
@@ -277,24 +291,29 @@ def open_instances(
     return job, waiting
 
 
-def _ports_with_room(
+def _places_with_room(
     state: RegistryState, job: JobInfo, assignment: AgentAssignment
-) -> Iterator[tuple[int, ...]]:
-    """Yield the ports of each instance for as long as the agent has resources for it."""
+) -> Iterator[tuple[tuple[int, ...], int]]:
+    """Yield the ports and GPU slot of each instance for as long as the agent has room for it."""
     count = min(len(assignment.numbers), _spare_slots(state, job, assignment.agent_id))
     if count <= 0:
         return
-    free = state.total_on(assignment.agent_id) - state.used_on(assignment.agent_id)
-    if not job.run.ports:
-        yield from repeat((), free.times_covered(job.run.template.resources, count))
+    free = state.total_on(assignment.agent_id) - state.taken_on(assignment.agent_id)
+    share = share_in(job.run.template.resources)
+    if not (job.run.ports or share):
+        yield from repeat(((), NO_SLOT), free.times_covered(job.run.template.resources, count))
         return
-    for position in range(count):
+    loads: SlotLoads = dict(state.gpu_loads.get(assignment.agent_id, NO_LOADS))
+    slots = assignment.gpu_slots[:count] if share else (NO_SLOT,) * count
+    for position, slot in enumerate(slots):
         ports = assignment.ports[position * job.run.ports :][: job.run.ports]
         needed = resources_of(job, ports)
-        if number_of_ports(needed) < job.port_count or not free.covers(needed):
+        if number_of_ports(needed) < job.port_count or not free.covers(without_share(needed)):
             return
-        free -= needed
-        yield ports
+        if share and not has_room_in(slot, share, free, loads):
+            return
+        free, loads = take(needed, slot, free, loads)
+        yield ports, slot
 
 
 # Prefetching: instances are sent to an agent before it has room for them.

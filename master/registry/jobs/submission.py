@@ -52,6 +52,7 @@ from trimast.master.registry.services.routes import validate_routes
 from trimast.master.registry.services.surges import revert_surges
 from trimast.master.registry.services.targets import next_version
 from trimast.master.registry.state import RegistryState
+from trimast.model.gpu_shares import share_in
 from trimast.model.ids import JobName
 from trimast.model.jobs.additions import find_required_version
 from trimast.model.jobs.info import JOBS, JobInfo
@@ -234,6 +235,8 @@ class SubmitJob(JobCommand):
 
     @property
     def since(self) -> int:
+        if share_in(self.info.run.template.resources):
+            return max(4, find_required_version(self.info))  # Older masters know no slots.
         return max(self.SINCE, find_required_version(self.info))
 
 

@@ -63,7 +63,7 @@ def define_job(
         "memory": memory,
         "memory_limit": (dict(task.limits).get("mem") or 0) / 1000,
         "oom_policy": info.run.options.survives_oom and OomPolicy.CONTINUE,
-        "gpus": round(gpus),
+        "gpus": gpus if gpus % 1 else round(gpus),
         "resources": amounts,
         "ports": info.run.ports - sum(1 for mapping in mappings if not mapping.host_port),
         "publish": [

@@ -472,6 +472,7 @@ class Hello(_message.Message):
     HEALTH_ERROR_FIELD_NUMBER: _builtins.int
     MERGES_CHECKPOINTS_FIELD_NUMBER: _builtins.int
     SETS_TIME_LIMITS_FIELD_NUMBER: _builtins.int
+    SHARES_GPUS_FIELD_NUMBER: _builtins.int
     agent_id: _builtins.str
     """Empty if the agent was never registered."""
     epoch_seen: _builtins.int
@@ -504,6 +505,8 @@ class Hello(_message.Message):
     """Whether it knows CheckpointPlan.changes. True since release 2.0."""
     sets_time_limits: _builtins.bool
     """Whether it knows SetTimeLimit. True since release 2.0."""
+    shares_gpus: _builtins.bool
+    """Whether it runs tasks with a share of a GPU. True since release 2.0."""
     @_builtins.property
     def description(self) -> Global___AgentDescription: ...
     @_builtins.property
@@ -543,10 +546,11 @@ class Hello(_message.Message):
         health_error: _builtins.str = ...,
         merges_checkpoints: _builtins.bool = ...,
         sets_time_limits: _builtins.bool = ...,
+        shares_gpus: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["description", b"description", "incarnation", b"incarnation"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "broken_gpus", b"broken_gpus", "can_bridge", b"can_bridge", "cluster_uuid", b"cluster_uuid", "description", b"description", "epoch_seen", b"epoch_seen", "health_error", b"health_error", "incarnation", b"incarnation", "inventory_digest", b"inventory_digest", "is_short_of_space", b"is_short_of_space", "is_stopping", b"is_stopping", "job_volumes", b"job_volumes", "keeps_checkpoints", b"keeps_checkpoints", "keeps_job_volumes", b"keeps_job_volumes", "link_version", b"link_version", "merges_checkpoints", b"merges_checkpoints", "moved_from", b"moved_from", "sets_time_limits", b"sets_time_limits", "stall", b"stall", "volume_roots", b"volume_roots"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "broken_gpus", b"broken_gpus", "can_bridge", b"can_bridge", "cluster_uuid", b"cluster_uuid", "description", b"description", "epoch_seen", b"epoch_seen", "health_error", b"health_error", "incarnation", b"incarnation", "inventory_digest", b"inventory_digest", "is_short_of_space", b"is_short_of_space", "is_stopping", b"is_stopping", "job_volumes", b"job_volumes", "keeps_checkpoints", b"keeps_checkpoints", "keeps_job_volumes", b"keeps_job_volumes", "link_version", b"link_version", "merges_checkpoints", b"merges_checkpoints", "moved_from", b"moved_from", "sets_time_limits", b"sets_time_limits", "shares_gpus", b"shares_gpus", "stall", b"stall", "volume_roots", b"volume_roots"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -963,12 +967,15 @@ class LaunchTemplate(_message.Message):
     ENDS_WITH_AGENT_FIELD_NUMBER: _builtins.int
     FRAMEWORK_FIELD_NUMBER: _builtins.int
     GROUP_SIZE_FIELD_NUMBER: _builtins.int
+    GPU_SLOT_FIELD_NUMBER: _builtins.int
     framework_id: _builtins.str
     user: _builtins.str
     role: _builtins.str
     owner: _builtins.str
     ends_with_agent: _builtins.bool
     group_size: _builtins.int
+    gpu_slot: _builtins.int
+    """Tasks with a share of a GPU and the same slot get the same device. 0 for all other tasks."""
     @_builtins.property
     def task(self) -> _task_pb2.Task:
         """The fields that Launch has are empty."""
@@ -989,10 +996,11 @@ class LaunchTemplate(_message.Message):
         ends_with_agent: _builtins.bool = ...,
         framework: _task_pb2.Framework | None = ...,
         group_size: _builtins.int = ...,
+        gpu_slot: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["framework", b"framework", "task", b"task"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["ends_with_agent", b"ends_with_agent", "framework", b"framework", "framework_id", b"framework_id", "group_size", b"group_size", "inputs", b"inputs", "owner", b"owner", "role", b"role", "task", b"task", "user", b"user"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["ends_with_agent", b"ends_with_agent", "framework", b"framework", "framework_id", b"framework_id", "gpu_slot", b"gpu_slot", "group_size", b"group_size", "inputs", b"inputs", "owner", b"owner", "role", b"role", "task", b"task", "user", b"user"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

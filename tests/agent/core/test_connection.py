@@ -62,6 +62,7 @@ def test_a_new_agent_sends_a_hello_without_an_id() -> None:
             0,
             merges_checkpoints=True,
             sets_time_limits=True,
+            shares_gpus=True,
         )
     ]
 
@@ -97,6 +98,7 @@ def test_a_known_agent_sends_its_id_epoch_and_task_digest() -> None:
             EPOCH,
             merges_checkpoints=True,
             sets_time_limits=True,
+            shares_gpus=True,
         )
     ]
 
@@ -374,5 +376,6 @@ def test_the_id_of_the_cluster_is_stored_once_and_survives_a_restart(order: ev.O
             cluster_uuid="blue",
             merges_checkpoints=True,
             sets_time_limits=True,
+            shares_gpus=True,
         )
     ]

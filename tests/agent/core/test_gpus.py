@@ -42,10 +42,10 @@ from trimast.model.task_lifecycle import TaskState
 RULES = AgentRules(gpus=("0", "2", "5"), has_gpus=True)
 
 
-def an_order(key: TaskKey, gpus: float, fence: int = 7) -> ev.RunTasks:
+def an_order(key: TaskKey, gpus: float, fence: int = 7, slot: int = 0) -> ev.RunTasks:
     [run] = run_order(key, fence).tasks
     resources = Resources.of({"cpus": 100, "gpus": round(gpus * 1000)})
-    return ev.RunTasks((replace(run, task=replace(run.task, resources=resources)),))
+    return ev.RunTasks((replace(run, task=replace(run.task, resources=resources), gpu_slot=slot),))
 
 
 def started_with(agent: Agent, order: ev.RunTasks) -> dict[str, str]:
@@ -84,6 +84,31 @@ def test_a_task_that_finds_too_few_can_run_elsewhere() -> None:
 
 
 BROKEN = (BrokenGpu("0", "why"),)
+
+
+def a_share(name: str, gpus: float, slot: int) -> ev.RunTasks:
+    return an_order(TaskKey(KEY.framework_id, TaskId(name)), gpus, slot=slot)
+
+
+def test_shares_of_one_slot_get_one_gpu_and_learn_their_size() -> None:
+    agent = welcomed_agent(RULES)
+    first = started_with(agent, a_share("a", 0.25, slot=2))
+    assert (first["TRIMAST_GPUS"], first["TRIMAST_GPU_SHARE"]) == ("0", "0.25")
+    assert started_with(agent, a_share("b", 0.25, slot=1))["TRIMAST_GPUS"] == "2"
+    assert started_with(agent, a_share("c", 0.75, slot=2))["TRIMAST_GPUS"] == "0"
+    whole = started_with(agent, an_order(KEY, 1))
+    assert (whole["TRIMAST_GPUS"], whole.get("TRIMAST_GPU_SHARE")) == ("5", None)
+
+
+@pytest.mark.parametrize(("gpus", "broken"), [(0.6, ()), (0.1, BROKEN)])
+def test_a_share_joins_no_gpu_that_is_full_or_broken(
+    gpus: float, broken: tuple[BrokenGpu, ...]
+) -> None:
+    agent = welcomed_agent(RULES)
+    started_with(agent, a_share("a", 0.5, slot=1))
+    agent.handle(ev.GpusChecked(broken), 0)
+    said(agent, an_order(KEY, gpus, slot=1))
+    assert agent.state.tasks[KEY].state is TaskState.DROPPED
 
 
 def test_a_broken_gpu_takes_no_new_task_until_it_works_again() -> None:

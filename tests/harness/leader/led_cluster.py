@@ -202,7 +202,8 @@ class LedCluster:
         epoch_seen: int = 0,
     ) -> list[fx.LeaderEffect]:
         hello = agent_link.Hello(link_id, agent_id, info, inventory_digest(holding), epoch_seen)
-        return self.feed(replace(hello, volume_roots=("/srv",), sets_time_limits=True))
+        hello = replace(hello, volume_roots=("/srv",), sets_time_limits=True, shares_gpus=True)
+        return self.feed(hello)
 
     def framework_subscribes(
         self,

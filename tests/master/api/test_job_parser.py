@@ -58,7 +58,7 @@ def text_of(**fields: Any) -> str:
         (text_of(health={"command": "a\0"}), "health.command: has an argument that has a NUL"),
         (text_of(health={"command": "a"}, image="b"), "health.command: cannot be combined"),
         (text_of(image="a", volumes=["/:/host"]), "volumes: a volume must have a host_path"),
-        (text_of(resources={"gpus": 0.5}), "gpus: must be a whole number"),
+        (text_of(resources={"gpus": 1.5}), "gpus: a share comes from one GPU"),
         (text_of(resources={"": 1}), "resources: a resource has no name"),
         (text_of(resources={"cpus(web)": 1}), "resources: 'cpus(web)' has ( )"),
         (text_of(resources="cpus:1e12"), "resources: an amount must be at most"),

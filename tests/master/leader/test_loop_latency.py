@@ -114,8 +114,8 @@ KNOWN_GROWTH_UNDER_LOAD: Final[dict[Scenario, dict[str, int]]] = {
     },
     update_a_service: {
         # `find_replaceable` compares the service with all eligible agents.
-        # That exceeds the bound from about 400 agents.
-        "ADVANCE_ROLLING_UPDATES": 251,
+        # That exceeds the bound from about 350 agents.
+        "ADVANCE_ROLLING_UPDATES": 289,
         # These walk over all instances of the service.
         "SCALE_SERVICES": 3,
         "SPREAD_SERVICES": 2,
@@ -124,7 +124,7 @@ KNOWN_GROWTH_UNDER_LOAD: Final[dict[Scenario, dict[str, int]]] = {
         "decided SurgeInstances": 3,
     },
     # A drain calls `find_replaceable` too.
-    move_a_service: {"DRAIN_AGENTS": 194},
+    move_a_service: {"DRAIN_AGENTS": 232},
     drain_all_agents: {
         # `drain.STOPPED_MAX` limits the kills on each agent, but not their sum.
         # That exceeds the bound from about 3,000 tasks with the same deadline.

@@ -32,7 +32,7 @@ COMMON_OPTIONS: Final = {
     "--name": "Name of the job.",
     "--cpus": "CPU cores of each instance.",
     "--memory": "Memory of each instance, such as 2G.",
-    "--gpus": "GPUs of each instance.",
+    "--gpus": "GPUs of each instance, or a share of one: 0.25.",
     "--time-limit": "Time limit of each attempt, such as 1h30m.",
     "--retries": "Maximum number of retries of a failed instance.",
     "--count": "Number of instances. Their numbers replace {}.",

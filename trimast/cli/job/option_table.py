@@ -166,7 +166,11 @@ JOB_OPTIONS: Final = (
         choices=("kill", "continue"),
     ),
     JobOption(
-        "--gpus", "gpus", "GPUs of each instance.  [default: 0]", kind="integer", bounds=(0, 1000)
+        "--gpus",
+        "gpus",
+        "GPUs of each instance: a whole number, or a share of one GPU, such as 0.25.  [default: 0]",
+        kind="number",
+        bounds=(0, 1000),
     ),
     JobOption(
         "--resources",

@@ -3,6 +3,7 @@
 from collections.abc import Iterable
 from typing import Final
 
+from trimast.model.gpu_shares import NO_LOADS, count_tasks
 from trimast.model.jobs.choices import CALLERS_MAX
 from trimast.model.jobs.parser import build_resources
 from trimast.model.jobs.spec import JobSpec
@@ -30,8 +31,9 @@ def choose_worker_count(spec: JobSpec, agents: Iterable[AgentRow]) -> int:
         total = _parse_resources(agent["resources"]).amounts
         used = _parse_resources(agent["used"]).amounts
         free = total - total.common(used)
-        slots += total.times_covered(request.amounts, per_agent_max)
-        free_slots += free.times_covered(request.amounts, per_agent_max)
+        slots += count_tasks(request.amounts, total, NO_LOADS, per_agent_max)
+        # Listings do not show how shares of GPUs are packed, so this counts only on whole ones.
+        free_slots += count_tasks(request.amounts, free, NO_LOADS, per_agent_max)
     # One instance too many would start when the others finish, and double the duration. In a busy
     # cluster, however, the map must be able to use the slots that become free later.
     if 2 * free_slots > slots:

@@ -16,6 +16,7 @@ from trimast.model.container import (
     ContainerInfo,
     validate_volume,
 )
+from trimast.model.gpu_shares import check_gpus
 from trimast.model.jobs.choices import ENVIRONMENT_ARCHIVE, KILL_SIGNALS
 from trimast.model.jobs.environments import NOT_WITH_IMAGE, validate_python_request
 from trimast.model.jobs.image_reference import parse_image_reference
@@ -49,8 +50,7 @@ def _check_resources(resources: Resources, limits: Limits) -> None:
     if resources.is_empty:
         raise ValueError("resources: must not be empty")
     amounts = resources.amounts
-    if amounts.scalar_milli("gpus") % 1000:
-        raise ValueError("gpus: must be a whole number")
+    check_gpus(amounts.scalar_milli("gpus") / 1000)
     for name, limit_milli in limits:
         request_milli = amounts.scalar_milli(name)
         if not request_milli:

@@ -1,5 +1,6 @@
 """Converts the fields of a job, as `JobSpec` defines them, to the `JobInfo` that masters store."""
 
+import math
 import posixpath
 import re
 from collections.abc import Mapping
@@ -10,6 +11,7 @@ from msgspec.structs import replace
 from trimast.model.checks import Check, HealthCheck, Probe, ProbeKind
 from trimast.model.command import CommandInfo, Uri
 from trimast.model.container import ContainerInfo
+from trimast.model.gpu_shares import check_gpus
 from trimast.model.ids import AgentId, JobName, TaskId
 from trimast.model.jobs.arrays import parse_array
 from trimast.model.jobs.choices import COUNT_MAX, MEMORY_MIB, OomPolicy, Strategy, Surge
@@ -386,8 +388,9 @@ def build_resources(spec: JobSpec) -> tuple[Resources, Limits]:
     if memory:
         requests["mem"] = memory
     if spec.gpus:
-        requests["gpus"] = spec.gpus
+        requests["gpus"] = _round_gpus(spec.gpus)
     resources = scalars(requests) + other
+    check_gpus(resources.scalar_milli("gpus") / 1000)
     if limit is None:
         if is_requested:
             return resources, ()
@@ -400,6 +403,13 @@ def build_resources(spec: JobSpec) -> tuple[Resources, Limits]:
             f" not {limit:.10g} MiB"
         )
     return resources, (("mem", limit_milli),)
+
+
+def _round_gpus(gpus: float) -> float:
+    """Round a share down to thousandths, so that six of 1/6 fit together. Raises ValueError."""
+    check_gpus(gpus)
+    # The inner rounding removes the error of binary fractions, which may lie below the decimal.
+    return math.floor(round(gpus * 1000, 6)) / 1000
 
 
 def _build_secrets(spec: JobSpec) -> tuple[SecretUse, ...]:

@@ -465,7 +465,10 @@ class JobSpec(Spec, frozen=True, kw_only=True):
             " `continue` with a main process that supervises the others."
         ),
     ] = OomPolicy.KILL
-    gpus: Annotated[Annotated[int, Meta(ge=0, le=1_000)], doc("GPUs of each instance.")] = 0
+    gpus: Annotated[
+        Annotated[float, Meta(ge=0, le=1_000)],
+        doc("GPUs of each instance: a whole number, or a share of one GPU, such as 0.25."),
+    ] = 0
     resources: Annotated[
         str | dict[str, Annotated[float, Meta(ge=0, le=AMOUNT_MAX)]],
         doc("Other resources of each instance.", metavar="LIST", example="disk:1000"),

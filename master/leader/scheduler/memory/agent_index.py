@@ -51,6 +51,7 @@ class Capacity(NamedTuple):
     can_bridge: bool
     volume_roots: tuple[str, ...]
     rules: AgentRules = NO_RULES
+    shares_gpus: bool = True
 
 
 @dataclass(slots=True)

@@ -7,8 +7,9 @@ is followed by one `end`, whether the command is applied or refused.
 from collections import Counter
 from dataclasses import dataclass, field
 
-from trimast.master.registry.collections import drop_key
+from trimast.master.registry.collections import add_to, drop_key
 from trimast.master.registry.jobs.starts import PrefetchInstances, StartInstances
+from trimast.model.gpu_shares import share_in
 from trimast.model.ids import AgentId, JobName, TaskId
 from trimast.model.resources import Resources
 
@@ -25,11 +26,13 @@ class PendingStarts:
         numbers: The numbers of these instances, by job.
         on_agents: The number of each job's proposed instances on each agent.
         by_agent: The jobs that have proposed instances on each agent.
+        gpu_loads: The `SlotLoads` that these instances add on each agent.
     """
 
     numbers: dict[JobName, set[int]] = field(default_factory=dict)
     on_agents: dict[JobName, Counter[AgentId]] = field(default_factory=dict)
     by_agent: dict[AgentId, dict[JobName, None]] = field(default_factory=dict)
+    gpu_loads: dict[AgentId, Counter[int]] = field(default_factory=dict)
     _per_instance: dict[StartInstances, Resources] = field(default_factory=dict)
     """The resources that were promised. The job may change before the command is decided."""
 
@@ -46,6 +49,7 @@ class PendingStarts:
         self.on_agents.setdefault(start.job, Counter()).update(counts)
         self.numbers.setdefault(start.job, set()).update(start.numbers)
         self._per_instance[start] = per_instance
+        self._add_loads(start, share_in(per_instance))
         for agent_id in counts:
             self.by_agent.setdefault(agent_id, {})[start.job] = None
         return counts
@@ -61,7 +65,14 @@ class PendingStarts:
         if not numbers:
             del self.numbers[start.job]
             del self.on_agents[start.job]
-        return self._per_instance.pop(start)
+        per_instance = self._per_instance.pop(start)
+        self._add_loads(start, -share_in(per_instance))
+        return per_instance
+
+    def _add_loads(self, start: StartInstances, milli: int) -> None:
+        for assignment in start.starts:
+            for slot in assignment.gpu_slots:
+                add_to(self.gpu_loads, assignment.agent_id, slot, milli)
 
 
 def _count_by_agent(start: StartInstances) -> Counter[AgentId]:

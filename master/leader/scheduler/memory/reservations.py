@@ -12,6 +12,7 @@ from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.collections import drop_key
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.records import TaskRecord
+from trimast.model.gpu_shares import gpus_of, share_in, without_share
 from trimast.model.ids import AgentId, JobName, TaskKey
 from trimast.model.jobs.info import InstanceId, JobInfo
 from trimast.model.resources import NOTHING, Resources, total_scalars
@@ -117,8 +118,11 @@ class Reservation:
         return stay_ms is not None and now_ms + stay_ms <= start_ms
 
     def count_missing(self, agent_id: AgentId) -> Resources:
-        """Return what the job needs of an agent's free resources, beside those of leaving tasks."""
-        needed = self.per_instance.times(self.agents[agent_id])
+        """Return what the job needs of an agent's free resources, beside those of leaving tasks.
+
+        Shares of a GPU are left out, because their sum says nothing about devices.
+        """
+        needed = without_share(self.per_instance).times(self.agents[agent_id])
         leaving = self.leaving.get(agent_id)
         return needed if leaving is None else needed - needed.common(leaving.total)
 
@@ -209,7 +213,7 @@ class Reservations:
         the "extra nodes" of EASY, which other jobs may use for any time.
         """
         left = [e for e in exits if (task := tasks.get(e.task_key)) and task.holds_resources]
-        total = total_scalars(exit_.resources for exit_ in left)
+        total = total_scalars(without_share(exit_.resources) for exit_ in left)
         self.by_job[name].leaving[agent_id] = Leaving(left, total)
 
     def forget_exited(self, agent_id: AgentId, tasks: _Tasks) -> None:
@@ -266,14 +270,22 @@ class Reservations:
 
     def on(
         self, agent_id: AgentId, against: JobInfo | None = None, *, may_backfill: bool = False
-    ) -> Resources:
-        """Return the resources of an agent that this job, or any framework, must leave alone."""
-        reserved = NOTHING
+    ) -> list[Resources]:
+        """Return the resources of an agent that this job, or any framework, must leave alone.
+
+        Each share of a GPU is an item of its own.
+        """
+        reserved: list[Resources] = []
         for reservation in self._binding(self.by_agent.get(agent_id, ()), against):
+            count = reservation.agents[agent_id]
             if against is None or not may_backfill:
-                reserved += reservation.per_instance.times(reservation.agents[agent_id])
-            elif not reservation.lends_to(against, agent_id, self.now_ms):
-                reserved += reservation.count_missing(agent_id)
+                reserved.append(without_share(reservation.per_instance).times(count))
+            elif reservation.lends_to(against, agent_id, self.now_ms):
+                continue
+            else:
+                reserved.append(reservation.count_missing(agent_id))
+            if share := share_in(reservation.per_instance):
+                reserved += [gpus_of(share)] * count
         return reserved
 
     def quota_against(self, against: JobInfo | None = None) -> Iterator[tuple[str, Resources]]:

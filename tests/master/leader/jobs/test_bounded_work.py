@@ -7,10 +7,11 @@ from tests.harness.leader.stepped_cluster import SteppedCluster, with_agents
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.scheduler import reservations
 from trimast.master.leader.scheduler.backfill import COST_PER_AGENT, FORECAST_MAX
-from trimast.master.leader.scheduler.feasibility import Room, Snapshot
+from trimast.master.leader.scheduler.feasibility import Snapshot
 from trimast.master.leader.scheduler.memory.reservations import Purpose
 from trimast.master.leader.scheduler.preemption import OWED_AFTER_MS
 from trimast.master.leader.scheduler.reservations import maintain_reservations
+from trimast.master.leader.scheduler.room import Room
 from trimast.master.leader.services.deadlines import describe_stall
 from trimast.master.registry.jobs.submission import JobAction
 from trimast.model.ids import AgentId, JobName

@@ -11,7 +11,7 @@ from trimast.master.leader.scheduler.explanations import (
     explain_cron_job,
     explain_unschedulable,
 )
-from trimast.master.leader.scheduler.feasibility import Room
+from trimast.master.leader.scheduler.room import Room
 from trimast.master.registry.jobs.cron import EARLIER_RUN
 from trimast.master.registry.jobs.records import CronState, JobRecord
 from trimast.master.registry.records import AgentRecord, AgentState, Drain

@@ -8,8 +8,8 @@ from msgspec.structs import replace
 from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.leader.stepped_cluster import with_agents
 from trimast.master.leader.scheduler import starts
-from trimast.master.leader.scheduler.feasibility import Room
 from trimast.master.leader.scheduler.placement import Placer, find_home
+from trimast.master.leader.scheduler.room import Room
 from trimast.master.registry.jobs.records import StopReason
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.records import AgentRecord, AgentState, Drain

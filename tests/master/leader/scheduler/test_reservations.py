@@ -23,6 +23,7 @@ from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
 from trimast.master.registry.outcome import Applied
 from trimast.model.ids import AgentId, JobName
+from trimast.model.resources import total_of
 from trimast.model.task_lifecycle import TaskState
 
 A1 = AgentId("a1")
@@ -218,10 +219,10 @@ def test_the_room_of_a_replacement_has_the_size_of_its_version() -> None:
     cluster.decide(StopInstances(WEB, (0,), StopReason.MOVED))
     cluster.deploy(count=1, cpus=2)
     reserved = cluster.scheduler.reservations
-    assert reserved.on(A1).scalar_milli("cpus") == 1_000  # A move keeps the version.
+    assert total_of(reserved.on(A1)).scalar_milli("cpus") == 1_000  # A move keeps the version.
     reserved.drop(WEB)
     cluster.step(advance_rolling_updates)
-    assert reserved.on(A1).scalar_milli("cpus") == 1_000
+    assert total_of(reserved.on(A1)).scalar_milli("cpus") == 1_000
     cluster.settle(2_000)
     assert cluster.started[-1].task.resources.scalar_milli("cpus") == 2_000
 

@@ -47,7 +47,7 @@ def test_a_later_reservation_binds_only_if_it_is_stronger(
     reservations.put(JOB, reserve(AGENT, purpose=earlier))
     reservations.put(JobName("later"), reserve(AGENT, purpose=later))
     job = job_from_fields({"name": JOB, "command": "x"})
-    assert (reservations.on(AGENT, job) == ONE_CORE) == binds
+    assert (reservations.on(AGENT, job) == [ONE_CORE]) == binds
 
 
 def test_a_new_reservation_releases_the_previous_one() -> None:
