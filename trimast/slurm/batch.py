@@ -236,7 +236,7 @@ class BatchJob:
         request = self._request
         tasks = request.tasks_per_node
         cpus = max(tasks, int(self.fields["cpus"]))
-        gpus = self.fields.get("gpus", 0)
+        gpus = math.ceil(self.fields.get("gpus", 0))
         cpus_per_task = cpus // tasks
         amounts = {
             "SLURM_CPUS_ON_NODE": cpus,

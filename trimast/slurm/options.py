@@ -57,7 +57,11 @@ _TABLE: Final = {
             "`gpus`; a type, as in `a100:2`, becomes the constraint `gpu_type=a100`",
             "gpus",
         ),
-        _Row("gres:", "`gpu` is like `--gpus-per-node`, and other names become `resources`"),
+        _Row(
+            "gres:",
+            "`gpu` is like `--gpus-per-node`, `shard` and `mps` are refused,"
+            " and other names become `resources`",
+        ),
         _Row("tmp:", "the resource `disk`"),
         _Row(
             "n,ntasks: ntasks-per-node: tasks-per-node: ntasks-per-gpu:",

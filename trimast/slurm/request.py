@@ -127,7 +127,7 @@ class Request:
     def _count_gpus(self) -> tuple[float, str]:
         """Return the number of GPUs of a node, and their type or ""."""
         if "gpus" in self._explicit:
-            return self._explicit["gpus"], ""
+            return math.ceil(self._explicit["gpus"]), ""  # A script sees a share as one GPU.
         candidates = [(Precedence.DEFAULT, 0.0, "")]
         for term in filter(
             None, map(self.find, ("gpus", "gpus-per-node", "gpus-per-task", "gres"))
@@ -281,6 +281,11 @@ def _parse_gres(text: str) -> dict[str, tuple[int, str]]:
         return resources
     for entry in text.split(","):
         name, *parts = entry.removeprefix("gres:").removeprefix("gres/").split(":")
+        is_fraction = name == "gpu" and parts and re.fullmatch(r"\d*\.\d+", parts[-1])
+        if is_fraction or name in ("shard", "mps"):
+            raise ValueError(
+                "cannot request a part of a GPU; use a share, as in: trimast submit --gpus 0.5"
+            )
         count = 1
         if parts and parts[-1].isdecimal():
             count = int(parts.pop())
