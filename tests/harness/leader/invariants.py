@@ -126,11 +126,40 @@ def check_limits(registry: RegistryState, started: Iterable[TaskRecord], since: 
                 "constraints",
             ),
             (agent.info.resources.covers(used), "the agent's resources"),
+            (_fits_devices(agent.info.resources, on_agent), "the agent's GPUs"),
             (quota_left(registry, job, recent) >= 0, "a quota"),
             (rules_left(registry, job, list_uses(registry, counted)) >= 0, "a rule"),
             (is_admitted(agent, job, task.launched_clock_ms), "a rule of its agent"),
         ):
             require(holds, "limits", f"{task.info.task_id} violates {limit}")
+
+
+def _fits_devices(total: Resources, tasks: list[TaskRecord]) -> bool:
+    """Return whether each share is on one GPU, beside nothing but shares that fit there too."""
+    loads = sum_loads(tasks)
+    whole = sum(task.info.resources.scalar_milli("gpus") for task in tasks if not task.gpu_slot)
+    has_slots = all(
+        bool(task.gpu_slot) == bool(task.info.resources.scalar_milli("gpus") % 1000)
+        for task in tasks
+    )
+    is_overloaded = any(load > 1000 for load in loads.values())
+    has_devices = whole + 1000 * len(loads) <= total.scalar_milli("gpus")
+    return has_slots and has_devices and not is_overloaded
+
+
+def sum_loads(tasks: Iterable[TaskRecord]) -> Counter[int]:
+    """Return the thousandths in each GPU slot, given the tasks of one agent."""
+    loads = Counter[int]()
+    for task in tasks:
+        if task.gpu_slot:
+            loads[task.gpu_slot] += task.info.resources.scalar_milli("gpus")
+    return loads
+
+
+def promised_loads(state: LeaderState, agent_id: AgentId) -> Counter[int]:
+    """Return the loads that go with the free resources of the ledger."""
+    tasks = (task for task in state.registry.tasks_of_agent(agent_id) if task.holds_resources)
+    return sum_loads(tasks) + state.jobs.starts.gpu_loads.get(agent_id, Counter())
 
 
 def check_results(registry: RegistryState, starts: Counter[tuple[str, int]]) -> None:
@@ -155,7 +184,12 @@ def ready_agents(state: LeaderState) -> Iterator[AgentId]:
 
 
 def room_on(
-    state: LeaderState, job: JobInfo, agent_id: AgentId, free: Resources, running: int
+    state: LeaderState,
+    job: JobInfo,
+    agent_id: AgentId,
+    free: Resources,
+    running: int,
+    loads: Counter[int],
 ) -> int:
     """Return how many more instances an agent allows beside those that are running there."""
     agent = state.registry.agents[agent_id]
@@ -172,6 +206,13 @@ def room_on(
     most = (job.policy.max_per_agent or 999) - running
     static = job.port_count - job.run.ports
     most = min(most, (number_of_ports(free) - static) // job.run.ports) if job.run.ports else most
+    if gpus := job.run.template.resources.scalar_milli("gpus"):
+        gaps = [1000 - load for load in loads.values() if load]
+        unused = (free.scalar_milli("gpus") - sum(gaps)) // 1000
+        if gpus < 1000:
+            most = min(most, sum(gap // gpus for gap in gaps + [1000] * unused))
+        else:
+            most = min(most, 1000 * unused // gpus)
     return max(0, free.times_covered(job.run.template.resources, most))
 
 
@@ -192,7 +233,7 @@ def room_for(
         taken += [each.resources for each in offered if each.agent_id == agent_id]
         free = registry.agents[agent_id].info.resources
         free = free - total_of(taken) if taken else free
-        room += room_on(state, job, agent_id, free, len(of_job(here, job)))
+        room += room_on(state, job, agent_id, free, len(of_job(here, job)), sum_loads(here))
     used = charged(registry, tasks) + [(each.role, each.resources) for each in offered]
     used += [(task.role, task.info.resources) for task in tasks if _is_awaited(registry, task)]
     allowed = rules_left(registry, job, list_uses(registry, tasks))
@@ -225,7 +266,14 @@ def check_strategy(
         if each not in failing
         and each not in reserved
         and each not in kept_for_others(registry, job)
-        and room_on(state, job, each, state.ledger.accounts[each].free, running[each])
+        and room_on(
+            state,
+            job,
+            each,
+            state.ledger.accounts[each].free,
+            running[each],
+            promised_loads(state, each),
+        )
     ]
     instances = registry.jobs.instances.get(job.name, {})
     if any(instances[number].is_spreading for number in start.numbers if number in instances):

@@ -1,5 +1,6 @@
 """The invariant of order: no start takes room that a job before it could use."""
 
+from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 
 from tests.harness.leader.invariants import (
@@ -12,6 +13,7 @@ from tests.harness.leader.invariants import (
     is_due,
     is_withheld,
     kept_for_others,
+    promised_loads,
     quota_left,
     ready_agents,
     require,
@@ -50,12 +52,15 @@ def check_order(
     earlier = [command for command in in_flight if isinstance(command, StartInstances)]
     changing = {getattr(command, "job", None) for command in in_flight}
     free = {agent_id: state.ledger.accounts[agent_id].free for agent_id in ready_agents(state)}
+    loads = {agent_id: promised_loads(state, agent_id) for agent_id in free}
     due_ms = clock_ms - 2 * state.settings.tick_ms  # A retry returns to the queue with a tick.
     for at, start in reversed(list(enumerate(proposed))):
         job = registry.jobs.records[start.job].at_version(start.version)
         for on in start.starts:
             taken = job.info.run.template.resources.times(len(on.numbers)) + as_resources(on.ports)
             free[on.agent_id] += taken
+            for slot in on.gpu_slots:
+                loads[on.agent_id][slot] -= job.info.run.template.resources.scalar_milli("gpus")
         uses = _list_uses(registry, tasks, [*earlier, *proposed[:at]])
         starting = changing | {other.job for other in proposed[: at + 1]}
         used = charged(registry, (task for task in tasks if task.framework_id != JOBS))
@@ -69,7 +74,9 @@ def check_order(
                 continue
             if not _goes_before(state, rival, job, uses):
                 continue
-            rooms = _list_rooms(state, rival, free, reserved, due_ms)
+            if start.replaces and info.policy.priority == job.info.policy.priority:
+                continue  # Overdue attempts do not count as running, but `_goes_before` sees them.
+            rooms = _list_rooms(state, rival, free, loads, reserved, due_ms)
             if not any(rooms.get(on.agent_id) for on in start.starts):
                 continue
             quota = quota_left(registry, info, used)
@@ -134,6 +141,7 @@ def _list_rooms(
     state: LeaderState,
     job: JobRecord,
     free: Mapping[AgentId, Resources],
+    loads: Mapping[AgentId, Counter[int]],
     reserved: Mapping[JobName, Collection[AgentId]],
     due_ms: int,
 ) -> dict[AgentId, int]:
@@ -141,7 +149,9 @@ def _list_rooms(
     registry, info = state.registry, job.info
     running = registry.jobs.running_on(info.name)
     rooms = {
-        agent_id: room_on(state, info, agent_id, resources, running.get(agent_id, 0))
+        agent_id: room_on(
+            state, info, agent_id, resources, running.get(agent_id, 0), loads[agent_id]
+        )
         for agent_id, resources in free.items()
     }
     if not any(rooms.values()) or state.jobs.failing.of(info.name):

@@ -43,7 +43,7 @@ CHOICES: Final[Mapping[str, Sequence[Any]]] = {
     "memory_limit": (None, None, 100, "1G"),
     "oom_policy": (None, "continue"),
     "calls": (None, None, None, 50),
-    "gpus": (*[None] * 7, 1),
+    "gpus": (*[None] * 6, 0.4, 1),
     "resources": (*[None] * 7, "disk:1"),
     "ports": (0, 0, 0, 1, 3),
     "count": (None, 0, 1, 2, 3, 6, 40),

@@ -22,6 +22,7 @@ from tests.harness.leader.faulty_schedulers import (
     restart_everything,
     stop_without_room,
 )
+from tests.harness.leader.gpu_run import RandomGpuRun
 from tests.harness.leader.invariants import Violation, require
 from tests.harness.leader.job_cluster import an_agent
 from tests.harness.leader.led_cluster import SETTINGS
@@ -82,6 +83,13 @@ def test_the_invariants_hold(seed: int) -> None:
 @pytest.mark.parametrize("seed", with_long(SEEDS, short=4))
 def test_the_invariants_hold_under_rules(seed: int) -> None:
     run = RandomRulesRun(seed)
+    run.run()
+    run.check_progress()
+
+
+@pytest.mark.parametrize("seed", with_long(SEEDS, short=3))
+def test_the_invariants_hold_with_shares_of_gpus(seed: int) -> None:
+    run = RandomGpuRun(seed)
     run.run()
     run.check_progress()
 
