@@ -4,8 +4,8 @@
 
 The files have the format of Alibaba's cluster-trace-gpu-v2023. As in Weng et al., "Beware of
 Fragmentation", USENIX ATC 2023, random pods arrive until they have asked for 130 % of the GPUs, and
-none leaves. A pod that does not fit is rejected. Shares of a GPU are rounded up, and its model is
-ignored.
+none leaves. A pod that does not fit is rejected. The model of a GPU is ignored. The
+leader runs once with shares of a GPU, and once with shares rounded up, as the reference rules do.
 """
 
 import argparse
@@ -24,11 +24,12 @@ from trimast.model.resources import Resources
 
 
 class Size(NamedTuple):
-    """The resources of a node or a pod."""
+    """The resources of a node or a pod. `gpus` is `gpu_milli` rounded up to whole GPUs."""
 
     cpu_milli: int
     memory_mib: int
     gpus: int
+    gpu_milli: int = 0
 
     def minus(self, pod: "Size") -> "Size":
         return Size(
@@ -64,16 +65,19 @@ def read_sizes(path: Path, gpu_column: str) -> list[Size]:
     data = path.read_bytes()
     if path.suffix == ".gz":
         data = gzip.decompress(data)
-    return [
-        Size(max(1, int(row["cpu_milli"])), max(1, int(row["memory_mib"])), int(row[gpu_column]))
-        for row in csv.DictReader(data.decode().splitlines())
-    ]
+    sizes: list[Size] = []
+    for row in csv.DictReader(data.decode().splitlines()):
+        gpus = int(row[gpu_column])
+        gpu_milli = gpus * int(row.get("gpu_milli", 1000))
+        cpu_milli = max(1, int(row["cpu_milli"]))
+        sizes.append(Size(cpu_milli, max(1, int(row["memory_mib"])), gpus, gpu_milli))
+    return sizes
 
 
 def draw_pods(pods: Sequence[Size], gpus: float, random: Random) -> Iterator[Size]:
     while gpus > 0:
         pod = random.choice(pods)
-        gpus -= pod.gpus
+        gpus -= pod.gpu_milli / 1000
         yield pod
 
 
@@ -98,7 +102,7 @@ class _UncheckedCluster(JobCluster):
         """Skip the walk over all agents after each command."""
 
 
-def place_by_leader(nodes: Sequence[Size], pods: Sequence[Size]) -> Placements:
+def place_by_leader(nodes: Sequence[Size], pods: Sequence[Size], *, has_shares: bool) -> Placements:
     cluster = _UncheckedCluster()
     node_of = {}
     for number, node in enumerate(nodes):
@@ -107,8 +111,9 @@ def place_by_leader(nodes: Sequence[Size], pods: Sequence[Size]) -> Placements:
         node_of[cluster.connect(f"a{number}", info)] = node
     cluster.wait(1_000)
     for number, pod in enumerate(pods):
+        gpus = pod.gpu_milli / 1000 if has_shares else pod.gpus
         name = cluster.submit(
-            name=f"pod{number}", cpus=pod.cpu_milli / 1000, memory=pod.memory_mib, gpus=pod.gpus
+            name=f"pod{number}", cpus=pod.cpu_milli / 1000, memory=pod.memory_mib, gpus=gpus
         )
         if cluster.started:
             task = cluster.started.pop().task
@@ -118,12 +123,16 @@ def place_by_leader(nodes: Sequence[Size], pods: Sequence[Size]) -> Placements:
             cluster.decide(ControlJob(name, JobAction.CANCEL))
 
 
-def describe(placements: Placements, gpus: int) -> str:
-    placed = list(placements)
-    allocated = sum(pod.gpus for pod, _ in placed)
+def sum_requested(placed: Sequence[tuple[Size, Size]]) -> float:
+    """Return the GPUs that the placed pods have asked for, without rounding."""
+    return sum(pod.gpu_milli for pod, _ in placed) / 1000
+
+
+def describe(placed: Sequence[tuple[Size, Size]], gpus: int) -> str:
+    requested = sum_requested(placed)
     hosts = [node for pod, node in placed if not pod.gpus]
     misplaced = sum(node.gpus > 0 for node in hosts)
-    return f"{allocated / gpus:7.2%} of the GPUs; {misplaced} of {len(hosts)} CPU pods on GPU nodes"
+    return f"{requested / gpus:7.2%} of the GPUs; {misplaced} of {len(hosts)} CPU pods on GPU nodes"
 
 
 def main() -> None:
@@ -144,11 +153,19 @@ def main() -> None:
         if not gpus or not any(pod.gpus for pod in all_pods):
             parser.error("both the nodes and the pods must include some with GPUs")
         pods = list(draw_pods(all_pods, options.demand * gpus, random))
-        runs = {"Trimast": place_by_leader(nodes, pods)}
+        runs = {
+            "Trimast": place_by_leader(nodes, pods, has_shares=True),
+            "rounded up": place_by_leader(nodes, pods, has_shares=False),
+        }
         if not options.no_references:
             runs |= {name: place_by_rule(nodes, pods, rule) for name, rule in RULES.items()}
+        requested: dict[str, float] = {}
         for name, placements in runs.items():
-            print(f"seed {seed}  {name:16}{describe(placements, gpus)}", flush=True)
+            placed = list(placements)
+            requested[name] = sum_requested(placed)
+            print(f"seed {seed}  {name:16}{describe(placed, gpus)}", flush=True)
+        gain = requested["Trimast"] / requested["rounded up"]
+        print(f"seed {seed}  shares run {gain:.3f} x as much as rounding up", flush=True)
 
 
 if __name__ == "__main__":
