@@ -38,6 +38,7 @@ from trimast.local.processes import ProcessIdentity, start_detached
 from trimast.master.recovery.registry_counts import count
 from trimast.master.registry.snapshot import capture
 from trimast.master.registry.state import RegistryState
+from trimast.master.registry.versions import COMMAND_VERSION
 from trimast.master.server.registry_log import CapturedRegistry
 from trimast.replication.config import PeerAddress
 from trimast.replication.membership import Configuration, Member
@@ -169,6 +170,7 @@ def write_crowded(
 
 def write_registry(path: Path, registry: RegistryState, cluster_id: str, *, index: int) -> None:
     """Write a backup of a registry, as of this log index."""
+    registry.rules_version = COMMAND_VERSION  # Otherwise, it would count as older than release 1.2.
     state = capture(registry)
     nobody = Configuration(1, {"m1": Member("disk", PeerAddress("127.0.0.1", 1))})
     header = BackupHeader(cluster_id, nobody, index, 1, 0, "m1", count(state).as_fields())

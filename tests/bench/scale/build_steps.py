@@ -1,7 +1,7 @@
 """The steps that a measured build runs itself, so that its masters get files in their own format.
 
 This file runs as a script with the packages of that build. It may thus import only what release
-1.0.0 has too.
+1.2.0 has too.
 """
 
 import asyncio
