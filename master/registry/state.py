@@ -288,15 +288,28 @@ class RegistryState:
         running = min(self.jobs.number_running(job), sum(tasks_by_agent.values()))
         return max(0, running - reachable)
 
+    def is_awaited(self, task: TaskRecord) -> bool:
+        """Return whether a job or framework is still waiting for this task.
+
+        A job also waits for an attempt that it has stopped to terminate, until it gives up on it.
+        """
+        if task.kill is None or task.framework_id != JOBS:
+            return task.kill is None and not task.state.is_terminal
+        attempt = task.instance_id
+        instance = self.jobs.instance(attempt.job, attempt.number)
+        return instance is not None and instance.is_running and instance.attempt == attempt.attempt
+
     def is_written_off(self, task: TaskRecord) -> bool:
         """Return whether a task counts against no share or quota while its agent is absent.
 
         Its replacement might otherwise never start. An attempt of a job that would go on if the
-        agent returned keeps its quota instead, until its successor takes that over.
+        agent returned keeps its quota instead, until its successor takes that over. One that is
+        being stopped may still run, so a short outage does not write it off.
         """
-        if task.framework_id == JOBS:
-            return task.kill is not None
-        return not self.agents[task.agent_id].is_reachable
+        is_unreachable = not self.agents[task.agent_id].is_reachable
+        if task.framework_id != JOBS:
+            return is_unreachable
+        return task.kill is not None and (is_unreachable or not self.is_awaited(task))
 
     def written_off_on(self, agent_id: AgentId) -> dict[Participant, Resources]:
         """Return the scalar resources of the written-off tasks and executors of an absent agent."""

@@ -21,7 +21,7 @@ from trimast.master.registry.command import Command
 from trimast.master.registry.jobs.dependencies import dependents_of
 from trimast.master.registry.jobs.lifecycle import HEALTHY_MS, loss_backoff_ms
 from trimast.master.registry.jobs.records import JobRecord, StopReason
-from trimast.master.registry.jobs.reports import StopInstances, can_await_successor, is_awaited
+from trimast.master.registry.jobs.reports import StopInstances, can_await_successor
 from trimast.master.registry.jobs.retries import RetryWithVersion
 from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, uses_rolling_restart
@@ -281,7 +281,7 @@ def _examine_tasks(state: LeaderState, agent_id: AgentId, now_ms: int) -> None:
     tasks = list(registry.tasks_of_agent(agent_id))
     if any(task.framework_id == JOBS and registry.is_written_off(task) for task in tasks):
         state.outage_backlog.to_exclude[agent_id] = None
-    if not any(is_awaited(registry, task) for task in tasks):
+    if not any(registry.is_awaited(task) for task in tasks):
         lost.given_up.add(agent_id)
 
 
@@ -290,7 +290,7 @@ def has_waited_enough(state: LeaderState, agent_id: AgentId) -> bool:
     registry = state.registry
     if agent_id in state.jobs.lost.given_up:
         return True
-    awaited = sum(is_awaited(registry, task) for task in registry.tasks_of_agent(agent_id))
+    awaited = sum(registry.is_awaited(task) for task in registry.tasks_of_agent(agent_id))
     return 0 < awaited <= len(state.jobs.lost.overdue_on.get(agent_id, ()))
 
 
@@ -300,7 +300,7 @@ def _overdue(
     """Yield the instances to replace now, and record when to check the others."""
     next_ms = now_ms + _NEVER_MS
     for task in registry.tasks_of_agent(agent_id):
-        if task.framework_id != JOBS or not is_awaited(registry, task):
+        if task.framework_id != JOBS or not registry.is_awaited(task):
             continue
         patience_ms = registry.jobs.records[task.instance_id.job].info.policy.lost_after_ms
         if patience_ms is None or registry.restore.protects(task):

@@ -12,7 +12,6 @@ from itertools import islice
 from typing import Final
 
 from trimast.master.leader.liveness.tracker import AgentTracker
-from trimast.master.registry.jobs.reports import is_awaited
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import JOBS, AgentId
 from trimast.model.jobs.info import InstanceId
@@ -221,7 +220,7 @@ def _has_work_at_risk(
     if agent is None or not agent.rules.may_be_partitioned:
         return False
     for task in registry.tasks_of_agent(agent_id):
-        if not is_awaited(registry, task):
+        if not registry.is_awaited(task):
             continue
         if task.framework_id != JOBS:
             if agent.is_reachable:

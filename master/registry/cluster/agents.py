@@ -13,7 +13,6 @@ from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.cluster.pools import admit_machine
 from trimast.master.registry.collections import keep_newest
 from trimast.master.registry.command import Command, Commit
-from trimast.master.registry.jobs.reports import is_awaited
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
 from trimast.master.registry.records import Absence, AgentCopy, AgentRecord, AgentState, Drain
 from trimast.master.registry.state import RegistryState
@@ -537,7 +536,7 @@ def is_agent_needed(state: RegistryState, agent_id: AgentId) -> bool:
         return True
     # An instance that has not been replaced by now must never be, as with `at_most_once`.
     instances = (task for task in state.tasks_of_agent(agent_id) if task.framework_id == JOBS)
-    if any(is_awaited(state, task) for task in instances):
+    if any(state.is_awaited(task) for task in instances):
         return True
     if count_only_on(state, agent_id):  # Those of a finished job are needed for its retry.
         return True

@@ -378,21 +378,6 @@ class StopInstances(JobCommand):
         return weight_of(len(self.numbers))
 
 
-def is_awaited(state: RegistryState, task: TaskRecord) -> bool:
-    """Return whether a job or framework is still waiting for this task.
-
-    A job also waits for an attempt that it has stopped to terminate, until it gives up on it.
-    """
-    if task.kill is None or task.framework_id != JOBS:
-        return task.kill is None and not task.state.is_terminal
-    instance_id = task.instance_id
-    name = instance_id.job
-    number = instance_id.number
-    attempt = instance_id.attempt
-    instance = state.jobs.instance(name, number)
-    return instance is not None and instance.is_running and instance.attempt == attempt
-
-
 def can_await_successor(state: RegistryState, attempt: InstanceId) -> bool:
     """Return whether an attempt on an absent agent stays wanted until its successor starts.
 

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from trimast.master.registry.cluster.restore import ATTEMPT_MS
 from trimast.master.registry.command import Command, Commit
 from trimast.master.registry.jobs.records import StopReason
-from trimast.master.registry.jobs.reports import StopInstances, is_awaited
+from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.volumes import add_volume, find_writer
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
 from trimast.master.registry.records import JobVolume
@@ -49,7 +49,7 @@ class DeleteVolume(Command):
             replace(record, is_doomed=record.is_doomed or record.volume == volume.held)
             for record in state.volumes[self.agent_id]
         )
-        if writer is None or not is_awaited(state, writer):
+        if writer is None or not state.is_awaited(writer):
             return APPLIED
         # The attempt must not continue without its data if the machine returns.
         attempt = writer.instance_id

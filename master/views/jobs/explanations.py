@@ -38,7 +38,6 @@ from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.cron import format_utc_time
 from trimast.master.registry.jobs.dependencies import pending_dependencies, pending_inputs
 from trimast.master.registry.jobs.records import JobRecord
-from trimast.master.registry.jobs.reports import is_awaited
 from trimast.master.registry.services.targets import split_by_version
 from trimast.master.views.cluster.pools import can_pools_run, explain_pools
 from trimast.master.views.jobs.health import describe_wait, explain_set_aside, find_failure
@@ -417,7 +416,7 @@ def _replaced_at_ms(state: LeaderState, job: JobRecord) -> int | None:
         for agent_id in registry.jobs.running_on(job.info.name)
         if agent_id in lost
         and any(
-            is_awaited(registry, task) and task.instance_id.job == job.info.name
+            registry.is_awaited(task) and task.instance_id.job == job.info.name
             for task in registry.tasks_of_agent(agent_id)
             if task.framework_id == JOBS
         )

@@ -188,3 +188,17 @@ def test_a_job_with_a_checkpoint_waits_a_quarter_of_an_hour() -> None:
     cluster.skip(13 * 60_000)
     assert list_started(cluster) == ["job.0.0"]
     assert cluster.job().info.policy.lost_after_ms == 15 * 60_000
+
+
+@pytest.mark.parametrize(("lost_after", "wait_ms"), [("10s", 10_000), ("never", OUTAGE_MS)])
+def test_a_stopping_attempt_keeps_its_quota_through_a_short_outage(
+    lost_after: str, wait_ms: int
+) -> None:
+    cluster = with_a_partition(role="eng", lost_after=lost_after)
+    cluster.set_role("eng", limit="cpus:1")
+    cluster.submit(name="next", role="eng")
+    cluster.order(JOB, JobAction.CANCEL)
+    cluster.end("other.0.0", wait_ms=5_000)
+    assert list_started(cluster) == ["job.0.0"]
+    cluster.wait(wait_ms)
+    assert list_started(cluster) == ["job.0.0", "next.0.0"]

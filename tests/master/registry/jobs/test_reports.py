@@ -10,7 +10,7 @@ from trimast.master.registry.command import Command
 from trimast.master.registry.jobs.attempts import Attempt, EndReason
 from trimast.master.registry.jobs.lifecycle import stop_task
 from trimast.master.registry.jobs.records import StopReason
-from trimast.master.registry.jobs.reports import StopInstances, is_awaited
+from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, ScaleJob, SubmitJob
 from trimast.master.registry.outcome import APPLIED, Applied
 from trimast.model.ids import TaskId
@@ -213,7 +213,7 @@ def test_only_a_failed_service_instance_is_listed_as_failing(
 def test_a_lost_attempt_is_not_awaited_and_its_failure_changes_nothing() -> None:
     told = running_story()
     told.decide(StopInstances(JOB, (0,), StopReason.LOST))
-    assert not is_awaited(told.state, told.state.task_of_instance(JOB, 0))
+    assert not told.state.is_awaited(told.state.task_of_instance(JOB, 0))
     report(told, FIRST, state=TaskState.FAILED, exit_code=3)
     assert last_attempt(told).reason is EndReason.LOST
 
