@@ -120,6 +120,8 @@ def mark_lost_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     effects = _confirm_losses(state, now_ms)
     for agent_id in list(islice(state.outage_backlog.to_exclude, LOST_AT_ONCE_MAX)):
         exclude_from_shares(state, agent_id)
+        if state.jobs.searches.over_quota:
+            state.offer_soon((), now_ms)
     messages = 0
     due_ms = now_ms + state.settings.tick_ms
     # If work is left, the next batch follows soon instead of at the next tick.

@@ -10,6 +10,7 @@ from trimast.master.leader.allocator.shares import WHOLE_CLUSTER, dominant_share
 from trimast.master.leader.effects import LeaderEffect
 from trimast.master.leader.events import CommandDecided
 from trimast.master.leader.jobs.stops import kill_tasks
+from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.run_orders import run_task
 from trimast.master.leader.scheduler.failed_starts import find_blamed_start
 from trimast.master.leader.scheduler.feasibility import (
@@ -316,7 +317,7 @@ def on_instances_started(
     if len(tasks) < len(command.numbers):
         state.offer_soon([assignment.agent_id for assignment in command.starts], now_ms)
     state.jobs.paces.setdefault(command.job, Pace(now_ms))
-    effects = _retire_predecessors(state, command)
+    effects = _retire_predecessors(state, command, now_ms)
     update_jobs(state, (command.job,), now_ms)
     for role in state.jobs.searches.behind_gang:
         wake(state, role, now_ms)
@@ -328,8 +329,10 @@ def on_instances_started(
     return effects
 
 
-def _retire_predecessors(state: LeaderState, command: StartInstances) -> list[LeaderEffect]:
-    """Kill the attempts that a start has given up, if their agents have returned since its plan."""
+def _retire_predecessors(
+    state: LeaderState, command: StartInstances, now_ms: int
+) -> list[LeaderEffect]:
+    """Write off the attempts that a start has given up, or kill them if their agents are back."""
     given_up: list[TaskRecord] = []
     for attempt in command.replaces:
         state.jobs.lost.drop_replaceable(attempt)  # If it is still overdue, the next tick adds it.
@@ -337,6 +340,9 @@ def _retire_predecessors(state: LeaderState, command: StartInstances) -> list[Le
         task = state.registry.tasks.get(TaskKey(JOBS, task_id))
         if task is not None and task.kill is not None:
             given_up.append(task)
+            # Until then, the attempt and its successor both count against the quota.
+            state.outage_backlog.to_exclude[task.agent_id] = None
+            state.schedule_by(PeriodicTask.MARK_LOST_AGENTS, now_ms, now_ms)
     return kill_tasks(state.agents, given_up)
 
 

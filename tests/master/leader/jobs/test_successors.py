@@ -190,6 +190,16 @@ def test_a_job_with_a_checkpoint_waits_a_quarter_of_an_hour() -> None:
     assert cluster.job().info.policy.lost_after_ms == 15 * 60_000
 
 
+def test_an_attempt_and_its_successor_do_not_both_count_against_the_quota() -> None:
+    cluster = with_a_partition(role="eng")
+    cluster.set_role("eng", limit="cpus:2")
+    cluster.submit(name="next", role="eng")
+    cluster.wait(OUTAGE_MS)
+    cluster.connect("a3", an_agent(cpus=2))
+    cluster.wait(100)
+    assert sorted(list_started(cluster)) == ["job.0.0", "job.0.1", "next.0.0"]
+
+
 @pytest.mark.parametrize(("lost_after", "wait_ms"), [("10s", 10_000), ("never", OUTAGE_MS)])
 def test_a_stopping_attempt_keeps_its_quota_through_a_short_outage(
     lost_after: str, wait_ms: int
