@@ -128,8 +128,14 @@ class Processes:
             self._return(follower)
 
     def agent_connects(self) -> None:
-        """Drop the orders of an earlier agent process that have not been started."""
+        """Drop the orders of an earlier agent process that have not been started.
+
+        Prefetched tasks may have started since it died. As with the real containerizer, the new
+        agent hears of them only once it asks.
+        """
         self.next_of.clear()
+        self._watched.clear()
+        self._lives += 1
 
     def agent_died(self) -> None:
         """Events are lost from now on, until the agent asks for the tasks."""
