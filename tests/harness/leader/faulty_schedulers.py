@@ -77,6 +77,7 @@ def reuse_attempt_numbers(patch: pytest.MonkeyPatch) -> None:
 BROKEN_ROLLOUTS: Final = (
     ("unique task ids", reuse_attempt_numbers),
     ("unproven versions", restart_in_the_newest_version),
+    ("availability", stop_without_room),
     ("minimum", ignore_max_unavailable),
     ("rollouts end", ignore_deadlines),
 )

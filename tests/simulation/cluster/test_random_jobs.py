@@ -264,7 +264,6 @@ def test_the_stories_draw_quotas_frameworks_actions_and_faults() -> None:
     [
         ("limits", variants.ignore_max_per_agent),
         ("at most once", variants.restart_everything),
-        ("availability", variants.stop_without_room),
         ("work conservation", variants.miss_freed_resources),
         ("strategy", variants.forget_avoided_agents),
         ("progress", variants.never_return_to_an_agent),

@@ -20,7 +20,6 @@ from tests.harness.leader.faulty_schedulers import (
     miss_freed_resources,
     never_return_to_an_agent,
     restart_everything,
-    stop_without_room,
 )
 from tests.harness.leader.gpu_run import RandomGpuRun
 from tests.harness.leader.invariants import Violation, require
@@ -194,7 +193,6 @@ def return_at_once_beside_other_roles(patch: pytest.MonkeyPatch) -> None:
         ("limits", ignore_max_per_agent),
         ("at most once", restart_everything),
         ("no false failures", count_drops_as_failures),
-        ("availability", stop_without_room),
         ("work conservation", miss_freed_resources),
         ("isolation", queue_unschedulable_jobs),
         ("strategy", deal_agents_to_roles),
