@@ -49,6 +49,9 @@ def check_order(
     """
     registry = state.registry
     tasks = holding(registry)
+    # An overdue attempt keeps its quota, but its instance waits in the queue like any other.
+    overdue = {old for of_job in state.jobs.lost.replaceable.values() for old in of_job.values()}
+    not_overdue = [task for task in tasks if task.job_instance not in overdue]
     earlier = [command for command in in_flight if isinstance(command, StartInstances)]
     changing = {getattr(command, "job", None) for command in in_flight}
     free = {agent_id: state.ledger.accounts[agent_id].free for agent_id in ready_agents(state)}
@@ -62,6 +65,7 @@ def check_order(
             for slot in on.gpu_slots:
                 loads[on.agent_id][slot] -= job.info.run.template.resources.scalar_milli("gpus")
         uses = _list_uses(registry, tasks, [*earlier, *proposed[:at]])
+        shares = _list_uses(registry, not_overdue, [*earlier, *proposed[:at]])
         starting = changing | {other.job for other in proposed[: at + 1]}
         used = charged(registry, (task for task in tasks if task.framework_id != JOBS))
         used += [(user.info.policy.role, resources) for user, resources in uses]
@@ -72,7 +76,7 @@ def check_order(
             info = rival.info
             if rival.ended_at_ms is not None or info.name in starting:
                 continue
-            if not _goes_before(state, rival, job, uses):
+            if not _goes_before(state, rival, job, shares):
                 continue
             if start.replaces and info.policy.priority == job.info.policy.priority:
                 continue  # Overdue attempts do not count as running, but `_goes_before` sees them.
@@ -130,7 +134,8 @@ def _goes_before(state: LeaderState, rival: JobRecord, job: JobRecord, uses: _Us
         )
     if any(user.info.name == rival.info.name for user, _ in uses):
         return False
-    is_running = state.registry.jobs.number_running(job.info.name) > 0
+    name = job.info.name
+    is_running = state.registry.jobs.number_running(name) > state.jobs.lost.count_replaceable(name)
     if rival.owner == job.owner:
         return is_older or is_running
     active = {user.owner for user, _ in uses if user.info.policy.role == role}

@@ -110,6 +110,20 @@ def test_a_replacement_may_use_the_quota_of_an_agent_that_was_given_up() -> None
     assert cluster.running[AgentId("a2")].keys() == {"web.0.1"}
 
 
+def test_an_overdue_attempt_does_not_put_its_job_behind_newer_ones() -> None:
+    cluster = CheckedCluster()
+    lost = cluster.connect("a1", an_agent(cpus=1))
+    cluster.submit(name="older", lost_after="2s")
+    cluster.connect("a3", an_agent(cpus=1))  # Without a working agent, the brake would engage.
+    cluster.submit(name="other")
+    cluster.submit(name="newer")
+    cluster.disconnect(lost)
+    cluster.wait(5_000)
+    spare = cluster.connect("a2", an_agent(cpus=1))
+    cluster.wait(1_000)
+    assert cluster.running[spare].keys() == {"older.0.1"}
+
+
 def delay_of_retry_ms(*, unschedulable: int) -> int:
     """Return how late a retry starts that is due 50 ms after a failover."""
     cluster = CheckedCluster()
