@@ -279,7 +279,8 @@ def test_a_broken_variant_is_caught(
 @pytest.mark.long
 def test_rollouts_meet_every_kind_of_update_and_fault() -> None:
     seen: set[str] = set()
-    for seed in range(30):
+    # Any change of the scheduler changes the stories, and very few of them have a preemption.
+    for seed in range(300):
         coverage = RolloutCoverage()
         RandomServices(seed, monitor=coverage).tell()
         seen |= coverage.seen
