@@ -81,16 +81,27 @@ def _bind_dependency(
     if other is None and field == "after" and number is None:
         other, number = _find_by_array_index(call, name) or (None, None)
     if other is None:
-        error = f"{field}: there is no job {name:.250}"
-        if advice := _suggest_name(call, name):
-            error += f"; {advice}"
-        raise ApiError(400, error)
+        raise ApiError(400, f"{field}: {_describe_unknown(call, name, field)}")
     if number is not None and number >= other.info.count:
         last = other.info.count - 1
         raise ApiError(400, f"after: there is no {dependency}; the last instance is {last}")
     if number is not None and other.info.policy.is_gang:
         raise ApiError(400, f"after: {dependency} is a member of a gang; name the whole job")
     return replace(dependency, job=other.info.name, number=number)
+
+
+def _describe_unknown(call: Call, name: str, field: str) -> str:
+    """Return why no job has the name of a dependency, with advice that suits the field."""
+    instance = re.fullmatch("(.+)[._]([0-9]{1,9})", name)
+    if instance and (array := look_up(call, instance[1])):
+        whole = show_name(call.registry, array.info.name)
+        if field == "input_from":
+            return f"{name} is one instance; name the whole job, {whole}"
+        if _find_by_array_index(call, name) is None:
+            return f"there is no job {name}; {whole} has no index {instance[2]}"
+    error = f"there is no job {name:.250}"
+    advice = _suggest_name(call, name)
+    return f"{error}; {advice}" if advice else error
 
 
 def _find_removed_dependencies(registry: RegistryState, key: JobName) -> dict[str, JobName]:

@@ -224,6 +224,21 @@ async def test_a_dependency_may_name_an_instance(edge: JobEdge, send: Send) -> N
 
 
 @served
+async def test_inputs_come_from_whole_jobs(edge: JobEdge, send: Send) -> None:
+    await send("POST /v1/jobs", {"name": "array", "command": ["true"], "array": "1-3"})
+    for name in ("array_2", "array.1"):
+        refused = await send("POST /v1/jobs", {**JOB, "input_from": [name]})
+        assert refused["error"] == f"input_from: {name} is one instance; name the whole job, array"
+
+
+@served
+async def test_a_dependency_on_a_missing_index_names_its_array(edge: JobEdge, send: Send) -> None:
+    await send("POST /v1/jobs", {"name": "array", "command": ["true"], "array": "1-3"})
+    refused = await send("POST /v1/jobs", {**JOB, "after": ["array_7"]})
+    assert refused["error"] == "after: there is no job array_7; array has no index 7"
+
+
+@served
 async def test_a_name_in_the_style_of_slurm_leads_to_ours(edge: JobEdge, send: Send) -> None:
     await send("POST /v1/jobs", {"name": "train-1f", "command": ["true"], "array": "1-3"})
     for name, advice in (
