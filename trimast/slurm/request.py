@@ -284,7 +284,8 @@ def _parse_gres(text: str) -> dict[str, tuple[int, str]]:
         is_fraction = name == "gpu" and parts and re.fullmatch(r"\d*\.\d+", parts[-1])
         if is_fraction or name in ("shard", "mps"):
             raise ValueError(
-                "cannot request a part of a GPU; use a share, as in: trimast submit --gpus 0.5"
+                "cannot request a part of a GPU;"
+                " remove this option, and use: trimast submit --gpus 0.5"
             )
         count = 1
         if parts and parts[-1].isdecimal():

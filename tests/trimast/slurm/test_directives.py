@@ -71,7 +71,7 @@ def test_directives_become_fields_unless_the_command_line_overrides_them(
         ("--mem=0", "all memory"),
         ("--mem = 4G", "not an option"),
         ("--mem-per-gpu=1G", "no GPU"),
-        ("--gres=gpu:0.5", "trimast submit --gpus 0.5"),
+        ("--gres=gpu:0.5", "remove this option, and use: trimast submit --gpus 0.5"),
         ("--gpus=a100:.5", "trimast submit --gpus 0.5"),
         ("--gres=shard:2", "trimast submit --gpus 0.5"),
         ("--gres=scratch:10G", "NAME:COUNT"),
