@@ -99,3 +99,8 @@ def test_the_workers_of_an_engine_name_the_packages_that_they_share() -> None:
     provenance = master.fields["provenance"]
     assert (provenance["commit"], provenance["files"]) == (git("rev-parse", "HEAD"), {"a.txt": 3})
     assert f"pytest=={pytest.__version__}" in provenance["packages"]
+
+
+def test_the_time_limit_is_shown() -> None:
+    """The limit may come from a role or an operator, so its user does not know it otherwise."""
+    assert dict(describe_provenance({"time_limit": "4h"})) == {"limit": "4h for each attempt"}

@@ -20,6 +20,8 @@ def describe_provenance(fields: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
     if command and not fields.get("calls"):  # The command of a map only starts its worker.
         line = command if isinstance(command, str) else shlex.join(command)
         yield "command", textwrap.shorten(line, _COMMAND_CHARS_SHOWN)
+    if time_limit := fields.get("time_limit"):
+        yield "limit", f"{time_limit} for each attempt"
     if image := fields.get("image"):
         yield "image", image
     if commit := describe_commit(fields):
