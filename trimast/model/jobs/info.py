@@ -88,7 +88,8 @@ class Dependency(Value):
     number: Annotated[int | None, Since(4)] = None
 
     def __str__(self) -> str:
-        return self.job if self.number is None else f"{self.job}.{self.number}"
+        name = name_of(self.job)
+        return name if self.number is None else f"{name}.{self.number}"
 
 
 class UpdatePace(Value):

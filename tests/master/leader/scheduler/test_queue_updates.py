@@ -21,6 +21,7 @@ from trimast.master.registry.jobs.lifecycle import LONGEST_DELAY_MS
 from trimast.master.registry.jobs.records import JobState
 from trimast.master.registry.jobs.submission import ControlJob, JobAction
 from trimast.model.ids import AgentId, JobName
+from trimast.model.jobs.info import Dependency
 from trimast.model.task_lifecycle import TaskState
 
 JOB = JobName("job")
@@ -196,6 +197,10 @@ def test_a_job_can_wait_for_one_instance(
     cluster.end("array.1.0", state=result)
     assert (cluster.state(), cluster.state("array")) == (expected, JobState.RUNNING)
     assert not cluster.scheduler.waiting.watched_numbers
+
+
+def test_a_dependency_is_shown_by_its_name_instead_of_its_key() -> None:
+    assert str(Dependency(JobName("array~2"), number=0)) == "array.0"
 
 
 def test_an_instance_still_counts_after_its_failed_job_is_forgotten() -> None:
