@@ -1,11 +1,11 @@
-"""Starts tasks by fork, if their process needs setup before its program runs.
+"""Starts tasks by fork, if they need a terminal, a relay, rlimits, or a network or pid namespace.
 
 No task runs before its pid is recorded. Each child waits at a gate, a pipe shared by the whole
 batch. The launcher records the pids and only then opens the gate. If it dies before that, the gate
 closes and the children exit without running their programs.
 
-Forking copies the launcher, so the launcher must stay small and its other threads must be idle.
-Tasks that need no setup are started by `vfork.py`, which is far cheaper.
+Forking copies the launcher, so the launcher must stay small and have no other threads.
+All other tasks are started by `spawn.py`, which is far cheaper, if its trampoline can run.
 """
 
 import contextlib
@@ -18,7 +18,7 @@ from typing import Final, NoReturn
 from trimast.agent.launcher.bridge import join_bridge
 from trimast.agent.launcher.launch import ExplainedError, Launch, StartFailure, launch_of_child
 from trimast.agent.launcher.messages import Restrictions, StartTask, User
-from trimast.agent.launcher.namespaces import enter_new_namespaces
+from trimast.agent.launcher.namespaces import Mounts, enter_new_namespaces
 from trimast.agent.launcher.relay import run_behind_relay
 from trimast.agent.launcher.restrictions import (
     drop_privileges,
@@ -28,6 +28,7 @@ from trimast.agent.launcher.restrictions import (
     limit_rss,
 )
 from trimast.agent.launcher.terminal import run_in_terminal
+from trimast.agent.launcher.trampoline import NOT_STARTED
 from trimast.agent.launcher.unix_sockets import listen_on_unix_socket
 from trimast.model.jobs.start_error import StartError
 from trimast.process.user_paths import open_task_file
@@ -38,17 +39,15 @@ UMASK: Final = 0o022
 OOM_SCORE_ADJ: Final = "/proc/self/oom_score_adj"
 _TMP: Final = ("/tmp/", "/var/tmp/")
 _GO: Final = b"!"
-_NOT_STARTED: Final = 127
 
 
-class Spawner:
+class Forker:
     """Forks the processes of tasks.
 
     Args:
         boot_id: The kernel's boot id.
         enter: Moves the calling process into the named cgroup, or raises OSError.
-        can_own_shm: True if tasks can have a private /dev/shm and /tmp.
-        can_hide: True if /proc can hide other users' processes from a task.
+        choose_mounts: Returns the mounts that a task gets.
 
     Attributes:
         limits: The soft and hard limit of open files for tasks.
@@ -58,13 +57,10 @@ class Spawner:
         self,
         boot_id: str,
         enter: Callable[[str], None],
-        *,
-        can_own_shm: bool,
-        can_hide: bool,
+        choose_mounts: Callable[[StartTask], Mounts],
     ) -> None:
         self._boot_id = boot_id
-        self._can_own_shm = can_own_shm
-        self._can_hide = can_hide
+        self._choose_mounts = choose_mounts
         self._enter = enter
         self._gate = -1
         self._opener = -1
@@ -102,11 +98,7 @@ class Spawner:
         if pid == 0:
             self._run_child(order, errors_out)
         os.close(errors_out)
-        launch = launch_of_child(order, pid, self._boot_id)
-        # Its start may still fail.
-        launch.is_reported = False
-        launch.errors = errors
-        return launch
+        return launch_of_child(order, pid, self._boot_id, errors=errors)
 
     def _run_child(self, order: StartTask, errors: int) -> NoReturn:
         """Set up the forked process and exec the task's program."""
@@ -119,8 +111,8 @@ class Spawner:
             os.closerange(low + 1, high)
             os.closerange(high + 1, self.limits[1])
             if os.read(self._gate, 1) != _GO:
-                os._exit(_NOT_STARTED)
-            own_tmp = order.own_tmp if self._can_own_shm else ""
+                os._exit(NOT_STARTED)
+            mounts = self._choose_mounts(order)
             wanted = order.terminal
             # Listen before the process drops its privileges.
             served = wanted or order.streams
@@ -129,16 +121,7 @@ class Spawner:
                 listener = listen_on_unix_socket(served.socket)
             if order.bridge is not None:
                 join_bridge(order.bridge)
-            enter_new_namespaces(
-                order.restrictions.namespaces,
-                errors,
-                own_shm=order.own_shm and self._can_own_shm,
-                own_tmp=own_tmp,
-                passwd=order.passwd if self._can_own_shm else "",
-                read_only=order.read_only,
-                sandbox=order.directory if order.mounts_sandbox else "",
-                hides_others=self._can_hide and order.user is not None,
-            )
+            enter_new_namespaces(order.restrictions.namespaces, errors, mounts)
             self._set_up(order)
             if wanted is not None and listener is not None:
                 run_in_terminal((wanted.rows, wanted.columns), listener, errors)
@@ -148,18 +131,15 @@ class Spawner:
                 os.execvpe(_find_program(order), order.arguments, order.environment)
             except FileNotFoundError as error:
                 error.filename = order.program  # It was the last path that the search has tried.
-                if not own_tmp or not order.program.startswith(_TMP):
-                    raise
-                reason = "the task has a /tmp of its own, so keep the program in another directory"
-                raise ExplainedError(f"{error}: {reason}", StartError.PROGRAM_MISSING) from None
+                raise explain_missing_program(order, mounts, error) from None
         except Exception as error:
             os.write(errors, StartFailure.from_error(error).encode())
         finally:
-            os._exit(_NOT_STARTED)
+            os._exit(NOT_STARTED)
 
     def _set_up(self, order: StartTask) -> None:
         reset_oom_score(order.oom_score_adj)
-        limit_rss(0, order.rss_bytes)
+        limit_rss(order.rss_bytes)
         reset_signals()
         resource.setrlimit(resource.RLIMIT_NOFILE, self.limits)
         output = os.O_WRONLY | os.O_APPEND
@@ -167,6 +147,14 @@ class Spawner:
         _move_fd(open_task_file(order.stdout, output), 1)
         _move_fd(open_task_file(order.stderr, output), 2)
         adopt_context(order.cwd or order.directory, order.restrictions, order.user)
+
+
+def explain_missing_program(order: StartTask, mounts: Mounts, error: OSError) -> OSError:
+    """Return the error for a program that was not found."""
+    if not mounts.own_tmp or not order.program.startswith(_TMP):
+        return error
+    reason = "the task has a /tmp of its own, so keep the program in another directory"
+    return ExplainedError(f"{error}: {reason}", StartError.PROGRAM_MISSING)
 
 
 def _find_program(order: StartTask) -> str:

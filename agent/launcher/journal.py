@@ -28,7 +28,10 @@ BYTES_MAX: Final = 1024 * 1024
 
 
 class LaunchStarted(Value, tag=True):
-    """The start of a task. The fields are those of `Launch`; `pid` is 0 before the fork."""
+    """The start of a task. The fields are those of `Launch`.
+
+    Release 1.2 also wrote this record before a start, with the `pid` 0 and its own `launcher`.
+    """
 
     launch: LaunchId
     pid: int
@@ -81,30 +84,10 @@ def started_record(launch: Launch) -> Record:
         boot_id=launch.boot_id,
         directory=launch.directory,
         cgroup=launch.cgroup,
-        launcher=launch.launcher,
+        launcher="",
         has_new_cgroup=launch.has_new_cgroup,
         survives_oom=launch.survives_oom,
         shortage=launch.shortage,
-    )
-
-
-def starting_record(
-    name: LaunchId, boot_id: str, cgroup: str, launcher: str, *, survives_oom: bool = False
-) -> Record:
-    """Return the record of a task that has no pid yet; its processes are those in the cgroup.
-
-    Args:
-        launcher: The mark of the launcher that starts the task; see `mark_of`.
-    """
-    return LaunchStarted(
-        name,
-        pid=0,
-        start_ticks=0,
-        boot_id=boot_id,
-        directory="",
-        cgroup=cgroup,
-        launcher=launcher,
-        survives_oom=survives_oom,
     )
 
 
@@ -243,7 +226,7 @@ def records_of(launch: Launch) -> list[Record]:
 
 def _replay_record(launches: dict[LaunchId, Launch], record: Record) -> None:
     match record:
-        case LaunchStarted(name, pid, start_ticks, boot_id, directory, cgroup, launcher):
+        case LaunchStarted(name, pid, start_ticks, boot_id, directory, cgroup):
             launches[name] = Launch(
                 name,
                 LaunchPhase.RUNNING,
@@ -252,7 +235,6 @@ def _replay_record(launches: dict[LaunchId, Launch], record: Record) -> None:
                 boot_id=boot_id,
                 directory=directory,
                 cgroup=cgroup,
-                launcher=launcher,
                 has_new_cgroup=record.has_new_cgroup,
                 survives_oom=record.survives_oom,
                 shortage=record.shortage,

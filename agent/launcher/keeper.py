@@ -21,14 +21,12 @@ from typing import Any, Final
 from trimast.agent.launcher.__main__ import close_inherited_files, run_launcher
 from trimast.agent.launcher.cgroups.detection import leave_agent_unit
 from trimast.agent.launcher.json_codec import encode
-from trimast.agent.launcher.orphans import CHILDREN, DRAFT_SUFFIX, ORPHANS, Orphan, OrphanExit
+from trimast.agent.launcher.orphans import DRAFT_SUFFIX, ORPHANS, OrphanExit
 from trimast.agent.launcher.proc_stat import (
     FLAGS,
     GONE,
-    PARENT,
     PF_EXITING,
     SESSION,
-    START_TICKS,
     STATE,
     boot_id,
     mark_of,
@@ -90,14 +88,11 @@ def keep(launcher: int, directory: str) -> None:
             return
         assert end is not None
         if not is_dead and _is_exiting(launcher):
-            # Each thread's children are reparented when that thread exits. The list of tasks is
-            # complete only after the last thread has exited and before anything is reaped.
             last = os.waitid(os.P_PID, launcher, os.WEXITED | os.WNOWAIT)
             assert last is not None
             if last.si_code == os.CLD_EXITED and last.si_status in _CLEAN_EXITS:
                 return
             is_dead = True
-            _write(directory, f"{CHILDREN}-{mark_of(launcher)}", _children_except(launcher))
         if is_dead and end.si_pid != launcher:
             _record_exit(directory, end, is_at_shutdown=time.monotonic() < shutdown_until_s)
         # Otherwise it is the launcher, or a daemon that a task has left.
@@ -107,34 +102,10 @@ def keep(launcher: int, directory: str) -> None:
 def _is_exiting(launcher: int) -> bool:
     """Return whether the launcher is exiting.
 
-    Its tasks may be reparented before it is a zombie, but not before its threads begin to exit.
+    Its tasks may be reparented before it is a zombie, but not before it begins to exit.
     """
     stat = stat_of(launcher)
-    return stat is None or _has_exited(stat)
-
-
-def _has_exited(stat: list[bytes]) -> bool:
-    return stat[STATE] in GONE or bool(int(stat[FLAGS]) & PF_EXITING)
-
-
-def _children_except(launcher: int) -> list[Orphan]:
-    children: list[Orphan] = []
-    for name in os.listdir("/proc"):
-        if not name.isdigit() or int(name) == launcher:
-            continue
-        stat = stat_of(int(name))
-        if stat is None or int(stat[PARENT]) != os.getpid():
-            continue
-        with open(f"/proc/{name}/cgroup", encoding="utf-8", errors="replace") as file:
-            groups = {os.path.basename(line.rstrip("\n")) for line in file}
-        # Read it again: an exiting process leaves its cgroup, and a new one has no session yet.
-        stat = stat_of(int(name)) or stat
-        has_exited = _has_exited(stat)
-        if has_exited and stat[SESSION] != name.encode():
-            continue  # Not a task, but a process that a task had started.
-        start_ticks = int(stat[START_TICKS])
-        children.append(Orphan(int(name), start_ticks, not has_exited, tuple(sorted(groups))))
-    return children
+    return stat is None or stat[STATE] in GONE or bool(int(stat[FLAGS]) & PF_EXITING)
 
 
 def _record_exit(directory: str, end: Any, *, is_at_shutdown: bool) -> None:
@@ -149,7 +120,7 @@ def _record_exit(directory: str, end: Any, *, is_at_shutdown: bool) -> None:
         _write(directory, mark_of(end.si_pid), status)
 
 
-def _write(directory: str, name: str, value: OrphanExit | list[Orphan]) -> None:
+def _write(directory: str, name: str, value: OrphanExit) -> None:
     """Create a file that is complete and on disk when this returns."""
     orphans = os.path.join(directory, ORPHANS)
     path = os.path.join(orphans, name)

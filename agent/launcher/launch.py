@@ -2,9 +2,11 @@
 
 import os
 import time
-from dataclasses import dataclass, field
+from collections.abc import Callable
 from signal import SIGKILL
 from typing import Final, NamedTuple
+
+from msgspec import Struct
 
 from trimast.agent.launcher.messages import (
     NO_TOTALS,
@@ -63,8 +65,7 @@ class StartFailure(NamedTuple):
         return codes + self.reason[:1000].encode("utf-8", "replace")
 
 
-@dataclass(slots=True)
-class Launch:
+class Launch(Struct):
     """One launch of a task.
 
     Attributes:
@@ -79,13 +80,13 @@ class Launch:
         has_new_cgroup: True if it is known that no other task has run in its cgroup.
         survives_oom: See `Bounds`.
         started_s: When it started by CLOCK_BOOTTIME, or 0 if an earlier launcher started it.
-        launcher: The launcher that was about to start it, if no pid was recorded.
         memory: Limit, usage and peak in bytes after an OOM kill, otherwise empty.
         mark: The mark that the agent attached to its first signal.
         is_reported: True if the agent knows its current state. False while its start may fail.
         is_child: True if it is a child of this process, which then learns its exit status.
         handle: A pidfd that becomes readable when the process exits, or -1.
-        errors: The pipe on which a failed start reports its error, or -1 once it is closed.
+        errors: The pipe or socket on which a failed start reports its error, or -1 once closed.
+        decode_failure: Reads that report.
         order: The order that started it, or None if an earlier launcher did. It is not recorded,
             because its environment may contain secrets.
         shortage: Set if its writes may have failed because the disk was full.
@@ -103,20 +104,23 @@ class Launch:
     errno: int | None = None
     mark: str = ""
     cgroup: str = ""
-    launcher: str = ""
     memory: tuple[int | None, ...] = ()
     totals: Totals = NO_TOTALS
     has_new_cgroup: bool = False
     survives_oom: bool = False
-    started_s: float = field(default=0.0, compare=False)
+    started_s: float = 0.0
     is_paused: bool = False
     is_reported: bool = True
     is_child: bool = False
     handle: int = -1
     errors: int = -1
-    order: StartTask | None = field(default=None, compare=False, repr=False)
+    order: StartTask | None = None
     start_error: StartError | None = None
     shortage: Shortage | None = None
+    decode_failure: Callable[[bytes], StartFailure] = StartFailure.decode
+
+    def __repr__(self) -> str:
+        return f"Launch({self.name}, {self.phase})"  # The order may contain secrets.
 
     @property
     def is_live(self) -> bool:
@@ -127,8 +131,8 @@ class Launch:
         return self.name.key.framework_id == JOBS
 
 
-def launch_of_child(order: StartTask, pid: int, boot_id: str) -> Launch:
-    """Return the launch of a child that was just spawned for this order."""
+def launch_of_child(order: StartTask, pid: int, boot_id: str, *, errors: int) -> Launch:
+    """Return the launch of a child that was just created for this order, and may still fail."""
     facts = process_facts(pid)
     assert facts is not None  # Nothing else reaps our children.
     return Launch(
@@ -142,7 +146,9 @@ def launch_of_child(order: StartTask, pid: int, boot_id: str) -> Launch:
         has_new_cgroup=not order.has_used_cgroup,
         survives_oom=order.survives_oom,
         started_s=time.clock_gettime(time.CLOCK_BOOTTIME),
+        is_reported=False,
         is_child=True,
+        errors=errors,
         handle=pidfd_open(pid),
         order=order,
     )

@@ -16,11 +16,19 @@ import sys
 from collections.abc import Iterable
 from typing import Final, NoReturn
 
+from msgspec.structs import replace
+
+from trimast.model.value import Value
 from trimast.process.user_paths import open_directory
 
 FIXED_SANDBOX: Final = "/run/trimast-sandbox"
 """Where a task with `StartTask.mounts_sandbox` sees its sandbox. On the host, it is empty."""
-_FLAGS: Final = {"mount": 0x00020000, "ipc": 0x08000000, "pid": 0x20000000, "net": 0x40000000}
+NAMESPACE_FLAGS: Final = {
+    "mount": 0x00020000,
+    "ipc": 0x08000000,
+    "pid": 0x20000000,
+    "net": 0x40000000,
+}
 _KINDS: Final = ("ipc", "uts", "net", "mnt", "pid", "user")
 """The namespace names in /proc.
 
@@ -61,52 +69,65 @@ _MOUNT = _LIBC.mount
 _UNSHARE = _LIBC.unshare
 
 
-def enter_new_namespaces(
-    names: Iterable[str],
-    errors: int,
-    *,
-    own_shm: bool = False,
-    own_tmp: str = "",
-    passwd: str = "",
-    read_only: tuple[str, ...] = (),
-    sandbox: str = "",
-    hides_others: bool = False,
-) -> None:
-    """Create namespaces, and return in the process that becomes the task. Raises OSError.
+class Mounts(Value):
+    """The mounts in which a task differs from the host.
 
-    Args:
-        errors: The error pipe. The other processes close it, so that the launcher sees it close
-            when the task's program starts.
-        own_shm: See `shared_memory.py`.
+    Attributes:
+        own_shm: See `mount_namespaces.py`.
         own_tmp: A directory to mount as /tmp and /var/tmp, or "" to use the host's.
         passwd: A file to mount as /etc/passwd, or "" to use the host's.
         read_only: Directories to mount read-only, whose paths no user can replace.
         sandbox: A directory to mount on `FIXED_SANDBOX`, or "" for none.
         hides_others: True to hide the processes of other users in /proc.
     """
+
+    own_shm: bool = False
+    own_tmp: str = ""
+    passwd: str = ""
+    read_only: tuple[str, ...] = ()
+    sandbox: str = ""
+    hides_others: bool = False
+
+
+NO_MOUNTS: Final = Mounts()
+
+
+def enter_new_namespaces(names: Iterable[str], errors: int, mounts: Mounts) -> None:
+    """Create namespaces, and return in the process that becomes the task. Raises OSError.
+
+    Args:
+        errors: The error pipe. The other processes close it, so that the launcher sees it close
+            when the task's program starts.
+    """
     wanted = set(names)
-    if own_shm or own_tmp or passwd or read_only or sandbox or hides_others or "pid" in wanted:
-        wanted.add("mount")
-    if not wanted:
-        return
-    _unshare(wanted)
+    if wanted:
+        _unshare(wanted)
     if "net" in wanted:
         _start_loopback()
-    for directory in read_only:
-        _mount_read_only(os.fsencode(directory))
-    if sandbox:
-        _mount(os.fsencode(sandbox), FIXED_SANDBOX.encode(), None, _MS_BIND)
-    if passwd:
-        _mount(os.fsencode(passwd), b"/etc/passwd", None, _MS_BIND)
-    if own_shm:
-        _mount_shm()
-    if own_tmp:
-        _mount_tmp(own_tmp)
     if "pid" in wanted:
+        # Its own /proc has no processes of others.
+        enter_new_mounts(replace(mounts, hides_others=False))
         fork_inside(errors)
         fork_inside(errors)
         _mount_proc()
-    elif hides_others:
+    elif mounts != NO_MOUNTS:
+        enter_new_mounts(mounts)
+
+
+def enter_new_mounts(mounts: Mounts) -> None:
+    """Move this process into a new mount namespace. Raises OSError."""
+    _unshare({"mount"})
+    for directory in mounts.read_only:
+        _mount_read_only(os.fsencode(directory))
+    if mounts.sandbox:
+        _mount(os.fsencode(mounts.sandbox), FIXED_SANDBOX.encode(), None, _MS_BIND)
+    if mounts.passwd:
+        _mount(os.fsencode(mounts.passwd), b"/etc/passwd", None, _MS_BIND)
+    if mounts.own_shm:
+        _mount_shm()
+    if mounts.own_tmp:
+        _mount_tmp(mounts.own_tmp)
+    if mounts.hides_others:
         _mount_proc(_ONLY_OWN)
 
 
@@ -120,18 +141,6 @@ def enter_new_network(resolvers: str) -> None:
     _start_loopback()
     if resolvers:
         _mount(resolvers.encode(), b"/etc/resolv.conf", None, _MS_BIND)
-
-
-def enter_own_shm() -> None:
-    """Give the calling thread, and its later children, a /dev/shm of their own. Raises OSError."""
-    _unshare({"mount"})
-    _mount_shm()
-
-
-def hide_others() -> None:
-    """Give the calling thread a /proc without processes of other users. Raises OSError."""
-    _unshare({"mount"})
-    _mount_proc(_ONLY_OWN)
 
 
 def return_to(namespace: int) -> None:
@@ -258,7 +267,7 @@ def _start_loopback() -> None:
 
 
 def _unshare(names: set[str]) -> None:
-    if _UNSHARE(sum(_FLAGS[name] for name in names)) != 0:
+    if _UNSHARE(sum(NAMESPACE_FLAGS[name] for name in names)) != 0:
         _fail(f"namespaces ({', '.join(sorted(names))})")
     if "mount" in names:
         _mount(b"none", b"/", None, _MS_REC_SLAVE)
@@ -275,10 +284,12 @@ def _mount_tmp(directory: str) -> None:
     Symlinks are not followed, since the task's user could point one at a path it may not access.
     """
     file = open_directory(directory)
-    for target in (b"/tmp", b"/var/tmp"):
-        if os.path.isdir(target):
-            _mount(f"/proc/self/fd/{file}".encode(), target, None, _MS_BIND)
-    os.close(file)
+    try:
+        for target in (b"/tmp", b"/var/tmp"):
+            if os.path.isdir(target):
+                _mount(f"/proc/self/fd/{file}".encode(), target, None, _MS_BIND)
+    finally:
+        os.close(file)
 
 
 def _mount_read_only(directory: bytes) -> None:

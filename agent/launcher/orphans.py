@@ -18,11 +18,8 @@ from trimast.model.value import Value
 
 ORPHANS: Final = "orphans"
 """The subdirectory with a file for each task that exited while it had no launcher."""
-CHILDREN: Final = "children-of"
-"""The prefix of the files that list the children of a launcher that died."""
 DRAFT_SUFFIX: Final = ".new"
 """Ends the name of a file while the keeper writes it."""
-NEVER_SPAWNED: Final = (0, 0)
 REAPED_WITHIN_S: Final = 5.0
 """How long to wait for a process to be reaped. Without a keeper, it may never be."""
 
@@ -41,17 +38,7 @@ class OrphanExit(Value):
     exited_s: float = 0.0
 
 
-class Orphan(Value):
-    """A child process that a launcher left when it died."""
-
-    pid: int
-    start_ticks: int
-    is_alive: bool
-    cgroups: tuple[str, ...]
-
-
 _EXIT: Final = Decoder[OrphanExit](OrphanExit)
-_CHILDREN: Final = Decoder[list[Orphan]](list[Orphan])
 
 
 class Orphans:
@@ -78,44 +65,6 @@ class Orphans:
         if status.boot_id != launch.boot_id:
             return None
         return status
-
-    def find_child(self, launch: Launch, known: Iterable[Launch]) -> tuple[int, int] | None:
-        """Find the pid and start time of a task whose launcher died before recording them.
-
-        Returns:
-            The pair, NEVER_SPAWNED if there was no such process, or None if that is unknown.
-        """
-        children = self._children_of(launch.launcher)
-        if children is None:
-            return None
-        of_task = [
-            (child.start_ticks, child.pid) for child in children if launch.cgroup in child.cgroups
-        ]
-        if of_task:
-            start, pid = min(of_task)  # The oldest process is the main process.
-            return pid, start
-        # The kernel does not report the cgroup of an exited process. But starts are recorded one at
-        # a time, so this task is the youngest and the only task without a record. Any other
-        # unrecorded processes are daemons of tasks, which the keeper was about to reap.
-        same_boot = [other for other in known if other.boot_id == launch.boot_id]
-        recorded = {(other.start_ticks, other.pid) for other in same_boot}
-        exited = {(child.start_ticks, child.pid) for child in children if not child.is_alive}
-        unknown = exited - recorded
-        if not unknown:
-            return NEVER_SPAWNED
-        start, pid = max(unknown)
-        if len(unknown) == 1 and (start, pid) > max(recorded):
-            return pid, start
-        return None
-
-    def _children_of(self, launcher: str) -> list[Orphan] | None:
-        """Return the children of a dead launcher, or None if it had no keeper."""
-        path = os.path.join(self._directory, f"{CHILDREN}-{launcher}")
-        try:
-            with open(path, "rb") as file:
-                return _CHILDREN.decode(file.read())
-        except (OSError, DecodeError):
-            return None
 
     def forget(self, launch: Launch) -> None:
         """Remove a task's file once its exit is in the journal."""

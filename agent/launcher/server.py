@@ -24,7 +24,7 @@ from trimast.agent.launcher.supervisor import Supervisor
 from trimast.agent.launcher.task_cgroups import TaskCgroups
 from trimast.agent.launcher.unix_sockets import shorten_socket_path
 from trimast.agent.launcher.wire import ORDERS, SOCKET_NAME, FrameReader, to_frame
-from trimast.model.ids import LaunchId
+from trimast.model.ids import JOBS, LaunchId
 
 RETRY_S: Final = 0.005
 """How often to check whether cgroups are empty: cgroup v1 sends no event for that."""
@@ -97,6 +97,7 @@ class Launcher:
             self._flush()
         self._send_due(math.inf)
         self._flush()
+        self._supervisor.remove_free_slots()
         self._cgroups.close()
         if self._agent is not None:
             self._agent.close()
@@ -265,7 +266,6 @@ class Launcher:
         if known is None and self._shutdown_deadline_s is None:
             self._enqueue_start(order)
         elif known is not None and known.is_reported:
-            self._supervisor.finish_start(known, order)
             self._send(report_of(known))
 
     def _enqueue_start(self, order: msg.StartTask) -> None:
@@ -306,7 +306,8 @@ class Launcher:
             self._outbox.record_successor(order.predecessor, order.launch)
         # Record first: a reused cgroup must not have two live launches in the journal.
         self._supervisor.record_exits()
-        self._supervisor.start_next(due)
+        if due:
+            self._supervisor.start_all(due)
         self._revoke(revoked)
 
     def _revoke(self, launches: list[LaunchId]) -> None:
@@ -322,6 +323,9 @@ class Launcher:
             if order.launch not in self._supervisor.launches
         }
         del self._to_start[:BATCH_MAX]
+        for name in orders:
+            if name.key.framework_id == JOBS:
+                self._outbox.record_start(name)
         if orders:
             self._supervisor.start_all(list(orders.values()))
 
@@ -439,10 +443,10 @@ class AgentConnection:
         self.connection.close()
 
 
-# Non-urgent reports are delayed, so that many share one fsync and one wakeup of the agent. A report
-# is not urgent if a prefetched task has already taken over, because no core is idle meanwhile. If
-# such a task exits quickly, its exit report replaces its start report. All other reports are sent
-# immediately.
+# Non-urgent reports are delayed, so that many share one fsync and one wakeup of the agent. An exit
+# is not urgent if a prefetched task has already taken over, because no core is idle meanwhile. Nor
+# is the start of a job's task: if it exits quickly, its exit report replaces its start report,
+# which saves the masters a commit. All other reports are sent immediately.
 
 DELAY_S: Final = 0.02
 
@@ -456,6 +460,10 @@ class Outbox:
         """The delayed start reports and their due times by launch, earliest first."""
         self._may_wait: set[tuple[LaunchId, LaunchPhase]] = set()
         self._due_s = 0.0
+
+    def record_start(self, launch: LaunchId) -> None:
+        """Record that a launch is about to start, and that its report may be delayed."""
+        self._may_wait.add((launch, LaunchPhase.RUNNING))
 
     def record_successor(self, ended: LaunchId, successor: LaunchId) -> None:
         """Record that `successor` is about to replace `ended`, so their reports may be delayed."""

@@ -1,29 +1,22 @@
 """Starts task processes in their cgroups, and records each before its program runs."""
 
 import os
-import signal
-import time
-from dataclasses import dataclass
-from typing import Final
 
-from msgspec.structs import replace
-
-from trimast.agent.launcher.fork import Spawner, is_protected_from_oom
-from trimast.agent.launcher.journal import Journal, started_record, starting_record
+from trimast.agent.launcher.fork import Forker, is_protected_from_oom
+from trimast.agent.launcher.journal import Journal, started_record
 from trimast.agent.launcher.launch import Launch, StartFailure
 from trimast.agent.launcher.log import log
 from trimast.agent.launcher.messages import LaunchPhase, StartTask
-from trimast.agent.launcher.namespaces import FIXED_SANDBOX, hide_others
-from trimast.agent.launcher.proc_stat import boot_id, mark_of
-from trimast.agent.launcher.shared_memory import PrivateShm, try_in_child
+from trimast.agent.launcher.mount_namespaces import MountNamespaces
+from trimast.agent.launcher.namespaces import FIXED_SANDBOX
+from trimast.agent.launcher.proc_stat import boot_id
+from trimast.agent.launcher.slots import Slots
+from trimast.agent.launcher.spawn import Plan, Spawner
 from trimast.agent.launcher.task_cgroups import TaskCgroups
-from trimast.agent.launcher.vfork import Vforker, can_vfork
-from trimast.model.ids import LaunchId
-from trimast.model.jobs.start_error import StartError
 
 
 class Starter:
-    """Starts tasks by fork or vfork.
+    """Starts tasks through the trampoline, or else by fork.
 
     Attributes:
         slots: The reusable slots of the tasks that it has started.
@@ -32,105 +25,82 @@ class Starter:
     def __init__(self, journal: Journal, cgroups: TaskCgroups) -> None:
         self._journal = journal
         self._cgroups = cgroups
-        self._boot_id = boot_id()
-        self._mark = mark_of(os.getpid())
-        if (own_shm := PrivateShm()).error:
-            log("shm_not_isolated", reason=own_shm.error)
-        self.can_mount = not own_shm.error
+        self._namespaces = MountNamespaces()
+        self.can_mount = self._namespaces.can_mount
         self.can_mount_sandbox = self.can_mount and _create_mount_point()
-        self.slots = Slots(cgroups, own_shm)
-        hide_error = try_in_child(hide_others)
-        if hide_error:
-            log("other_users_visible", reason=hide_error)
-        self._spawner = Spawner(
-            self._boot_id,
-            enter=cgroups.enter,
-            can_own_shm=not own_shm.error,
-            can_hide=not hide_error,
-        )
-        self._vforker = Vforker(
-            boot_id=self._boot_id,
-            limits=self._spawner.limits,
-            enter=cgroups.enter,
-            leave=cgroups.leave,
-            on_left=self._limit_cpu,
-            own_shm=own_shm,
-            on_start=self._record_starting,
-            on_started=self._record_started,
-        )
+        self.slots = Slots(cgroups, self._namespaces)
+        self._forker = Forker(boot_id(), cgroups.enter, self._namespaces.choose_mounts)
+        self._spawner: Spawner | None = None
+        try:
+            self._spawner = Spawner(journal.directory, boot_id(), self._forker.limits)
+        except OSError as error:
+            log("tasks_are_forked", reason=str(error))
 
     def start_all(self, orders: list[StartTask]) -> list[Launch]:
-        """Return a launch for each order, in phase FAILED if no process was started."""
+        """Return a launch for each order, in phase FAILED if no process was started.
+
+        Raises:
+            OSError: The journal cannot be written.
+        """
         is_protected = is_protected_from_oom()
-        to_vfork: list[StartTask] = []
+        launches: list[Launch] = []
         to_fork: list[StartTask] = []
-        failed: dict[LaunchId, StartFailure] = {}
         for order in orders:
-            if order.read_only and not self.can_mount:
-                order = replace(order, read_only=())
-            is_vforked = not is_protected and can_vfork(order)
             try:
-                order = self.slots.place(order, is_entered=is_vforked)
+                order = self.slots.place(order)
             except (OSError, ValueError) as error:
-                failed[order.launch] = StartFailure.from_error(
-                    error, "its cgroup cannot be created: "
-                )
+                failure = StartFailure.from_error(error, "its cgroup cannot be created: ")
+                launches.append(_failed_launch(order, failure))
                 continue
-            if is_vforked:
-                to_vfork.append(order)
+            if plan := self._plan(order, is_protected=is_protected):
+                launches.append(self._spawn(order, plan))
             else:
                 to_fork.append(order)
-        launches, not_vforked = self._vforker.start_all(to_vfork)
-        failed |= not_vforked
+        return launches + self._fork_all(to_fork)
+
+    def _plan(self, order: StartTask, *, is_protected: bool) -> Plan | None:
+        if self._spawner is None or not self._namespaces.can_prepare(order):
+            return None
+        entries = self._cgroups.list_entries(order.cgroup)
+        return self._spawner.plan(order, entries, resets_oom_score=is_protected)
+
+    def _spawn(self, order: StartTask, plan: Plan) -> Launch:
+        assert self._spawner is not None
         try:
-            launches += self._fork_all(to_fork)
-        except CannotFork as error:
-            failed |= {order.launch: StartFailure.from_error(error) for order in to_fork}
-        self._cgroups.discard(order for order in to_vfork + to_fork if order.launch in failed)
-        for name, (reason, errno, start_error) in failed.items():
-            log("start_failed", launch=name, reason=reason)
-            self.slots.give_up(name)
-            launches.append(
-                Launch(
-                    name, LaunchPhase.FAILED, reason=reason, errno=errno, start_error=start_error
-                )
-            )
-        return launches
-
-    def _record_starting(self, order: StartTask) -> None:
-        """Record one start at a time, so that a crash leaves at most one task in doubt."""
-        record = starting_record(
-            order.launch, self._boot_id, order.cgroup, self._mark, survives_oom=order.survives_oom
-        )
-        self._journal.append([record])
-
-    def _record_started(self, launch: Launch) -> None:
+            with self._namespaces.prepare(order, has_slot=order.launch in self.slots) as mounts:
+                launch = self._spawner.spawn(order, plan, mounts)
+        except (OSError, ValueError) as error:
+            return self._give_up(order, error)
+        # The steps follow only after this: no task runs whose pid is not recorded.
         self._journal.append([started_record(launch)])
-
-    def _limit_cpu(self, launch: Launch, order: StartTask) -> None:
-        try:
-            self._cgroups.limit_cpu(order)
-        except OSError as error:
-            # Without its limits it could take the CPU from other tasks.
-            launch.reason = f"its CPU cannot be limited: {error}"
-            launch.errno = error.errno or 0
-            launch.start_error = StartError.OTHER
-            launch.is_reported = False
-            self.slots.give_up(launch.name)
-            self._cgroups.signal(launch, signal.SIGKILL)
+        self._spawner.release(launch, plan)
+        return launch
 
     def _fork_all(self, orders: list[StartTask]) -> list[Launch]:
-        """Fork and record a batch. Raise CannotFork, or OSError if the journal write fails."""
         if not orders:
             return []
         try:
-            launches = self._spawner.fork_all(orders)
+            launches = self._forker.fork_all(orders)
         except OSError as error:
-            raise CannotFork(error.errno, error.strerror) from error
+            return [self._give_up(order, error) for order in orders]
         # The gate opens only after this: no task runs whose pid is not recorded.
         self._journal.append([started_record(launch) for launch in launches])
-        self._spawner.open_gate(len(launches))
+        self._forker.open_gate(len(launches))
         return launches
+
+    def _give_up(self, order: StartTask, error: Exception) -> Launch:
+        """Remove the cgroup of a task that has no process, and return its launch."""
+        self.slots.give_up(order.launch)
+        self._cgroups.discard(order)
+        return _failed_launch(order, StartFailure.from_error(error))
+
+
+def _failed_launch(order: StartTask, failure: StartFailure) -> Launch:
+    reason, errno, start_error = failure
+    log("start_failed", launch=order.launch, reason=reason)
+    return Launch(
+        order.launch, LaunchPhase.FAILED, reason=reason, errno=errno, start_error=start_error
+    )
 
 
 def _create_mount_point() -> bool:
@@ -141,91 +111,3 @@ def _create_mount_point() -> bool:
         log("checkpoint_paths_vary", reason=str(error))
         return False
     return True
-
-
-class CannotFork(OSError):
-    """No task of a batch runs, and none will."""
-
-
-# Slots. A prefetched task reuses the cgroup and /dev/shm of its predecessor, because creating and
-# removing them takes the kernel as long as running a short program. They are reused only after a
-# successful task that left nothing behind, and only by a task with the same user and limits. See
-# docs/decisions/0008-a-cgroup-a-task.md.
-
-AGE_MAX_S: Final = 5.0
-"""The age after which a slot is not reused.
-
-This bounds how much earlier usage the figures of a running task include.
-"""
-LEFT_BYTES_MAX: Final = 2 * 1024 * 1024
-"""Memory that earlier tasks may have left in the cgroup: mostly cached files."""
-
-
-@dataclass(slots=True)
-class _Slot:
-    first: StartTask
-    until_s: float
-
-    def is_compatible(self, order: StartTask) -> bool:
-        first = self.first
-        is_alike = (first.user, first.restrictions) == (order.user, order.restrictions)
-        return is_alike and first.bounds == order.bounds
-
-
-class Slots:
-    """The reusable slots. Only prefetched launches get one, since others rarely have successors."""
-
-    def __init__(self, cgroups: TaskCgroups, own_shm: PrivateShm) -> None:
-        self._cgroups = cgroups
-        self._own_shm = own_shm
-        self._used: dict[LaunchId, _Slot] = {}
-        self._free: dict[LaunchId, _Slot] = {}
-        """The free slots, keyed by the launch that last ran in each."""
-
-    def place(self, order: StartTask, *, is_entered: bool) -> StartTask:
-        """Provide a cgroup, and return the order with its name. Raises OSError, ValueError.
-
-        Args:
-            is_entered: See `TaskCgroups.create`.
-        """
-        predecessor = order.predecessor
-        slot = None if predecessor is None else self._free.get(predecessor)
-        if predecessor is not None and slot is not None and slot.is_compatible(order):
-            order = replace(order, cgroup=slot.first.cgroup, has_used_cgroup=True)
-            self._cgroups.meter.reset(order.cgroup)
-            if is_entered:
-                self._cgroups.unlimit_cpu(order)
-            self._used[order.launch] = self._free.pop(predecessor)
-            return order
-        self._cgroups.create(order, is_entered=is_entered)
-        if order.predecessor and order.cgroup:
-            self._used[order.launch] = _Slot(order, time.monotonic() + AGE_MAX_S)
-        return order
-
-    def keep(self, launch: Launch) -> bool:
-        """Try to keep the slot of a task whose main process has exited but is not reaped.
-
-        Returns:
-            True if nothing else remains of the task. The slot is then free until `remove_free`.
-        """
-        slot = self._used.get(launch.name)
-        if slot is None:
-            return False
-        if time.monotonic() > slot.until_s or not self._cgroups.is_clean(launch, LEFT_BYTES_MAX):
-            self.give_up(launch.name)
-            return False
-        self._free[launch.name] = self._used.pop(launch.name)
-        return True
-
-    def give_up(self, launch: LaunchId) -> None:
-        """Prevent the reuse of a launch's slot, which is then removed with the task."""
-        slot = self._used.pop(launch, None)
-        if slot is not None:
-            self._own_shm.release(slot.first.cgroup)
-
-    def remove_free(self) -> None:
-        """Remove the slots that no task has reused."""
-        while self._free:
-            _, slot = self._free.popitem()
-            self._own_shm.release(slot.first.cgroup)
-            self._cgroups.remove_empty(slot.first.cgroup)

@@ -5,6 +5,7 @@ the agent learns of it.
 """
 
 import contextlib
+import math
 import os
 import selectors
 import signal
@@ -26,14 +27,13 @@ from trimast.agent.launcher.launch import (
     LAUNCHER_DIED,
     MACHINE_RESTARTED,
     Launch,
-    StartFailure,
     is_same_process,
     report_of,
 )
 from trimast.agent.launcher.log import log
 from trimast.agent.launcher.messages import LaunchPhase, SignalTask, StartTask, TaskReport
 from trimast.agent.launcher.oom_kills import OomKillCounter
-from trimast.agent.launcher.orphans import NEVER_SPAWNED, OrphanExit, Orphans
+from trimast.agent.launcher.orphans import OrphanExit, Orphans
 from trimast.agent.launcher.proc_stat import boot_id
 from trimast.agent.launcher.processes import (
     has_in_environment,
@@ -48,6 +48,7 @@ from trimast.agent.launcher.task_cgroups import TaskCgroups
 from trimast.model.ids import LaunchId
 
 LINGER_POLL_S: Final = 0.02
+_FAILURE_BYTES_MAX: Final = 64 * 1024
 
 
 class Supervisor:
@@ -98,6 +99,8 @@ class Supervisor:
         """When `check_running` is due by the monotonic clock, or None if no task needs it."""
         if self._lingering or any(stop.has_waiting for stop in self._stops.values()):
             return time.monotonic() + LINGER_POLL_S
+        if self._slots.due_s is not None and not self.live:
+            return self._slots.due_s
         if self.live and self._cgroups.kind != PROCESS:
             return self._oom_kills.due_s
         return None
@@ -110,29 +113,13 @@ class Supervisor:
         for launch in list(self.launches.values()):
             if last_in[launch.cgroup] is not launch:
                 launch.cgroup = ""  # It was reused, even if the exit record is damaged.
-            was_spawned = launch.is_live and (launch.pid or self._was_spawned(launch))
-            launch.cgroup = self._cgroups.existing(launch.cgroup)  # `_was_spawned` needs the name.
-            if was_spawned:
+            launch.cgroup = self._cgroups.existing(launch.cgroup)
+            if launch.is_live:
                 launch.phase = LaunchPhase.VANISHED
                 self._watch(launch)
         self.kill_leftovers()
         self.read_exits()
         self.record_exits()
-
-    def _was_spawned(self, launch: Launch) -> bool:
-        """Return whether a task may have run although its launcher died while starting it.
-
-        If it certainly never ran, the launch is forgotten so that the agent can still start it.
-        """
-        child = self._orphans.find_child(launch, self.launches.values())
-        if child is NEVER_SPAWNED:
-            del self.launches[launch.name]
-            self._journal.append([LaunchForgotten(launch.name)])
-            return False
-        if child is not None:
-            launch.pid, launch.start_ticks = child
-            self._journal.append([started_record(launch)])
-        return True
 
     def adopt(self, launch: Launch) -> None:
         """Watch a task that only the agent has a record of."""
@@ -142,18 +129,6 @@ class Supervisor:
         self.launches[launch.name] = launch
         self._journal.append([started_record(launch)])
         self._watch(launch)
-
-    def finish_start(self, launch: Launch, order: StartTask) -> None:
-        """Apply the CPU limit of a launch whose start the agent has requested again.
-
-        The agent got no start report, so an earlier launcher may have died before it limited the
-        CPU; see `TaskCgroups.create`.
-        """
-        if launch.is_live and launch.cgroup and not launch.is_child:
-            try:
-                self._cgroups.limit_cpu(replace(order, cgroup=launch.cgroup))
-            except (OSError, ValueError) as error:
-                log("cpu_not_limited", launch=launch.name, error=str(error))
 
     def _watch(self, launch: Launch) -> None:
         """Watch a process that is not our child, if it still exists."""
@@ -270,6 +245,7 @@ class Supervisor:
 
     def remove_unknown(self) -> None:
         """Remove cgroups and files that belong to no launch."""
+        self.remove_free_slots()
         known = {
             launch.cgroup
             for launch in self.launches.values()
@@ -277,6 +253,9 @@ class Supervisor:
         }
         self._cgroups.remove_unknown(known)
         self._orphans.remove_unknown(self.launches.values())
+
+    def remove_free_slots(self) -> None:
+        self._slots.remove_free(math.inf)
 
     def forget(self, names: Iterable[LaunchId]) -> None:
         records: list[Record] = []
@@ -298,12 +277,6 @@ class Supervisor:
 
     # Starting.
 
-    def start_next(self, orders: list[StartTask]) -> None:
-        """Start the successors of the tasks whose exits were just recorded."""
-        if orders:
-            self.start_all(orders)
-        self._slots.remove_free()
-
     def start_all(self, orders: list[StartTask]) -> None:
         for launch in self._starter.start_all(orders):
             self.launches[launch.name] = launch
@@ -312,10 +285,7 @@ class Supervisor:
                 continue
             self.live += 1
             self._selector.register(launch.handle, selectors.EVENT_READ, launch)
-            if launch.errors != -1:
-                self._selector.register(launch.errors, selectors.EVENT_READ, launch)
-            elif launch.is_reported:
-                self._send(report_of(launch))
+            self._selector.register(launch.errors, selectors.EVENT_READ, launch)
 
     # Exits.
 
@@ -339,6 +309,7 @@ class Supervisor:
 
     def check_running(self) -> None:
         """Handle what no file descriptor reports: kills for memory, and the exits of children."""
+        self._slots.remove_free(time.monotonic())
         if self.live and self._cgroups.kind != PROCESS and self._oom_kills.has_changed():
             self._kill_partial_tasks()
         for stop in self._stops.values():
@@ -364,14 +335,15 @@ class Supervisor:
     def _read_errors(self, launch: Launch) -> None:
         """Read the error pipe, which closes without data when the program starts."""
         try:
-            failure = os.read(launch.errors, 4096)
-        except BlockingIOError:
+            failure = os.read(launch.errors, _FAILURE_BYTES_MAX)
+        except (BlockingIOError, ConnectionResetError):  # The process was killed.
             failure = b""
         self._selector.unregister(launch.errors)
         os.close(launch.errors)
         launch.errors = -1
         if failure:
-            launch.reason, launch.errno, launch.start_error = StartFailure.decode(failure)
+            launch.reason, launch.errno, launch.start_error = launch.decode_failure(failure)
+            log("start_failed", launch=launch.name, reason=launch.reason)
         if launch.reason:
             return  # The process exits by itself, and is then reported as FAILED.
         launch.is_reported = True

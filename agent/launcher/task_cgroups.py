@@ -1,15 +1,14 @@
 """Gives each launch a cgroup of its own, and makes sure that nothing of it remains afterwards.
 
-A task is in its cgroup before it runs, and has finished when the cgroup is empty. Only then may its
-prefetched successor reuse that cgroup.
+A task is in its cgroup before it runs, and has finished when the cgroup is empty. Only then may
+another task reuse that cgroup.
 """
 
 import os
 import signal
-from collections.abc import Iterable
 from typing import Final
 
-from trimast.agent.launcher.cgroups.files import kill_listed
+from trimast.agent.launcher.cgroups.files import kill_listed, write
 from trimast.agent.launcher.cgroups.interface import LAUNCHER, Bounds, Groups, Usage
 from trimast.agent.launcher.launch import Launch
 from trimast.agent.launcher.log import log
@@ -76,33 +75,27 @@ class TaskCgroups:
         except OSError:
             return False
 
-    def create(self, order: StartTask, *, is_entered: bool = False) -> None:
-        """Create the order's cgroup, if it names one. Raises OSError, ValueError.
-
-        Args:
-            is_entered: True if a launcher thread will enter the cgroup. `limit_cpu` then sets the
-                CPU limits later, so that the launcher is not throttled to the task's share.
-        """
+    def create(self, order: StartTask) -> None:
+        """Create the order's cgroup, if it names one. Raises OSError, ValueError."""
         if order.cgroup:
             _check_name(order.cgroup)
-            self._groups.make(order.cgroup, _bounds_of(order), with_cpu=not is_entered)
+            self._groups.make(order.cgroup, _bounds_of(order))
 
     def enter(self, name: str) -> None:
-        """Move the calling process (in v1, the calling thread) into a cgroup. Raises OSError."""
-        if name:
-            self._groups.enter(name)
+        """Move the calling process into a cgroup, if it names one. Raises OSError."""
+        for path in self.list_entries(name):
+            write(None, path, b"0")
 
-    def leave(self) -> None:
-        """Move the calling thread back to the launcher's own cgroup. Raises OSError."""
-        self._groups.enter(LAUNCHER)
+    def list_entries(self, name: str) -> list[str]:
+        """Return the result of `Groups.list_entries`, or [] without a name."""
+        return self._groups.list_entries(name) if name else []
 
-    def limit_cpu(self, order: StartTask) -> None:
-        """Apply the order's CPU limits. Raises OSError."""
-        self._groups.bound_cpu(order.cgroup, _bounds_of(order))
-
-    def unlimit_cpu(self, order: StartTask) -> None:
-        """Undo `limit_cpu`. Raises OSError."""
-        self._groups.unbound_cpu(order.cgroup, _bounds_of(order))
+    def try_to_resize(self, name: str, bounds: Bounds) -> bool:
+        """Return the result of `Groups.resize`, or False if it fails."""
+        try:
+            return self._groups.resize(name, bounds)
+        except OSError:
+            return False
 
     def is_clean(self, launch: Launch, mem_bytes_max: int) -> bool:
         """Return the result of `Groups.is_clean`, or False if it fails."""
@@ -116,9 +109,10 @@ class TaskCgroups:
         if not self._groups.remove(name):
             self._to_remove.add(name)
 
-    def discard(self, orders: Iterable[StartTask]) -> None:
-        """Remove the cgroups of tasks that could not be started."""
-        self._to_remove.update(order.cgroup for order in orders if order.cgroup)
+    def discard(self, order: StartTask) -> None:
+        """Remove the cgroup of a task that could not be started."""
+        if order.cgroup:
+            self._to_remove.add(order.cgroup)
 
     def kill_remaining(self, launch: Launch) -> bool:
         """Kill a task's remaining processes and remove its cgroup. Return False to be retried."""
@@ -151,7 +145,7 @@ class TaskCgroups:
                 pidfd_send_signal(launch.handle, number)
             self._groups.kill_all(launch.cgroup)
             return True
-        kill_listed(lambda: self._groups.members(launch.cgroup), number)
+        kill_listed(lambda: self.list_processes(launch), number)
         if launch.is_paused:
             # A frozen process cannot handle the signal.
             self.pause(launch, paused=False)
@@ -161,10 +155,12 @@ class TaskCgroups:
         """Return the processes of a task: its cgroup, or its process group with all descendants."""
         if not launch.cgroup:
             return [pid for member in list_group(launch.pid) for pid in list_tree(member)]
+        # A process that is starting may still be on its way into the cgroup.
+        starting = [launch.pid] if launch.errors != -1 else []
         try:
-            return self._groups.members(launch.cgroup)
+            return list({*self._groups.members(launch.cgroup), *starting})
         except OSError:
-            return []
+            return starting
 
     def resize(self, launch: Launch, bounds: Bounds) -> bool:
         """Change a task's limits, or return False if it uses too much memory. Raises OSError."""

@@ -23,7 +23,8 @@ REVIEWED: Final = {
         launcher/fork:reset_oom_score launcher/fork:is_protected_from_oom launcher/log
         launcher/meter launcher/namespaces:__init__ launcher/oom_kills launcher/orphans
         launcher/proc_stat launcher/processes launcher/restrictions launcher/server
-        launcher/shared_memory launcher/task_cgroups launcher/unix_sockets launcher/vfork:__init__
+        launcher/mount_namespaces launcher/task_cgroups launcher/unix_sockets
+        launcher/spawn:__init__ launcher/trampoline:is_trampoline
         launcher/stop:_read_program launcher/starter:_create_mount_point
         results/syncfs runtime/task_ports
         runtime/bridge runtime/gpu_monitor runtime/isolation runtime/launcher_link

@@ -106,7 +106,7 @@ def test_a_launcher_finds_the_tasks_of_its_predecessor(tmp_path: Path, version: 
     assert (killed.phase, killed.signal, killed.mark) == (LaunchPhase.ENDED, 9, "kill")
     assert killed.memory == (None, 2, 3)
     assert killed.totals == Totals(run_ms=4, peak_bytes=5, cpu_ms=6)
-    assert (starting.pid, starting.cgroup, starting.launcher) == (0, "starting.0.0", "99-4000")
+    assert (starting.pid, starting.cgroup) == (0, "starting.0.0")
 
 
 @pytest.mark.parametrize("version", TOO_OLD)

@@ -249,14 +249,19 @@ def _check(result: int) -> int:
     return result
 
 
-def _strings(texts: Sequence[str]) -> ctypes.Array[ctypes.c_char_p]:
-    """Return a C array of the strings. Raise ValueError if one contains a null byte."""
-    encoded: list[bytes] = []
-    if texts:
-        encoded = os.fsencode("\0".join(texts)).split(b"\0")
+def encode_strings(texts: Sequence[str]) -> list[bytes]:
+    """Return strings as the kernel takes them. Raise ValueError if one contains a null byte."""
+    if not texts:
+        return []
+    encoded = os.fsencode("\0".join(texts)).split(b"\0")
     if len(encoded) != len(texts):
         raise ValueError("embedded null byte")
-    return (ctypes.c_char_p * (len(texts) + 1))(*encoded)
+    return encoded
+
+
+def _strings(texts: Sequence[str]) -> ctypes.Array[ctypes.c_char_p]:
+    """Return a C array of the strings. Raises ValueError."""
+    return (ctypes.c_char_p * (len(texts) + 1))(*encode_strings(texts))
 
 
 def sync_whole(file: int) -> None:

@@ -219,13 +219,7 @@ class NoGroups:
         self.kind = PROCESS
         self.reason = reason
 
-    def make(self, name: str, bounds: Bounds, *, with_cpu: bool = True) -> None:
-        self._refuse()
-
-    def bound_cpu(self, name: str, bounds: Bounds) -> None:
-        self._refuse()
-
-    def unbound_cpu(self, name: str, bounds: Bounds) -> None:
+    def make(self, name: str, bounds: Bounds) -> None:
         self._refuse()
 
     def resize(self, name: str, bounds: Bounds) -> bool:
@@ -234,7 +228,7 @@ class NoGroups:
     def exists(self, name: str) -> bool:
         return False
 
-    def enter(self, name: str, pid: int = 0) -> None:
+    def list_entries(self, name: str) -> list[str]:
         self._refuse()
 
     def members(self, name: str) -> list[int]:

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from trimast.process.system_calls import pidfd_open, pidfd_send_signal
 
 
-def write(directory: int, path: str, data: bytes) -> None:
+def write(directory: int | None, path: str, data: bytes) -> None:
     """Write a control file, or raise an OSError that names it."""
     file = os.open(path, os.O_WRONLY | os.O_CLOEXEC, dir_fd=directory)
     try:

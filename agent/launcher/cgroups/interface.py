@@ -92,17 +92,8 @@ class Groups(Protocol):
     kind: str
     reason: str
 
-    def make(self, name: str, bounds: Bounds, *, with_cpu: bool = True) -> None:
-        """Create a cgroup, or set the limits of an existing one.
-
-        Args:
-            with_cpu: False to leave the CPU unlimited until `bound_cpu`.
-        """
-
-    def bound_cpu(self, name: str, bounds: Bounds) -> None: ...
-
-    def unbound_cpu(self, name: str, bounds: Bounds) -> None:
-        """Undo `bound_cpu` with the same bounds."""
+    def make(self, name: str, bounds: Bounds) -> None:
+        """Create a cgroup, or set the limits of an existing one."""
 
     def resize(self, name: str, bounds: Bounds) -> bool:
         """Change the limits of a cgroup without killing any of its processes.
@@ -114,12 +105,10 @@ class Groups(Protocol):
 
     def exists(self, name: str) -> bool: ...
 
-    def enter(self, name: str, pid: int = 0) -> None:
-        """Move a process into a cgroup, which its future children inherit.
+    def list_entries(self, name: str) -> list[str]:
+        """Return the files to which a process with one thread writes "0" to enter a cgroup.
 
-        Args:
-            pid: 0 for the calling process or, in v1, the calling thread. That is far cheaper,
-                because the kernel need not block forks in other processes.
+        Moving another process would cost far more, because the kernel then blocks all forks.
         """
 
     def members(self, name: str) -> list[int]:

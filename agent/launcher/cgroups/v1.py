@@ -107,12 +107,11 @@ class V1Groups:
         self._paths[controller] = path
         self._directories[controller] = self._by_path[path]
 
-    def make(self, name: str, bounds: Bounds, *, with_cpu: bool = True) -> None:
+    def make(self, name: str, bounds: Bounds) -> None:
         try:
             for directory in self._entered:
                 make_directory(directory, name)
-            if with_cpu:
-                self.bound_cpu(name, bounds)
+            self._bound_cpu(name, bounds)
             self._bound(name, bounds)
             if bounds.closed_devices:
                 self._close_devices(name, bounds)
@@ -140,18 +139,12 @@ class V1Groups:
             self._optional_cgroups[directory].add(name)
         return directory
 
-    def bound_cpu(self, name: str, bounds: Bounds) -> None:
+    def _bound_cpu(self, name: str, bounds: Bounds) -> None:
         cpu = self._directories["cpu"]
         write(cpu, f"{name}/cpu.shares", b"%d" % bounds.cpu_shares)
         if bounds.cpu_quota_us is not None:
             write(cpu, f"{name}/cpu.cfs_period_us", b"%d" % PERIOD_US)
             write(cpu, f"{name}/cpu.cfs_quota_us", b"%d" % bounds.cpu_quota_us)
-
-    def unbound_cpu(self, name: str, bounds: Bounds) -> None:
-        cpu = self._directories["cpu"]
-        write(cpu, f"{name}/cpu.shares", b"1024")
-        if bounds.cpu_quota_us is not None:
-            write(cpu, f"{name}/cpu.cfs_quota_us", b"-1")
 
     def _bound(self, name: str, bounds: Bounds) -> None:
         memory = self._directories["memory"]
@@ -197,13 +190,11 @@ class V1Groups:
     def exists(self, name: str) -> bool:
         return bool(directories_below(self._directories["pids"], name))
 
-    def enter(self, name: str, pid: int = 0) -> None:
-        file = "cgroup.procs" if pid else "tasks"
-        for directory in self._entered:
-            write(directory, f"{name}/{file}", b"%d" % pid)
-        devices = self._directories.get("devices", -1)
-        if name in self._optional_cgroups.get(devices, ()):
-            write(devices, f"{name}/{file}", b"%d" % pid)
+    def list_entries(self, name: str) -> list[str]:
+        paths = [self._paths[controller] for controller in NEEDED]
+        if name in self._optional_cgroups.get(self._directories.get("devices", -1), ()):
+            paths.append(self._paths["devices"])
+        return [f"{path}/{name}/tasks" for path in dict.fromkeys(paths)]
 
     def members(self, name: str) -> list[int]:
         return read_numbers(self._directories["pids"], f"{name}/cgroup.procs")

@@ -86,11 +86,10 @@ class V2Groups:
                 cgroup = os.path.join(cgroup, part)
             write(top, f"{cgroup}/cgroup.subtree_control", wanted)
 
-    def make(self, name: str, bounds: Bounds, *, with_cpu: bool = True) -> None:
+    def make(self, name: str, bounds: Bounds) -> None:
         make_directory(self._root, name)
         try:
-            if with_cpu:
-                self.bound_cpu(name, bounds)
+            self._bound_cpu(name, bounds)
             for file, data in self._files_of(bounds):
                 write(self._root, f"{name}/{file}", data)
             if bounds.closed_devices:
@@ -106,19 +105,12 @@ class V2Groups:
         finally:
             os.close(directory)
 
-    def bound_cpu(self, name: str, bounds: Bounds) -> None:
+    def _bound_cpu(self, name: str, bounds: Bounds) -> None:
         if "cpu" not in self._controllers:
             return
         write(self._root, f"{name}/cpu.weight", b"%d" % weight_of(bounds.cpu_shares))
         if bounds.cpu_quota_us is not None:
             write(self._root, f"{name}/cpu.max", b"%d %d" % (bounds.cpu_quota_us, PERIOD_US))
-
-    def unbound_cpu(self, name: str, bounds: Bounds) -> None:
-        if "cpu" not in self._controllers:
-            return
-        write(self._root, f"{name}/cpu.weight", b"100")
-        if bounds.cpu_quota_us is not None:
-            write(self._root, f"{name}/cpu.max", b"max")
 
     def _files_of(self, bounds: Bounds) -> list[tuple[str, bytes]]:
         files: list[tuple[str, bytes]] = []
@@ -164,8 +156,8 @@ class V2Groups:
     def exists(self, name: str) -> bool:
         return bool(directories_below(self._root, name))
 
-    def enter(self, name: str, pid: int = 0) -> None:
-        write(self._root, f"{name}/cgroup.procs", b"%d" % pid)
+    def list_entries(self, name: str) -> list[str]:
+        return [f"{self._path}/{name}/cgroup.procs"]
 
     def members(self, name: str) -> list[int]:
         return read_numbers(self._root, f"{name}/cgroup.procs")

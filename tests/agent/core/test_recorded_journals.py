@@ -107,7 +107,5 @@ def test_the_journal_of_a_launcher_is_read(tmp_path: Path) -> None:
         launch_id("u"): Launch(
             launch_id("u"), ended, 12, 2, "boot", "/box", signal=9, memory=(1, 2, 3)
         ),
-        launch_id("v"): Launch(
-            launch_id("v"), running, boot_id="boot", cgroup="g-v", launcher="5-6"
-        ),
+        launch_id("v"): Launch(launch_id("v"), running, boot_id="boot", cgroup="g-v"),
     }

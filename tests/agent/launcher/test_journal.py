@@ -1,9 +1,9 @@
 """The launcher's journal after cuts and damage at any byte."""
 
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from tests.harness.agent.whole_agent import INCOMPATIBLE_JOURNAL
 from tests.harness.launcher.rig import launch_id
@@ -25,7 +25,7 @@ SECOND = Launch(launch_id("second"), LaunchPhase.RUNNING, 12, 2, "boot", "/box")
 
 
 def end(launch: Launch, phase: LaunchPhase = LaunchPhase.ENDED, **more: object) -> Launch:
-    return replace(launch, phase=phase, **more)  # type: ignore[arg-type]
+    return replace(launch, phase=phase, **more)
 
 
 def written(directory: Path) -> bytes:

@@ -1,22 +1,15 @@
 """After a launcher was killed, the next one learns how its tasks have exited."""
 
 import os
-import signal
 from collections.abc import Iterator
-from contextlib import suppress
-from glob import glob
 from pathlib import Path
 
 import pytest
 
 from tests.harness.launcher.cgroup_root import cgroup_root
-from tests.harness.launcher.rig import Rig, await_that, is_alive, isolation_of, kept_rig, launch_id
-from trimast.agent.launcher.cgroups.interface import PROCESS
-from trimast.agent.launcher.journal import starting_record
-from trimast.agent.launcher.journal_format import frame, read_frames
-from trimast.agent.launcher.json_codec import encode
-from trimast.agent.launcher.orphans import CHILDREN, ORPHANS
-from trimast.agent.launcher.proc_stat import PARENT, boot_id, mark_of, stat_of
+from tests.harness.launcher.rig import Rig, await_that, is_alive, kept_rig
+from trimast.agent.launcher.orphans import ORPHANS
+from trimast.agent.launcher.proc_stat import PARENT, stat_of
 
 PRIVATE_KIB_MAX = 6 * 1024
 UNTIL_GO = "until test -e go; do sleep 0.01; done; "
@@ -25,12 +18,6 @@ UNTIL_GO = "until test -e go; do sleep 0.01; done; "
 @pytest.fixture(params=[False, True], ids=["without_cgroups", "with_cgroups"])
 def kept(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Rig]:
     yield from kept_rig(tmp_path, cgroup_root(tmp_path) if request.param else "")
-
-
-@pytest.fixture
-def held_and_kept(tmp_path: Path) -> Iterator[Rig]:
-    """With cgroups if the machine has them."""
-    yield from kept_rig(tmp_path, cgroup_root(tmp_path))
 
 
 @pytest.mark.parametrize(
@@ -65,89 +52,6 @@ def test_the_exit_of_a_task_without_a_launcher_is_reported(kept: Rig) -> None:
     kept.kill_launcher()
     kept.begin()
     assert kept.watch("t") == ended
-
-
-def forget_last_record(kept: Rig) -> None:
-    """Like a launcher that was killed before it could write its last record."""
-    journal = kept.directory / "journal"
-    data = journal.read_bytes()
-    frames, _ = read_frames(data)
-    journal.write_bytes(b"".join(map(frame, frames[:-1])))
-
-
-def test_a_task_whose_pid_was_not_recorded_is_found_by_its_cgroup(held_and_kept: Rig) -> None:
-    kept = held_and_kept
-    if isolation_of(kept) == PROCESS:
-        return  # With changes to its process, a task is recorded before its program runs.
-    kept.start("t", UNTIL_GO + "exit 7")
-    running = kept.next()
-    kept.kill_launcher()
-    await_that(lambda: list((kept.directory / ORPHANS).glob(f"{CHILDREN}-*[0-9]")) != [])
-    forget_last_record(kept)
-    kept.begin()
-    assert kept.watch("t") == running
-    (kept.boxes / "go").touch()
-    assert kept.next()["exit_code"] == 7
-
-
-def test_a_task_is_found_by_the_name_of_its_cgroup_after_that_was_removed(
-    held_and_kept: Rig,
-) -> None:
-    """Otherwise it would seem never to have run, and would run twice."""
-    kept = held_and_kept
-    if isolation_of(kept) == PROCESS:
-        return  # With changes to its process, a task is recorded before its program runs.
-    kept.start("t", UNTIL_GO + "exit 7")
-    pid = kept.next()["pid"]
-    kept.kill_launcher()
-    await_that(lambda: list((kept.directory / ORPHANS).glob(f"{CHILDREN}-*[0-9]")) != [])
-    forget_last_record(kept)
-    (kept.boxes / "go").touch()
-    await_that(lambda: stat_of(pid) is None)
-    for path in glob(f"/sys/fs/cgroup/**/{kept.root}/g-t", recursive=True):
-        with suppress(FileNotFoundError):  # Any launcher that starts removes abandoned cgroups.
-            os.rmdir(path)
-    kept.begin()
-    ended = kept.watch("t")
-    assert (ended["phase"], ended["exit_code"]) == ("ended", 7)
-
-
-def test_a_task_that_exited_before_its_pid_was_recorded_has_an_exit_status(
-    held_and_kept: Rig,
-) -> None:
-    kept = held_and_kept
-    if isolation_of(kept) == PROCESS:
-        return  # With changes to its process, a task is recorded before its program runs.
-    kept.start("t", UNTIL_GO + "exit 7")
-    pid = kept.next()["pid"]
-    os.kill(kept.launcher, signal.SIGSTOP)
-    (kept.boxes / "go").touch()
-    await_that(lambda: not is_alive(pid))
-    kept.kill_launcher()
-    await_that(lambda: list((kept.directory / ORPHANS).glob(f"{CHILDREN}-*[0-9]")) != [])
-    forget_last_record(kept)
-    kept.begin()
-    ended = kept.watch("t")
-    assert (ended["phase"], ended["exit_code"]) == ("ended", 7)
-
-
-def test_a_task_that_was_not_started_yet_is_unknown_and_can_start(held_and_kept: Rig) -> None:
-    """The agent may then start it after all."""
-    kept = held_and_kept
-    if isolation_of(kept) == PROCESS:
-        return  # With changes to its process, a task is recorded before its program runs.
-    kept.start("t", UNTIL_GO)
-    kept.next()
-    with (kept.directory / "journal").open("ab") as journal:
-        record = starting_record(launch_id("u"), boot_id(), "g-u", mark_of(kept.launcher))
-        journal.write(frame(encode([record])))
-    kept.kill_launcher()
-    await_that(lambda: list((kept.directory / ORPHANS).glob(f"{CHILDREN}-*[0-9]")) != [])
-    kept.begin()
-    assert kept.watch("u")["phase"] == "unknown"
-    kept.start("u", "exit 3")
-    assert [kept.next()["phase"], kept.next()["exit_code"]] == ["running", 3]
-    (kept.boxes / "go").touch()
 
 
 def test_without_a_keeper_the_exit_status_is_unknown(kept: Rig) -> None:

@@ -23,7 +23,7 @@ def child() -> Iterator[int]:
 
 def test_a_launch_has_pid_start_time_and_boot_id_of_its_process(child: int) -> None:
     order = StartTask(launch_id("t"), "/bin/true", (), {}, "/box", "out", "err", None, cgroup="g")
-    launch = launch_of_child(order, child, "boot-1")
+    launch = launch_of_child(order, child, "boot-1", errors=-1)
     facts = process_facts(child)
     assert facts is not None
     try:

@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 from tests.harness.launcher.reports import next_exit
-from tests.harness.launcher.rig import WITH_A_LIMIT, Rig
+from tests.harness.launcher.rig import NEEDS_FORK, Rig
 
-WAYS = pytest.mark.parametrize("box", [{}, WITH_A_LIMIT], ids=["vforked", "forked"])
+WAYS = pytest.mark.parametrize("box", [{}, NEEDS_FORK], ids=["spawned", "forked"])
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can create namespaces")
 
 
@@ -73,17 +73,12 @@ def test_mounts_of_the_machine_appear_in_running_tasks(held: Rig, tmp_path: Path
 
 def run_without_threads(code: str) -> str:
     """Return the output of a new process, since that of the tests has threads and must not fork."""
-    imports = "import os; from trimast.agent.launcher.shared_memory import PrivateShm, try_in_child"
+    imports = "import os; from trimast.agent.launcher.mount_namespaces import *"
     return subprocess.check_output([sys.executable, "-c", f"{imports}\n{code}"], text=True).strip()
 
 
-def test_without_the_right_to_it_the_reason_is_known() -> None:
-    lacks_right = os.geteuid() != 0
-    has_error = run_without_threads(
-        "shm = PrivateShm()\n"
-        f"with shm.for_children(is_wanted={lacks_right}): print(bool(shm.error))"
-    )
-    assert has_error == str(lacks_right)
+def test_only_root_can_mount() -> None:
+    assert run_without_threads("print(MountNamespaces().can_mount)") == str(os.geteuid() == 0)
 
 
 def response_to(action: str) -> str:

@@ -13,7 +13,7 @@ from tests.harness.launcher.cgroup_root import cgroup_root, find_cgroup_files
 from tests.harness.launcher.reports import output, report
 from tests.harness.launcher.rig import (
     BOUNDS,
-    WITH_A_LIMIT,
+    NEEDS_FORK,
     Plain,
     Rig,
     await_that,
@@ -29,7 +29,7 @@ from trimast.agent.launcher.restrictions import USUAL_CAPABILITIES
 
 UNTIL_GO = "until test -e $BOX/go; do sleep 0.01; done"
 USUAL = {"capabilities": [*USUAL_CAPABILITIES]}
-WHERE = "grep -o 'g-[a-z]*$' /proc/self/cgroup | uniq"
+WHERE = "grep -o 'g-[a-z-]*$' /proc/self/cgroup | uniq"
 
 
 @pytest.fixture
@@ -65,14 +65,33 @@ def go(rig: Rig, until: str, phase: str = "ended") -> Plain:
     return report(rig, until, phase)
 
 
-@pytest.mark.parametrize("more", [{}, WITH_A_LIMIT], ids=["vforked", "forked"])
-def test_prefetched_tasks_share_a_cgroup_that_is_removed_with_the_last_one(
-    line: Rig, more: Plain
-) -> None:
+@pytest.mark.parametrize("more", [{}, NEEDS_FORK], ids=["spawned", "forked"])
+def test_prefetched_tasks_share_a_cgroup(line: Rig, more: Plain) -> None:
     prefetch(line, WHERE, WHERE, WHERE, restrictions=USUAL | more)
     go(line, until="c")
     assert [output(line, name) for name in "abc"] == ["g-a"] * 3
-    assert groups_of(line) == []
+
+
+def test_the_next_job_of_a_user_gets_the_cgroup_with_its_own_limits(line: Rig) -> None:
+    line.start("job-a", "true", bounds=BOUNDS | {"cpu_quota_us": 50_000})
+    report(line, "job-a")
+    line.start("job-other", WHERE, user=[1, 1, []], directory="/")
+    report(line, "job-other")
+    large = f"{sys.executable} -S -c 'x = bytearray(64 << 20)'; grep -c g-job-a /proc/self/cgroup"
+    line.start("job-b", large, bounds=BOUNDS | {"mem_bytes": 128 << 20, "pids_max": 50})
+    assert report(line, "job-b")["exit_code"] == 0
+    assert output(line, "job-other") == "g-job-other"
+    [pids] = find_cgroup_files(f"{line.root}/g-job-a/pids.max")
+    quota_name = "cpu.cfs_quota_us" if isolation_of(line) == CGROUP_1 else "cpu.max"
+    [quota] = find_cgroup_files(f"{line.root}/g-job-a/{quota_name}")
+    assert pids.read_text() == "50\n"
+    assert quota.read_text().split()[0] in ("-1", "max")
+
+
+def test_a_cgroup_that_no_task_reuses_is_removed(held: Rig) -> None:
+    held.start("job-a", "true")
+    report(held, "job-a")
+    await_that(lambda: groups_of(held) == [])
 
 
 def test_the_next_task_has_all_limits(line: Rig) -> None:
@@ -114,13 +133,19 @@ def test_a_cgroup_is_not_passed_on_by_a_task_that_has_survived_a_kill_for_memory
 
 
 @pytest.mark.parametrize(
-    "more", [{"bounds": BOUNDS | {"pids_max": 50}}, {"restrictions": {}}, {"user": [1, 1, []]}]
+    "more",
+    [
+        {"bounds": BOUNDS | {"survives_oom": True}},
+        {"restrictions": {}},
+        {"user": [1, 1, []]},
+        {"is_proxy": True},
+    ],
 )
-def test_a_task_with_other_limits_or_rights_gets_a_new_cgroup(line: Rig, more: Plain) -> None:
+def test_a_task_with_other_rights_gets_a_new_cgroup(line: Rig, more: Plain) -> None:
     prefetch(line, "true")
     line.start("b", WHERE, predecessor="a", **{"restrictions": USUAL, "directory": "/", **more})
     go(line, until="b")
-    assert (output(line, "b"), groups_of(line)) == ("g-b", [])
+    assert output(line, "b") == "g-b"
 
 
 @pytest.mark.parametrize(
@@ -162,6 +187,8 @@ def test_shared_memory_is_passed_on_only_while_it_is_empty(line: Rig) -> None:
     prefetch(line, "chmod 1770 /dev/shm", "stat -c %a /dev/shm; touch /dev/shm/x", "ls /dev/shm")
     go(line, until="c")
     assert (output(line, "b"), output(line, "c")) == ("1770", "")
+    line.say(type="ListTasks")  # This removes the free slots.
+    await_that(lambda: groups_of(line) == [])
     assert len(list(files.iterdir())) == before - 1  # That of the first task.
 
 
@@ -199,23 +226,6 @@ def test_the_next_launcher_finds_a_task_in_the_cgroup_of_another(line: Rig, lost
     assert is_alive(running["pid"])
     line.say(type="SignalTask", launch="b", number=int(signal.SIGKILL), mark="")
     await_that(lambda: not is_alive(int(output(line, "b"))))
-
-
-def test_a_task_whose_launcher_died_before_limiting_its_cpu_gets_its_limit(line: Rig) -> None:
-    bounds = BOUNDS | {"cpu_quota_us": 50_000}
-    prefetch(line, "true", "exec sleep 60", bounds=bounds)
-    go(line, until="b", phase="running")
-    name, unlimited = (
-        ("cpu.cfs_quota_us", "-1") if isolation_of(line) == CGROUP_1 else ("cpu.max", "max")
-    )
-    [file] = find_cgroup_files(f"{line.root}/g-a/{name}")
-    line.kill()
-    file.write_text(unlimited)
-    line.run()
-    line.connect()
-    line.start("b", "exec sleep 60", predecessor="a", bounds=bounds)
-    report(line, "b", "running")
-    assert file.read_text().split()[0] == "50000"
 
 
 def test_the_totals_of_a_task_exclude_its_predecessor_in_the_same_cgroup(line: Rig) -> None:

@@ -18,7 +18,7 @@ from trimast.agent.launcher.journal import (
     LaunchStarted,
 )
 from trimast.agent.launcher.json_codec import Decoder, encode
-from trimast.agent.launcher.orphans import Orphan, OrphanExit
+from trimast.agent.launcher.orphans import OrphanExit
 from trimast.agent.launcher.wire import MESSAGE_BYTES_MAX, ORDERS, REPORTS, FrameReader, to_frame
 
 Message = msg.Order | msg.Report | msg.TerminalMessage
@@ -69,7 +69,6 @@ STORED = [
     LaunchSignalled(LAUNCH, "by_order"),
     LaunchEnded(LAUNCH, msg.LaunchPhase.ENDED, None, 9, "", (1, 2, 3)),
     LaunchForgotten(LAUNCH),
-    Orphan(11, 1, True, ("g",)),
     OrphanExit("boot", -9),
 ]
 

@@ -76,13 +76,18 @@ def is_simulated(groups: Groups, tmp_path: Path) -> bool:
     return isinstance(groups, V2Groups) and str(tmp_path) in groups._path
 
 
+def enter(groups: Groups, pid: int) -> None:
+    for path in groups.list_entries("g"):
+        Path(path).write_text(str(pid))
+
+
 def test_a_cgroup_is_created_entered_emptied_and_removed(groups: Groups, sleeper: Process) -> None:
     if has_none(groups):
         return
     assert not groups.exists("g")
     groups.make("g", BOUNDS)
     assert (groups.names(), groups.members("g")) == (["g"], [])
-    groups.enter("g", sleeper.pid)
+    enter(groups, sleeper.pid)
     assert groups.members("g") == [sleeper.pid]
     assert groups.exists("g")
     assert not groups.remove("g")
@@ -105,7 +110,7 @@ def test_children_are_in_the_cgroup_of_their_parent(groups: Groups, tmp_path: Pa
         return
     groups.make("g", BOUNDS)
     process = subprocess.Popen(["sh", "-c", "read line; setsid sleep 60 & wait"], stdin=-1)
-    groups.enter("g", process.pid)
+    enter(groups, process.pid)
     assert process.stdin is not None
     process.stdin.write(b"go\n")
     process.stdin.close()
@@ -124,7 +129,7 @@ def test_closed_devices_cannot_be_opened_and_all_others_can(groups: Groups, tmp_
     assert groups.resize("g", BOUNDS)
     line = "read go; for name in null zero full random; do (: < /dev/$name) && echo $name; done"
     process = subprocess.Popen(["sh", "-c", line], stdin=-1, stdout=-1, stderr=-1, text=True)
-    groups.enter("g", process.pid)
+    enter(groups, process.pid)
     opened, refused = process.communicate("go\n", timeout=20)
     assert (opened, refused.count("not permitted")) == ("null\nrandom\n", 2)
 
@@ -133,7 +138,7 @@ def test_a_frozen_cgroup_can_be_killed(groups: Groups, sleeper: Process) -> None
     if has_none(groups):
         return
     groups.make("g", BOUNDS)
-    groups.enter("g", sleeper.pid)
+    enter(groups, sleeper.pid)
     assert not groups.is_frozen("g")
     groups.freeze("g", False)
     groups.freeze("g", True)
@@ -150,7 +155,7 @@ def test_the_usage_can_be_read(groups: Groups, sleeper: Process) -> None:
     if has_none(groups):
         return
     groups.make("g", BOUNDS)
-    groups.enter("g", sleeper.pid)
+    enter(groups, sleeper.pid)
     usage = groups.usage("g")
     assert usage.pids == 1
     assert usage.cpu_user_s >= 0
@@ -163,7 +168,7 @@ def test_limits_can_change_while_processes_run(groups: Groups, sleeper: Process)
     if has_none(groups):
         return
     groups.make("g", BOUNDS)
-    groups.enter("g", sleeper.pid)
+    enter(groups, sleeper.pid)
     assert groups.resize("g", Bounds(2048, 150_000, 128 << 20, 64 << 20, None))
     assert groups.memory("g").limit in {128 << 20, None}
     assert groups.resize("g", Bounds(2))
@@ -181,7 +186,7 @@ def test_a_process_survives_a_limit_below_its_memory(groups: Groups, tmp_path: P
     with subprocess.Popen([sys.executable, "-c", line], stdin=-1, stdout=-1) as process:
         assert process.stdin is not None
         assert process.stdout is not None
-        groups.enter("g", process.pid)
+        enter(groups, process.pid)
         for is_possible in (False, True):
             process.stdin.write(b"\n")
             process.stdin.flush()
@@ -201,31 +206,11 @@ def test_a_missing_cgroup_counts_as_empty_and_removed(groups: Groups) -> None:
     assert not groups.is_frozen("nobody")
 
 
-def test_cpu_limits_can_be_set_later(groups: Groups, sleeper: Process) -> None:
-    if has_none(groups):
-        return
-    groups.make("g", BOUNDS, with_cpu=False)
-    before = cpu_files(groups)
-    groups.bound_cpu("g", BOUNDS)
-    after = cpu_files(groups)
-    groups.make("h", BOUNDS)
-    assert after == cpu_files(groups, "h")
-    assert before != after or not after, "where there is no such controller, there are no files"
-    groups.unbound_cpu("g", BOUNDS)
-    assert [text.split()[0] for text in cpu_files(groups)] == [text.split()[0] for text in before]
-
-
-def cpu_files(groups: Groups, name: str = "g") -> list[str]:
-    directory = groups._path if isinstance(groups, V2Groups) else groups._paths["cpu"]  # type: ignore[attr-defined]
-    files = ("cpu.weight", "cpu.max", "cpu.shares", "cpu.cfs_quota_us")
-    return [path.read_text() for file in files if (path := Path(directory, name, file)).exists()]
-
-
 def test_creating_a_cgroup_twice_keeps_its_processes(groups: Groups, sleeper: Process) -> None:
     if has_none(groups):
         return
     groups.make("g", BOUNDS)
-    groups.enter("g", sleeper.pid)
+    enter(groups, sleeper.pid)
     groups.make("g", BOUNDS)
     assert groups.members("g") == [sleeper.pid]
 
