@@ -12,17 +12,15 @@ masters.
 import argparse
 import asyncio
 import json
-import shutil
 import statistics
-import tempfile
 import time
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass
-from pathlib import Path
 from typing import Final
 
-from tests.bench.processes import agents_of, cpu_s, rss_mib
+from tests.bench.build_cluster import BuildCluster, cluster_of
+from tests.bench.processes import cpu_s, rss_mib
 from trimast.framework import (
     Offer,
     Scheduler,
@@ -31,9 +29,6 @@ from trimast.framework import (
     TaskInfo,
     command_task,
 )
-from trimast.local.cluster_file import ClusterFile
-from trimast.local.lifecycle import bring_down, bring_up
-from trimast.local.processes import launchers_under
 from trimast.model.task_lifecycle import TaskState
 
 AGENTS: Final = 2
@@ -155,38 +150,29 @@ class Found:
 
 
 async def bench(one_by_one: int, sleeping: int, idle_s: float) -> Found:
-    directory = Path(tempfile.mkdtemp(prefix="trimast-bench-"))
-    try:
-        cluster = await bring_up(directory, masters=3, agents=AGENTS, resources=RESOURCES)
+    with cluster_of(agents=AGENTS, resources=RESOURCES) as cluster:
         to_running = [await _to_running(cluster, one_by_one, rest_s) for rest_s in RESTS_S]
         at_rest = await _at_rest(cluster, 0, idle_s)
         sleepers = SleepScheduler(sleeping, AGENTS)
-        driver = SchedulerDriver(sleepers, "sleeping", cluster.master_addresses)
+        driver = SchedulerDriver(sleepers, "sleeping", cluster.grpc_addresses)
         running = asyncio.create_task(driver.run())
         await sleepers.all_run.wait()
         at_rest += await _at_rest(cluster, sleeping, idle_s)
         driver.stop()
         await running
         return Found(to_running, at_rest)
-    finally:
-        await asyncio.to_thread(bring_down, directory)
-        shutil.rmtree(directory, ignore_errors=True)
 
 
-async def _to_running(cluster: ClusterFile, count: int, rest_s: float) -> LaunchLatency:
+async def _to_running(cluster: BuildCluster, count: int, rest_s: float) -> LaunchLatency:
     latencies = OneByOne(count, rest_s)
-    await SchedulerDriver(latencies, "one-by-one", cluster.master_addresses).run()
+    await SchedulerDriver(latencies, "one-by-one", cluster.grpc_addresses).run()
     ordered = sorted(latencies.to_running_s)
     p99_s = ordered[len(ordered) * 99 // 100]
     return LaunchLatency(rest_s * 1000, statistics.median(ordered) * 1000, p99_s * 1000)
 
 
-async def _at_rest(cluster: ClusterFile, tasks: int, seconds: float) -> list[AtRest]:
-    pids = {
-        "master": [m.process.pid for m in cluster.masters if m.process is not None],
-        "agent": agents_of(cluster),
-        "launcher": [mark.pid for mark in launchers_under(cluster.directory)],
-    }
+async def _at_rest(cluster: BuildCluster, tasks: int, seconds: float) -> list[AtRest]:
+    pids = cluster.list_pids()
     await asyncio.sleep(3)
     before = {pid: cpu_s(pid) for group in pids.values() for pid in group}
     await asyncio.sleep(seconds)

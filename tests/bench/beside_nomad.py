@@ -18,13 +18,11 @@ from pathlib import Path
 from typing import Final, Protocol
 
 from tests.bench import nomad
+from tests.bench.build_cluster import BuildCluster, cluster_of
 from tests.bench.peers import report_missing
 from tests.bench.spread import Median
-from trimast.jobs.api import JobApi
 from trimast.jobs.connections import connect
 from trimast.jobs.description import new_name
-from trimast.local.failover import leader_of
-from trimast.local.lifecycle import bring_down, bring_up, cluster_in, kill_member, revive
 
 TIMEOUT_S: Final = 60.0
 POLL_S: Final = 0.005
@@ -47,9 +45,10 @@ class Cluster(Protocol):
 class Trimast:
     """Implements `Cluster`."""
 
-    def __init__(self, directory: Path, client: JobApi) -> None:
-        self._directory = directory
-        self._client = client
+    def __init__(self, cluster: BuildCluster) -> None:
+        self._joined = cluster.joined
+        self._client = connect(())
+        self._killed: list[Path] = []
 
     async def submit(self, command: Sequence[str], count: int = 1) -> str:
         fields = {"name": new_name(command), "command": list(command), "count": count}
@@ -63,14 +62,14 @@ class Trimast:
         assert ended["done"] == count
 
     async def kill_leader(self) -> int:
-        cluster = cluster_in(self._directory)
-        leader = await leader_of(cluster, TIMEOUT_S)
+        leader = self._joined.leader()
         killed_ns = time.time_ns()
-        kill_member(cluster, leader.id)
+        self._joined.kill(leader)
+        self._killed.append(leader)
         return killed_ns
 
     async def revive(self) -> None:
-        await revive(self._directory)
+        self._joined.revive(self._killed.pop())
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,16 +119,10 @@ def _written_ns(file: Path) -> int:
 
 
 async def bench(times: int, count: int) -> dict[str, Found]:
+    with cluster_of() as cluster:
+        found = {"Trimast": await measure(Trimast(cluster), cluster.scratch, times, count)}
     with tempfile.TemporaryDirectory(prefix="trimast-bench-") as name:
         directory = Path(name)
-        own = await bring_up(directory / "trimast", masters=3, agents=3)
-        try:
-            client = connect(own.master_addresses)
-            found = {
-                "Trimast": await measure(Trimast(own.directory, client), directory, times, count)
-            }
-        finally:
-            await asyncio.to_thread(bring_down, own.directory)
         async with nomad.running(directory) as peer:
             found["Nomad"] = await measure(peer, directory, times, count)
     return found

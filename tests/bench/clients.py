@@ -10,6 +10,7 @@ import json
 from typing import Final
 
 from tests.bench.build_cluster import cluster_of
+from tests.bench.commands import Commands
 from tests.bench.other_build import AGAINST, checkouts
 
 _LIBRARY: Final = """
@@ -36,9 +37,10 @@ print(json.dumps({name: round(1000 * each, 1) for name, each in times_s.items()}
 def measure(checkout: str, jobs: int, times: int) -> dict[str, float]:
     """Return the CPU time of each command, and the elapsed time of the calls, in ms."""
     with cluster_of(checkout) as cluster:
-        cluster.commands.call(checkout, "submit", "--count", "3", "--", "sleep", "3600")
+        commands = Commands(cluster.variables, cluster.scratch / "bytecode")
+        commands.call(checkout, "submit", "--count", "3", "--", "sleep", "3600")
         figures = {
-            f"trimast {each}": cluster.commands.compare([each], [checkout], times)[0]
+            f"trimast {each}": commands.compare([each], [checkout], times)[0]
             for each in ("agents", "tasks", "masters")
         }
         return figures | cluster.run(_LIBRARY, str(jobs))

@@ -9,7 +9,6 @@ import argparse
 from typing import Final
 
 from tests.bench.build_cluster import cluster_of
-from trimast.process.modules import IMPORT_ROOT
 
 _ENGINES: Final = """
 import collections, json, sys, time
@@ -59,7 +58,7 @@ def main() -> None:
     parser.add_argument("--calls", type=int, default=2000)
     options = parser.parse_args()
     # Further agents would offer the same cores again, which Dask does not get either.
-    with cluster_of(IMPORT_ROOT, "--agents", "1") as cluster:
+    with cluster_of(agents=1) as cluster:
         times_ms = cluster.run(_ENGINES, str(options.rounds), str(options.calls))
     for title, figure, target in (
         ("one call", "call", 1.3),

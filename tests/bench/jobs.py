@@ -7,23 +7,19 @@ job.
 """
 
 import argparse
-import asyncio
 import json
-import tempfile
 import time
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Any, Final
 
 from tests.bench import hyperqueue
-from tests.bench.other_build import AGAINST, checkouts, figures_in
-from tests.bench.processes import spent
+from tests.bench.build_cluster import BuildCluster, CpuMeter, cluster_of
+from tests.bench.other_build import AGAINST, checkouts
 from tests.bench.spread import Median
 from tests.bench.tasks import COMMAND, CPUS_A_TASK, RESOURCES, xargs_s
 from trimast.jobs.connections import connect
 from trimast.jobs.description import new_name
-from trimast.local.cluster_file import ClusterFile
-from trimast.local.lifecycle import bring_down, bring_up
+from trimast.process.modules import IMPORT_ROOT
 
 WARM_COUNT: Final = 300
 TIMEOUT_S: Final = 30.0
@@ -44,32 +40,31 @@ class Round:
     cpu_ms: dict[str, float]
 
 
-async def job_s(cluster: ClusterFile, count: int) -> float:
+def job_s(count: int) -> float:
     """Time until an array of this size has finished."""
     fields: dict[str, Any] = {
         "name": new_name(COMMAND),
         "command": COMMAND,
         "count": count,
         "cpus": CPUS_A_TASK,
-        "memory": 1,
-        "clean": True,  # Otherwise each task first changes to the directory of this process.
+        "memory": 16,
     }
-    client = connect(cluster.master_addresses)
+    client = connect(())
     began_s = time.perf_counter()
-    await asyncio.to_thread(client.submit, fields)
-    [ended] = await asyncio.to_thread(client.wait, [fields["name"]])
+    client.submit(fields)
+    [ended] = client.wait([fields["name"]])
     took_s = time.perf_counter() - began_s
     assert ended["done"] == count, ended
     return took_s
 
 
-async def one_round(cluster: ClusterFile, count: int) -> Round:
-    before = spent(cluster)
-    took_s = await job_s(cluster, count)
-    cpu_ms = {kind: s * 1000 / count for kind, s in spent(cluster).since(before).items()}
+def one_round(cluster: BuildCluster, count: int) -> Round:
+    meter = CpuMeter(cluster)
+    took_s = job_s(count)
+    cpu_ms = meter.read_ms(count)
     peer = None
     if hyperqueue.is_installed():
-        peer = hyperqueue.run_tasks(COMMAND, count, cluster.directory)
+        peer = hyperqueue.run_tasks(COMMAND, count, cluster.scratch)
     return Round(
         count / took_s,
         count / xargs_s(count),
@@ -79,13 +74,10 @@ async def one_round(cluster: ClusterFile, count: int) -> Round:
     )
 
 
-async def bench(directory: Path, count: int, rounds: int) -> list[Round]:
-    try:
-        cluster = await bring_up(directory, masters=3, agents=2, resources=RESOURCES)
-        await job_s(cluster, WARM_COUNT)
-        return [await one_round(cluster, count) for _ in range(rounds)]
-    finally:
-        await asyncio.to_thread(bring_down, directory)
+def bench(checkout: str, count: int, rounds: int) -> list[Round]:
+    with cluster_of(checkout, agents=2, resources=RESOURCES) as cluster:
+        job_s(WARM_COUNT)
+        return [one_round(cluster, count) for _ in range(rounds)]
 
 
 def summary_of(rounds: list[Round]) -> dict[str, Any]:
@@ -108,12 +100,11 @@ def compare(other: str, count: int, rounds: int, *, as_json: bool) -> None:
     The speed of a machine drifts by more than the builds differ. So each round measures both
     builds, and they take turns at being first.
     """
-    size = ("--count", str(count), "--rounds", "1")
     pairs = []
     with checkouts(other) as builds:
         order = [0, 1]
         for _ in range(rounds):
-            figures = {index: figures_in(builds[index], __spec__.name, *size) for index in order}
+            figures = {index: summary_of(bench(builds[index], count, 1)) for index in order}
             pairs.append((figures[0], figures[1]))
             order.reverse()
     ratios = {
@@ -144,8 +135,7 @@ def main() -> None:
     if options.against:
         compare(options.against, options.count, options.rounds, as_json=options.json)
         return
-    with tempfile.TemporaryDirectory(prefix="trimast-bench-") as directory:
-        found = summary_of(asyncio.run(bench(Path(directory), options.count, options.rounds)))
+    found = summary_of(bench(IMPORT_ROOT, options.count, options.rounds))
     if options.json:
         print(json.dumps(found))
         return

@@ -6,38 +6,34 @@ Runs three masters and three agents. An agent is killed with its launcher and it
 """
 
 import argparse
-import asyncio
 import json
-import tempfile
 import time
 from pathlib import Path
 from typing import Final
 
+from tests.bench.build_cluster import cluster_of
 from tests.bench.spread import Median
-from tests.harness.faults.dead_machine import kill_machine
+from tests.harness.faults.dead_machine import kill_tasks_under
 from trimast.jobs import submit
-from trimast.local.failover import leader_of
-from trimast.local.lifecycle import bring_down, bring_up, kill_member
 
 POLL_S: Final = 0.05
 TIMEOUT_S: Final = 600.0
 
 
-def replaced_after_s(directory: Path, *, is_service: bool, with_leader: bool) -> float:
-    cluster = asyncio.run(bring_up(directory / "cluster", masters=3, agents=3))
-    try:
-        command = f"ln -s $MESOS_SANDBOX {directory}/attempt-$TRIMAST_ATTEMPT; exec sleep infinity"
-        submit(command, name="work", service=is_service, masters=cluster.master_addresses)
-        sandbox = _sandbox_once_started(directory / "attempt-0")
+def replaced_after_s(*, is_service: bool, with_leader: bool) -> float:
+    with cluster_of() as cluster:
+        link = cluster.scratch / "attempt"
+        command = f"ln -s $MESOS_SANDBOX {link}-$TRIMAST_ATTEMPT; exec sleep infinity"
+        submit(command, name="work", service=is_service)
+        sandbox = _sandbox_once_started(Path(f"{link}-0"))
+        machine = next(filter(sandbox.is_relative_to, cluster.agents))
         if with_leader:
-            leader = asyncio.run(leader_of(cluster, TIMEOUT_S))
-            kill_member(cluster, leader.id)
+            cluster.joined.kill(cluster.joined.leader())
         killed_s = time.monotonic()
-        kill_machine(cluster, sandbox)
-        _sandbox_once_started(directory / "attempt-1")
+        cluster.joined.kill(machine, "agent")
+        kill_tasks_under(machine)
+        _sandbox_once_started(Path(f"{link}-1"))
         return time.monotonic() - killed_s
-    finally:
-        bring_down(cluster.directory)
 
 
 def _sandbox_once_started(link: Path) -> Path:
@@ -57,16 +53,11 @@ def main() -> None:
     parser.add_argument("--json", action="store_true")
     options = parser.parse_args()
     found: dict[str, float] = {}
-    with tempfile.TemporaryDirectory(prefix="trimast-bench-") as name:
-        for kind in ("service", "batch"):
-            directories = (Path(name, f"{kind}-{number}") for number in range(options.rounds))
-            took_s = [
-                replaced_after_s(
-                    each, is_service=kind == "service", with_leader=options.with_leader
-                )
-                for each in directories
-            ]
-            found[f"{kind}_s"] = Median(took_s)
+    for kind in ("service", "batch"):
+        found[f"{kind}_s"] = Median(
+            replaced_after_s(is_service=kind == "service", with_leader=options.with_leader)
+            for _ in range(options.rounds)
+        )
     text = "a service runs elsewhere after {service_s:.1f} s, a batch job after {batch_s:.1f} s"
     print(json.dumps(found) if options.json else text.format(**found))
 

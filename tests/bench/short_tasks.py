@@ -13,87 +13,64 @@ a result store in a directory.
 """
 
 import argparse
-import asyncio
 import json
-import shutil
-import tempfile
 import time
-from pathlib import Path
 from typing import Final
 
-import psutil
-
 from tests.bench import hyperqueue
-from tests.bench.other_build import AGAINST, checkouts, figures_in
+from tests.bench.build_cluster import CpuMeter, cluster_of
+from tests.bench.other_build import AGAINST, checkouts
 from tests.bench.spread import Median
 from tests.bench.tasks import xargs_s
 from trimast.jobs.connections import connect
 from trimast.jobs.description import new_name
-from trimast.local.cluster_file import ClusterFile
-from trimast.local.lifecycle import bring_down, bring_up
-from trimast.local.processes import launchers_under
 
 RESOURCES: Final = "cpus:1;mem:1024"
 CORES: Final = 2
 
 
-async def job_s(cluster: ClusterFile, command: list[str], count: int, **more: object) -> float:
+def job_s(command: list[str], count: int, **more: object) -> float:
     fields = {"name": new_name(command), "command": command, "count": count, "cpus": 1, **more}
-    client = connect(cluster.master_addresses)
+    client = connect(())
     began_s = time.perf_counter()
-    submitted = await asyncio.to_thread(client.submit, fields)
-    await asyncio.to_thread(client.wait, [submitted["name"]])
+    [ended] = client.wait([client.submit(fields)["name"]])
+    assert ended["done"] == count, ended
     return time.perf_counter() - began_s
 
 
-async def bench(lengths_s: list[float], count: int, rounds: int) -> dict[str, dict[str, float]]:
-    """Returns the multiples of the least time, by the length of the tasks."""
-    directory = Path(tempfile.mkdtemp(prefix="trimast-bench-"))
+def bench(
+    checkout: str, lengths_s: list[float], count: int, rounds: int
+) -> dict[str, dict[str, float]]:
+    """Return the multiples of the least time, by the length of the tasks."""
     found: dict[str, dict[str, float]] = {}
-    try:
-        cluster = await bring_up(directory, masters=3, agents=CORES, resources=RESOURCES)
-        await job_s(cluster, ["/bin/true"], 20)
+    with cluster_of(checkout, agents=CORES, resources=RESOURCES) as cluster:
+        job_s(["/bin/true"], 20)
         for length_s in lengths_s:
             command, least_s = ["sleep", str(length_s)], count * length_s / CORES
             took_s = {
-                "trimast": [await job_s(cluster, command, count) for _ in range(rounds)],
+                "trimast": [job_s(command, count) for _ in range(rounds)],
                 "xargs": [xargs_s(count, command) for _ in range(rounds)],
             }
             if hyperqueue.is_installed():
                 took_s["hyperqueue"] = [
-                    hyperqueue.run_tasks(command, count, directory).elapsed_s for _ in range(rounds)
+                    hyperqueue.run_tasks(command, count, cluster.scratch).elapsed_s
+                    for _ in range(rounds)
                 ]
             found[str(length_s)] = {
                 name: Median(each / least_s for each in times) for name, times in took_s.items()
             }
-    finally:
-        await asyncio.to_thread(bring_down, directory)
-        shutil.rmtree(directory, ignore_errors=True)
     return found
 
 
-def daemon_cpu_s(cluster: ClusterFile) -> float:
-    """Return the CPU time of the masters, the agents, and the processes that they have started."""
-    members = [psutil.Process(each.process.pid) for each in cluster.members if each.process]
-    launchers = [psutil.Process(each.pid) for each in launchers_under(cluster.directory)]
-    return sum(sum(process.cpu_times()[:4]) for process in members + launchers)
-
-
-async def bench_results(count: int, rounds: int) -> None:
-    directory = Path(tempfile.mkdtemp(prefix="trimast-bench-"))
-    (store := directory / "store").mkdir()
-    found: dict[str, list[tuple[float, float]]] = {"none": [], f"file://{store}": []}
-    try:
-        cluster = await bring_up(directory / "cluster", masters=3, agents=1)
+def bench_results(count: int, rounds: int) -> None:
+    with cluster_of(agents=1) as cluster:
+        found: dict[str, list[tuple[float, float]]] = {"none": [], cluster.store: []}
         for results in [*found] * (rounds + 1):
-            before_s = daemon_cpu_s(cluster)
-            took_s = await job_s(cluster, ["echo", "{}"], count, cpus=0.1, results=results)
-            found[results].append((count / took_s, (daemon_cpu_s(cluster) - before_s) / count))
-    finally:
-        await asyncio.to_thread(bring_down, directory / "cluster")
-        shutil.rmtree(directory, ignore_errors=True)
+            meter = CpuMeter(cluster)
+            took_s = job_s(["echo", "{}"], count, cpus=0.1, results=results)
+            found[results].append((count / took_s, sum(meter.read_ms(count).values())))
     for results, [_warm_up, *runs] in found.items():
-        rate, cpu_ms = Median(rate for rate, _ in runs), Median(1000 * cpu_s for _, cpu_s in runs)
+        rate, cpu_ms = Median(rate for rate, _ in runs), Median(cpu_ms for _, cpu_ms in runs)
         print(f"--results {results[:4]}: {rate:.0f} tasks/s, {cpu_ms:.2f} ms of CPU per task")
 
 
@@ -109,14 +86,13 @@ def main() -> None:
     parser.add_argument("--results", action="store_true")
     options = parser.parse_args()
     if options.results:
-        asyncio.run(bench_results(max(options.count, 1_000), options.rounds))
+        bench_results(max(options.count, 1_000), options.rounds)
         return
-    found = asyncio.run(bench(options.seconds, options.count, options.rounds))
-    with checkouts(options.against) as [_, *others]:
+    size = (options.seconds, options.count, options.rounds)
+    with checkouts(options.against) as [own, *others]:
+        found = bench(own, *size)
         for other in others:
-            lengths = ("--seconds", *map(str, options.seconds))
-            rounds = ("--count", str(options.count), "--rounds", str(options.rounds))
-            for length_s, ratios in figures_in(other, __spec__.name, *lengths, *rounds).items():
+            for length_s, ratios in bench(other, *size).items():
                 found[length_s][str(options.against)] = ratios["trimast"]
     if options.json:
         print(json.dumps(found))

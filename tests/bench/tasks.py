@@ -12,19 +12,16 @@ import argparse
 import asyncio
 import itertools
 import json
-import shutil
 import statistics
 import subprocess
-import tempfile
 import time
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Any
 
 from tests.bench import hyperqueue
-from tests.bench.processes import isolation_of, spent
+from tests.bench.build_cluster import BuildCluster, CpuMeter, cluster_of
 from trimast.framework import (
     NEVER_RAN,
     Offer,
@@ -34,8 +31,6 @@ from trimast.framework import (
     TaskInfo,
     command_task,
 )
-from trimast.local.cluster_file import ClusterFile
-from trimast.local.lifecycle import bring_down, bring_up
 
 COMMAND = ["/bin/true"]
 RESOURCES = "cpus:2;mem:4096;disk:1024"
@@ -116,17 +111,17 @@ def xargs_s(count: int, command: Sequence[str] = COMMAND) -> float:
     return time.perf_counter() - began_s
 
 
-async def one_round(cluster: ClusterFile, count: int, seconds: float | None) -> Round:
-    before = spent(cluster)
+async def one_round(cluster: BuildCluster, count: int, seconds: float | None) -> Round:
+    meter = CpuMeter(cluster)
     scheduler = AsFastAsOffered(None if seconds else count, seconds)
     began_s = time.perf_counter()
-    await SchedulerDriver(scheduler, "bench", cluster.master_addresses).run()
+    await SchedulerDriver(scheduler, "bench", cluster.grpc_addresses).run()
     took_s = time.perf_counter() - began_s
     done = scheduler.ends.total()
-    cpu_ms = {kind: s * 1000 / done for kind, s in spent(cluster).since(before).items()}
+    cpu_ms = meter.read_ms(done)
     to_compare = PEERS_COUNT if seconds else count
     peer_s = (
-        hyperqueue.run_tasks(COMMAND, to_compare, cluster.directory).elapsed_s
+        hyperqueue.run_tasks(COMMAND, to_compare, cluster.scratch).elapsed_s
         if hyperqueue.is_installed()
         else None
     )
@@ -139,25 +134,17 @@ async def one_round(cluster: ClusterFile, count: int, seconds: float | None) -> 
     )
 
 
-async def bench(count: int, rounds: int, seconds: float | None) -> tuple[str, list[Round]]:
-    """Returns the kind of isolation, and the rounds."""
-    directory = Path(tempfile.mkdtemp(prefix="trimast-bench-"))
-    try:
-        cluster = await bring_up(directory, masters=3, agents=2, resources=RESOURCES)
-        await SchedulerDriver(AsFastAsOffered(WARM_COUNT), "warm", cluster.master_addresses).run()
-        isolation = await asyncio.to_thread(isolation_of, cluster)
-        return isolation, [await one_round(cluster, count, seconds) for _ in range(rounds)]
-    finally:
-        await asyncio.to_thread(bring_down, directory)
-        shutil.rmtree(directory, ignore_errors=True)
+def bench(count: int, rounds: int, seconds: float | None) -> list[Round]:
+    with cluster_of(agents=2, resources=RESOURCES) as cluster:
+        asyncio.run(one_round(cluster, WARM_COUNT, None))
+        return [asyncio.run(one_round(cluster, count, seconds)) for _ in range(rounds)]
 
 
-def summary_of(isolation: str, rounds: list[Round]) -> dict[str, Any]:
+def summary_of(rounds: list[Round]) -> dict[str, Any]:
     median = statistics.median
     peers = [each.trimast / each.hyperqueue for each in rounds if each.hyperqueue]
     return {
         "command": COMMAND,
-        "isolation": isolation,
         "trimast_tasks_per_s": [round(each.trimast, 1) for each in rounds],
         "xargs_tasks_per_s": [round(each.xargs, 1) for each in rounds],
         "hyperqueue_tasks_per_s": [round(r.hyperqueue, 1) for r in rounds if r.hyperqueue],
@@ -180,13 +167,13 @@ def main() -> None:
     parser.add_argument("--seconds", type=float)
     parser.add_argument("--json", action="store_true")
     options = parser.parse_args()
-    isolation, rounds = asyncio.run(bench(options.count, options.rounds, options.seconds))
-    summary = summary_of(isolation, rounds)
+    rounds = bench(options.count, options.rounds, options.seconds)
+    summary = summary_of(rounds)
     if options.json:
         print(json.dumps(summary))
         return
     amount = f"{options.seconds:g} s of it" if options.seconds else f"{options.count} times"
-    print(f"tasks: {' '.join(COMMAND)}, {amount}, 3 masters, 2 agents, isolation {isolation}")
+    print(f"tasks: {' '.join(COMMAND)}, {amount}, 3 masters, 2 agents")
     for each in rounds:
         print(f"  {each.trimast:7.0f} tasks/s   xargs -P2 {each.xargs:7.0f}/s", end="")
         print(f"   ratio {each.trimast / each.xargs:.3f}", end="")

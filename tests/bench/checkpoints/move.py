@@ -12,12 +12,11 @@ import multiprocessing
 import os
 import socket
 import statistics
-import tempfile
 import time
 from pathlib import Path
 from typing import Final
 
-from tests.harness.cluster.joined_cluster import JoinedCluster
+from tests.bench.build_cluster import BuildCluster, cluster_of
 from tests.harness.conditions import eventually
 from trimast.auth.own_identity import OwnIdentity
 from trimast.model.identity import IdentityKind, host_name_of
@@ -44,12 +43,12 @@ def send(directory: Path, identity: Path, port: int) -> None:
         connection.recv(1)
 
 
-def time_copy(cluster: JoinedCluster, size_bytes: int) -> float:
-    source, target = (machine / "agent/identity" for machine in cluster.machines[-2:])
+def time_copy(cluster: BuildCluster, size_bytes: int) -> float:
+    source, target = (machine / "agent/identity" for machine in cluster.agents)
     context = OwnIdentity(target).server_context()
-    path = cluster.directory / "copy"
+    path = cluster.scratch / "copy"
     with socket.create_server(("127.0.0.1", 0)) as listener:
-        arguments = (cluster.directory, source, listener.getsockname()[1])
+        arguments = (cluster.scratch, source, listener.getsockname()[1])
         sender = multiprocessing.get_context("spawn").Process(target=send, args=arguments)
         sender.start()
         plain, _ = listener.accept()
@@ -67,26 +66,26 @@ def time_copy(cluster: JoinedCluster, size_bytes: int) -> float:
     return took_s
 
 
-def time_move(cluster: JoinedCluster, name: str) -> float:
-    directory = cluster.directory
+def time_move(cluster: BuildCluster, name: str) -> float:
+    directory = cluster.scratch
+    machines = cluster.joined.directory
     command = ("sh", "-c", _SCRIPT, "sh", str(directory))
-    cluster.run("submit", "--name", name, "--checkpoint", "ckpt", "--mem", "4096", "--", *command)
+    cluster.trimast(
+        "submit", "--name", name, "--checkpoint", "ckpt", "--mem", "4096", "--", *command
+    )
     assert eventually((directory / "written").exists)
     (directory / "written").unlink()
-    cluster.run("job", "move", f"{name}.0")
-    cluster.run("job", "wait", name)
+    cluster.trimast("job", "move", f"{name}.0")
+    cluster.trimast("job", "wait", name)
     # Neither the deletion of the old copy nor the sync of the results may slow down the next round.
-    assert eventually(lambda: not any(directory.glob("*/agent/*/checkpoints/**/record.*")))
-    [result] = directory.glob(f"**/{name}.0.1/runs/[0-9]*/ckpt/weights")
+    assert eventually(lambda: not any(machines.glob("*/agent/*/checkpoints/**/record.*")))
+    [result] = machines.glob(f"**/{name}.0.1/runs/[0-9]*/ckpt/weights")
     result.unlink()
     return float((directory / "resumed").read_text()) - float((directory / "exited").read_text())
 
 
-def compare(cluster: JoinedCluster, mib: int, rounds: int) -> None:
-    cluster.set_up("init", "--cluster", "prod")
-    for _ in range(2):
-        cluster.set_up("join", cluster.token("agent"))
-    with (cluster.directory / "weights").open("wb") as file:
+def compare(cluster: BuildCluster, mib: int, rounds: int) -> None:
+    with (cluster.scratch / "weights").open("wb") as file:
         file.writelines([os.urandom(MIB)] * mib)
     moves_s: list[float] = []
     copies_s: list[float] = []
@@ -110,12 +109,8 @@ def main() -> None:
     parser.add_argument("--mib", type=int, default=1024)
     parser.add_argument("--rounds", type=int, default=5)
     options = parser.parse_args()
-    with tempfile.TemporaryDirectory() as directory, contextlib.chdir(directory):
-        cluster = JoinedCluster(Path(directory))
-        try:
-            compare(cluster, options.mib, options.rounds)
-        finally:
-            cluster.close()
+    with cluster_of(masters=1, agents=2) as cluster, contextlib.chdir(cluster.scratch):
+        compare(cluster, options.mib, options.rounds)
 
 
 if __name__ == "__main__":

@@ -5,15 +5,13 @@ import os
 import signal
 import statistics
 import time
-import urllib.request
 from collections.abc import Sequence
-from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
 import aiohttp
 
-from tests.bench.commands import Commands
+from tests.bench.build_cluster import CpuMeter, cluster_of
 from tests.bench.queue.workload import (
     AGENT_CPUS,
     AGENTS,
@@ -27,11 +25,9 @@ from tests.bench.queue.workload import (
     measure_submissions,
     time_ms,
 )
-from trimast.local.cluster_file import ClusterFile, Master
-from trimast.local.lifecycle import cluster_in
-from trimast.process.modules import IMPORT_ROOT
+from tests.harness.clients.url_opener import opener_for
+from trimast.net.client.http_peer import HttpPeer
 
-BYTECODE_CACHE: Final = Path(IMPORT_ROOT, "build", "bytecode")
 WATCHERS: Final = 500
 WATCHED_CHANGES: Final = 7
 CHANGE_INTERVAL_S: Final = 0.3
@@ -39,16 +35,14 @@ HOLD_REASON: Final = "held by the benchmark"
 STARTS_AFTER_FAILOVER: Final = 20
 
 
-def measure_build(checkout: str, directory: Path, jobs: Sequence[QueuedJob]) -> Figures:
-    variables = {"XDG_STATE_HOME": str(directory), "TRIMAST_CLUSTERS": f"{directory}/clusters"}
-    trimast = partial(Commands(variables, BYTECODE_CACHE).call, checkout)
+def measure_build(checkout: str, _directory: Path, jobs: Sequence[QueuedJob]) -> Figures:
     resources = f"cpus:{AGENT_CPUS};mem:8000;disk:8000"
-    try:
-        trimast("up", "--masters=3", f"--agents={AGENTS}", f"--agent-resources={resources}")
-        leader = _find_leader(cluster_in(directory / "trimast"))
-        assert leader.process is not None
-        pid = leader.process.pid
-        starts = StartCounter(directory)
+    with cluster_of(checkout, agents=AGENTS, resources=resources) as cluster:
+        trimast = cluster.trimast
+        machine = cluster.joined.leader()
+        leader = cluster.peer_of(machine)
+        pid = cluster.joined.pid(machine)
+        starts = StartCounter(cluster.scratch)
         _fill_agents(leader, starts)
         specs = [_describe(job, starts.command) for job in jobs]
         figures = measure_submissions(pid, len(jobs), lambda: asyncio.run(_submit(leader, specs)))
@@ -58,52 +52,54 @@ def measure_build(checkout: str, directory: Path, jobs: Sequence[QueuedJob]) -> 
         watched = [job.name for job in jobs[-WATCHERS:]]
         figures[Figure.BLOCKING_QUERY] = asyncio.run(_measure_blocking_query(leader, watched))
         assert starts.count == AGENTS, "a job has started on a full agent"
+        meter = CpuMeter(cluster)
         trimast("cancel", "blocker")
         figures |= measure_starts(pid, starts, len(jobs))
+        figures[Figure.TOTAL_CPU] = sum(meter.read_ms(starts.count - AGENTS).values())
         assert _is_leading(leader), "the leader has changed during the round"
         os.kill(pid, signal.SIGKILL)
         resumed = starts.count + STARTS_AFTER_FAILOVER
         figures[Figure.FAILOVER] = time_ms(lambda: starts.wait_for(resumed), times=1)
         return figures
-    finally:
-        trimast("down")
 
 
-def _scrape(master: Master) -> bytes:
-    with urllib.request.urlopen(f"http://{master.http}/metrics", timeout=TIMEOUT_S) as response:
+def _scrape(master: HttpPeer) -> bytes:
+    with opener_for(master).open(str(master.url("/metrics")), timeout=TIMEOUT_S) as response:
         return bytes(response.read())
 
 
-def _is_leading(master: Master) -> bool:
+def _is_leading(master: HttpPeer) -> bool:
     return b"\ntrimast_master_leading 1" in _scrape(master)
-
-
-def _find_leader(cluster: ClusterFile) -> Master:
-    return next(filter(_is_leading, cluster.masters))
 
 
 def _describe(job: QueuedJob, command: str) -> dict[str, Any]:
     return {"name": job.name, "command": command, "cpus": job.cpus, "memory": job.memory_mib}
 
 
-def _fill_agents(leader: Master, starts: StartCounter) -> None:
+def _fill_agents(leader: HttpPeer, starts: StartCounter) -> None:
     blocker = QueuedJob("blocker", AGENT_CPUS, memory_mib=32)
     spec = _describe(blocker, f"{starts.command}; exec sleep 86400")
     asyncio.run(_submit(leader, [{**spec, "count": AGENTS}]))
     starts.wait_for(AGENTS)
 
 
-def _open_session(leader: Master) -> aiohttp.ClientSession:
+def _open_session(leader: HttpPeer) -> aiohttp.ClientSession:
     async def check(response: aiohttp.ClientResponse) -> None:
         assert response.ok, await response.text()
 
-    connector = aiohttp.TCPConnector(limit=0)
+    async def name_server(
+        request: aiohttp.ClientRequest, send: aiohttp.ClientHandlerType
+    ) -> aiohttp.ClientResponse:
+        request.server_hostname = leader.host_name
+        return await send(request)
+
+    connector = aiohttp.TCPConnector(limit=0, ssl=leader.options["ssl"])
     return aiohttp.ClientSession(
-        f"http://{leader.http}", connector=connector, raise_for_status=check
+        leader.url(""), connector=connector, raise_for_status=check, middlewares=[name_server]
     )
 
 
-async def _submit(leader: Master, specs: Sequence[dict[str, Any]]) -> None:
+async def _submit(leader: HttpPeer, specs: Sequence[dict[str, Any]]) -> None:
     unsubmitted = iter(specs)
 
     async def run_client() -> None:
@@ -115,7 +111,7 @@ async def _submit(leader: Master, specs: Sequence[dict[str, Any]]) -> None:
     await asyncio.gather(*(run_client() for _ in range(CLIENTS)))
 
 
-async def _measure_blocking_query(leader: Master, names: Sequence[str]) -> float:
+async def _measure_blocking_query(leader: HttpPeer, names: Sequence[str]) -> float:
     """Watch each job. Return the median ms from a request to hold one until its watcher sees it."""
     delays_ms = []
     async with _open_session(leader) as session, asyncio.TaskGroup() as group:

@@ -29,6 +29,7 @@ class Figure(StrEnum):
     SUBMISSION_CPU = "leader's CPU per submission, ms"
     STARTS = "starts per second"
     START_CPU = "leader's CPU per start, ms"
+    TOTAL_CPU = "CPU of all daemons and the task per start, ms"
     FAILOVER = "kill -9 until 20 more starts, ms"
     BLOCKING_QUERY = "one of 500 blocking queries, ms"
     SCRAPE = "scrape, ms"
@@ -63,6 +64,7 @@ class StartCounter:
     def __init__(self, directory: Path) -> None:
         self._path = directory / "starts"
         self._path.touch()
+        self._path.chmod(0o666)  # Tasks have other users.
         self.command = f"echo >> {shlex.quote(str(self._path))}"
 
     @property
