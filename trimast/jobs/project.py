@@ -2,12 +2,13 @@
 
 import os
 import stat
+from functools import lru_cache
 from itertools import takewhile
 from pathlib import Path
 from typing import Final
 
 from trimast.jobs.description import BadDescription
-from trimast.jobs.environments.declarations import PYPROJECT, read_text, read_toml
+from trimast.jobs.environments.declarations import PYPROJECT, parse_toml, read_text
 
 _MARKERS: Final = (
     ("uv.lock",),
@@ -36,13 +37,19 @@ def has_opted_out(start: Path) -> bool:
 
 
 def _is_managed(root: Path) -> bool:
-    if "tool.trimast" not in read_text(root / PYPROJECT):
+    text = read_text(root / PYPROJECT)
+    if "tool.trimast" not in text:
         return True  # Every submission comes here, and the TOML parser is slow to import.
-    settings = read_toml(root / PYPROJECT).get("tool", {}).get("trimast", {})
+    return _parse_managed(text, root / PYPROJECT)
+
+
+@lru_cache(maxsize=16)  # A submission asks several times.
+def _parse_managed(text: str, origin: Path) -> bool:
+    settings = parse_toml(text, origin).get("tool", {}).get("trimast", {})
     managed = settings.get("managed", True)
     if not isinstance(managed, bool):
         raise BadDescription(
-            f"{root / PYPROJECT}: tool.trimast.managed must be true or false, not {managed!r}"
+            f"{origin}: tool.trimast.managed must be true or false, not {managed!r}"
         )
     return managed
 
