@@ -4,13 +4,13 @@ import asyncio
 import signal
 import sys
 from collections.abc import Collection
-from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
 import grpc
 import structlog
 from aiohttp import web
+from msgspec import Struct
 
 from trimast.auth.principal import current_user
 from trimast.master.api.access.access_routes import AccessRoutes
@@ -109,8 +109,7 @@ OTHER_CONNECTIONS_MAX: Final = 2_500
 LOOP_WATCH_S: Final = 0.1
 
 
-@dataclass(frozen=True, slots=True)
-class _Servers:
+class _Servers(Struct, frozen=True):
     """The servers of a master, and the parts that run alongside them."""
 
     grpc_server: grpc.aio.Server
@@ -472,7 +471,7 @@ def _mount_api(
             prolong=sign_ons.renew,
         )
         route_owners += [join_routes, SignOnRoutes(sign_ons, join_routes)]
-    route_owners.append(OpenApiRoutes(route_owners))
+    route_owners.append(OpenApiRoutes(map(type, route_owners)))
     router = Router(
         leader_check,
         registry_log.state,

@@ -1,10 +1,10 @@
 """Performs the leader's effects: sends messages to agents, frameworks and operators, and logs."""
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import assert_never
 
 import structlog
+from msgspec import Struct
 
 from trimast.master.leader import effects as fx
 from trimast.master.leader.events import LeaderEvent, StreamDrained
@@ -25,8 +25,7 @@ from trimast.model.status import BRAKE_REMEDY
 log = structlog.get_logger()
 
 
-@dataclass(frozen=True, slots=True)
-class EffectPerformer:
+class EffectPerformer(Struct, frozen=True):
     """The performer of the leader's effects.
 
     Attributes:

@@ -1,7 +1,8 @@
 """Assembles the parts that connect a leader to its agents, frameworks and operators."""
 
 from collections.abc import Callable
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 from trimast.master.api.cluster.cluster_service import ClusterService
 from trimast.master.auth.secret_cipher import SecretCipher
@@ -33,8 +34,7 @@ from trimast.model.agent_link import Order
 from trimast.process.clock import monotonic_ms, wall_ms
 
 
-@dataclass(frozen=True, slots=True)
-class LeaderParts:
+class LeaderParts(Struct, frozen=True):
     """The parts that connect the leader to its clients. Followers have them too.
 
     Attributes:

@@ -2,9 +2,10 @@
 
 import asyncio
 from collections.abc import Collection
-from dataclasses import dataclass, replace
 from typing import Final
 
+from msgspec import Struct
+from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 
 from trimast.master.auth.guard import MasterAccess
@@ -39,8 +40,7 @@ NEWCOMER_FILE: Final = "created-by-2.0"
 """Marks the data directory of a master that has never run release 1.2 with its settings."""
 
 
-@dataclass(frozen=True, slots=True)
-class Replica:
+class Replica(Struct, frozen=True):
     """The running replicated log, its registry, and the parts that all other parts share."""
 
     own_id: MasterId

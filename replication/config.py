@@ -3,9 +3,10 @@
 import ipaddress
 import re
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
+
+from msgspec import Struct, field
 
 from trimast.model.units import MIB
 from trimast.replication.membership import PeerAddress as PeerAddress
@@ -15,8 +16,7 @@ STATE_FORMAT_CHARS_MAX: Final = 64
 ID_PATTERN: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
 
 
-@dataclass(frozen=True, slots=True)
-class TlsFiles:
+class TlsFiles(Struct, frozen=True):
     """The PEM files of this replica. New sessions use the current files, so they can be rotated.
 
     Attributes:
@@ -32,8 +32,7 @@ class TlsFiles:
     is_revoked: Callable[[bytes], bool] = lambda _certificate: False
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ReplicationConfig:
+class ReplicationConfig(Struct, frozen=True, kw_only=True):
     """The settings of one replica. A value that is out of bounds raises `ValueError`."""
 
     cluster_id: str

@@ -1,9 +1,10 @@
 """The health report of a replica, and the causes of elections."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Final, assert_never
+
+from msgspec import Struct, field
 
 from trimast.model.impairment import Impairment
 
@@ -12,8 +13,7 @@ CONTACT_AGO_MAX_MS: Final = 2_000
 """A follower is unresponsive if it has not acknowledged a message of the leader for this long."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class HealthReport:
+class HealthReport(Struct, frozen=True, kw_only=True):
     """The health of one replica, which it sends to all others once per second.
 
     Attributes:

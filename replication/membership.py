@@ -8,6 +8,9 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import NamedTuple
 
+import msgspec
+from msgspec import Struct
+
 
 class PeerAddress(NamedTuple):
     """The address of another replica's Raft link."""
@@ -16,8 +19,7 @@ class PeerAddress(NamedTuple):
     port: int
 
 
-@dataclass(frozen=True, slots=True)
-class Member:
+class Member(Struct, frozen=True):
     """A voting member of a configuration.
 
     Attributes:
@@ -62,16 +64,14 @@ BLANK = Configuration(0, {})
 """The configuration of a new data directory."""
 
 
-@dataclass(frozen=True, slots=True)
-class NewMember:
+class NewMember(Struct, frozen=True):
     """A replica to add. It reports its disk id itself."""
 
     address: PeerAddress
     note: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class MembershipChange:
+class MembershipChange(Struct, frozen=True):
     """A request to add and remove members in one step.
 
     Attributes:
@@ -81,13 +81,12 @@ class MembershipChange:
             to give up, or None. Such a change also gives way to any other.
     """
 
-    add: Mapping[str, NewMember] = field(default_factory=dict)
+    add: Mapping[str, NewMember] = msgspec.field(default_factory=dict)
     remove: frozenset[str] = frozenset()
     precondition: Callable[[], str | None] | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class MembershipChanged:
+class MembershipChanged(Struct, frozen=True):
     """The change is committed, and this configuration has begun."""
 
     configuration: Configuration
@@ -109,8 +108,7 @@ class ChangeRefusalCause(StrEnum):
     UNKNOWN = "unknown"
 
 
-@dataclass(frozen=True, slots=True)
-class ChangeRefused:
+class ChangeRefused(Struct, frozen=True):
     """A refused membership change. Nothing has changed, unless the cause is UNKNOWN.
 
     Attributes:
@@ -121,8 +119,7 @@ class ChangeRefused:
     detail: str
 
 
-@dataclass(frozen=True, slots=True)
-class SealDelay:
+class SealDelay(Struct, frozen=True):
     """The application's reason why the next configuration may not begin yet.
 
     Attributes:
@@ -138,8 +135,7 @@ ChangeOutcome = MembershipChanged | ChangeRefused
 ChangeListener = Callable[[ChangeOutcome], None]
 
 
-@dataclass(frozen=True, slots=True)
-class MembershipStatus:
+class MembershipStatus(Struct, frozen=True):
     """The membership as one replica knows it.
 
     Attributes:
@@ -158,10 +154,10 @@ class MembershipStatus:
     disk_id: str
     is_voter: bool
     learners: Mapping[str, int | None]
-    command_versions: Mapping[str, int | None] = field(default_factory=dict)
+    command_versions: Mapping[str, int | None] = msgspec.field(default_factory=dict)
     is_spare: bool = False
     is_changing: bool = False
-    spares: Mapping[str, NewMember] = field(default_factory=dict)
+    spares: Mapping[str, NewMember] = msgspec.field(default_factory=dict)
 
 
 # Quorum sizes. Every guarantee of Raft depends on any two majorities sharing a member.

@@ -1,16 +1,16 @@
 """The interface of a replicated log, and the meaning of each outcome to its user."""
 
 from collections.abc import Callable
-from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Protocol
+
+from msgspec import Struct, field
 
 from trimast.replication.health import CONTACT_AGO_MAX_MS, ElectionCause, HealthReport
 from trimast.replication.membership import ChangeListener, MembershipChange, MembershipStatus
 
 
-@dataclass(frozen=True, slots=True)
-class Committed:
+class Committed(Struct, frozen=True):
     """The command is durable on a majority of replicas and was applied here. It cannot be lost.
 
     Attributes:
@@ -31,15 +31,13 @@ class RefusalCause(StrEnum):
     DISK_FULL = "disk_full"
 
 
-@dataclass(frozen=True, slots=True)
-class ProposalRefused:
+class ProposalRefused(Struct, frozen=True):
     """The command will never be committed."""
 
     cause: RefusalCause
 
 
-@dataclass(frozen=True, slots=True)
-class OutcomeUnknown:
+class OutcomeUnknown(Struct, frozen=True):
     """Leadership was lost or the proposal timed out. The command may or may not be committed.
 
     Retry the command only if it is idempotent.
@@ -75,8 +73,7 @@ class TransferOutcome(StrEnum):
 TransferListener = Callable[[TransferOutcome], None]
 
 
-@dataclass(frozen=True, slots=True)
-class ReadReady:
+class ReadReady(Struct, frozen=True):
     """The local state includes every command that was committed before the read began.
 
     Attributes:
@@ -94,8 +91,7 @@ class ReadRefusalCause(StrEnum):
     TIMED_OUT = "timed_out"
 
 
-@dataclass(frozen=True, slots=True)
-class ReadRefused:
+class ReadRefused(Struct, frozen=True):
     """The local state may be stale."""
 
     cause: ReadRefusalCause
@@ -105,8 +101,7 @@ ReadOutcome = ReadReady | ReadRefused
 ReadListener = Callable[[ReadOutcome], None]
 
 
-@dataclass(frozen=True, slots=True)
-class ElectionTimes:
+class ElectionTimes(Struct, frozen=True):
     """The timing of the last election that this replica won, for failover reports.
 
     Attributes:
@@ -122,8 +117,7 @@ class ElectionTimes:
     is_handover: bool
 
 
-@dataclass(frozen=True, slots=True)
-class LogStatus:
+class LogStatus(Struct, frozen=True):
     """The status of one replica. All indexes count entries from 1.
 
     Attributes:
@@ -162,8 +156,7 @@ class LogStatus:
     zone: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class PeerStatus:
+class PeerStatus(Struct, frozen=True):
     """Another replica, as seen from here. Only a leader knows the contact, lag and round trip.
 
     Attributes:

@@ -135,6 +135,20 @@ OPENS_WITH_A_QUESTION = re.compile(
 
 SAYS_NOT_WHAT_IT_IS = re.compile(r'"{3}\s*(Args|Attributes):')
 
+MAY_HAVE_DATACLASSES = (
+    "agent/launcher/",
+    # The public interface of Python, and commands, which start faster without msgspec.
+    *(f"trimast/{name}/" for name in ("cli", "framework", "jobs", "local", "output", "plugins")),
+    *("trimast/auth/known_clusters.py", "trimast/stores/"),
+    *(f"trimast/model/{name}.py" for name in ("identity", "jobs/items", "join_token", "quorum")),
+    "trimast/net/client/",
+    # Settings, from which the options of a server are derived.
+    *("agent/config.py", "master/config.py", "trimast/model/policy.py"),
+    # Its fields carry metadata.
+    "master/registry/snapshot.py",
+)
+OPTION_THAT_STRUCTS_LACK = re.compile(r"\bfield\(.*\b(compare|init|repr)=False")
+
 BANNED_NAMES = {"common", "helper", "helpers", "manager", "misc", "util", "utils"}
 
 
@@ -343,6 +357,25 @@ def test_the_mesos_codecs_know_nothing_of_the_agent_link() -> None:
     def problems_of(path: Path) -> Iterator[str]:
         if path.parent.name == "codecs" and "agent_link" in path.read_text(encoding="utf-8"):
             yield "converts messages that belong in trimast/link"
+
+    assert problems_in(sources(), problems_of) == []
+
+
+def test_a_class_is_a_dataclass_only_if_it_cannot_be_a_struct() -> None:
+    """Python takes about 0.5 ms to define a dataclass, at every start of a process."""
+
+    def problems_of(path: Path) -> Iterator[str]:
+        text = path.read_text(encoding="utf-8")
+        if "dataclasses" not in text or name_of(path).startswith(MAY_HAVE_DATACLASSES):
+            return
+        for node in statements_in(ast.parse(text)):
+            if not isinstance(node, ast.ClassDef):
+                continue
+            if any(not ast.unparse(base).startswith("Generic") for base in node.bases):
+                continue  # A base class decides the kind of its subclasses.
+            is_dataclass = any("dataclass" in ast.unparse(call) for call in node.decorator_list)
+            if is_dataclass and not OPTION_THAT_STRUCTS_LACK.search(ast.unparse(node)):
+                yield f"derive {node.name} from msgspec.Struct; see STYLE.md, Values"
 
     assert problems_in(sources(), problems_of) == []
 

@@ -1,8 +1,8 @@
 """The components that all parts of an agent share."""
 
 from collections.abc import Callable
-from dataclasses import dataclass
 
+from msgspec import Struct
 from prometheus_client import CollectorRegistry
 
 from trimast.agent.auth.guard import AgentAccess
@@ -16,8 +16,7 @@ from trimast.agent.server.work_dir import WorkDir
 from trimast.net.grpc.leader_finder import LeaderFinder
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Context:
+class Context(Struct, frozen=True, kw_only=True):
     """The shared components from which the other parts are assembled.
 
     Attributes:

@@ -8,12 +8,12 @@ import asyncio
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
-from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from typing import Final
 
 import structlog
+from msgspec import Struct, field
 
 from trimast.agent.checkpoints.archive import OBJECT_NAME
 from trimast.agent.checkpoints.storage import CheckpointStorage, HeldCheckpoint
@@ -33,8 +33,7 @@ THREADS_MAX: Final = 8
 STALL_S: Final = 60.0
 
 
-@dataclass(slots=True)
-class _Upload:
+class _Upload(Struct):
     held: HeldCheckpoint
     plan: ResultPlan
     sandbox: Path

@@ -4,9 +4,9 @@ Every order carries its leader's epoch. The highest epoch seen is on disk before
 epoch is executed, so the agent refuses the orders of a deposed leader even after a restart.
 """
 
-from dataclasses import dataclass
 from typing import assert_never
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from trimast.agent.core import effects as fx
@@ -145,8 +145,7 @@ def executor_at(
     return executor
 
 
-@dataclass(slots=True)
-class Agent:
+class Agent(Struct):
     """The entry point of the core, which turns each event into effects."""
 
     state: AgentState

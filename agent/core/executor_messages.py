@@ -1,6 +1,6 @@
 """Messages between an agent and its executors."""
 
-from dataclasses import dataclass
+from msgspec import Struct
 
 from trimast.agent.core.executors.executor import ExecutorMetadata
 from trimast.model.checks import CheckResult
@@ -11,8 +11,7 @@ from trimast.model.task import TaskInfo
 from trimast.model.task_lifecycle import TaskState
 
 
-@dataclass(frozen=True, slots=True)
-class ExecutorStatus:
+class ExecutorStatus(Struct, frozen=True):
     """A task status that an executor reports.
 
     Attributes:
@@ -34,8 +33,7 @@ class ExecutorStatus:
     ip_address: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class Subscribed:
+class Subscribed(Struct, frozen=True):
     """The first message of a stream.
 
     Attributes:
@@ -47,20 +45,17 @@ class Subscribed:
     fence: int
 
 
-@dataclass(frozen=True, slots=True)
-class Launch:
+class Launch(Struct, frozen=True):
     task: TaskInfo
 
 
-@dataclass(frozen=True, slots=True)
-class LaunchGroup:
+class LaunchGroup(Struct, frozen=True):
     """A group of tasks, of which the executor must start all or none."""
 
     tasks: tuple[TaskInfo, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class EndTask:
+class EndTask(Struct, frozen=True):
     """A request to kill a task.
 
     Attributes:
@@ -71,19 +66,16 @@ class EndTask:
     grace_ms: int | None
 
 
-@dataclass(frozen=True, slots=True)
-class Acknowledged:
+class Acknowledged(Struct, frozen=True):
     task_id: TaskId
     uuid: bytes
 
 
-@dataclass(frozen=True, slots=True)
-class FrameworkMessage:
+class FrameworkMessage(Struct, frozen=True):
     data: bytes
 
 
-@dataclass(frozen=True, slots=True)
-class Shutdown:
+class Shutdown(Struct, frozen=True):
     """A request that the executor kill its tasks and then exit."""
 
 

@@ -1,10 +1,11 @@
 """Isolation settings, and the cgroup limits that follow from a task's resources."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass
 from enum import StrEnum
 from functools import lru_cache
 from typing import Final
+
+from msgspec import Struct
 
 from trimast.agent.launcher.cgroups.interface import PERIOD_US, Bounds
 from trimast.model.resources import Resources
@@ -20,8 +21,7 @@ MEM_BYTES_MIN: Final = 32 * 1024 * 1024
 """With less memory, most programs fail before they can report the reason."""
 
 
-@dataclass(frozen=True, slots=True)
-class BoundsRules:
+class BoundsRules(Struct, frozen=True):
     """The settings that affect cgroup limits; see `agent/config.py`.
 
     Attributes:

@@ -5,6 +5,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Final, Protocol
 
+import msgspec
+from msgspec import Struct
 from msgspec.structs import replace
 
 from trimast.agent.core.events import OrderReceived, ProcessExited, ProcessVanished
@@ -63,8 +65,7 @@ class AgentRules(Value):
     moved_from: str = ""
 
 
-@dataclass(slots=True)
-class Link:
+class Link(Struct):
     """The connection to the leader.
 
     Attributes:
@@ -80,8 +81,7 @@ class Link:
     next_ping_ms: int = 0
 
 
-@dataclass(slots=True)
-class PendingStop:
+class PendingStop(Struct):
     """The progress of a graceful shutdown.
 
     Attributes:
@@ -133,16 +133,15 @@ Consequence = EpochWritten | IdWritten | StartAllowed | ReportsWritten | Executo
 """What the core does once a batch of records is on disk."""
 
 
-@dataclass(slots=True)
-class HeldReports:
+class HeldReports(Struct):
     """Reports about one task whose write is delayed; see `agent/core/tasks/reports.py`.
 
     Attributes:
         rounds: The number of write rounds since the first of these reports was held.
     """
 
-    records: list[Record] = field(default_factory=list)
-    consequences: list[Consequence] = field(default_factory=list)
+    records: list[Record] = msgspec.field(default_factory=list)
+    consequences: list[Consequence] = msgspec.field(default_factory=list)
     rounds: int = 0
 
 

@@ -1,9 +1,10 @@
 """The core's timers. Setting a timer again replaces its earlier time."""
 
 import heapq
-from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import NamedTuple
+
+from msgspec import Struct, field
 
 from trimast.model.ids import ExecutorKey, TaskKey
 
@@ -30,8 +31,7 @@ class Timer(NamedTuple):
     key: TaskKey | ExecutorKey | None = None
 
 
-@dataclass(slots=True)
-class Timers:
+class Timers(Struct):
     """A heap of deadlines. Replaced and cancelled entries are removed lazily."""
 
     _due_ms: dict[Timer, int] = field(default_factory=dict)

@@ -10,11 +10,11 @@ from collections import Counter as Tally
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
 import structlog
+from msgspec import Struct, field
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
 from trimast.agent.disk.deletions import DeletionRecord
@@ -39,8 +39,7 @@ BACKLOG_MAX: Final = 32
 _VISITS_PER_CALL: Final = 32
 
 
-@dataclass(slots=True, eq=False)
-class _Sandbox:
+class _Sandbox(Struct, eq=False):
     """A released sandbox.
 
     Attributes:
@@ -65,8 +64,7 @@ class _Sandbox:
         return is_unfinished and not self.record.has_partial_files
 
 
-@dataclass(slots=True)
-class _Backlog:
+class _Backlog(Struct):
     """The unfinished work on the sandboxes of one user."""
 
     visits: deque[_Sandbox] = field(default_factory=deque)

@@ -2,8 +2,9 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Sequence
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from trimast.model.ids import JobName
 from trimast.process.clock import monotonic_ms
@@ -20,8 +21,7 @@ FindRunning = Callable[[Sequence[tuple[JobName, int]]], Awaitable[Sequence[bool]
 """Asks the leader if the jobs with these names and fences are unfinished; None if it is away."""
 
 
-@dataclass(slots=True, eq=False)
-class Job:
+class Job(Struct, eq=False):
     """A job that has finished sandboxes on this agent.
 
     Attributes:

@@ -7,10 +7,11 @@ measures, and asks again. See docs/decisions/0161-three-thresholds-for-the-disk.
 import heapq
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
 from enum import IntEnum, StrEnum, auto
 from itertools import islice, takewhile
 from typing import Final, NamedTuple
+
+from msgspec import Struct
 
 from trimast.agent.sandbox.contents import Size, sum_sizes
 
@@ -83,8 +84,7 @@ class Row(NamedTuple):
     shared_growth: Size = Size()
 
 
-@dataclass(frozen=True, slots=True)
-class Limits:
+class Limits(Struct, frozen=True):
     """The settings, and the size of the disk.
 
     Attributes:

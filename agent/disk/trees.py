@@ -3,12 +3,12 @@
 import asyncio
 from collections import deque
 from collections.abc import Container, Mapping
-from dataclasses import dataclass, field
 from itertools import pairwise
 from pathlib import Path
 from typing import Final
 
 import structlog
+from msgspec import Struct, field
 
 from trimast.agent.disk.policy import BYTES, HORIZON_S, INODES
 from trimast.agent.sandbox.contents import Size
@@ -29,8 +29,7 @@ _SAMPLES_MIN: Final = 3
 _THREADS_PER_USER: Final = 2
 
 
-@dataclass(slots=True, eq=False)
-class Tree:
+class Tree(Struct, eq=False):
     """The measurements of one directory tree.
 
     Attributes:

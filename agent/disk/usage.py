@@ -2,10 +2,11 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Container, Hashable, Iterator, Mapping
-from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
+
+from msgspec import Struct
 
 from trimast.agent.core.state import AgentState
 from trimast.agent.core.tasks.task import Phase
@@ -31,8 +32,7 @@ Shrink = Callable[[int, bool], Awaitable[bool]]
 whether another call may free more."""
 
 
-@dataclass(frozen=True, slots=True)
-class Sources:
+class Sources(Struct, frozen=True):
     """The components that keep files for users.
 
     Attributes:

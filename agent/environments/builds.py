@@ -23,6 +23,7 @@ from itertools import islice
 from pathlib import Path
 from typing import Final
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from trimast.agent.config import AgentConfig
@@ -84,8 +85,7 @@ def build_rules(config: AgentConfig, hostname: str) -> BuildRules:
     )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class BuildRequest:
+class BuildRequest(Struct, frozen=True, kw_only=True):
     """The environment that a launch needs.
 
     Attributes:

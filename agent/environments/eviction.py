@@ -4,12 +4,12 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass, field
 from enum import IntEnum, auto
 from pathlib import Path
 from typing import Final
 
 import structlog
+from msgspec import Struct, field
 from prometheus_client import CollectorRegistry, Gauge
 
 from trimast.agent.environments.caches import UserCache, UserCaches
@@ -46,8 +46,7 @@ class _Rank(IntEnum):
     RECENT_ENVIRONMENT = auto()
 
 
-@dataclass(slots=True)
-class _Account:
+class _Account(Struct):
     """What the collector knows about one cache.
 
     Attributes:

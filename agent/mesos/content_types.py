@@ -1,10 +1,10 @@
 """Negotiates content types for calls of the agent API, which may be streams in both directions."""
 
-from dataclasses import dataclass
 from typing import Final
 
 from aiohttp import web
 from google.protobuf.message import DecodeError
+from msgspec import Struct
 
 from trimast.mesos.calls import JSON, PROTOBUF, Refusal
 from trimast.mesos.json_parser import message_from_json
@@ -17,8 +17,7 @@ MESSAGE_ACCEPT: Final = "Message-Accept"
 _ANY: Final = {"*/*", "application/*", ""}
 
 
-@dataclass(frozen=True, slots=True)
-class ResponseFormat:
+class ResponseFormat(Struct, frozen=True):
     """The negotiated content types of a response.
 
     Attributes:

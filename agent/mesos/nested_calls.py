@@ -4,10 +4,10 @@ import asyncio
 import shlex
 import signal
 from collections.abc import AsyncIterator, Awaitable, Callable
-from dataclasses import replace
 from typing import Any, Final
 
 from aiohttp import web
+from msgspec.structs import replace
 
 from trimast.agent.mesos.content_types import negotiate_format, record_type_of_request
 from trimast.agent.mesos.nested_containers import (

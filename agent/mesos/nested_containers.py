@@ -7,11 +7,11 @@ disconnects.
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
 import structlog
+from msgspec import Struct, field
 
 from trimast.agent.core.container_ids import container_id
 from trimast.agent.core.effects import StartProcess
@@ -53,8 +53,7 @@ OutputChunk = tuple[str, bytes]
 """The name of a stream ("stdout" or "stderr"), and a chunk of its output."""
 
 
-@dataclass(eq=False, slots=True)
-class NestedContainer:
+class NestedContainer(Struct, eq=False):
     """A nested container.
 
     Attributes:
@@ -204,8 +203,7 @@ async def _pump(nested: NestedContainer, source: asyncio.StreamReader, name: str
                 await queue.put((name, data))
 
 
-@dataclass(frozen=True, slots=True)
-class Parent:
+class Parent(Struct, frozen=True):
     key: TaskKey
     fence: int
     sandbox: Path

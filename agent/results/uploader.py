@@ -14,7 +14,6 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
-from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from queue import Empty, SimpleQueue
@@ -23,6 +22,7 @@ from typing import Final
 
 import prometheus_client
 import structlog
+from msgspec import Struct, field
 
 from trimast.agent.core.effects import UploadResults
 from trimast.agent.core.events import UploadDelayed, UploadEnded
@@ -52,8 +52,7 @@ CHECK_INTERVAL_S: Final = 0.25
 _IDLE_S: Final = 30.0
 
 
-@dataclass(slots=True)
-class _Queue:
+class _Queue(Struct):
     """The uploads of one user to one store.
 
     Attributes:
@@ -77,8 +76,7 @@ class _Queue:
         return tuple(upload for upload in taken if not upload.transfer.is_abandoned)
 
 
-@dataclass(slots=True, eq=False)
-class _Upload:
+class _Upload(Struct, eq=False):
     """An upload that has not ended.
 
     Attributes:

@@ -3,8 +3,9 @@
 import os
 import pwd
 from contextlib import suppress
-from dataclasses import dataclass
 from pathlib import Path
+
+from msgspec import Struct
 
 from trimast.agent.core.effects import StartProcess
 from trimast.agent.core.users import CLIENT
@@ -18,8 +19,7 @@ class CannotStart(Exception):
     """The task cannot run on this agent. The message is sent to its framework."""
 
 
-@dataclass(frozen=True, slots=True)
-class User:
+class User(Struct, frozen=True):
     """A Unix user.
 
     Attributes:

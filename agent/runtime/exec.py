@@ -6,9 +6,10 @@ import os
 import signal
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
+
+from msgspec import Struct, field
 
 from trimast.agent.launcher import messages as msg
 from trimast.agent.runtime.pipes import Pipes, open_pipes, open_terminal
@@ -33,8 +34,7 @@ class ExecFailed(Exception):
         self.is_program = is_program
 
 
-@dataclass(frozen=True, slots=True)
-class ExecOrder:
+class ExecOrder(Struct, frozen=True):
     """A request to run a command in a task.
 
     Attributes:
@@ -57,8 +57,7 @@ class ExecOrder:
     inherited: tuple[str, ...] = ()
 
 
-@dataclass(slots=True)
-class ExecProcess:
+class ExecProcess(Struct):
     """A command that runs in a task.
 
     Attributes:

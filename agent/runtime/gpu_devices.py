@@ -3,10 +3,10 @@
 import dataclasses
 import os
 from collections.abc import Collection, Iterable
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from trimast.agent.launcher.cgroups.interface import Device
@@ -22,8 +22,7 @@ _CONTROL_DEVICES: Final = ("dev/nvidiactl", "dev/nvidia-uvm", "dev/kfd")
 """The devices that all GPUs of a vendor share."""
 
 
-@dataclass(frozen=True, slots=True)
-class MachineGpus:
+class MachineGpus(Struct, frozen=True):
     """The GPU devices of this machine.
 
     Attributes:

@@ -5,11 +5,11 @@ import re
 import shutil
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 import structlog
+from msgspec import Struct
 
 from trimast.agent.core.events import GpusChecked
 from trimast.model.agent import BrokenGpu
@@ -27,8 +27,7 @@ class DriverFailed(Exception):
     """The driver cannot be queried. The message gives the reason."""
 
 
-@dataclass(frozen=True, slots=True)
-class Device:
+class Device(Struct, frozen=True):
     """A GPU as its driver reports it.
 
     Attributes:

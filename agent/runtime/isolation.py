@@ -1,9 +1,10 @@
 """The settings that isolate tasks from each other, and the names of their cgroups."""
 
 import hashlib
-from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
+
+from msgspec import Struct, field
 
 from trimast.agent.config import ALL, BRIDGE_SUBNET, CLUSTER, AgentConfig
 from trimast.agent.core.limits import BoundsRules, Isolation
@@ -30,8 +31,7 @@ DEFAULT_CAPABILITIES: Final = (
 _OWN_STATUS: Final = Path("/proc/self/status")
 
 
-@dataclass(frozen=True, slots=True)
-class IsolationSettings:
+class IsolationSettings(Struct, frozen=True):
     """The settings that isolate tasks from each other.
 
     Attributes:

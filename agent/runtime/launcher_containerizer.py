@@ -7,10 +7,10 @@ import asyncio
 import math
 import signal
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
 from pathlib import Path
 
 import structlog
+from msgspec import Struct
 
 from trimast.agent.checkpoints.downloads import CheckpointDownloader
 from trimast.agent.core.effects import FindProcess, ResizeProcess, StartProcess
@@ -58,8 +58,7 @@ from trimast.agent.sandbox.volumes import Volumes
 from trimast.model.ids import JOBS, LaunchId, TaskKey
 
 
-@dataclass(slots=True)
-class HeldTask:
+class HeldTask(Struct):
     """The state of a task, including the orders to resend if the launcher is replaced.
 
     Attributes:

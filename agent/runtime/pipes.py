@@ -8,16 +8,16 @@ import struct
 import termios
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 CHUNK_BYTES: Final = 32 * 1024
 END_OF_INPUT: Final = b"\x04"
 """Ctrl-D, which signals EOF on a terminal."""
 
 
-@dataclass(slots=True)
-class Pipes:
+class Pipes(Struct):
     """The agent's ends of a command's standard streams.
 
     Attributes:

@@ -171,9 +171,7 @@ class LaunchPreparer:
             order = replace(order, user=uids.user(client))
         user = user_of(order)
         if client and user is not None and order.user.isdecimal():
-            user = dataclasses.replace(
-                user, name=choose_name(client.removeprefix(CLIENT), user.uid)
-            )
+            user = replace(user, name=choose_name(client.removeprefix(CLIENT), user.uid))
         if order.key.framework_id == JOBS and not has_image(order.task):
             _check_cwd(order, user)
         sandbox = self._sandboxes.create(order.agent_id, order.key, order.fence)

@@ -10,13 +10,12 @@ import time
 from collections import defaultdict, deque
 from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import suppress
-from dataclasses import dataclass, field
 from enum import Enum, StrEnum, auto
 from functools import reduce
 from pathlib import Path
 from typing import Any, Final, NamedTuple, TypeVar
 
-from msgspec import DecodeError, msgpack
+from msgspec import DecodeError, Struct, field, msgpack
 
 from trimast.agent.sandbox.file_set import FileSet
 from trimast.model.jobs.choices import BUILD_LOG
@@ -126,16 +125,14 @@ def sum_by_user(sizes: Iterable[tuple[str, Size]]) -> dict[str, Size]:
     return totals
 
 
-@dataclass(slots=True)
-class EntryUsage:
+class EntryUsage(Struct):
     """The size of a file or a tree, and the Unix time of its last known use."""
 
     size_bytes: int = 0
     used_s: float = 0.0
 
 
-@dataclass(frozen=True, slots=True)
-class Contents:
+class Contents(Struct, frozen=True):
     """The rule that says which files of one sandbox are its results.
 
     Attributes:

@@ -3,11 +3,11 @@
 import asyncio
 import math
 from collections.abc import Callable
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 import structlog
+from msgspec import Struct
 
 from trimast.agent.core.tasks.task import Phase, Task
 from trimast.agent.sandbox.contents import UNMEASURABLE_BYTES, Size
@@ -20,8 +20,7 @@ from trimast.process.tree_walk import TreeTooLarge, skip_forbidden, walk_tree
 log = structlog.get_logger()
 
 
-@dataclass(frozen=True, slots=True)
-class DiskLimits:
+class DiskLimits(Struct, frozen=True):
     """The disk limits of tasks.
 
     Attributes:

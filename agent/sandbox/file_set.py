@@ -1,8 +1,9 @@
 """A set of files that takes 8 bytes for each, however long their paths are."""
 
-from dataclasses import dataclass, field
 from hashlib import blake2b
 from typing import Final
+
+from msgspec import Struct, field
 
 from trimast.process.tree_walk import TreeTooLarge
 
@@ -11,8 +12,7 @@ _BUCKETS: Final = 1024
 _DIGEST_BYTES: Final = 8
 
 
-@dataclass(slots=True)
-class FileSet:
+class FileSet(Struct):
     """The digests of strings that identify files. The fields and the hash are a storage format.
 
     A lookup in a full set is wrong with a probability below 1e-15. A user who constructs a

@@ -10,11 +10,13 @@ import heapq
 import os
 import pwd
 import stat
-from dataclasses import asdict, dataclass
 from functools import lru_cache
 from itertools import islice
 from pathlib import Path
 from typing import Any, Final
+
+from msgspec import Struct
+from msgspec.structs import asdict
 
 from trimast.agent.core.container_ids import fence_of
 from trimast.agent.sandbox.sandboxes import Sandboxes
@@ -24,8 +26,7 @@ from trimast.process.user_paths import check_hard_link, open_beneath, open_direc
 PATH_CHARS_MAX: Final = 8192
 
 
-@dataclass(frozen=True, slots=True)
-class SandboxPath:
+class SandboxPath(Struct, frozen=True):
     """A path that was resolved to a sandbox.
 
     Attributes:
@@ -113,8 +114,7 @@ ENTRIES_MAX: Final = 10_000
 _DIRECTORY: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 
 
-@dataclass(frozen=True, slots=True)
-class FileInfo:
+class FileInfo(Struct, frozen=True):
     """A directory entry of the Mesos files API. `uid` and `gid` are names."""
 
     path: str

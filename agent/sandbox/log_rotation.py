@@ -15,11 +15,11 @@ import stat
 import threading
 import time
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Protocol
 
 import structlog
+from msgspec import Struct
 from prometheus_client import CollectorRegistry, Counter
 
 from trimast.auth.principal import current_user, working_for
@@ -292,8 +292,7 @@ ROUNDS_MAX: Final = 8
 """The maximum number of rounds between two checks of a sandbox."""
 
 
-@dataclass(slots=True)
-class _Backoff:
+class _Backoff(Struct):
     """The exponential backoff of one sandbox.
 
     Attributes:

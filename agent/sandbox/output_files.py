@@ -6,11 +6,13 @@ import stat
 import threading
 from collections.abc import Collection, Generator, Iterable, Iterator, Mapping
 from contextlib import ExitStack, suppress
-from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
 from itertools import count
 from pathlib import Path
 from typing import Any, Final
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from trimast.agent.sandbox.contents import TMP, Contents, FileKind
 from trimast.agent.sandbox.log_rotation import dropped_bytes
@@ -214,8 +216,7 @@ def _paths(
             yield path
 
 
-@dataclass(frozen=True, slots=True)
-class _Part:
+class _Part(Struct, frozen=True):
     """An open file with the output from `begin` to `end`, counted from the start of the task."""
 
     file: int

@@ -6,11 +6,11 @@ import os
 import threading
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from aiohttp import typedefs, web
+from msgspec import Struct
 
 from trimast.agent.sandbox.checksums import DAMAGED, Verify, assume_intact, can_serve
 from trimast.agent.sandbox.contents import validate_not_deleted
@@ -40,8 +40,7 @@ CHANGES_WAIT_S: Final = 5.0
 CHANGES_POLL_S: Final = 0.02
 
 
-@dataclass(frozen=True, slots=True)
-class Run:
+class Run(Struct, frozen=True):
     """A launch of a task, which may be an attempt of an instance."""
 
     key: TaskKey

@@ -7,10 +7,11 @@ import threading
 import time
 from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 from urllib.parse import quote, unquote
+
+from msgspec import Struct
 
 from trimast.agent.sandbox.contents import Note, write_note
 from trimast.agent.sandbox.file_clock import FileClock
@@ -33,8 +34,7 @@ _CLOCK_FILE: Final = ".clock.json"
 _LATEST: Final = "latest"
 
 
-@dataclass(slots=True, eq=False)
-class SandboxRecord:
+class SandboxRecord(Struct, eq=False):
     """What the garbage collector needs to know about a sandbox.
 
     Attributes:

@@ -5,10 +5,10 @@ import shutil
 import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from msgspec import Struct
 from prometheus_client.core import GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
@@ -30,8 +30,7 @@ _GAUGES: Final = {
 """The descriptions of the metrics, by field of `MachineUsage`."""
 
 
-@dataclass(frozen=True, slots=True)
-class _CpuCounters:
+class _CpuCounters(Struct, frozen=True):
     """The kernel's counters at one time. `wait_s` is None if it does not track pressure."""
 
     at_s: float

@@ -6,10 +6,10 @@ as a download. See docs/decisions/0072-stalled-agents.md.
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass
 from typing import Final
 
 import structlog
+from msgspec import Struct
 
 from trimast.agent.core.events import StallChanged
 
@@ -22,8 +22,7 @@ BUSY_TIMEOUT_S: Final = 300
 RETRY_S: Final = 1
 
 
-@dataclass(frozen=True, slots=True)
-class Component:
+class Component(Struct, frozen=True):
     """Something without which tasks cannot start.
 
     Attributes:

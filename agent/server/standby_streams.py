@@ -7,12 +7,12 @@ many agents register at a time. See docs/decisions/0100-agents-in-standby.md.
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
-from dataclasses import dataclass
 from random import Random
 from typing import Final, NamedTuple
 
 import grpc.aio
 import structlog
+from msgspec import Struct
 
 from trimast.agent.server.standby_notice import Call, StandbyNotice
 from trimast.model.backoff import retry_delay_ms
@@ -42,8 +42,7 @@ _OLD_MASTERS: Final = (
 """A cluster gets its id as soon as all masters run release 1.2 or later."""
 
 
-@dataclass(frozen=True, slots=True)
-class Invitation:
+class Invitation(Struct, frozen=True):
     """A stream on which a leader expects the agent's hello.
 
     Attributes:

@@ -3,8 +3,9 @@
 import asyncio
 import ssl
 from collections.abc import Iterable
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
+
+from msgspec import Struct
 
 from trimast.auth.charter import REFOUNDED_ADVICE
 from trimast.auth.expiry import EXPIRED_AUTHORITY_REMEDY
@@ -19,8 +20,7 @@ _WRONG_TIME: Final = frozenset({9, 10})
 _JOIN: Final = "run `trimast join` with a new token from `trimast token agent`"
 
 
-@dataclass(frozen=True, slots=True)
-class TlsFailure:
+class TlsFailure(Struct, frozen=True):
     master: str
     cause: str
     remedy: str

@@ -8,13 +8,14 @@ recognized again, so its response only needs the confirmation that any read need
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Hashable
 from contextlib import asynccontextmanager, suppress
-from dataclasses import dataclass, replace
 from hashlib import blake2b
 from random import Random
 from typing import Annotated, Final, TypeVar
 
 import msgspec
 from aiohttp import web
+from msgspec import Struct
+from msgspec.structs import replace
 
 from trimast.auth.principal import current_principal
 from trimast.master.api.errors import ApiError, NotLeader
@@ -39,8 +40,7 @@ _UNCHANGED: Final = RequestOutcome(Refused(RefusalReason.NOTHING_TO_DO, ""))
 _WITHDRAWN: Final = Refused(RefusalReason.REQUEST_WITHDRAWN, "the request was withdrawn")
 
 
-@dataclass(frozen=True, slots=True)
-class ChangeOptions:
+class ChangeOptions(Struct, frozen=True):
     """The query parameters of every route that changes the cluster. Headers can replace them.
 
     Attributes:
@@ -71,7 +71,9 @@ def identify_request(request: web.Request, options: ChangeOptions, body: bytes) 
     with suppress(ValueError, RecursionError):  # The route reports a malformed body.
         name = msgspec.json.decode(body, type=_NamedObject).name
     subject = ascii((options.request_id, request.method, request.path, name)).encode()
-    query = sorted(pair for pair in request.query.items() if pair[0] not in ChangeOptions.__slots__)
+    query = sorted(
+        pair for pair in request.query.items() if pair[0] not in ChangeOptions.__struct_fields__
+    )
     content = subject + ascii(query).encode() + body
     return ClientRequest(
         user,
@@ -98,8 +100,7 @@ class KeyedLocks:
             self._running.pop(key).set()
 
 
-@dataclass(slots=True)
-class Change:
+class Change(Struct):
     """One attempt of a request, at one leader."""
 
     http_request: web.Request

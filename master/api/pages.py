@@ -5,11 +5,11 @@ listing appears exactly once, even if the leader changes between two pages.
 """
 
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
 from operator import gt, itemgetter, lt
 from typing import Annotated, Any, Final, Generic, TypeVar
 
 import msgspec
+from msgspec import Struct
 
 from trimast.process.event_loop import SLICE_S, Slice, rest
 
@@ -20,8 +20,7 @@ PAGE_BYTES_MAX: Final = 4 * 1024 * 1024
 RowT = TypeVar("RowT")
 
 
-@dataclass(frozen=True, slots=True)
-class PageRequest:
+class PageRequest(Struct, frozen=True):
     """The query parameters of every listing.
 
     Attributes:
@@ -35,8 +34,7 @@ class PageRequest:
     reverse: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class Listing(Generic[RowT]):
+class Listing(Struct, Generic[RowT], frozen=True):
     """The response of a route that lists things.
 
     Attributes:

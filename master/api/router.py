@@ -21,6 +21,7 @@ from typing import Annotated, Any, Final, Literal, TypeVar, get_args, get_origin
 
 import msgspec
 from aiohttp import web
+from msgspec import Struct
 
 from trimast.auth.identity_directory import MASTERS_HEADER
 from trimast.auth.principal import current_user
@@ -86,8 +87,7 @@ def has_labels(labels: Iterable[tuple[str, str]], wanted: Sequence[str]) -> bool
     return present.issuperset(wanted)
 
 
-@dataclass(frozen=True, slots=True)
-class ReadOptions:
+class ReadOptions(Struct, frozen=True):
     """The query parameters of every route that reads the leader's state.
 
     Attributes:
@@ -105,8 +105,7 @@ class ReadOptions:
 _DEFAULT_OPTIONS: Final = {group: group() for group in (ReadOptions, PageRequest, ChangeOptions)}
 
 
-@dataclass(frozen=True)
-class Route:
+class Route(Struct, frozen=True, dict=True):
     """The declaration of a route; see `route`."""
 
     method: str
@@ -539,7 +538,9 @@ def _pop_options(declared: Route, group: Any, arguments: dict[str, Any]) -> Any:
     # A route without the group may have a parameter of its own with the same name.
     if not arguments or group not in declared.options:
         return _DEFAULT_OPTIONS[group]
-    return group(**{name: arguments.pop(name) for name in group.__slots__ if name in arguments})
+    return group(
+        **{name: arguments.pop(name) for name in group.__struct_fields__ if name in arguments}
+    )
 
 
 async def _read_body(request: web.Request, bytes_max: int) -> bytes:

@@ -3,11 +3,12 @@
 import asyncio
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import dataclass
 from hashlib import sha256
 from io import BytesIO
 from pathlib import Path
 from typing import Any, Final
+
+from msgspec import Struct
 
 from trimast.auth.hash_chain import BYTES_MAX, ChainedFile
 from trimast.master.auth.audit_gaps import (
@@ -30,8 +31,7 @@ REASON_MAX: Final = 300
 ACTION_MAX: Final = 1_000
 
 
-@dataclass(frozen=True, slots=True)
-class AuditCheck:
+class AuditCheck(Struct, frozen=True):
     """The result of an integrity check of the audit log.
 
     Attributes:
@@ -218,8 +218,7 @@ def _soon(action: Callable[[], None]) -> None:
     asyncio.get_running_loop().call_soon(action)
 
 
-@dataclass(slots=True)
-class _Line:
+class _Line(Struct):
     at: tuple[int, int]
     at_ms: int
     by: str

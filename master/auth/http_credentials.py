@@ -1,12 +1,12 @@
 """Identifies the HTTP clients of a cluster with certificates that present none themselves."""
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from functools import partial
 from hashlib import sha256
 from typing import TYPE_CHECKING, Final
 
 from aiohttp import web
+from msgspec import Struct
 from prometheus_client import CollectorRegistry
 
 from trimast.auth.principal import Principal, Unidentified, current_principal
@@ -82,8 +82,7 @@ class HttpCredentials:
         return self._identifier.principal_named(*access.names_of_keys[session.key])
 
 
-@dataclass(frozen=True, slots=True)
-class CallerLogin:
+class CallerLogin(Struct, frozen=True):
     """The key of the login behind a request, and the digest of its session. Either may be b""."""
 
     key: bytes = b""

@@ -1,6 +1,5 @@
 """The permission that each command, gRPC method, HTTP route and framework call requires."""
 
-import dataclasses
 from collections.abc import Mapping
 from typing import Final
 
@@ -189,4 +188,4 @@ def attach_owner(event: LeaderEvent | None) -> LeaderEvent | None:
     info = event.info
     if principal.kind is not None:
         info = replace(info, principal=principal.by)
-    return dataclasses.replace(event, info=info, by=principal.by, is_enrolled=principal.is_enrolled)
+    return replace(event, info=info, by=principal.by, is_enrolled=principal.is_enrolled)

@@ -6,8 +6,10 @@ the death of a leader is timed from when it happened, and backoff outlasts a fai
 
 import math
 from collections.abc import Callable, Collection, Mapping
-from dataclasses import dataclass, replace
 from typing import Final, Protocol
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from trimast.master.autopilot import policy
 from trimast.master.autopilot.policy import Change, Goal, MasterView, QuorumView, Wait
@@ -60,8 +62,7 @@ class PilotedLog(Protocol):
     def change_members(self, change: MembershipChange, on_outcome: ChangeListener) -> None: ...
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Fleet:
+class Fleet(Struct, frozen=True, kw_only=True):
     """The masters that the application knows.
 
     Attributes:

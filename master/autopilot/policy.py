@@ -6,8 +6,10 @@ for another. So none lowers the number of healthy voters. See `docs/decisions/01
 
 from collections import Counter
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
 from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from trimast.model.autopilot import Action, MasterCondition, WaitReason
 from trimast.model.quorum import QuorumNeeds
@@ -38,8 +40,7 @@ TOLERANT_SIZE_MIN: Final = 3
 _USABLE: Final = (MasterCondition.HEALTHY, MasterCondition.CATCHING_UP)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class MasterView:
+class MasterView(Struct, frozen=True, kw_only=True):
     """What the leader knows about one master.
 
     Attributes:
@@ -74,8 +75,7 @@ class MasterView:
         return self.duration_s >= GRACE_S[self.condition] + extra_s
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Goal:
+class Goal(Struct, frozen=True, kw_only=True):
     """What the operator wants.
 
     Attributes:
@@ -90,8 +90,7 @@ class Goal:
     may_forget: bool = True
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class QuorumView:
+class QuorumView(Struct, frozen=True, kw_only=True):
     """The voters and the other masters, as `leader_id` sees them."""
 
     leader_id: str
@@ -123,8 +122,7 @@ class QuorumView:
         return is_majority(zones.total() - max(zones.values(), default=0), len(self.voters))
 
 
-@dataclass(frozen=True, slots=True)
-class Change:
+class Change(Struct, frozen=True):
     """One automatic change. For FORGET, `remove` names the master whose key is revoked."""
 
     action: Action
@@ -133,8 +131,7 @@ class Change:
     remove: tuple[str, ...] = ()
 
 
-@dataclass(frozen=True, slots=True)
-class Wait:
+class Wait(Struct, frozen=True):
     """The decision to change nothing now."""
 
     reason: WaitReason

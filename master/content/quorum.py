@@ -10,10 +10,10 @@ import time
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Collection, Mapping
 from contextlib import aclosing, asynccontextmanager
-from dataclasses import dataclass, field
 from typing import Final
 
 import structlog
+from msgspec import Struct, field
 from prometheus_client import CollectorRegistry
 
 from trimast.master.content.references import find_references
@@ -55,8 +55,7 @@ class LeaderChanged(Exception):
     """The leader that has received a job no longer leads."""
 
 
-@dataclass(slots=True)
-class _Count:
+class _Count(Struct):
     """The responses to one survey, and what they mean for a set of members."""
 
     names: frozenset[str]
@@ -94,8 +93,7 @@ class _Count:
         return "; ".join(reasons)
 
 
-@dataclass(slots=True)
-class _Handover:
+class _Handover(Struct):
     """The transfer of the files to the members of the next configuration.
 
     Attributes:

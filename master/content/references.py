@@ -2,8 +2,9 @@
 
 import asyncio
 from collections.abc import Iterator
-from dataclasses import dataclass, field
 from typing import Final
+
+from msgspec import Struct, field
 
 from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.jobs.records import JobRecord
@@ -15,8 +16,7 @@ from trimast.model.jobs.info import JobInfo
 ITEMS_PER_BATCH: Final = 1_000
 
 
-@dataclass(frozen=True, slots=True)
-class ContentReferences:
+class ContentReferences(Struct, frozen=True):
     """The references from jobs to stored files, keyed by the name of the file.
 
     Attributes:

@@ -4,11 +4,11 @@ import asyncio
 import time
 from collections.abc import AsyncIterator, Callable
 from contextlib import aclosing, suppress
-from dataclasses import dataclass
 from typing import Final
 from urllib.parse import unquote
 
 import structlog
+from msgspec import Struct
 from prometheus_client import CollectorRegistry, Gauge
 
 from trimast.master.content.references import files_of, find_references
@@ -39,8 +39,7 @@ VERIFY_PAUSE_FACTOR: Final = 10
 """The pause after verifying all files, as a multiple of the time that it took."""
 
 
-@dataclass(frozen=True, slots=True)
-class _Failure:
+class _Failure(Struct, frozen=True):
     """The last failed copy of a file."""
 
     error: str

@@ -12,7 +12,6 @@ import uuid
 from collections import Counter
 from collections.abc import AsyncIterable, AsyncIterator, Callable, Collection, Iterable, Iterator
 from contextlib import suppress
-from dataclasses import dataclass
 from enum import IntEnum, auto
 from itertools import islice
 from pathlib import Path
@@ -20,6 +19,7 @@ from threading import Lock
 from typing import Final, NamedTuple
 
 import structlog
+from msgspec import Struct
 
 from trimast.auth.principal import Principal, current_user
 from trimast.master.content.references import ITEMS_PER_BATCH, ContentReferences, find_references
@@ -49,8 +49,7 @@ FILE_BYTES_MIN: Final = 16 * 1024
 """What a smaller file counts as, so that the limits also bound the number of files."""
 
 
-@dataclass(frozen=True, slots=True)
-class ContentBudget:
+class ContentBudget(Struct, frozen=True):
     """The storage limits that apply to an upload.
 
     Attributes:

@@ -2,12 +2,12 @@
 
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Iterator, Mapping
-from dataclasses import dataclass
 from itertools import islice
 from typing import Final
 
 import grpc
 import grpc.aio
+from msgspec import Struct
 
 from trimast.master.server.peers import MasterAddress, PeerDirectory
 from trimast.model.ids import MasterId
@@ -20,8 +20,7 @@ TIMEOUT_S: Final = 3.0
 Masters = Mapping[MasterId, MasterAddress]
 
 
-@dataclass(frozen=True, slots=True)
-class Survey:
+class Survey(Struct, frozen=True):
     """A query about at most `NAMES_MAX` files; see `SurveyRequest` in content.proto."""
 
     names: frozenset[str]
@@ -29,8 +28,7 @@ class Survey:
     copy: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class Holdings:
+class Holdings(Struct, frozen=True):
     """The response of one master; see `SurveyReply` in content.proto."""
 
     held: frozenset[str]
@@ -45,8 +43,7 @@ def split_names(names: Iterable[str]) -> Iterator[frozenset[str]]:
         yield batch
 
 
-@dataclass(frozen=True, slots=True)
-class Surveyor:
+class Surveyor(Struct, frozen=True):
     """Sends a survey to several masters at once, so that a dead one delays no other response.
 
     Attributes:

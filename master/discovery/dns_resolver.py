@@ -3,13 +3,12 @@
 import asyncio
 import re
 import socket
+import struct
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass, field
 from functools import lru_cache, partial
 from ipaddress import ip_address
 from itertools import islice
 from random import Random
-from struct import Struct
 from typing import Any, Final, NamedTuple
 
 import structlog
@@ -24,6 +23,7 @@ from dns.rdataclass import IN
 from dns.rdatatype import AAAA, SOA, SRV, A, RdataType, is_metatype
 from dns.rrset import RRset
 from dns.rrset import from_text as records_from_text
+from msgspec import Struct, field
 
 from trimast.master.discovery.catalog import AddressReader, StaleRegistry
 from trimast.master.registry.jobs.names import find_in_dns
@@ -137,8 +137,7 @@ def _packed(address: str) -> bytes:
     return ip_address(address).packed
 
 
-@dataclass(frozen=True, slots=True)
-class ServiceName:
+class ServiceName(Struct, frozen=True):
     """A parsed DNS name of a service.
 
     Attributes:
@@ -190,8 +189,8 @@ TTL_S: Final = 2
 BYTES_MAX: Final = 65_000
 """The largest message has 65,535 bytes. The rest is for header, question and EDNS."""
 
-_FIXED: Final = Struct("!HHIH")
-_SERVICE: Final = Struct("!HHH")
+_FIXED: Final = struct.Struct("!HHIH")
+_SERVICE: Final = struct.Struct("!HHH")
 _KINDS: Final = {4: A, 16: AAAA}
 _QUESTION_NAME: Final = b"\xc0\x0c"
 """A compression pointer to the name in the question section, which follows the header."""
@@ -211,8 +210,7 @@ class Records(RRset):
         return len(self._records)
 
 
-@dataclass(slots=True)
-class Selection:
+class Selection(Struct):
     """The records that fit into a response.
 
     Attributes:

@@ -1,7 +1,8 @@
 """Dispatches the leader's events to their handlers, or refuses requests that failed before."""
 
-from dataclasses import dataclass, replace
 from typing import assert_never
+
+from msgspec.structs import replace
 
 from trimast.master.leader import events as ev
 from trimast.master.leader.access_rules import put_rules_first
@@ -79,9 +80,9 @@ from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.task import TaskInfo
 
 
-@dataclass(slots=True)
 class Leader:
-    state: LeaderState
+    def __init__(self, state: LeaderState) -> None:
+        self.state = state
 
     def handle(self, event: ev.LeaderEvent, now_ms: int) -> list[LeaderEffect]:
         self.state.now_ms = now_ms

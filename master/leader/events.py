@@ -1,6 +1,6 @@
 """The events that a leading master handles. Each is named in the past tense."""
 
-from dataclasses import dataclass
+from msgspec import Struct
 
 from trimast.master.leader.presence import StreamId
 from trimast.master.leader.steps import Step
@@ -17,8 +17,7 @@ from trimast.model.task_lifecycle import TaskState
 # Agents
 
 
-@dataclass(frozen=True, slots=True)
-class AgentsStandingBy:
+class AgentsStandingBy(Struct, frozen=True):
     """A batch of the agents that have waited at this master while it was a follower.
 
     Attributes:
@@ -28,23 +27,20 @@ class AgentsStandingBy:
     hellos: tuple[Hello, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class AgentKeyRefused:
+class AgentKeyRefused(Struct, frozen=True):
     """An agent has shown a certificate of this cluster's authority, but with an unknown key."""
 
     agent_id: AgentId
 
 
-@dataclass(frozen=True, slots=True)
-class AgentDisconnected:
+class AgentDisconnected(Struct, frozen=True):
     link_id: LinkId
 
 
 # Frameworks
 
 
-@dataclass(frozen=True, slots=True)
-class FrameworkSubscribed:
+class FrameworkSubscribed(Struct, frozen=True):
     """A SUBSCRIBE call.
 
     Attributes:
@@ -62,8 +58,7 @@ class FrameworkSubscribed:
     is_enrolled: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class FrameworkUpdateRequested:
+class FrameworkUpdateRequested(Struct, frozen=True):
     """An UPDATE_FRAMEWORK call.
 
     Attributes:
@@ -77,20 +72,17 @@ class FrameworkUpdateRequested:
     request: int = 0
 
 
-@dataclass(frozen=True, slots=True)
-class FrameworkDisconnected:
+class FrameworkDisconnected(Struct, frozen=True):
     stream_id: StreamId
 
 
-@dataclass(frozen=True, slots=True)
-class StreamDrained:
+class StreamDrained(Struct, frozen=True):
     """All messages before `NotifyWhenDrained` are written to the stream."""
 
     stream_id: StreamId
 
 
-@dataclass(frozen=True, slots=True)
-class OffersAccepted:
+class OffersAccepted(Struct, frozen=True):
     """An ACCEPT call.
 
     Attributes:
@@ -106,31 +98,27 @@ class OffersAccepted:
     request: int = 0
 
 
-@dataclass(frozen=True, slots=True)
-class OffersDeclined:
+class OffersDeclined(Struct, frozen=True):
     stream_id: StreamId
     offer_ids: tuple[OfferId, ...]
     refuse_ms: int
 
 
-@dataclass(frozen=True, slots=True)
-class OffersRevived:
+class OffersRevived(Struct, frozen=True):
     """A REVIVE call for the given roles, or for all roles if `roles` is empty."""
 
     stream_id: StreamId
     roles: tuple[str, ...] = ()
 
 
-@dataclass(frozen=True, slots=True)
-class OffersSuppressed:
+class OffersSuppressed(Struct, frozen=True):
     """A SUPPRESS call for the given roles, or for all roles if `roles` is empty."""
 
     stream_id: StreamId
     roles: tuple[str, ...] = ()
 
 
-@dataclass(frozen=True, slots=True)
-class KillRequested:
+class KillRequested(Struct, frozen=True):
     """A KILL call.
 
     Attributes:
@@ -146,8 +134,7 @@ class KillRequested:
     request: int = 0
 
 
-@dataclass(frozen=True, slots=True)
-class FrameworkMessageReceived:
+class FrameworkMessageReceived(Struct, frozen=True):
     """A message from a framework to one of its executors."""
 
     stream_id: StreamId
@@ -156,22 +143,19 @@ class FrameworkMessageReceived:
     data: bytes
 
 
-@dataclass(frozen=True, slots=True)
-class ExecutorShutdownRequested:
+class ExecutorShutdownRequested(Struct, frozen=True):
     stream_id: StreamId
     agent_id: AgentId
     executor_id: ExecutorId
 
 
-@dataclass(frozen=True, slots=True)
-class ReportAcknowledged:
+class ReportAcknowledged(Struct, frozen=True):
     stream_id: StreamId
     task_id: TaskId
     uuid: bytes
 
 
-@dataclass(frozen=True, slots=True)
-class ReconciliationRequested:
+class ReconciliationRequested(Struct, frozen=True):
     """A RECONCILE call.
 
     Attributes:
@@ -182,8 +166,7 @@ class ReconciliationRequested:
     tasks: tuple[tuple[TaskId, AgentId | None], ...]
 
 
-@dataclass(frozen=True, slots=True)
-class StateCheckRequested:
+class StateCheckRequested(Struct, frozen=True):
     """A framework on the SDK asks whether these tasks are still in this state.
 
     Attributes:
@@ -196,15 +179,13 @@ class StateCheckRequested:
     task_ids: tuple[TaskId, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class OperationAcknowledged:
+class OperationAcknowledged(Struct, frozen=True):
     stream_id: StreamId
     operation_id: OperationId
     uuid: bytes
 
 
-@dataclass(frozen=True, slots=True)
-class OperationStatesRequested:
+class OperationStatesRequested(Struct, frozen=True):
     """A RECONCILE_OPERATIONS call.
 
     Attributes:
@@ -216,8 +197,7 @@ class OperationStatesRequested:
     operations: tuple[tuple[OperationId, AgentId | None], ...]
 
 
-@dataclass(frozen=True, slots=True)
-class TeardownRequested:
+class TeardownRequested(Struct, frozen=True):
     """A TEARDOWN call. `request` is as in `KillRequested`."""
 
     stream_id: StreamId
@@ -227,8 +207,7 @@ class TeardownRequested:
 # Operators
 
 
-@dataclass(frozen=True, slots=True)
-class CommandRequested:
+class CommandRequested(Struct, frozen=True):
     """A user asks the leader to propose a command.
 
     Attributes:
@@ -245,13 +224,11 @@ class CommandRequested:
     client_request: ClientRequest | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class BrakeReleased:
+class BrakeReleased(Struct, frozen=True):
     """An operator confirms that the agents which are missing now are lost."""
 
 
-@dataclass(frozen=True, slots=True)
-class PauseRequested:
+class PauseRequested(Struct, frozen=True):
     """An operator pauses or resumes a task.
 
     Attributes:
@@ -265,8 +242,7 @@ class PauseRequested:
     paused: bool
 
 
-@dataclass(frozen=True, slots=True)
-class ConversionRequested:
+class ConversionRequested(Struct, frozen=True):
     """An operator reserves resources, or creates or destroys volumes.
 
     Attributes:
@@ -281,8 +257,7 @@ class ConversionRequested:
 # The log and the clock
 
 
-@dataclass(frozen=True, slots=True)
-class CommandDecided:
+class CommandDecided(Struct, frozen=True):
     """A command was committed and then applied or refused, or the log refused to commit it.
 
     Attributes:
@@ -296,8 +271,7 @@ class CommandDecided:
     correlation_id: int
 
 
-@dataclass(frozen=True, slots=True)
-class RequestRefused:
+class RequestRefused(Struct, frozen=True):
     """A client retries a request that previously caused an internal error in a leader.
 
     Attributes:
@@ -309,13 +283,11 @@ class RequestRefused:
     reason: str
 
 
-@dataclass(frozen=True, slots=True)
-class DeadlinePassed:
+class DeadlinePassed(Struct, frozen=True):
     """The time that `next_deadline_ms` last returned has come."""
 
 
-@dataclass(frozen=True, slots=True)
-class HookFinished:
+class HookFinished(Struct, frozen=True):
     """The hook of a pool has exited.
 
     Attributes:

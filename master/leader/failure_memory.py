@@ -1,7 +1,8 @@
 """The leader's memory of its own commands that have raised; see `failed_commands.py`."""
 
-from dataclasses import dataclass, field
 from typing import Literal, NamedTuple
+
+from msgspec import Struct, field
 
 from trimast.model.ids import JobName
 from trimast.model.refusal import Refused
@@ -14,8 +15,7 @@ class Scope(NamedTuple):
     name: str = ""
 
 
-@dataclass(slots=True)
-class FailureMemory:
+class FailureMemory(Struct):
     """The commands that this leader does not propose again.
 
     Attributes:

@@ -1,8 +1,9 @@
 """The messages that the leader has yet to send to agents, or waits for."""
 
 from collections import OrderedDict
-from dataclasses import dataclass, field
 from typing import NamedTuple
+
+from msgspec import Struct, field
 
 from trimast.master.leader.liveness.links import MS_PER_AGENT, AgentLink
 from trimast.master.registry.results.lost_results import MarkResultsLost
@@ -10,8 +11,7 @@ from trimast.model.agent_link import Hello, LinkId, Order, VerifyResults
 from trimast.model.ids import AgentId, JobName
 
 
-@dataclass(frozen=True, slots=True)
-class Challenge:
+class Challenge(Struct, frozen=True):
     """A hello that waits until the connected agent with its id responds to a ping, or fails to.
 
     Attributes:
@@ -22,8 +22,7 @@ class Challenge:
     due_ms: int
 
 
-@dataclass(slots=True)
-class ResultAudit:
+class ResultAudit(Struct):
     """The progress of verifying the results on one agent.
 
     Attributes:
@@ -47,8 +46,7 @@ class UnansweredPing(NamedTuple):
     listening_ms: int
 
 
-@dataclass(slots=True)
-class LinkTraffic:
+class LinkTraffic(Struct):
     """The exchanges in progress on the links of agents.
 
     Attributes:

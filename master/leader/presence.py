@@ -2,16 +2,16 @@
 
 from collections import deque
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, field
 from typing import Any, NewType
+
+from msgspec import Struct, field
 
 from trimast.model.ids import AgentId, FrameworkId, OfferId, TaskId
 
 StreamId = NewType("StreamId", int)
 
 
-@dataclass(frozen=True, slots=True)
-class ProposedUpdate:
+class ProposedUpdate(Struct, frozen=True):
     """An UPDATE_FRAMEWORK call that is waiting to be committed.
 
     Attributes:
@@ -23,8 +23,7 @@ class ProposedUpdate:
     suppressed: frozenset[str]
 
 
-@dataclass(frozen=True, slots=True)
-class BatchedResponse:
+class BatchedResponse(Struct, frozen=True):
     """A response that is sent in batches.
 
     Attributes:
@@ -36,8 +35,7 @@ class BatchedResponse:
     respond: Callable[[Any, int], list[Any]]
 
 
-@dataclass(slots=True)
-class OfferBackoff:
+class OfferBackoff(Struct):
     """The backoff state of a framework that has ignored its latest offers.
 
     Attributes:
@@ -51,8 +49,7 @@ class OfferBackoff:
     ignored: dict[tuple[str, AgentId], OfferId] = field(default_factory=dict)
 
 
-@dataclass(slots=True)
-class FrameworkStream:
+class FrameworkStream(Struct):
     """The leader's state for one subscription stream.
 
     Attributes:
@@ -84,8 +81,7 @@ class FrameworkStream:
     undelivered: dict[TaskId, None] = field(default_factory=dict)
 
 
-@dataclass(slots=True)
-class FrameworkPresence:
+class FrameworkPresence(Struct):
     """The streams and failover deadlines of all frameworks.
 
     Attributes:

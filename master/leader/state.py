@@ -6,6 +6,8 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
+from msgspec import Struct
+
 from trimast.master.leader.allocator.allocator import Allocator
 from trimast.master.leader.allocator.ledger import OfferLedger, signed_offer_id, was_offered
 from trimast.master.leader.allocator.role_tree import RoleTree
@@ -42,8 +44,7 @@ MORE_AFTER_MS: Final = 5
 OperationKey = tuple[FrameworkId, OperationId]
 
 
-@dataclass(slots=True)
-class Accept:
+class Accept(Struct):
     """An ACCEPT whose steps are being executed.
 
     Attributes:

@@ -1,37 +1,33 @@
 """Steps of an ACCEPT: tasks to launch, and operations on resources."""
 
-from dataclasses import dataclass
+from msgspec import Struct
 
 from trimast.model.ids import OperationId, TaskId
 from trimast.model.operation import Operation
 from trimast.model.task import TaskInfo
 
 
-@dataclass(frozen=True, slots=True)
-class InvalidTask:
+class InvalidTask(Struct, frozen=True):
     """An invalid task. Its framework is notified; other tasks of the call are launched."""
 
     task_id: TaskId
     error: str
 
 
-@dataclass(frozen=True, slots=True)
-class TaskGroup:
+class TaskGroup(Struct, frozen=True):
     """Tasks that are launched together or not at all. All have the same executor."""
 
     tasks: tuple[TaskInfo, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class InvalidGroup:
+class InvalidGroup(Struct, frozen=True):
     """An invalid group. Its framework is notified about each task."""
 
     task_ids: tuple[TaskId, ...]
     error: str
 
 
-@dataclass(frozen=True, slots=True)
-class InvalidOperation:
+class InvalidOperation(Struct, frozen=True):
     """An invalid operation. Its framework is notified if it has an id."""
 
     kind: str

@@ -1,8 +1,9 @@
 """Converts agents, frameworks, tasks and roles to the JSON of the pre-v1 endpoints."""
 
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
 from typing import Any
+
+from msgspec import Struct
 
 from trimast.master.registry.records import AgentRecord, FrameworkRecord, FrameworkState, TaskRecord
 from trimast.master.views.cluster.roles import (
@@ -36,8 +37,7 @@ from trimast.model.resources import Resources, total_of
 LIMIT_DEFAULT = 100
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class TaskQuery:
+class TaskQuery(Struct, frozen=True, kw_only=True):
     """The parameters of `/tasks`. A `limit` of None selects all tasks."""
 
     framework_id: FrameworkId | None = None

@@ -1,8 +1,7 @@
 """Mounts all endpoints of a master that Mesos clients use."""
 
-from dataclasses import dataclass
-
 from aiohttp import web
+from msgspec import Struct
 from prometheus_client import CollectorRegistry
 
 from trimast.master.auth.interceptor import CallLimits
@@ -30,8 +29,7 @@ from trimast.process.clock import wall_ms
 from trimast.process.event_loop import Throttle
 
 
-@dataclass(frozen=True, slots=True)
-class MesosEndpoints:
+class MesosEndpoints(Struct, frozen=True):
     leader_check: LeaderCheck
     description: MasterDescription
     streams: Streams[StreamEffect]

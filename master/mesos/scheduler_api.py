@@ -6,10 +6,10 @@ Clients depend on the order of the checks and on their messages, so both are the
 import uuid
 from collections.abc import Callable
 from contextlib import aclosing
-from dataclasses import replace
 
 import structlog
 from aiohttp import web
+from msgspec.structs import replace
 
 from trimast.auth.principal import current_principal
 from trimast.master.auth.basic_auth import request_principal

@@ -2,10 +2,10 @@
 
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import aclosing
-from dataclasses import dataclass
 from typing import Any
 
 import grpc.aio
+from msgspec import Struct
 
 from trimast.auth.principal import current_principal
 from trimast.master.auth.permissions import attach_owner, record_if_refused
@@ -111,8 +111,7 @@ def _event_of(request: _Request, stream_id: StreamId) -> LeaderEvent | None:
     return attach_owner(event_from_call(stream_id, request))
 
 
-@dataclass(frozen=True, slots=True)
-class _Output:
+class _Output(Struct, frozen=True):
     events: list[scheduler_pb2.Event]
     confirmed_checks: list[int]
 

@@ -6,13 +6,13 @@ import sys
 import tempfile
 from collections.abc import Generator, Iterator
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass
 from functools import partial
 from itertools import islice
 from pathlib import Path
 from typing import Final
 
 import click
+from msgspec import Struct
 
 from trimast.auth.authority import Authority, NoAuthority, Seal
 from trimast.auth.identity_directory import TlsFilesRefused
@@ -57,8 +57,7 @@ _TEMPORARY_ON_DISK: Final = "/var/tmp"
 """/tmp is often in memory, which may be too small for a backup."""
 
 
-@dataclass(frozen=True, slots=True)
-class VerifiedBackup:
+class VerifiedBackup(Struct, frozen=True):
     """A backup that has passed every test that a restore depends on.
 
     Attributes:

@@ -2,7 +2,8 @@
 
 import os
 from contextlib import suppress
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 from trimast.auth.identity_directory import TlsFilesRefused
 from trimast.master.auth.secret_cipher import NoSecretsKey, SecretCipher
@@ -12,8 +13,7 @@ from trimast.model.store_credentials import extract_credentials, parse_credentia
 from trimast.replication.recovery.backup_file import BackupRefused
 
 
-@dataclass(frozen=True, slots=True)
-class BackupCredentials:
+class BackupCredentials(Struct, frozen=True):
     """The setting `backup_credentials`, which overrides the keys of this machine."""
 
     registry: RegistryState

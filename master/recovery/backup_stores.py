@@ -8,13 +8,13 @@ import os
 import re
 import shutil
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass
 from datetime import UTC, datetime
 from operator import attrgetter
 from pathlib import Path
 from typing import BinaryIO, Final
 
 import structlog
+from msgspec import Struct
 
 from trimast.model.jobs.results import normalize_store
 from trimast.process.mounts import is_on_network_file_system
@@ -39,8 +39,7 @@ _LOG_ORDER: Final = attrgetter("index", "made_at")
 """Orders the backups of one cluster even if a clock was wrong. A restore raises the index too."""
 
 
-@dataclass(frozen=True, slots=True)
-class _BackupName:
+class _BackupName(Struct, frozen=True):
     """The parts of the name of a scheduled backup.
 
     Attributes:
@@ -56,8 +55,7 @@ class _BackupName:
     disk: str
 
 
-@dataclass(frozen=True, slots=True)
-class Download:
+class Download(Struct, frozen=True):
     """A backup that was read from a store.
 
     Attributes:

@@ -2,11 +2,11 @@
 
 import time
 from contextlib import AbstractContextManager
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
 import click
+from msgspec import Struct
 
 from trimast.master.recovery.registry_counts import RegistryCounts, count
 from trimast.master.registry.snapshot import capture
@@ -23,8 +23,7 @@ _TRIES: Final = 5
 _PAUSE_S: Final = 0.2
 
 
-@dataclass(frozen=True, slots=True)
-class InspectedDirectory:
+class InspectedDirectory(Struct, frozen=True):
     """An inspected data directory.
 
     Attributes:

@@ -5,11 +5,11 @@ import hashlib
 import math
 import shutil
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 import structlog
+from msgspec import Struct
 from prometheus_client import CollectorRegistry, Gauge
 
 from trimast.master.config import MasterConfig
@@ -65,8 +65,7 @@ _CLOCK_SKEW_MS: Final = 60_000
 """How far the clock of the previous leader may be ahead."""
 
 
-@dataclass(frozen=True, slots=True)
-class LogPosition:
+class LogPosition(Struct, frozen=True):
     """The position of this master's state in the log.
 
     Attributes:
@@ -83,8 +82,7 @@ def read_log_position(replicated_log: RaftLog) -> LogPosition:
     return LogPosition(index, term, replicated_log.membership().configuration)
 
 
-@dataclass(frozen=True, slots=True)
-class BackupSource:
+class BackupSource(Struct, frozen=True):
     """The parts of a master that a backup is made from.
 
     Attributes:

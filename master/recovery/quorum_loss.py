@@ -5,11 +5,11 @@ import shutil
 import time
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
 import click
+from msgspec import Struct
 
 from trimast.master.autopilot.roster import locate_roster
 from trimast.master.recovery.data_directories import (
@@ -309,8 +309,7 @@ def _plan_lines(fields: dict[str, Any]) -> list[str]:
     return lines
 
 
-@dataclass(frozen=True, slots=True)
-class _Target:
+class _Target(Struct, frozen=True):
     cluster_id: str
     replica_id: str
     configuration: Configuration

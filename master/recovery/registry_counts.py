@@ -2,15 +2,15 @@
 
 from collections import Counter
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
 from enum import StrEnum
 from typing import Any
+
+from msgspec import Struct
 
 from trimast.master.registry.snapshot import RegistrySnapshot
 
 
-@dataclass(frozen=True, slots=True)
-class RegistryCounts:
+class RegistryCounts(Struct, frozen=True):
     """The number of records of each kind in a registry.
 
     Attributes:

@@ -3,7 +3,6 @@
 `trimast init --restore` restores a cluster with certificates, and `trimast restore` one without.
 """
 
-import dataclasses
 import hashlib
 import json
 import os
@@ -17,7 +16,7 @@ from pathlib import Path
 from typing import BinaryIO, Final
 
 import click
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from trimast.auth.authority import (
     DAYS,
@@ -209,7 +208,7 @@ def first_master_command(
         own_addresses = masters[MasterId(own_id)]
         user = choose_administrator(access, user)
         access.grants.setdefault(user, Grant(Level.ADMIN))
-        where = {own_id: dataclasses.asdict(own_addresses)}
+        where = {own_id: asdict(own_addresses)}
         issued = {
             identity: _enroll(backup, authority, IdentityKind.MASTER, own_id, addresses),
             login: _enroll(backup, authority, IdentityKind.USER, user),

@@ -5,8 +5,9 @@ sessions. Instead, a request names a log index from before its first attempt, wh
 its outcome may have been forgotten. See docs/decisions/0123-requests-take-effect-once.md.
 """
 
-from dataclasses import dataclass, field
 from typing import Final
+
+from msgspec import Struct, field
 
 from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.collections import add_key, drop_key
@@ -76,8 +77,7 @@ class RequestRecord(Value):
     clock_ms: ClusterMs
 
 
-@dataclass(slots=True)
-class RequestOutcomes:
+class RequestOutcomes(Struct):
     """The outcomes of recent requests.
 
     Attributes:

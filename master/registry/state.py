@@ -2,7 +2,8 @@
 
 from collections import Counter
 from collections.abc import Iterator, KeysView, Mapping
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, field
+from inspect import get_annotations
 from typing import Final
 
 from msgspec.structs import replace
@@ -165,8 +166,8 @@ class RegistryState:
         jobs = self.jobs
         tables = (jobs.attempts, jobs.checkpoints, jobs.manifests, jobs.census)
         for part in (self, jobs, *tables, self.requests):
-            for attribute in fields(part):
-                setattr(part, attribute.name, undoable(getattr(part, attribute.name), self.changes))
+            for name in get_annotations(type(part)):
+                setattr(part, name, undoable(getattr(part, name), self.changes))
 
     # Queries
 

@@ -6,10 +6,10 @@ addresses, the others connect to it as to any spare. See `docs/decisions/0145`.
 """
 
 import asyncio
-from dataclasses import astuple
 from typing import Final
 
 import structlog
+from msgspec.structs import astuple
 
 from trimast.auth.cluster_names import resolve_addresses
 from trimast.auth.own_identity import OwnIdentity

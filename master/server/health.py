@@ -1,9 +1,9 @@
 """Decides which masters are healthy, and serves the probes `GET /health` and `GET /ready`."""
 
 from collections.abc import Callable, Container, Sequence
-from dataclasses import dataclass
 
 from aiohttp import web
+from msgspec import Struct
 
 from trimast.master.server.leader_check import LeaderCheck
 from trimast.master.server.registry_log import RegistryLog
@@ -17,8 +17,7 @@ from trimast.replication.health import ENTRIES_BEHIND_MAX, HealthReport
 from trimast.replication.replicated_log import LogStatus, PeerStatus
 
 
-@dataclass(frozen=True, slots=True)
-class MasterHealth:
+class MasterHealth(Struct, frozen=True):
     """The health of this master, and that of the other members as this master sees it.
 
     Attributes:

@@ -7,13 +7,13 @@ Before a planned shutdown it transfers its leadership, so that no follower waits
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import aclosing
-from dataclasses import dataclass
 from functools import partial
 from typing import Any, NoReturn, TypeVar
 
 import grpc
 import grpc.aio
 import structlog
+from msgspec import Struct
 
 from trimast.master.server.grpc_status import abort
 from trimast.master.server.leadership import ActiveLeader, Leadership
@@ -33,8 +33,7 @@ InT = TypeVar("InT")
 OutT = TypeVar("OutT")
 
 
-@dataclass(frozen=True, slots=True)
-class LeaderCheck:
+class LeaderCheck(Struct, frozen=True):
     leadership: Leadership
     directory: PeerDirectory
     replicated_log: ReplicatedLog

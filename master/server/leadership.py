@@ -19,7 +19,9 @@ from time import perf_counter
 from typing import Final, Generic, Protocol, TypeVar
 from uuid import uuid4
 
+import msgspec
 import structlog
+from msgspec import Struct
 
 from trimast.master.leader import events as ev
 from trimast.master.leader.dispatch import Leader
@@ -126,8 +128,7 @@ def name_in_log(digest: bytes) -> str:
     return digest.hex()[:8]
 
 
-@dataclass(slots=True)
-class RefusedRequests:
+class RefusedRequests(Struct):
     """Remembers requests that caused an internal error, and refuses them for a while.
 
     A client that mistakes its closed connection for a failover retries the request. Without this
@@ -137,7 +138,7 @@ class RefusedRequests:
     """
 
     clock_ms: Callable[[], int]
-    _errors: dict[bytes, tuple[RecordInternalError, int]] = field(default_factory=dict)
+    _errors: dict[bytes, tuple[RecordInternalError, int]] = msgspec.field(default_factory=dict)
 
     def add(self, error: RecordInternalError, at_ms: int) -> None:
         """Quarantine a request, unless its record has expired.
@@ -193,8 +194,7 @@ class EffectHandler(Protocol):
         """Disconnect all clients, because leadership was lost."""
 
 
-@dataclass(slots=True)
-class ActiveLeader:
+class ActiveLeader(Struct):
     """A running leader, from its `BeginEpoch` until it loses leadership.
 
     Attributes:

@@ -4,7 +4,8 @@ import asyncio
 import itertools
 import time
 from collections.abc import Callable
-from dataclasses import replace
+
+from msgspec.structs import replace
 
 from trimast.auth.access_log import record_refused
 from trimast.auth.principal import ANONYMOUS, Principal, current_principal

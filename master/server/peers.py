@@ -1,8 +1,10 @@
 """The addresses of all masters, and the syntax of the `peers` setting."""
 
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from trimast.model.addresses import host_in, join_host_port, split_host_port
 from trimast.model.identity import IdentityKind
@@ -14,8 +16,7 @@ if TYPE_CHECKING:  # See `master/auth/guard.py`.
     from trimast.auth.own_identity import OwnIdentity
 
 
-@dataclass(frozen=True, slots=True)
-class MasterAddress:
+class MasterAddress(Struct, frozen=True):
     """The addresses of a master, each as `host:port`."""
 
     raft: str

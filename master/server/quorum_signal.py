@@ -9,11 +9,12 @@ import asyncio
 import math
 import time
 from collections.abc import Callable, Mapping
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict
 from typing import Final
 
 import aiohttp
 from aiohttp import web
+from msgspec import Struct, field
 
 from trimast.master.server.health import MasterHealth
 from trimast.model.quorum import COMPLETE_READY_PATH, QUORUM_READY_PATH, QuorumNeeds, QuorumVerdict
@@ -23,8 +24,7 @@ from trimast.model.strings import pluralize
 PROBE_TIMEOUT_S: Final = 2.0
 
 
-@dataclass(slots=True)
-class QuorumSignal:
+class QuorumSignal(Struct):
     """Judges the quorum for any client, without a login. Every master can do that.
 
     Attributes:

@@ -1,9 +1,9 @@
 """Applies committed log entries to the registry: the state machine of the replicated log."""
 
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
 
 import structlog
+from msgspec import Struct
 
 from trimast.master.registry.access.logins import AgeCredentials
 from trimast.master.registry.access.ownership import owner_of_framework
@@ -154,8 +154,7 @@ class RegistryLog:
         return RestoredRegistry(self.state, index, on_installed)
 
 
-@dataclass(frozen=True, slots=True)
-class CapturedRegistry:
+class CapturedRegistry(Struct, frozen=True):
     """A captured snapshot of the registry.
 
     Attributes:

@@ -1,9 +1,9 @@
 """Searches the recent events, and folds those of one job or framework into one row."""
 
 from collections.abc import Generator, Iterable
-from dataclasses import dataclass, field
 from typing import Final
 
+from msgspec import Struct, field
 from msgspec.structs import astuple
 
 from trimast.master.views.events import LAUNCHED, LogEvent, Subject
@@ -12,8 +12,7 @@ from trimast.model.jobs.info import JOBS
 EVENTS_PER_STEP: Final = 200
 
 
-@dataclass(frozen=True, slots=True)
-class ListedEvent:
+class ListedEvent(Struct, frozen=True):
     """A change to one agent, framework, job or task, or to the leader.
 
     Attributes:
@@ -36,8 +35,7 @@ class ListedEvent:
     framework_id: str
 
 
-@dataclass(slots=True)
-class EventRow:
+class EventRow(Struct):
     """An event. In a folded listing, it is the latest of its group.
 
     Attributes:

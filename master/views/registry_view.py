@@ -1,11 +1,10 @@
 """A consistent view of the cluster for listings."""
 
-import dataclasses
 from collections import defaultdict
 from collections.abc import Generator
-from dataclasses import dataclass, field
 from typing import Any, Final
 
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from trimast.master.leader.state import LeaderState
@@ -39,8 +38,7 @@ JOBS_FRAMEWORK: Final = FrameworkRecord(
 """The framework that owns the tasks of jobs, while there are any."""
 
 
-@dataclass(frozen=True, slots=True)
-class RegistryView:
+class RegistryView(Struct, frozen=True):
     """A snapshot of the registry and the leader's connections.
 
     Attributes:
@@ -147,7 +145,7 @@ def add_finished_job_tasks(view: RegistryView) -> Generator[Any, None, RegistryV
         if number % BATCH_SIZE == 0:
             yield ""
     completed_tasks = [*view.completed_tasks, *reversed(finished.values())]
-    return dataclasses.replace(view, completed_tasks=completed_tasks, recent_jobs=())
+    return replace(view, completed_tasks=completed_tasks, recent_jobs=())
 
 
 Tasks = dict[FrameworkId, list[TaskRecord]]
@@ -157,8 +155,7 @@ def _lists() -> Tasks:
     return defaultdict(list)
 
 
-@dataclass(slots=True)
-class Groups:
+class Groups(Struct):
     """Tasks and offers by framework.
 
     Attributes:

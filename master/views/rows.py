@@ -1,7 +1,8 @@
 """The rows of agent, framework, task and offer listings."""
 
 from collections.abc import Container
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.records import (
@@ -51,8 +52,7 @@ def broken_gpus(agent: AgentRecord) -> str:
     return "; ".join(f"{broken.gpu}: {broken.why}" for broken in agent.broken_gpus)
 
 
-@dataclass(frozen=True, slots=True)
-class AgentRow:
+class AgentRow(Struct, frozen=True):
     """One agent in a listing.
 
     Attributes:
@@ -111,8 +111,7 @@ class AgentRow:
     drain_at_ms: int | None
 
 
-@dataclass(frozen=True, slots=True)
-class FrameworkRow:
+class FrameworkRow(Struct, frozen=True):
     """One framework in a listing.
 
     Attributes:
@@ -136,8 +135,7 @@ class FrameworkRow:
     owner: str
 
 
-@dataclass(frozen=True, slots=True)
-class TaskRow:
+class TaskRow(Struct, frozen=True):
     """One task in a listing.
 
     Attributes:
@@ -175,8 +173,7 @@ class TaskRow:
     owner: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class OfferRow:
+class OfferRow(Struct, frozen=True):
     """One offer in a listing.
 
     Attributes:

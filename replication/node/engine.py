@@ -7,9 +7,10 @@ After `wake`, the driver calls `step`, runs what `take_flush` and `take_job` ret
 
 import math
 from collections.abc import Callable, Mapping
-from dataclasses import replace
 from functools import partial
 from random import Random
+
+from msgspec.structs import replace
 
 from trimast.replication.config import ReplicationConfig
 from trimast.replication.health import ElectionCause, HealthReport

@@ -8,10 +8,11 @@ it does not have.
 import errno
 import logging
 from collections.abc import Callable
-from dataclasses import dataclass
 from enum import StrEnum
 from types import TracebackType
 from typing import Final
+
+from msgspec import Struct
 
 from trimast.replication.raft.applier import StateMachineRaised
 from trimast.replication.raft.digests import StateDiverged
@@ -29,8 +30,7 @@ class FatalCause(StrEnum):
     """
 
 
-@dataclass(frozen=True, slots=True)
-class Fatal:
+class Fatal(Struct, frozen=True):
     """The reason why this replica must stop. The process must exit: no part of it is usable."""
 
     cause: FatalCause

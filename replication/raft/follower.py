@@ -8,8 +8,9 @@ left out, and pysyncobj drops only real conflicts.
 """
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from trimast.replication.raft.core import RaftCore
 from trimast.replication.raft.elections import Elections
@@ -25,8 +26,7 @@ class TwoLeaders(Exception):
     """Another replica leads in the same term as this one, which Raft excludes (section 3.4)."""
 
 
-@dataclass(slots=True)
-class _Acknowledgement:
+class _Acknowledgement(Struct):
     """How much of one leader's log this replica has, and how much of that it has acknowledged.
 
     An acknowledgement counts toward a commit, so it covers only what is on disk. Otherwise the

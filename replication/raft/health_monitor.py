@@ -8,11 +8,12 @@ majority. Every other component reads that one verdict. Safety never depends on 
 
 from collections import deque
 from collections.abc import Callable, Collection
-from dataclasses import dataclass, replace
 from statistics import fmean, median_low
 from typing import Final
 
 import structlog
+from msgspec import Struct
+from msgspec.structs import replace
 
 from trimast.model.impairment import Impairment
 from trimast.replication.health import HealthReport
@@ -39,8 +40,7 @@ _STALL_MAX_S: Final = 10.0
 """The bounds of the age at which a sync is stalled. Between them, it depends on earlier syncs."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ProcessSample:
+class ProcessSample(Struct, frozen=True, kw_only=True):
     """The state of this process when one timer fired.
 
     Attributes:
@@ -53,8 +53,7 @@ class ProcessSample:
     can_open_files: bool
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class _Peer:
+class _Peer(Struct, frozen=True, kw_only=True):
     """The latest report of a peer. `received_s` is real time, and `expires_s` listening time."""
 
     report: HealthReport

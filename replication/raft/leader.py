@@ -10,8 +10,9 @@ win an election and overwrite it (Ongaro, "Consensus: Bridging Theory and Practi
 import math
 from collections import deque
 from collections.abc import Callable, Container, Iterator, Sequence
-from dataclasses import dataclass, field
 from typing import Final
+
+from msgspec import Struct, field
 
 from trimast.model.units import MIB
 from trimast.replication.config import ReplicationConfig
@@ -28,8 +29,7 @@ from trimast.replication.transport.outbox import Outbox
 _SMOOTHING: Final = 8
 
 
-@dataclass(slots=True)
-class Progress:
+class Progress(Struct):
     """The replication progress of one follower, like `Progress` in etcd.
 
     Attributes:

@@ -8,7 +8,8 @@ is alive (`on_timeout_now` and `on_vote_request` in `elections.py`).
 import math
 from collections import deque
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 from trimast.model.impairment import Impairment
 from trimast.replication.config import ReplicationConfig
@@ -25,8 +26,7 @@ from trimast.replication.transport.messages import TimeoutNow
 from trimast.replication.transport.outbox import Outbox
 
 
-@dataclass(slots=True)
-class _Transfer:
+class _Transfer(Struct):
     """A leadership transfer in progress.
 
     Attributes:

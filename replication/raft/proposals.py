@@ -3,8 +3,9 @@
 import math
 from collections import deque
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from trimast.model.units import MIB
 from trimast.replication.config import ReplicationConfig
@@ -23,8 +24,7 @@ _LOW_SPACE_BYTES_MAX: Final = 4096
 _ENTRY_BYTES_MAX: Final = MIB + entry.COMMAND_OVERHEAD_BYTES
 
 
-@dataclass(slots=True)
-class Proposal:
+class Proposal(Struct):
     command: bytes
     on_outcome: OutcomeListener
     proposed_s: float

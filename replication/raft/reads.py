@@ -9,8 +9,9 @@ data. There is no lease, because no timeout would protect it after a leadership 
 import math
 from collections import deque
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from trimast.replication.config import ReplicationConfig
 from trimast.replication.raft.core import RaftCore
@@ -24,8 +25,7 @@ from trimast.replication.replicated_log import (
 )
 
 
-@dataclass(slots=True)
-class _Round:
+class _Round(Struct):
     """Reads that share one round of heartbeats.
 
     Attributes:

@@ -6,10 +6,10 @@ leader count its entries as stored here. A transfer survives a broken session, b
 """
 
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, field
 from typing import Final
 
 import structlog
+from msgspec import Struct, field
 
 from trimast.model.units import MIB
 from trimast.replication.observer import LogObserver
@@ -30,8 +30,7 @@ _UNWRITTEN_BYTES_MAX: Final = 16 * MIB
 Install = Callable[[SnapshotInfo, Restoration], None]
 
 
-@dataclass(slots=True, eq=False)
-class _IncomingSnapshot:
+class _IncomingSnapshot(Struct, eq=False):
     """A snapshot that is being received.
 
     Attributes:

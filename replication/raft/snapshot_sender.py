@@ -6,10 +6,10 @@ contact with a follower (N19), and a transfer resumes after a broken session.
 """
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Final
 
 import structlog
+from msgspec import Struct
 
 from trimast.model.backoff import exponential_delay_ms
 from trimast.replication.config import ReplicationConfig
@@ -26,8 +26,7 @@ _RETRY_MAX_MS: Final = 60_000
 _QUIET_MAX_S: Final = 2.0
 
 
-@dataclass(slots=True)
-class _Transfer:
+class _Transfer(Struct):
     """A snapshot that is being sent to one replica.
 
     Attributes:

@@ -5,10 +5,10 @@ acknowledgement is never counted in a configuration that its sender has already 
 """
 
 from collections.abc import Collection
-from dataclasses import dataclass
 from typing import Final
 
 import structlog
+from msgspec import Struct
 
 from trimast.replication.config import PeerAddress, ReplicationConfig
 from trimast.replication.membership import Configuration, Member
@@ -155,8 +155,7 @@ class Handshake:
         return self._config.advertised or listens
 
 
-@dataclass(slots=True)
-class _Seen:
+class _Seen(Struct):
     """The state of a peer's disk when it was last connected.
 
     Attributes:

@@ -16,6 +16,7 @@ from dataclasses import dataclass, field
 from typing import Final
 
 import structlog
+from msgspec import Struct
 
 from trimast.model.addresses import join_host_port
 from trimast.model.impairment import Impairment
@@ -58,8 +59,7 @@ _HANDOVER_AFTER_S: Final = 2.5
 """The time in which healthy members store the probe and report their links."""
 
 
-@dataclass(slots=True)
-class _Change:
+class _Change(Struct):
     """A membership change in progress.
 
     Attributes:

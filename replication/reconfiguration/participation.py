@@ -2,10 +2,10 @@
 
 import math
 from collections.abc import Callable, Mapping
-from dataclasses import replace
 from typing import Final
 
 import structlog
+from msgspec.structs import replace
 
 from trimast.replication.health import ElectionCause
 from trimast.replication.membership import Configuration, MembershipStatus, NewMember

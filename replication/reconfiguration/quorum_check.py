@@ -5,8 +5,9 @@ an empty entry, and a majority of the next members must store it. Replicas of ev
 """
 
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from trimast.model.impairment import Impairment
 from trimast.replication.health import HealthReport
@@ -16,8 +17,7 @@ _DISQUALIFYING: Final = (Impairment.DISK_FULL, Impairment.DISK_STALLED, Impairme
 """With these impairments, a replica may store one more entry, but cannot serve the next leader."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class NextMember:
+class NextMember(Struct, frozen=True, kw_only=True):
     """What the leader knows about a member of the next configuration.
 
     Attributes:
@@ -42,8 +42,7 @@ class NextMember:
         return None
 
 
-@dataclass(frozen=True, slots=True)
-class QuorumCheck:
+class QuorumCheck(Struct, frozen=True):
     """The verdict on the next members at one moment."""
 
     members: Mapping[str, NextMember]

@@ -5,9 +5,10 @@ and the same log, so pysyncobj never changes members, which it does unsafely (S9
 """
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
 from random import Random
 from typing import Final, assert_never
+
+from msgspec import Struct
 
 from trimast.model.units import MIB
 from trimast.replication.config import ReplicationConfig
@@ -47,8 +48,7 @@ _FROM_LEARNERS: Final = (
 _ROUTINE_RESPONSES: Final = (msg.Matched, msg.HeartbeatResponse)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ReplicaParts:
+class ReplicaParts(Struct, frozen=True, kw_only=True):
     """The components of a replica that outlive its configurations."""
 
     config: ReplicationConfig

@@ -13,7 +13,6 @@ import time
 import zlib
 from collections.abc import Callable, Generator, Iterator, Mapping
 from contextlib import closing
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
@@ -70,8 +69,7 @@ class BackupHeader(Struct, frozen=True):
     contents: Mapping[str, Any]
 
 
-@dataclass(frozen=True, slots=True)
-class BackupInfo:
+class BackupInfo(Struct, frozen=True):
     """One verified backup.
 
     Attributes:

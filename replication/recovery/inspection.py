@@ -2,8 +2,9 @@
 
 import struct
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, field
 from typing import Final, TypeVar
+
+from msgspec import Struct, field
 
 from trimast.replication.membership import BLANK, Configuration
 from trimast.replication.state_machine import SnapshotUnreadable, StateMachine
@@ -35,8 +36,7 @@ from trimast.replication.storage.wal_format import (
 from trimast.replication.storage.wal_segments import SUFFIX
 
 
-@dataclass(frozen=True, slots=True)
-class Damage:
+class Damage(Struct, frozen=True):
     """A damaged range of a log file.
 
     Attributes:
@@ -53,8 +53,7 @@ class Damage:
     is_denied: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class SegmentSummary:
+class SegmentSummary(Struct, frozen=True):
     """A summary of one segment file.
 
     Attributes:
@@ -267,16 +266,14 @@ READ_ERRORS: Final = (
 _FoundT = TypeVar("_FoundT")
 
 
-@dataclass(frozen=True, slots=True)
-class SnapshotSummary:
+class SnapshotSummary(Struct, frozen=True):
     """A snapshot file. `info` is None if the file is damaged."""
 
     file: str
     info: SnapshotInfo | None
 
 
-@dataclass(frozen=True, slots=True)
-class LogSummary:
+class LogSummary(Struct, frozen=True):
     """The log as a replica would recover it at startup.
 
     Attributes:
@@ -291,8 +288,7 @@ class LogSummary:
     commit_index: int
 
 
-@dataclass(slots=True)
-class Findings:
+class Findings(Struct):
     """The result of inspecting a data directory.
 
     Attributes:

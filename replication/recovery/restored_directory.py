@@ -5,8 +5,9 @@ not have. The same backup may also have been restored before. So the index, the 
 configuration number continue from the wall clock, at rates that no running cluster reaches.
 """
 
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from trimast.replication.membership import Configuration
 from trimast.replication.state_machine import Capture
@@ -28,8 +29,7 @@ NUMBER_MS: Final = 1_000
 _SEGMENT_BYTES_MAX: Final = 64 * 1024 * 1024
 
 
-@dataclass(frozen=True, slots=True)
-class Base:
+class Base(Struct, frozen=True):
     """The entry after which a restored cluster begins, and the number of its configuration."""
 
     index: int

@@ -8,7 +8,8 @@ form a majority, they may have committed further entries that no survivor knows.
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 from trimast.replication.membership import Configuration, majority_of
 
@@ -17,8 +18,7 @@ class RecoveryRefused(Exception):
     """Recovery is unnecessary or impossible. The message has the reason and the remedy."""
 
 
-@dataclass(frozen=True, slots=True)
-class Survivor:
+class Survivor(Struct, frozen=True):
     """One intact data directory.
 
     Attributes:
@@ -48,8 +48,7 @@ class Survivor:
         return self.last_index >= self.configuration.base_index
 
 
-@dataclass(frozen=True, slots=True)
-class Assessment:
+class Assessment(Struct, frozen=True):
     """The result of comparing the survivors.
 
     Attributes:

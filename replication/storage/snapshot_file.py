@@ -12,8 +12,9 @@ the snapshot replaces. Format 1, which backups have, lacks that chunk.
 import struct
 import zlib
 from collections.abc import Iterator
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from trimast.replication.membership import BLANK, Configuration
 from trimast.replication.storage import configuration_codec
@@ -43,8 +44,7 @@ class SnapshotDamaged(Exception):
         self.defect = defect or message
 
 
-@dataclass(frozen=True, slots=True)
-class SnapshotInfo:
+class SnapshotInfo(Struct, frozen=True):
     """One intact snapshot file.
 
     Attributes:

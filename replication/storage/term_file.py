@@ -9,8 +9,9 @@ newest vote that was sent.
 
 import struct
 import zlib
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from trimast.replication.storage.files import Directory
 
@@ -24,8 +25,7 @@ class TermFileDamaged(Exception):
     """Neither copy of the term and vote is intact: this replica could vote twice."""
 
 
-@dataclass(frozen=True, slots=True)
-class Ballot:
+class Ballot(Struct, frozen=True):
     term: int
     voted_for: str | None
 

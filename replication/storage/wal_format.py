@@ -17,9 +17,10 @@ The newest file may end with preallocated zeros.
 import struct
 import zlib
 from collections.abc import Iterator
-from dataclasses import dataclass
 from enum import IntEnum
 from typing import Final
+
+from msgspec import Struct
 
 _HEADER: Final = struct.Struct("<4sIIBQQQ")
 _CHECKED_FROM: Final = 8
@@ -56,8 +57,7 @@ def decode_predecessor(payload: bytes) -> tuple[int, int]:
     return index, term
 
 
-@dataclass(frozen=True, slots=True)
-class Record:
+class Record(Struct, frozen=True):
     """One record. `kind` is a `RecordKind`, or a number that only a newer release knows."""
 
     kind: int

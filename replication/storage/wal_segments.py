@@ -1,16 +1,16 @@
 """The segment files of the write-ahead log: appends, flushes and removal."""
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
 from typing import Final, Protocol
+
+from msgspec import Struct
 
 from trimast.replication.storage.files import AppendOnlyFile, Directory
 
 SUFFIX: Final = ".wal"
 
 
-@dataclass(slots=True)
-class _Segment:
+class _Segment(Struct):
     """One file of the log.
 
     Attributes:
@@ -167,8 +167,7 @@ def chunks_of(records: Sequence[bytes], new_segments: Mapping[int, str]) -> "lis
     return chunks
 
 
-@dataclass(slots=True)
-class Chunk:
+class Chunk(Struct):
     """The bytes for one segment.
 
     Attributes:

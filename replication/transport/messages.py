@@ -1,6 +1,6 @@
 """Messages between replicas. `wire.py` encodes them."""
 
-from dataclasses import dataclass
+from msgspec import Struct
 
 from trimast.model.value import Value
 from trimast.replication.config import PeerAddress
@@ -9,8 +9,7 @@ from trimast.replication.membership import Configuration
 from trimast.replication.storage.snapshot_file import SnapshotInfo
 
 
-@dataclass(frozen=True, slots=True)
-class ReplicaInfo:
+class ReplicaInfo(Struct, frozen=True):
     """A replica's description of itself, sent when a session opens.
 
     Attributes:

@@ -1,7 +1,6 @@
 """Views of the web page in a real browser: one task and its files, a framework, an agent."""
 
 import asyncio
-import dataclasses
 import os
 import re
 import signal
@@ -12,6 +11,7 @@ from urllib.parse import urlsplit
 from urllib.request import urlopen
 
 import pytest
+from msgspec.structs import asdict
 from playwright.sync_api import Page, Route, expect
 
 from tests.bench.scale.masters import Masters, start_masters
@@ -255,7 +255,7 @@ def test_agents_show_what_their_machines_use(shared_cluster: ClusterFile) -> Non
         listing = response.json()
         [agent, *_] = listing["items"]
         listing["items"] = [
-            agent | {"usage": dataclasses.asdict(overloaded)},
+            agent | {"usage": asdict(overloaded)},
             agent | {"id": "unmeasured", "usage": None},
         ]
         route.fulfill(response=response, json=listing)

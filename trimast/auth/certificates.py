@@ -6,7 +6,6 @@ Without these checks, an error would only appear as failed handshakes on other m
 import hashlib
 import os
 import stat
-from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
 from typing import Final
@@ -16,6 +15,7 @@ from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric.types import CertificatePublicKeyTypes
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
+from msgspec import Struct
 
 from trimast.auth.identity_directory import TlsFilesRefused
 from trimast.model.identity import Identity, identity_from_uris
@@ -23,8 +23,7 @@ from trimast.model.identity import Identity, identity_from_uris
 _FOR_GROUP_AND_OTHERS: Final = stat.S_IRWXG | stat.S_IRWXO
 
 
-@dataclass(frozen=True, slots=True)
-class CertificateFacts:
+class CertificateFacts(Struct, frozen=True):
     """The identity and validity of a certificate. `identity` is None unless it has exactly one."""
 
     identity: Identity | None

@@ -4,9 +4,9 @@ This module avoids `cryptography`, whose import takes longer than a whole comman
 """
 
 import ssl
-from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
+from typing import NamedTuple
 
 from trimast.auth.identity_directory import CA_FILE, CERTIFICATE_FILE, KEY_FILE
 from trimast.auth.pinned_keys import pin_keys
@@ -24,8 +24,7 @@ def context_trusting(
     return context
 
 
-@dataclass(frozen=True, slots=True)
-class ClientCertificate:
+class ClientCertificate(NamedTuple):
     """The certificate in a directory, without renewal; see `OwnIdentity` for that."""
 
     directory: Path

@@ -1,8 +1,9 @@
 """Everything that stops a part of the cluster when it expires."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from trimast.model.units import DAY_MS
 
@@ -11,8 +12,7 @@ EXPIRED_AUTHORITY_REMEDY: Final = (
 )
 
 
-@dataclass(frozen=True, slots=True)
-class CredentialKind:
+class CredentialKind(Struct, frozen=True):
     """One kind of credential.
 
     Attributes:

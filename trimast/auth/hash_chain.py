@@ -13,13 +13,13 @@ import re
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 from hashlib import sha256
 from pathlib import Path
 from threading import Lock
 from typing import IO, Any, Final
 
 import structlog
+from msgspec import Struct
 
 from trimast.process.background_writer import BackgroundWriter
 from trimast.process.durable_files import replace_file, sync_directory
@@ -38,8 +38,7 @@ FLUSH_TIMEOUT_S: Final = 5.0
 _CHAINED: Final = re.compile(rb'(\{.*), "previous": "([0-9a-f]{64}|)"\}\n', re.DOTALL)
 
 
-@dataclass(frozen=True, slots=True)
-class VerificationResult:
+class VerificationResult(Struct, frozen=True):
     """The result of verifying a file.
 
     Attributes:

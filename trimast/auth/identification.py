@@ -1,12 +1,12 @@
 """Authenticates clients by their certificates, and checks for expiry and revocation."""
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from datetime import datetime
 from functools import lru_cache
 from typing import Final, Protocol
 
 from cryptography import x509
+from msgspec import Struct
 
 from trimast.auth.certificates import facts_of, is_issued_by, key_digest
 from trimast.auth.principal import Principal, RulesMissing, Unidentified
@@ -34,8 +34,7 @@ class KnownIdentities(Protocol):
     def grant_of(self, client: str) -> Grant | None: ...
 
 
-@dataclass(slots=True)
-class ParsedCertificate:
+class ParsedCertificate(Struct):
     """A certificate with the facts that are slow to derive. Open calls keep theirs."""
 
     encoded: bytes

@@ -3,8 +3,9 @@
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
 from contextvars import ContextVar
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from trimast.model.access import FULL_ACCESS, Extent, Grant, Verb, validate_permission
 from trimast.model.identity import MASTERS_ROOT, IdentityKind, audit_name
@@ -18,8 +19,7 @@ class RulesMissing(Unidentified):
     """This process cannot authenticate anybody yet. The client may try again, or try another."""
 
 
-@dataclass(frozen=True, slots=True)
-class Principal:
+class Principal(Struct, frozen=True):
     """An authenticated client.
 
     Attributes:

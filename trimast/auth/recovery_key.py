@@ -1,13 +1,13 @@
 """The recovery key, an age identity whose public half the masters encrypt backups for."""
 
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 KEY_PATTERN: Final = r"AGE-SECRET-KEY-1[0-9A-Z]+"
 
 
-@dataclass(frozen=True, slots=True)
-class RecoveryKey:
+class RecoveryKey(Struct, frozen=True):
     """A new recovery key.
 
     Attributes:

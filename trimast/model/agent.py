@@ -2,9 +2,9 @@
 
 import hashlib
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
 from typing import Final
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from trimast.model.addresses import join_host_port
@@ -111,8 +111,7 @@ class AgentInfo(Value):
         return self.with_traits(AgentTraits(trusted.hostname, resources, attributes))
 
 
-@dataclass(frozen=True, slots=True)
-class MachineUsage:
+class MachineUsage(Struct, frozen=True):
     """What all processes on an agent's machine have recently used, whether tasks or not.
 
     Attributes:

@@ -1,7 +1,8 @@
 """The status of the autopilot, as the leader reports it."""
 
-from dataclasses import dataclass
 from enum import StrEnum
+
+from msgspec import Struct
 
 
 class MasterCondition(StrEnum):
@@ -39,8 +40,7 @@ class WaitReason(StrEnum):
     SURPLUS = "surplus"
 
 
-@dataclass(frozen=True, slots=True)
-class PilotedMaster:
+class PilotedMaster(Struct, frozen=True):
     """A voter or a spare.
 
     Attributes:
@@ -59,8 +59,7 @@ class PilotedMaster:
     is_lost_spare: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class AutopilotStatus:
+class AutopilotStatus(Struct, frozen=True):
     """The settings of the autopilot, and its latest decision.
 
     Attributes:

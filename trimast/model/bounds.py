@@ -1,11 +1,11 @@
 """The valid values of a setting, as annotations of its type."""
 
-import dataclasses
 import typing
 
+from msgspec import Struct
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class AtLeast:
+
+class AtLeast(Struct, frozen=True):
     """The lowest valid value of a setting, as in `retries: Annotated[int, AtLeast(0)]`."""
 
     minimum: int
@@ -15,8 +15,7 @@ class AtLeast:
             raise ValueError(f"{name} must be at least {self.minimum}, not {value}")
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class Between:
+class Between(Struct, frozen=True):
     """The lowest and the highest valid value of a setting."""
 
     minimum: int

@@ -3,8 +3,9 @@
 import heapq
 from bisect import bisect_left
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from trimast.model.strings import pluralize
 from trimast.model.units import format_mib
@@ -19,8 +20,7 @@ DISK_USE_REMEDY: Final = (
 )
 
 
-@dataclass(frozen=True, slots=True)
-class UserDiskUse:
+class UserDiskUse(Struct, frozen=True):
     """The total that one user keeps on the disk of an agent.
 
     Attributes:

@@ -1,9 +1,10 @@
 """Ports that the masters give to instances of jobs, out of the resource `ports` of their agent."""
 
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass, field
 from itertools import chain, islice
 from typing import Final
+
+from msgspec import Struct, field
 
 from trimast.model.agent import AgentInfo
 from trimast.model.resources import Resources, Span
@@ -32,8 +33,7 @@ def variable_of(position: int) -> str:
     return f"PORT{position or ''}"
 
 
-@dataclass(slots=True)
-class PortPicker:
+class PortPicker(Struct):
     """Picks the free ports of an agent in round-robin order.
 
     A port is therefore not reused right after it is freed, while clients may still connect to it.

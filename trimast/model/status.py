@@ -1,9 +1,11 @@
 """The reports of masters about the health of a cluster, for `trimast status` and for metrics."""
 
 from collections.abc import Sized
-from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import Final
+
+from msgspec import Struct, field
+from msgspec.structs import replace
 
 from trimast.model.autopilot import AutopilotStatus
 from trimast.model.disk_use import UserDiskUse
@@ -20,8 +22,7 @@ BRAKE_REMEDY: Final = (
 )
 
 
-@dataclass(frozen=True, slots=True)
-class MemberHealth:
+class MemberHealth(Struct, frozen=True):
     """A member of the quorum, or a spare.
 
     Attributes:
@@ -39,8 +40,7 @@ class MemberHealth:
     impairment: str | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class MasterStatus:
+class MasterStatus(Struct, frozen=True):
     """The report of one master about itself.
 
     Attributes:
@@ -98,8 +98,7 @@ class FailureKind(StrEnum):
     UPDATE = "update"
 
 
-@dataclass(frozen=True, slots=True)
-class FailingJob:
+class FailingJob(Struct, frozen=True):
     """A service or a cron job that needs the attention of its owner.
 
     Attributes:
@@ -126,8 +125,7 @@ class FailingJob:
         return replace(self, reason=f"it is failing ({self.kind})")
 
 
-@dataclass(frozen=True, slots=True)
-class WaitingJob:
+class WaitingJob(Struct, frozen=True):
     """A job that has not started any instance, although it is not held and has no dependencies.
 
     Attributes:
@@ -139,8 +137,7 @@ class WaitingJob:
     waited_ms: int
 
 
-@dataclass(frozen=True, slots=True)
-class JobSummary:
+class JobSummary(Struct, frozen=True):
     """The unfinished jobs of a cluster.
 
     Attributes:
@@ -180,8 +177,7 @@ def advise_on_set_aside(name: str) -> str:
     )
 
 
-@dataclass(frozen=True, slots=True)
-class MissingAgent:
+class MissingAgent(Struct, frozen=True):
     """An agent that should accept tasks, but does not.
 
     Attributes:
@@ -205,8 +201,7 @@ class MissingAgent:
     remedy: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class CopiedAgent:
+class CopiedAgent(Struct, frozen=True):
     """An agent whose id was claimed by a second machine with a copy of its disk.
 
     Attributes:
@@ -220,8 +215,7 @@ class CopiedAgent:
     copy_address: str
 
 
-@dataclass(frozen=True, slots=True)
-class AgentSummary:
+class AgentSummary(Struct, frozen=True):
     """The agents of a cluster.
 
     Attributes:
@@ -265,8 +259,7 @@ class AgentSummary:
     omitted: dict[str, int] = field(default_factory=dict)
 
 
-@dataclass(frozen=True, slots=True)
-class BackupSummary:
+class BackupSummary(Struct, frozen=True):
     """The backups of a cluster.
 
     Attributes:
@@ -291,8 +284,7 @@ def is_only_on_master(backup_path: str) -> bool:
     return bool(backup_path) and not is_in_store(backup_path)
 
 
-@dataclass(frozen=True, slots=True)
-class MasterToken:
+class MasterToken(Struct, frozen=True):
     """A token with which a master can still join, and get all keys of the cluster.
 
     Attributes:
@@ -306,8 +298,7 @@ class MasterToken:
     expires_at_ms: int
 
 
-@dataclass(frozen=True, slots=True)
-class AutopilotDecision:
+class AutopilotDecision(Struct, frozen=True):
     """A change that the autopilot has begun or given up.
 
     Attributes:
@@ -319,8 +310,7 @@ class AutopilotDecision:
     at_ms: int
 
 
-@dataclass(frozen=True, slots=True)
-class ClusterSummary:
+class ClusterSummary(Struct, frozen=True):
     """The agents, work and backups of a cluster, according to the registry of one master.
 
     Attributes:

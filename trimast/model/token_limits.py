@@ -1,8 +1,9 @@
 """The limits on the uses and the lifetime of join tokens."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from trimast.model.identity import IdentityKind
 from trimast.model.units import DAY_MS
@@ -20,8 +21,7 @@ _CLOCK_SKEW_MS: Final = 300_000
 """The client computes the expiry, and its clock may be ahead of the leader's."""
 
 
-@dataclass(frozen=True, slots=True)
-class TokenLimits:
+class TokenLimits(Struct, frozen=True):
     uses_default: int
     uses_max: int
     days_max: int

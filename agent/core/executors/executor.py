@@ -1,6 +1,6 @@
 """The agent's view of an executor, from its first task until its process exits."""
 
-from dataclasses import dataclass, field
+from msgspec import Struct, field
 
 from trimast.agent.core.tasks.task import Kill, Phase
 from trimast.model.framework import FrameworkInfo
@@ -31,8 +31,7 @@ class ExecutorMetadata(Value):
     incarnation: str = ""
 
 
-@dataclass(slots=True)
-class Executor:
+class Executor(Struct):
     """A custom executor on this agent.
 
     Attributes:

@@ -4,9 +4,9 @@ The limits are those of Mesos. Large parts of a task, like its command and data,
 """
 
 from collections import deque
-from dataclasses import dataclass, field
 from typing import Final
 
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from trimast.agent.core.executors.executor import Executor
@@ -41,8 +41,7 @@ class CompletedExecutor(Value):
     tasks: deque[Task] = field(default_factory=lambda: deque(maxlen=TASKS_MAX))
 
 
-@dataclass(slots=True)
-class Completed:
+class Completed(Struct):
     """The completed executors of each framework. Both are ordered oldest first."""
 
     frameworks: dict[FrameworkId, deque[CompletedExecutor]] = field(default_factory=dict)

@@ -5,6 +5,7 @@ from enum import StrEnum
 from signal import SIGTERM
 from typing import Final
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from trimast.model.agent_link import TaskSecret
@@ -118,8 +119,7 @@ class Phase(StrEnum):
     """The terminal report exists but is not acknowledged yet."""
 
 
-@dataclass(slots=True)
-class Kill:
+class Kill(Struct):
     """A kill in progress.
 
     Attributes:
@@ -244,8 +244,7 @@ class ProbePurpose(StrEnum):
     CHECK = "check"
 
 
-@dataclass(slots=True)
-class ProbeState:
+class ProbeState(Struct):
     """The state of one of a task's checks.
 
     Attributes:

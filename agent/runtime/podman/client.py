@@ -11,11 +11,12 @@ import shutil
 import sys
 from collections import Counter
 from collections.abc import Iterator
-from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, Final
+
+from msgspec import Struct
 
 from trimast.agent.launcher import proc_stat
 from trimast.agent.launcher.messages import PATH
@@ -94,8 +95,7 @@ class ContainerOutcome(Value):
     is_oom: bool
 
 
-@dataclass(frozen=True, slots=True)
-class ContainerState:
+class ContainerState(Struct, frozen=True):
     """The state of a container, as podman reports it.
 
     Attributes:
@@ -115,8 +115,7 @@ class ContainerState:
     image_id: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class StoredImage:
+class StoredImage(Struct, frozen=True):
     """An image in podman's store.
 
     Attributes:
@@ -128,8 +127,7 @@ class StoredImage:
     size_bytes: int = 0
 
 
-@dataclass(frozen=True, slots=True)
-class Installation:
+class Installation(Struct, frozen=True):
     """The installed podman.
 
     Attributes:

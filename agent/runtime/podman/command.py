@@ -3,9 +3,10 @@
 import os
 import resource
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
+
+from msgspec import Struct
 
 from trimast.agent.core.effects import StartProcess
 from trimast.agent.core.users import IMAGE_UIDS
@@ -42,8 +43,7 @@ LINE_BYTES_MAX: Final = 60_000
 _OWN_LIMITS: Final = (("NOFILE", resource.RLIMIT_NOFILE), ("NPROC", resource.RLIMIT_NPROC))
 
 
-@dataclass(frozen=True, slots=True)
-class ContainerLayout:
+class ContainerLayout(Struct, frozen=True):
     """The names, files and cgroup of a container.
 
     Attributes:

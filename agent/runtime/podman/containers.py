@@ -10,12 +10,12 @@ import os
 import signal
 import time
 from collections.abc import Callable, Coroutine, Mapping
-from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
 import structlog
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from trimast.agent.core import events as ev
@@ -81,8 +81,7 @@ There is no deadline, because the pull of a large image can lock podman's store 
 CANCELLED: Final = "it was killed while its image was being pulled"
 
 
-@dataclass(slots=True)
-class _Container:
+class _Container(Struct):
     """The state of a task's container.
 
     Attributes:

@@ -1,16 +1,16 @@
 """The settings of podman: which program, and what containers may access on the machine."""
 
 import shlex
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
+
+from msgspec import Struct
 
 from trimast.agent.config import AgentConfig
 from trimast.agent.core.limits import ImagePull
 
 
-@dataclass(frozen=True, slots=True)
-class PodmanRules:
+class PodmanRules(Struct, frozen=True):
     """The podman settings; see `agent/config.py`.
 
     Attributes:

@@ -11,9 +11,10 @@ import time
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
+
+from msgspec import Struct, field
 
 from trimast.agent.sandbox.contents import Size, sum_by_user
 from trimast.agent.sandbox.fetcher.metrics import FetchMetrics
@@ -27,8 +28,7 @@ Fill = Callable[[int], Awaitable[None]]
 """A function that downloads to an open file descriptor."""
 
 
-@dataclass(slots=True)
-class _Share:
+class _Share(Struct):
     """The cached files of one user, beginning with the least recently used one."""
 
     bytes_by_name: OrderedDict[str, int] = field(default_factory=OrderedDict)
@@ -37,8 +37,7 @@ class _Share:
     total_bytes: int = 0
 
 
-@dataclass(slots=True)
-class FetchCache:
+class FetchCache(Struct):
     """An LRU cache of fetched files for each user. The user who has the most gives way first.
 
     Args:

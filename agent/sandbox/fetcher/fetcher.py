@@ -7,13 +7,13 @@ import time
 from collections.abc import AsyncIterator, Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, nullcontext, suppress
-from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from typing import Final
 from urllib.parse import unquote, urlsplit
 
 import structlog
+from msgspec import Struct, field
 
 from trimast.agent.launcher.cgroups.interface import Bounds
 from trimast.agent.sandbox.contents import Size
@@ -47,8 +47,7 @@ _EXECUTABLE: Final = 0o755
 _COPIES_TRIED_MAX: Final = 10
 
 
-@dataclass(slots=True)
-class _Fetch:
+class _Fetch(Struct):
     """The downloads of one task, and what its tries have completed.
 
     Attributes:

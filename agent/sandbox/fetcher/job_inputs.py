@@ -4,9 +4,10 @@ import os
 from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
-from dataclasses import dataclass, field
 from typing import Final
 from urllib.parse import unquote, urlsplit
+
+from msgspec import Struct, field
 
 from trimast.agent.sandbox.fetcher.sandbox_tree import SandboxTree
 from trimast.agent.sandbox.fetcher.settings import FetchFailed, Unavailable
@@ -78,8 +79,7 @@ def download_object(url: str, key: str, writer: CheckedWriter, stop: StopFlag) -
     writer.check()
 
 
-@dataclass(frozen=True, slots=True)
-class InputDownload:
+class InputDownload(Struct, frozen=True):
     """Copies all results of a job to `inputs/JOB/NUMBER/`.
 
     Attributes:

@@ -1,8 +1,9 @@
 """The settings of the fetcher, and its exceptions."""
 
-from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Self
+
+from msgspec import Struct
 
 from trimast.model.units import MIB
 from trimast.process.durable_files import DISK_FULL_ERRNOS
@@ -34,8 +35,7 @@ def classify_os_error(error: OSError) -> FetchFailed:
     return FetchFailed(reason)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class FetchRules:
+class FetchRules(Struct, frozen=True, kw_only=True):
     """The fetcher's settings; see `agent/config.py`."""
 
     bytes_max: int = 4096 * MIB

@@ -9,9 +9,10 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
 from random import Random
 from typing import Final, TypeVar
+
+from msgspec import Struct
 
 from trimast.agent.sandbox.fetcher.settings import Unavailable
 from trimast.model.backoff import retry_delay_ms
@@ -24,8 +25,7 @@ SLOW_S: Final = 5.0
 T = TypeVar("T")
 
 
-@dataclass(frozen=True, slots=True)
-class StartWait:
+class StartWait(Struct, frozen=True):
     """How one launch waits.
 
     Attributes:

@@ -1,11 +1,11 @@
 """The routes for tokens, permissions and the certificate authority."""
 
 import asyncio
-from dataclasses import dataclass
 from ipaddress import ip_network
 from typing import TYPE_CHECKING, Annotated, Final
 
 import msgspec
+from msgspec import Struct
 
 from trimast.auth.principal import current_principal
 from trimast.master.api.errors import ApiError
@@ -152,8 +152,7 @@ class Template(Body, frozen=True):
     attributes: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class KnownToken:
+class KnownToken(Struct, frozen=True):
     """A token that the masters have stored.
 
     Attributes:
@@ -192,8 +191,7 @@ class NextAuthority(Body, frozen=True):
     generate: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class KnownName:
+class KnownName(Struct, frozen=True):
     """A machine or a user that has joined.
 
     Attributes:
@@ -213,8 +211,7 @@ class KnownName:
     template: str
 
 
-@dataclass(frozen=True, slots=True)
-class Access:
+class Access(Struct, frozen=True):
     """Everybody who may use the cluster.
 
     Attributes:
@@ -242,8 +239,7 @@ class Access:
     groups: dict[str, list[str]]
 
 
-@dataclass(frozen=True, slots=True)
-class AccessRoutes:
+class AccessRoutes(Struct, frozen=True):
     access: MasterAccess
     leader_check: LeaderCheck
 

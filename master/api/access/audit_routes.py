@@ -1,9 +1,9 @@
 """The routes for reading, copying and verifying the audit logs."""
 
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
 
 from aiohttp import web
+from msgspec import Struct
 
 from trimast.master.api.errors import ApiError
 from trimast.master.api.router import Call, Count, route
@@ -14,8 +14,7 @@ from trimast.model.access import Verb
 from trimast.net.server.http_server import JSON_LINES
 
 
-@dataclass(frozen=True, slots=True)
-class AuditCheck:
+class AuditCheck(Struct, frozen=True):
     """The result of verifying the audit logs of one master.
 
     Attributes:
@@ -36,8 +35,7 @@ class AuditCheck:
     copy_error: str
 
 
-@dataclass(frozen=True, slots=True)
-class AuditRoutes:
+class AuditRoutes(Struct, frozen=True):
     """The routes of the audit logs.
 
     Attributes:

@@ -1,10 +1,10 @@
 """The route that gives the jobs of one user to another."""
 
 from collections.abc import Iterator
-from dataclasses import dataclass
 from typing import Annotated
 
 import msgspec
+from msgspec import Struct
 
 from trimast.master.api.errors import ApiError
 from trimast.master.api.jobs.names import show_name
@@ -47,8 +47,7 @@ class HandoverRequest(Body, frozen=True):
     role: _Name = ""
 
 
-@dataclass(frozen=True, slots=True)
-class HandoverResult:
+class HandoverResult(Struct, frozen=True):
     """The result of a handover.
 
     Attributes:

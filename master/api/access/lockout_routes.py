@@ -6,9 +6,9 @@ Modules that need `cryptography` are imported late; see `master/auth/guard.py`.
 import asyncio
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Generator, Iterable
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from trimast.auth.principal import current_principal
@@ -79,8 +79,7 @@ class Theft(Body, frozen=True):
     login_key: bytes
 
 
-@dataclass(frozen=True, slots=True)
-class LockoutPlan:
+class LockoutPlan(Struct, frozen=True):
     """What a lockout would do to the machines.
 
     Attributes:
@@ -96,8 +95,7 @@ class LockoutPlan:
     masters_without_agent: list[str]
 
 
-@dataclass(frozen=True, slots=True)
-class LockoutProgress:
+class LockoutProgress(Struct, frozen=True):
     """The result of an attempt to take the next step of a lockout.
 
     Attributes:

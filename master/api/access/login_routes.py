@@ -1,8 +1,9 @@
 """The routes that list the logins and browser sessions of users, and end single ones."""
 
-from dataclasses import dataclass
 from functools import partial
 from typing import Final, Literal
+
+from msgspec import Struct
 
 from trimast.auth.principal import current_principal, current_user
 from trimast.master.api.errors import ApiError, NotLeader
@@ -21,8 +22,7 @@ CURRENT: Final = "current"
 _Kind = Literal["login", "session", "link", "renewable"]
 
 
-@dataclass(frozen=True, slots=True)
-class LoginRow:
+class LoginRow(Struct, frozen=True):
     """A login, a browser session, or a link that nobody has opened yet.
 
     The origin is unknown for the logins of `trimast init`, of a restore, and of earlier releases.
@@ -50,8 +50,7 @@ class LoginRow:
     is_current: bool
 
 
-@dataclass(frozen=True, slots=True)
-class EndedLogin:
+class EndedLogin(Struct, frozen=True):
     """What has ended together with a login or a session.
 
     Attributes:

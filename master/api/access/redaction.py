@@ -3,11 +3,11 @@
 The message of a task is free text. It may quote an item, a path, a URL or a line of output.
 """
 
-from dataclasses import replace
 from functools import partial
 from typing import TypeVar
 
 from msgspec import structs
+from msgspec.structs import replace
 
 from trimast.auth.principal import current_principal
 from trimast.master.api.jobs.names import show_name

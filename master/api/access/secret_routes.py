@@ -1,8 +1,9 @@
 """The HTTP API for secrets. No route returns a value."""
 
 import asyncio
-from dataclasses import dataclass, field
 from typing import Final
+
+from msgspec import Struct, field
 
 from trimast.master.api.errors import ApiError
 from trimast.master.api.pages import Listing
@@ -36,8 +37,7 @@ class SecretValue(Body, frozen=True):
     value: bytes
 
 
-@dataclass(frozen=True, slots=True)
-class Secret:
+class Secret(Struct, frozen=True):
     """A secret, without its value.
 
     Attributes:
@@ -57,8 +57,7 @@ class Secret:
     set_by: str
 
 
-@dataclass(frozen=True, slots=True)
-class SecretChange:
+class SecretChange(Struct, frozen=True):
     """The result of setting a secret.
 
     Attributes:
@@ -68,8 +67,7 @@ class SecretChange:
     jobs: list[str]
 
 
-@dataclass(frozen=True, slots=True)
-class SecretRoutes:
+class SecretRoutes(Struct, frozen=True):
     """The routes for secrets."""
 
     cipher: SecretCipher

@@ -1,10 +1,10 @@
 """The routes with which a user logs a browser in that has no certificate."""
 
 import secrets
-from dataclasses import dataclass
 from typing import Annotated
 
 import msgspec
+from msgspec import Struct
 
 from trimast.auth.access_log import current_peer
 from trimast.auth.principal import ANYBODY, acting_for, current_user
@@ -24,8 +24,7 @@ from trimast.process.fair_slots import FairSlots
 _Secret = Annotated[str, msgspec.Meta(min_length=32, max_length=128)]
 
 
-@dataclass(frozen=True, slots=True)
-class Link:
+class Link(Struct, frozen=True):
     """A link that logs one browser in.
 
     Attributes:

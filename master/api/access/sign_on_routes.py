@@ -1,9 +1,9 @@
 """The routes of single sign-on: its settings, the device flow, and the flow of browsers."""
 
-from dataclasses import dataclass
 from typing import Annotated, Final
 
 import msgspec
+from msgspec import Struct
 
 from trimast.auth.paths import DEVICE_CODES_PATH, DEVICE_LOGINS_PATH, SIGN_ON_PATH
 from trimast.master.api.access.access_routes import GroupPermissions
@@ -41,8 +41,7 @@ class ProviderSettings(Body, frozen=True):
     name_claim: _Text = "preferred_username"
 
 
-@dataclass(frozen=True, slots=True)
-class SignOnSettings:
+class SignOnSettings(Struct, frozen=True):
     """The settings of single sign-on, none of which is a secret.
 
     Attributes:
@@ -73,8 +72,7 @@ class DeviceLogin(RenewRequest, frozen=True):
     device_code: _Text
 
 
-@dataclass(frozen=True, slots=True)
-class DeviceOutcome:
+class DeviceOutcome(Struct, frozen=True):
     """The state of a device flow.
 
     Attributes:
@@ -84,8 +82,7 @@ class DeviceOutcome:
     enrollment: Enrollment | None
 
 
-@dataclass(frozen=True, slots=True)
-class Authorization:
+class Authorization(Struct, frozen=True):
     """The page of the provider on which a browser signs on.
 
     Attributes:
@@ -112,8 +109,7 @@ class BrowserLogin(Body, frozen=True):
     secret: _Secret
 
 
-@dataclass(frozen=True, slots=True)
-class SignOnRoutes:
+class SignOnRoutes(Struct, frozen=True):
     """The public routes propose nothing before the provider has vouched for the caller."""
 
     sign_ons: SignOns

@@ -1,7 +1,8 @@
 """The routes for agents."""
 
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Literal
+
+from msgspec import Struct
 
 from trimast.master.api.errors import ApiError
 from trimast.master.api.pages import Listing
@@ -35,8 +36,7 @@ else:
     _State = Literal[LISTED_STATES]  # The router validates and documents these values.
 
 
-@dataclass(frozen=True, slots=True)
-class RemovedAgent:
+class RemovedAgent(Struct, frozen=True):
     """The result of a removal.
 
     Attributes:
@@ -46,8 +46,7 @@ class RemovedAgent:
     has_valid_key: bool
 
 
-@dataclass(frozen=True, slots=True)
-class AgentDetails:
+class AgentDetails(Struct, frozen=True):
     """An agent with its reserved resources.
 
     Attributes:
@@ -66,8 +65,7 @@ class AgentDetails:
     checkpoints: dict[JobName, int]
 
 
-@dataclass(frozen=True, slots=True)
-class Brake:
+class Brake(Struct, frozen=True):
     """The state of the brake against mass loss.
 
     Attributes:

@@ -3,12 +3,12 @@
 import asyncio
 import json
 from collections.abc import Collection
-from dataclasses import dataclass
 from typing import Any, Final
 
 from aiohttp import web
 from google.protobuf.json_format import MessageToDict
 from google.protobuf.message import Message
+from msgspec import Struct
 
 from trimast.auth.access_log import record_read
 from trimast.auth.recovery_key import is_recipient
@@ -40,8 +40,7 @@ JOBS_PER_BATCH: Final = 200
 ERROR_TIMEOUT_S: Final = 1.0
 
 
-@dataclass(frozen=True, slots=True)
-class Hold:
+class Hold(Struct, frozen=True):
     """The work that is held after a restore.
 
     Attributes:
@@ -96,8 +95,7 @@ class _JsonLines:
         await self.response.write(f"{json.dumps(document)}\n".encode())
 
 
-@dataclass(frozen=True, slots=True)
-class BackupRoutes:
+class BackupRoutes(Struct, frozen=True):
     """The routes for backups, the recovery key and the hold.
 
     Attributes:

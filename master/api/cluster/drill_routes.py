@@ -4,12 +4,12 @@ import asyncio
 import os
 import signal
 from collections.abc import Mapping
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 import aiohttp
 import structlog
+from msgspec import Struct
 
 from trimast.auth.access_log import record_refused
 from trimast.auth.allowed_users import allowed_uids, name_of
@@ -82,8 +82,7 @@ def validate_quorum(errors: Mapping[str, str | None], *, is_changing: bool) -> s
     return None
 
 
-@dataclass(frozen=True, slots=True)
-class DrillState:
+class DrillState(Struct, frozen=True):
     """Whether a drill is safe, and the times of the latest failover.
 
     Attributes:
@@ -107,8 +106,7 @@ class DrillState:
     committed_ms: int
 
 
-@dataclass(slots=True)
-class DrillRoutes:
+class DrillRoutes(Struct):
     """The routes for drills.
 
     Attributes:

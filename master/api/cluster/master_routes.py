@@ -1,8 +1,9 @@
 """The routes for the leadership and the set of masters."""
 
 from collections.abc import Awaitable, Callable, Mapping
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from trimast.master.api.errors import ApiError, NotLeader
 from trimast.master.api.router import Body, Call, route
@@ -47,8 +48,7 @@ class TransferRequest(Body, frozen=True):
     to: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class Leader:
+class Leader(Struct, frozen=True):
     """The leading master.
 
     Attributes:
@@ -86,8 +86,7 @@ class MemberChange(Body, frozen=True):
     keep_size: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class Member:
+class Member(Struct, frozen=True):
     """A member of the quorum.
 
     Attributes:
@@ -103,8 +102,7 @@ class Member:
     disk_id: str
 
 
-@dataclass(frozen=True, slots=True)
-class Spare:
+class Spare(Struct, frozen=True):
     """A master without a vote.
 
     Attributes:
@@ -118,8 +116,7 @@ class Spare:
     http: str
 
 
-@dataclass(frozen=True, slots=True)
-class Membership:
+class Membership(Struct, frozen=True):
     """The set of masters.
 
     Attributes:
@@ -136,8 +133,7 @@ class Membership:
     spares: list[Spare]
 
 
-@dataclass(frozen=True, slots=True)
-class MasterRoutes:
+class MasterRoutes(Struct, frozen=True):
     leader_check: LeaderCheck
     make_change: Callable[[MembershipChange, bool], Awaitable[ChangeOutcome]]
 
@@ -256,8 +252,7 @@ class AutopilotSettings(Body, frozen=True):
     admit: tuple[str, ...] = ()
 
 
-@dataclass(frozen=True, slots=True)
-class AutopilotRoutes:
+class AutopilotRoutes(Struct, frozen=True):
     autopilot: AutopilotDriver
 
     @route("GET", "/v1/autopilot", Verb.VIEW)

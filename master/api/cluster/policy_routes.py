@@ -1,7 +1,9 @@
 """The HTTP API for the policy of the cluster. No route returns a secret."""
 
 import secrets
-from dataclasses import dataclass, replace
+from dataclasses import replace
+
+from msgspec import Struct
 
 from trimast.master.api.errors import ApiError
 from trimast.master.api.router import Body, Call, route
@@ -39,8 +41,7 @@ class SettingText(Body, frozen=True):
     value: str
 
 
-@dataclass(frozen=True, slots=True)
-class PolicySetting:
+class PolicySetting(Struct, frozen=True):
     """One setting of the policy.
 
     Attributes:
@@ -56,8 +57,7 @@ class PolicySetting:
     description: str
 
 
-@dataclass(frozen=True, slots=True)
-class PolicyListing:
+class PolicyListing(Struct, frozen=True):
     """The policy of the cluster.
 
     Attributes:

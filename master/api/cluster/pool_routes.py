@@ -3,10 +3,10 @@
 import os
 import re
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Annotated, Any, Final
 
 import msgspec
+from msgspec import Struct
 from msgspec.structs import replace
 
 from trimast.master.api.errors import ApiError
@@ -68,8 +68,7 @@ class PoolSettings(Body, frozen=True):
     env: Annotated[dict[str, _Text], msgspec.Meta(max_length=100)] | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class PoolChange:
+class PoolChange(Struct, frozen=True):
     """The result of changing a pool.
 
     Attributes:
@@ -79,8 +78,7 @@ class PoolChange:
     warnings: list[str]
 
 
-@dataclass(frozen=True, slots=True)
-class PoolRoutes:
+class PoolRoutes(Struct, frozen=True):
     """The routes for pools.
 
     Attributes:

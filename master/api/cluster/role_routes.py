@@ -1,11 +1,11 @@
 """The routes for the weights and quotas of roles, and for past resource usage."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass
 from datetime import date
 from typing import Annotated
 
 import msgspec
+from msgspec import Struct
 
 from trimast.master.api.errors import ApiError
 from trimast.master.api.pages import Listing
@@ -23,8 +23,7 @@ from trimast.process.clock import wall_ms
 from trimast.process.event_loop import Slice, rest
 
 
-@dataclass(frozen=True, slots=True)
-class Role:
+class Role(Struct, frozen=True):
     """A role. Its amounts include those of its descendants, and look like `cpus:8;mem:1024`.
 
     Attributes:

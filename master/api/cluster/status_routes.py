@@ -5,9 +5,10 @@ Every master responds from its own state, so these routes work without a leader.
 
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Mapping
-from dataclasses import dataclass
 from itertools import islice
 from typing import Final, Literal
+
+from msgspec import Struct
 
 from trimast.auth.principal import current_principal
 from trimast.master.api.access.redaction import describe_failed_start, redact_summary
@@ -61,8 +62,7 @@ from trimast.process.event_loop import Slice, rest
 AGENTS_NAMED_MAX: Final = 20
 
 
-@dataclass(frozen=True, slots=True)
-class TargetGroup:
+class TargetGroup(Struct, frozen=True):
     """Targets in the format of Prometheus's `http_sd_configs`.
 
     Attributes:
@@ -74,8 +74,7 @@ class TargetGroup:
     labels: dict[str, str]
 
 
-@dataclass(frozen=True, slots=True)
-class CallerPermissions:
+class CallerPermissions(Struct, frozen=True):
     """What the caller may do.
 
     Attributes:

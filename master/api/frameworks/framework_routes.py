@@ -1,7 +1,8 @@
 """The routes for frameworks and their offers."""
 
-from dataclasses import dataclass
 from operator import attrgetter
+
+from msgspec import Struct
 
 from trimast.master.api.errors import ApiError
 from trimast.master.api.frameworks.offer_explanations import explain_offers
@@ -16,8 +17,7 @@ from trimast.model.ids import FrameworkId
 from trimast.process.clock import monotonic_ms
 
 
-@dataclass(frozen=True, slots=True)
-class Explanation:
+class Explanation(Struct, frozen=True):
     """Why work is waiting.
 
     Attributes:

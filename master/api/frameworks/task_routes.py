@@ -2,8 +2,9 @@
 
 import re
 from collections.abc import Iterator
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from trimast.auth.principal import current_principal
 from trimast.master.api.access.redaction import may_read_output, redact_task, without_output
@@ -42,8 +43,7 @@ class KillRequest(Body, frozen=True):
     grace_ms: Count | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class TaskEvent:
+class TaskEvent(Struct, frozen=True):
     """A change of a task's state.
 
     Attributes:
@@ -59,8 +59,7 @@ class TaskEvent:
     agent_id: str
 
 
-@dataclass(frozen=True, slots=True)
-class TaskDetails:
+class TaskDetails(Struct, frozen=True):
     """One launch of a task.
 
     Attributes:
@@ -86,8 +85,7 @@ class TaskDetails:
     omitted_events: int
 
 
-@dataclass(frozen=True, slots=True)
-class TaskRoutes:
+class TaskRoutes(Struct, frozen=True):
     history: ClusterHistory
 
     @route("GET", "/v1/tasks", Verb.VIEW)

@@ -4,13 +4,13 @@ import asyncio
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
 from functools import partial
 from typing import Annotated, Any, Final, TypeVar
 
 import aiohttp
 import msgspec
 from aiohttp import web
+from msgspec import Struct
 
 from trimast.auth.access_log import record_refused
 from trimast.auth.principal import current_principal
@@ -47,8 +47,7 @@ class FileQuery(Body, frozen=True):
     total_bytes: Count = 0
 
 
-@dataclass(frozen=True, slots=True)
-class MissingFiles:
+class MissingFiles(Struct, frozen=True):
     """The files that have to be uploaded.
 
     Attributes:
@@ -58,8 +57,7 @@ class MissingFiles:
     missing: list[str]
 
 
-@dataclass(frozen=True, slots=True)
-class UploadedFile:
+class UploadedFile(Struct, frozen=True):
     """A file that this master has stored durably.
 
     Attributes:
@@ -69,8 +67,7 @@ class UploadedFile:
     sha256: str
 
 
-@dataclass(frozen=True, slots=True)
-class FileRoutes:
+class FileRoutes(Struct, frozen=True):
     store: ContentStore
     limits: CallLimits
     directory: PeerDirectory

@@ -1,14 +1,14 @@
 """The routes that summarize work: reports, timelines, events, instances and definitions."""
 
-import dataclasses
 import re
 from collections.abc import Callable, Generator, Hashable, Iterator
-from dataclasses import dataclass
 from functools import partial
 from time import monotonic, perf_counter
 from typing import Annotated, Any, Final, Literal, TypeVar
 
 import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
 
 from trimast.auth.principal import current_principal, current_user
 from trimast.master.api.access.redaction import may_read_output, redact_report, without_output
@@ -44,8 +44,7 @@ CLUSTER_RANGE_MS: Final = 15 * 60_000
 _Result = TypeVar("_Result")
 
 
-@dataclass(frozen=True, slots=True)
-class JobDefinition:
+class JobDefinition(Struct, frozen=True):
     """What a job runs.
 
     Attributes:
@@ -61,8 +60,7 @@ class JobDefinition:
     may_control: bool
 
 
-@dataclass(slots=True)
-class _Entry:
+class _Entry(Struct):
     summary: Any
     until_s: float
 
@@ -136,8 +134,8 @@ class ReportRoutes:
             age_ms = max(0, self._now_ms() - report.at_ms)
         timing = report.timing
         left_ms = timing.left_ms and max(0, timing.left_ms - age_ms)
-        timing = dataclasses.replace(timing, elapsed_ms=timing.elapsed_ms + age_ms, left_ms=left_ms)
-        return redact_report(job, dataclasses.replace(report, timing=timing))
+        timing = replace(timing, elapsed_ms=timing.elapsed_ms + age_ms, left_ms=left_ms)
+        return redact_report(job, replace(report, timing=timing))
 
     @route("GET", "/v1/jobs/{name}/definition", Verb.VIEW)
     async def define_job(self, call: Call, name: str) -> JobDefinition:

@@ -1,6 +1,6 @@
 """The responses to changes of jobs, which a repeated request gets again."""
 
-from dataclasses import dataclass
+from msgspec import Struct
 
 from trimast.master.api.jobs.names import show_name
 from trimast.master.api.router import Call
@@ -9,8 +9,7 @@ from trimast.master.views.jobs.explanations import warnings_about
 from trimast.master.views.jobs.failure_groups import item_of
 
 
-@dataclass(frozen=True, slots=True)
-class Submission:
+class Submission(Struct, frozen=True):
     """An accepted job.
 
     Attributes:
@@ -32,8 +31,7 @@ class Submission:
     notes: tuple[str, ...] = ()
 
 
-@dataclass(frozen=True, slots=True)
-class JobActionResult:
+class JobActionResult(Struct, frozen=True):
     """The result of an action.
 
     Attributes:

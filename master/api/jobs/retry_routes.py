@@ -1,10 +1,10 @@
 """The routes that retry a job, optionally with other code, memory or time."""
 
-from dataclasses import dataclass
 from typing import Annotated, Any
 
 import msgspec
 import structlog
+from msgspec import Struct
 from msgspec.structs import replace
 
 from trimast.auth.principal import current_principal
@@ -88,8 +88,7 @@ class RetryRequest(JobActionRequest, frozen=True):
     fresh: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class RetryResult:
+class RetryResult(Struct, frozen=True):
     """The result of a retry.
 
     Attributes:
@@ -107,8 +106,7 @@ class RetryResult:
     item: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class RetryBase:
+class RetryBase(Struct, frozen=True):
     """The version of a job from which a retry derives the next one.
 
     Attributes:

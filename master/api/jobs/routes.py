@@ -1,11 +1,11 @@
 """The routes for jobs and their instances."""
 
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
 from typing import Annotated, Any, Literal
 
 import msgspec
 import structlog
+from msgspec import Struct
 
 from trimast.auth.principal import current_principal
 from trimast.master.api.access.redaction import (
@@ -103,8 +103,7 @@ class ScaleRequest(Body, frozen=True):
     count: Annotated[int, msgspec.Meta(ge=0, le=SERVICE_COUNT_MAX)]
 
 
-@dataclass(frozen=True, slots=True)
-class OutputLocations:
+class OutputLocations(Struct, frozen=True):
     """Where the output of a range of instances is.
 
     Attributes:
@@ -134,8 +133,7 @@ class JobStatesRequest(Body, frozen=True):
     until: Literal["any", "all"] = "all"
 
 
-@dataclass(frozen=True, slots=True)
-class JobStates:
+class JobStates(Struct, frozen=True):
     """The states of several jobs.
 
     Attributes:

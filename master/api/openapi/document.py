@@ -2,14 +2,14 @@
 
 import re
 from collections.abc import Iterable
-from dataclasses import fields
 from functools import cached_property
 from inspect import cleandoc
 from typing import Annotated, Any, Final, get_args, get_origin
 
 import msgspec
+from msgspec.structs import fields
 
-from trimast.master.api.openapi.job_description import JOB_SCHEMAS
+from trimast.master.api.openapi.job_description import build_job_schemas
 from trimast.master.api.pages import Listing
 from trimast.master.api.router import Call, ReadOptions, Route, route, routes_of
 from trimast.model.version import VERSION
@@ -46,11 +46,11 @@ _INDEX: Final = {"description": "For blocking queries: see `index`.", "schema": 
 
 
 class OpenApiRoutes:
-    """Describes the routes of these objects, and its own."""
+    """Describes the routes of these classes, and its own."""
 
-    def __init__(self, owners: Iterable[object]) -> None:
+    def __init__(self, owners: Iterable[type]) -> None:
         self._routes = [
-            declared for owner in (*owners, self) for declared in routes_of(type(owner))
+            declared for owner in (*owners, type(self)) for declared in routes_of(owner)
         ]
 
     @route("GET", "/openapi.json", None, is_local=True)
@@ -65,7 +65,7 @@ class OpenApiRoutes:
             "openapi": "3.1.0",
             "info": {"title": "Trimast", "version": VERSION, "description": _ABOUT},
             "paths": derived.paths,
-            "components": {"schemas": {**derived.schemas, **JOB_SCHEMAS}},
+            "components": {"schemas": {**derived.schemas, **build_job_schemas()}},
         }
 
 

@@ -12,7 +12,8 @@ _NULL: Final = {"type": "null"}
 _ANNOTATIONS: Final = ("description", "default", "examples")
 
 
-def _build_schemas() -> Mapping[str, dict[str, Any]]:
+def build_job_schemas() -> Mapping[str, dict[str, Any]]:
+    """Return the schemas of `JobSpec` and of the types in it, by name."""
     _, schemas = msgspec.json.schema_components(
         [JobSpec], ref_template="#/components/schemas/{name}"
     )
@@ -49,7 +50,3 @@ def _allow_null(schema: dict[str, Any]) -> None:
         schema["anyOf"] = [*rules["anyOf"], _NULL]
     else:
         schema["anyOf"] = [rules, _NULL]
-
-
-JOB_SCHEMAS: Final = _build_schemas()
-"""The schemas of `JobSpec` and of the types in it, by name."""

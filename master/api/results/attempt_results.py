@@ -1,6 +1,6 @@
 """Finds the attempt that a request for output names, and checks the permission to read it."""
 
-from dataclasses import dataclass
+from msgspec import Struct
 
 from trimast.auth.access_log import record_read, record_refused
 from trimast.auth.principal import current_principal
@@ -14,8 +14,7 @@ from trimast.model.ids import TaskId
 from trimast.model.jobs.info import JOBS, InstanceId
 
 
-@dataclass(frozen=True, slots=True)
-class LocatedAttempt:
+class LocatedAttempt(Struct, frozen=True):
     """An attempt of one instance, and where its output is."""
 
     job: JobRecord

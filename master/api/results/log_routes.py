@@ -2,12 +2,12 @@
 
 import asyncio
 import re
-from dataclasses import dataclass
 from itertools import islice
 from time import monotonic
 from typing import Annotated, Final, Literal
 
 import msgspec
+from msgspec import Struct
 
 from trimast.auth.principal import current_user
 from trimast.master.api.errors import ApiError
@@ -40,8 +40,7 @@ _ESCAPE_SEQUENCE: Final = re.compile(r"\x1b\[[0-?]*[ -/]*[@-~]")
 Stream = Literal["stdout", "stderr"]
 
 
-@dataclass(frozen=True, slots=True)
-class LogLine:
+class LogLine(Struct, frozen=True):
     """A line of output.
 
     Attributes:
@@ -54,8 +53,7 @@ class LogLine:
     text: str
 
 
-@dataclass(frozen=True, slots=True)
-class InstanceOutput:
+class InstanceOutput(Struct, frozen=True):
     """The last lines, or the last matching lines, of one stream of an attempt.
 
     Attributes:
@@ -85,8 +83,7 @@ class InstanceOutput:
     item: str
 
 
-@dataclass(frozen=True, slots=True)
-class JobLogs:
+class JobLogs(Struct, frozen=True):
     """The output of some instances of a job.
 
     Attributes:

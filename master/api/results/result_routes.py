@@ -2,9 +2,10 @@
 
 import asyncio
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
+
+from msgspec import Struct
 
 from trimast.auth.principal import current_user
 from trimast.master.api.errors import ApiError
@@ -37,8 +38,7 @@ READ_TIMEOUT_S: Final = 8.0
 JAVASCRIPT_INTEGER_MAX: Final = 2**53 - 1
 
 
-@dataclass(frozen=True, slots=True)
-class JobOutcomes:
+class JobOutcomes(Struct, frozen=True):
     """The outcomes of consecutive instances.
 
     Attributes:
@@ -50,8 +50,7 @@ class JobOutcomes:
     next: int | None
 
 
-@dataclass(frozen=True, slots=True)
-class ResultRow:
+class ResultRow(Struct, frozen=True):
     """An instance in the table of results.
 
     Attributes:
@@ -64,8 +63,7 @@ class ResultRow:
     problem: str | None
 
 
-@dataclass(frozen=True, slots=True)
-class JobResults:
+class JobResults(Struct, frozen=True):
     """A page of the table of results.
 
     Attributes:

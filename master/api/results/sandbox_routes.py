@@ -9,12 +9,12 @@ import asyncio
 from codecs import getincrementaldecoder
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Annotated, Final, Literal
 from urllib.parse import quote
 
 import msgspec
 from aiohttp import web
+from msgspec import Struct
 
 from trimast.auth.access_log import record_read, record_refused
 from trimast.auth.principal import current_principal
@@ -49,8 +49,7 @@ _TASK: Final = "/v1/agents/{agent_id}/tasks/{framework_id}/{task_id}"
 _INSTANCE: Final = "/v1/jobs/{name}/instances/{number}"
 
 
-@dataclass(frozen=True, slots=True)
-class FilePart:
+class FilePart(Struct, frozen=True):
     """A part of a text file.
 
     Attributes:
@@ -64,8 +63,7 @@ class FilePart:
     bytes: int
 
 
-@dataclass(frozen=True, slots=True)
-class AttemptFilePart:
+class AttemptFilePart(Struct, frozen=True):
     """A part of a text file that an attempt of a job's instance has written.
 
     Attributes:
@@ -89,8 +87,7 @@ class AttemptFilePart:
     source: Literal["agent", "store"]
 
 
-@dataclass(frozen=True, slots=True)
-class DirectoryEntry:
+class DirectoryEntry(Struct, frozen=True):
     """A file or directory in a sandbox.
 
     Attributes:
@@ -107,8 +104,7 @@ class DirectoryEntry:
     kind: str
 
 
-@dataclass(frozen=True, slots=True)
-class Directory:
+class Directory(Struct, frozen=True):
     """A directory in a sandbox.
 
     Attributes:
@@ -120,8 +116,7 @@ class Directory:
     omitted: int
 
 
-@dataclass(frozen=True, slots=True)
-class Launches:
+class Launches(Struct, frozen=True):
     """The launches of a task whose sandboxes an agent still has.
 
     Attributes:
@@ -131,8 +126,7 @@ class Launches:
     fences: list[int]
 
 
-@dataclass(frozen=True, slots=True)
-class TaskUsage:
+class TaskUsage(Struct, frozen=True):
     """A sample of the resources that a running task uses.
 
     Attributes:
@@ -158,8 +152,7 @@ class TaskUsage:
     processes: int
 
 
-@dataclass(frozen=True, slots=True)
-class Isolation:
+class Isolation(Struct, frozen=True):
     """How an agent enforces the limits of its tasks.
 
     Attributes:

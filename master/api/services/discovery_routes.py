@@ -5,10 +5,10 @@ Each master serves them from its own copy of the registry, so they work without 
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
-from dataclasses import dataclass
 from typing import Any, Literal
 
 from aiohttp import web
+from msgspec import Struct
 
 from trimast.master.api.cluster.status_routes import TargetGroup
 from trimast.master.api.errors import ApiError
@@ -34,8 +34,7 @@ from trimast.net.server.http_server import json_error
 _Handler = Callable[[web.Request], Awaitable[web.Response]]
 
 
-@dataclass(frozen=True, slots=True)
-class Address:
+class Address(Struct, frozen=True):
     """The address of one instance.
 
     Attributes:
@@ -55,8 +54,7 @@ class Address:
     agent_id: str
 
 
-@dataclass(frozen=True, slots=True)
-class Addresses:
+class Addresses(Struct, frozen=True):
     """The addresses of a service.
 
     Attributes:

@@ -1,9 +1,8 @@
 """The routes that list the versions of a service, roll it back, and roll out a newer image."""
 
-import dataclasses
-from dataclasses import dataclass
 from typing import Any, Literal
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from trimast.auth.principal import current_principal
@@ -28,8 +27,7 @@ from trimast.model.task import image_name_of
 _State = Literal["current", "updating", "failed", "replaced"]
 
 
-@dataclass(frozen=True, slots=True)
-class VersionRow:
+class VersionRow(Struct, frozen=True):
     """One version of a service.
 
     Attributes:
@@ -56,8 +54,7 @@ class VersionRow:
     fields: dict[str, Any]
 
 
-@dataclass(frozen=True, slots=True)
-class ServiceVersions:
+class ServiceVersions(Struct, frozen=True):
     """The history of a service.
 
     Attributes:
@@ -139,7 +136,7 @@ class VersionRoutes:
         )
         submission = await commit_job(call, command, self._hold_files)
         warnings = [*submission.warnings, *warn_about_unpinned_rollback(job, version)]
-        return dataclasses.replace(submission, warnings=warnings)
+        return replace(submission, warnings=warnings)
 
     @route("POST", "/v1/jobs/{name}/pull", Verb.CONTROL, replay=replay_submission)
     async def pull_image(self, call: Call, name: str, body: PullRequest) -> Submission:

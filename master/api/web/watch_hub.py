@@ -7,11 +7,11 @@ watchers, and a slow watcher costs no memory because it skips ahead.
 import asyncio
 import json
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import asdict
 from pathlib import Path
 from typing import Any, Final
 
 from msgspec import Struct, structs
+from msgspec.structs import asdict
 
 from trimast.master.server.leader_check import LeaderCheck
 from trimast.master.server.registry_log import RegistryLog

@@ -6,10 +6,11 @@ and a limited number of them in each call.
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
 from heapq import heappop, heappush
 from itertools import chain, islice
 from typing import Final, NamedTuple
+
+from msgspec import Struct, field
 
 from trimast.master.leader.allocator.pacer import OfferPacer
 from trimast.master.leader.allocator.role_tree import RoleTree
@@ -33,8 +34,7 @@ class Filter(NamedTuple):
     until_ms: int
 
 
-@dataclass(slots=True)
-class OfferFilters:
+class OfferFilters(Struct):
     """All offer filters, grouped by participant so that they can be dropped together.
 
     Attributes:
@@ -141,8 +141,7 @@ class _Choice(NamedTuple):
     examined: int
 
 
-@dataclass(slots=True)
-class Allocator:
+class Allocator(Struct):
     """Allocates the free resources of candidate agents by fair share.
 
     An agent becomes a candidate when some of its resources become free, when an offer filter on it

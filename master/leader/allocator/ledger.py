@@ -5,9 +5,11 @@ Amounts are exact integers. After every change, free + offered + promised + used
 
 import hashlib
 from collections.abc import Callable, Iterable, Iterator, Mapping, MutableMapping
-from dataclasses import dataclass, field, replace
 from itertools import islice
 from typing import Final
+
+from msgspec import Struct, field
+from msgspec.structs import replace
 
 from trimast.master.registry.collections import drop_key
 from trimast.master.registry.records import Participant
@@ -21,8 +23,7 @@ PASSED_MAX: Final = 1_000
 """The maximum number of frameworks in an agent's `passed_by`."""
 
 
-@dataclass(frozen=True, slots=True)
-class OpenOffer:
+class OpenOffer(Struct, frozen=True):
     """An outstanding offer.
 
     Attributes:
@@ -35,8 +36,7 @@ class OpenOffer:
     made_ms: int
 
 
-@dataclass(slots=True)
-class AgentAccount:
+class AgentAccount(Struct):
     """The resources of one agent. The four parts always add up to `total`.
 
     Attributes:
@@ -104,8 +104,7 @@ class Accounts(MutableMapping[AgentId, AgentAccount]):
         return filter(None, self._accounts.values())
 
 
-@dataclass(slots=True)
-class OfferLedger:
+class OfferLedger(Struct):
     """The accounts of all agents, and the outstanding offers.
 
     Attributes:

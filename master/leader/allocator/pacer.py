@@ -7,9 +7,10 @@ over. It catches up in a sweep over the agents with unused resources, so it miss
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Collection
-from dataclasses import dataclass, field
 from enum import Enum
 from typing import Final
+
+from msgspec import Struct, field
 
 from trimast.master.registry.records import Participant
 from trimast.model.ids import AgentId
@@ -39,8 +40,7 @@ class Prospect(Enum):
     WANTED = "wanted"
 
 
-@dataclass(slots=True)
-class Budget:
+class Budget(Struct):
     """The credit and the sweep of one participant.
 
     Attributes:
@@ -68,8 +68,7 @@ class Budget:
         return self.position[0] + 1, self.position[1]
 
 
-@dataclass(slots=True)
-class OfferPacer:
+class OfferPacer(Struct):
     """Decides which participants may be offered which agents now. Jobs are not paced.
 
     Attributes:

@@ -9,9 +9,10 @@ for Diverse Datacenter Workloads", SoCC 2013.
 from bisect import bisect_left, insort
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import dataclass, field
 from types import MappingProxyType
 from typing import Final, NamedTuple
+
+from msgspec import Struct, field
 
 from trimast.master.registry.records import WEIGHT_MILLI, Participant, RoleRecord
 from trimast.model.framework import ancestor_roles, is_within_role
@@ -27,8 +28,7 @@ PAST_USAGE_SCALE: Final = 1_000_000
 """Past usage is counted in this fraction of a thousandth, because it is averaged over a week."""
 
 
-@dataclass(slots=True, eq=False)
-class RoleNode:
+class RoleNode(Struct, eq=False):
     """The root, a role, the group of a role's participants, or a single participant.
 
     Attributes:
@@ -137,8 +137,7 @@ class ExceededLimit(NamedTuple):
     limit_milli: int
 
 
-@dataclass(slots=True)
-class RoleTree:
+class RoleTree(Struct):
     """The hierarchy of roles and their participants, ordered by weighted dominant share.
 
     A change costs O(log n) in the number of children of each node from the participant upwards.

@@ -2,8 +2,9 @@
 
 from collections import Counter
 from collections.abc import Iterator
-from dataclasses import dataclass, field
 from typing import NamedTuple
+
+from msgspec import Struct, field
 
 from trimast.master.registry.collections import add
 from trimast.model.agent_link import CopyCheckpoint, LinkId
@@ -24,8 +25,7 @@ class OpenCopy(NamedTuple):
     expires_ms: int
 
 
-@dataclass(slots=True)
-class EvacuationMemory:
+class EvacuationMemory(Struct):
     """The state of `evacuate_checkpoints`.
 
     Attributes:

@@ -1,8 +1,9 @@
 """Tracks reports that were sent to frameworks and are not acknowledged yet."""
 
-from dataclasses import dataclass, field
 from itertools import islice
 from typing import Final, Generic, NamedTuple, TypeVar
+
+from msgspec import Struct, field
 
 RETRIES_PER_BATCH: Final = 200
 
@@ -23,8 +24,7 @@ class Delivery(NamedTuple, Generic[_Key]):
     retry_at_ms: int
 
 
-@dataclass(slots=True)
-class Deliveries(Generic[_Key]):
+class Deliveries(Struct, Generic[_Key]):
     """The unacknowledged updates, in one queue per attempt count.
 
     All updates in a queue have the same delay, so the first one is always due first.

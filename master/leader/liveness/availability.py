@@ -4,8 +4,9 @@ Placement, `trimast explain`, listings, `trimast status` and the metrics all rea
 """
 
 from collections.abc import Mapping
-from dataclasses import dataclass
 from typing import ClassVar, Final
+
+from msgspec import Struct
 
 from trimast.master.leader.liveness.states import AgentStatus, Condition, Connection
 from trimast.master.registry.records import AgentRecord
@@ -14,8 +15,7 @@ from trimast.model.refusal import RefusalReason
 from trimast.model.status import STALL_REMEDY
 
 
-@dataclass(frozen=True, slots=True)
-class Unavailability:
+class Unavailability(Struct, frozen=True):
     """A reason why an agent gets no new tasks of any job.
 
     Attributes:

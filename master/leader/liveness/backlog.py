@@ -1,12 +1,11 @@
 """The work that outages cause, which periodic tasks do in batches."""
 
-from dataclasses import dataclass, field
+from msgspec import Struct, field
 
 from trimast.model.ids import AgentId
 
 
-@dataclass(slots=True)
-class OutageBacklog:
+class OutageBacklog(Struct):
     """The agents to look at. An entry is only a hint: the agent's status decides.
 
     Attributes:

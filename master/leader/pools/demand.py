@@ -7,11 +7,11 @@ import math
 from bisect import bisect_right
 from collections import Counter
 from collections.abc import Iterator
-from dataclasses import dataclass, field
 from heapq import heappop, heappush
 from itertools import islice
 from typing import Final, NamedTuple
 
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from trimast.master.leader.liveness.states import Condition
@@ -42,8 +42,7 @@ AGENTS_MAX: Final = 1_000
 _NEW: Final = AgentId("")
 
 
-@dataclass(slots=True)
-class _Trial:
+class _Trial(Struct):
     """The placements of one round so far.
 
     Attributes:

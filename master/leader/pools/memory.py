@@ -2,8 +2,9 @@
 
 from collections import Counter
 from collections.abc import Iterator
-from dataclasses import dataclass, field
 from typing import NamedTuple
+
+from msgspec import Struct, field
 
 from trimast.master.leader.scheduler.memory.agent_index import Capacity
 from trimast.model.ids import AgentId, JobName
@@ -16,8 +17,7 @@ class UnstoredResults(NamedTuple):
     expires_ms: int
 
 
-@dataclass(slots=True)
-class Demand:
+class Demand(Struct):
     """The result of comparing the waiting instances with all machines.
 
     Attributes:
@@ -35,8 +35,7 @@ class Demand:
     first_job: dict[str, JobName] = field(default_factory=dict)
 
 
-@dataclass(slots=True)
-class PoolMemory:
+class PoolMemory(Struct):
     """The progress of the leader's work on pools.
 
     Attributes:

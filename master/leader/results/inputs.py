@@ -1,8 +1,8 @@
 """Tells agents where the input of a task is, and decides which agents may read it."""
 
-from dataclasses import dataclass, field
 from typing import Final
 
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from trimast.master.registry.collections import keep_newest
@@ -16,8 +16,7 @@ from trimast.model.jobs.results import InputRead, InputSource, JobInput
 _CACHED_MAX: Final = 200
 
 
-@dataclass(slots=True)
-class _CachedInput:
+class _CachedInput(Struct):
     """An input, which is `located` for one record of its job, and `addressed` for one fence."""
 
     record: JobRecord | None
@@ -26,8 +25,7 @@ class _CachedInput:
     fence: int = 0
 
 
-@dataclass(slots=True)
-class InputLocator:
+class InputLocator(Struct):
     """Locates inputs. Many tasks share one, which may have thousands of instances."""
 
     _cache: dict[tuple[int, JobName], _CachedInput] = field(default_factory=dict)

@@ -2,7 +2,8 @@
 
 from collections import deque
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, field
+
+from msgspec import Struct, field
 
 from trimast.master.registry.collections import add_key, drop_key
 from trimast.master.registry.command import Command
@@ -15,8 +16,7 @@ AgentStep = Sequence[Command | TaskRecord] | None
 """The commands to propose and the tasks to report as gone, or None after a cheap step."""
 
 
-@dataclass(slots=True)
-class ManifestWrite:
+class ManifestWrite(Struct):
     """The tries to write one revision of a manifest.
 
     Attributes:
@@ -36,8 +36,7 @@ class ManifestWrite:
         return self.manifest.job.owner, self.manifest.store
 
 
-@dataclass(slots=True)
-class RetentionMemory:
+class RetentionMemory(Struct):
     """A new leader starts without any of this. Manifests are named by their job's directory.
 
     Attributes:

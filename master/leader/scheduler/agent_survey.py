@@ -1,8 +1,9 @@
 """Sums up what agents can do for a job, so that an explanation can examine them in batches."""
 
 from collections.abc import Iterable
-from dataclasses import dataclass, field
 from typing import Final
+
+from msgspec import Struct, field
 
 from trimast.master.leader.liveness.availability import Unavailability
 from trimast.master.leader.scheduler.feasibility import (
@@ -19,8 +20,7 @@ NAMED_MAX: Final = 3
 """The most agents that one line of an explanation names."""
 
 
-@dataclass(slots=True)
-class UnableAgents:
+class UnableAgents(Struct):
     """The agents that cannot run an instance for one reason.
 
     Attributes:

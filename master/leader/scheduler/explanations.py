@@ -1,7 +1,8 @@
 """Explains why the instances of a job are waiting, and when a cron job runs."""
 
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 from trimast.master.leader.liveness.availability import (
     CONDITIONS,
@@ -28,8 +29,7 @@ from trimast.model.units import duration_text, format_clock, format_duration
 HolderOf = Callable[[AgentId, str], str]
 
 
-@dataclass(frozen=True, slots=True)
-class Queue:
+class Queue(Struct, frozen=True):
     """The state of the queue from the point of view of one job.
 
     Attributes:

@@ -1,8 +1,9 @@
 """The resources of one agent that a job may take, now or under a hypothesis."""
 
 from collections.abc import Iterable
-from dataclasses import dataclass, field
 from typing import Final
+
+from msgspec import Struct, field
 
 from trimast.master.leader.liveness.states import AgentStatus, Connection
 from trimast.master.registry.records import AgentRecord
@@ -27,8 +28,7 @@ _READY: Final = AgentStatus(Connection.READY)
 _UNLIMITED: Final = 1 << 30
 
 
-@dataclass(slots=True)
-class Room:
+class Room(Struct):
     """An agent from the point of view of one job.
 
     Attributes:

@@ -1,8 +1,9 @@
 """Assembles the scheduler's memory from its parts, and has the operations that span several."""
 
-from dataclasses import dataclass, field
 from itertools import chain, islice, takewhile
 from typing import Final
+
+from msgspec import Struct, field
 
 from trimast.master.leader.jobs.memory.cron import CronTimes
 from trimast.master.leader.jobs.memory.stops import LostAgents, StopBacklog
@@ -47,8 +48,7 @@ once.
 """
 
 
-@dataclass(slots=True)
-class JobScheduler:
+class JobScheduler(Struct):
     """The scheduling state of all jobs. The classes in `memory/` state their own invariants.
 
     Attributes:

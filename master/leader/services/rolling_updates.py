@@ -6,8 +6,9 @@ fits, nothing is stopped.
 """
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
 from typing import NamedTuple
+
+from msgspec import Struct, field
 
 from trimast.master.leader.effects import LeaderEffect, propose
 from trimast.master.leader.events import CommandDecided
@@ -41,8 +42,7 @@ from trimast.model.jobs.info import task_id_of
 from trimast.model.refusal import Refused
 
 
-@dataclass(slots=True)
-class _Survey:
+class _Survey(Struct):
     """The instances of a service at one step of its rollout.
 
     Attributes:

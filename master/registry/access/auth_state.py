@@ -2,10 +2,10 @@
 
 import re
 from collections.abc import Iterable
-from dataclasses import dataclass, field
 from itertools import count
 from typing import Final
 
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from trimast.master.registry.access.sign_on_records import GroupGrant, Member, Provider, Renewal
@@ -129,8 +129,7 @@ class LockoutRecord(Value):
     since_ms: int = 0
 
 
-@dataclass(slots=True)
-class AccessState:
+class AccessState(Struct):
     """The certificate authorities, identities, tokens and permissions of a cluster.
 
     Attributes:

@@ -2,10 +2,10 @@
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator
-from dataclasses import dataclass
 from itertools import chain
 from typing import Final
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from trimast.master.registry.access.secrets import SECRETS_MAX, find_secret, validate_member
@@ -36,8 +36,7 @@ JOBS_MAX: Final = 1_000
 """The most jobs in one handover, including runs and inputs. It bounds the time to apply one."""
 
 
-@dataclass(frozen=True, slots=True)
-class _Plan:
+class _Plan(Struct, frozen=True):
     """What a handover affects.
 
     Attributes:

@@ -1,8 +1,8 @@
 """Lists what a theft exposes, and locks the thief out. See `docs/decisions/0125`."""
 
-from dataclasses import dataclass
 from typing import Final
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from trimast.master.registry.access.auth import AccessCommand, invalid, nothing
@@ -17,8 +17,7 @@ from trimast.model.identity import IdentityKind
 from trimast.model.value import Value
 
 
-@dataclass(frozen=True, slots=True)
-class Exposure:
+class Exposure(Struct, frozen=True):
     """Something that a thief gets.
 
     Attributes:

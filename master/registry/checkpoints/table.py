@@ -1,8 +1,8 @@
 """The records of checkpoints, and their index by agent."""
 
-from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from trimast.master.registry.collections import add_key, drop_key
@@ -112,8 +112,7 @@ class Group(NamedTuple):
     holders: Holders
 
 
-@dataclass(slots=True)
-class CheckpointTable:
+class CheckpointTable(Struct):
     """The checkpoints of the listed jobs.
 
     Attributes:

@@ -8,12 +8,13 @@ A failure of the platform uses no retry. `BLAME` says which end reasons are such
 """
 
 import math
+import struct
 from collections import Counter
 from collections.abc import Hashable, Iterator, Sequence
-from dataclasses import dataclass, field
 from enum import Enum, StrEnum, auto
-from struct import Struct
 from typing import Final, NamedTuple
+
+from msgspec import Struct, field
 
 from trimast.master.registry.collections import add_to
 from trimast.model.ids import AgentId, JobName
@@ -164,10 +165,10 @@ class Attempt(Value):
         return self.exit_code or 1
 
 
-_ROW: Final = Struct("<BIIIHfffBBHH")
+_ROW: Final = struct.Struct("<BIIIHfffBBHH")
 """Reason (0 if the row is empty), attempt, agent, end in s and ms, run time, peak memory, CPU time,
 flags, exit code or signal, message and error line. A float has seven significant digits."""
-_HEAD: Final = Struct("<BII18xB5x")
+_HEAD: Final = struct.Struct("<BII18xB5x")
 _FLAGS_OFFSET: Final = 27
 _ERROR_LINE_OFFSET: Final = 31
 _STRING_BYTES: Final = 300
@@ -311,8 +312,7 @@ class JobAttempts(Value):
                     yield number, whereabouts
 
 
-@dataclass(slots=True)
-class AttemptTable:
+class AttemptTable(Struct):
     """The records of all jobs. Each attribute maps a job's name to that part of `JobAttempts`.
 
     Attributes:

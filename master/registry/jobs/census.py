@@ -5,8 +5,9 @@ and the order of their keys differs between masters.
 """
 
 from collections import Counter
-from dataclasses import dataclass, field
 from typing import Final
+
+from msgspec import Struct, field
 
 from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.collections import add, add_key, drop_key
@@ -32,8 +33,7 @@ class _Standing(Value):
     untried_since_ms: ClusterMs | None
 
 
-@dataclass(slots=True)
-class JobCensus:
+class JobCensus(Struct):
     """The counts and indexes. Unless stated otherwise, they cover only unfinished jobs.
 
     Attributes:

@@ -6,9 +6,9 @@ See docs/decisions/0106-eviction-and-job-manifests.md.
 
 from collections import Counter
 from collections.abc import Iterator
-from dataclasses import dataclass, field
 from typing import Final
 
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from trimast.master.registry.clock import ClusterMs
@@ -138,8 +138,7 @@ def _pack_bits(bits: int, count: int) -> bytes:
     return (bits & mask).to_bytes(count // 8 + 1, "little")
 
 
-@dataclass(slots=True)
-class ManifestQueue:
+class ManifestQueue(Struct):
     """The newest unwritten manifest of each job.
 
     Attributes:

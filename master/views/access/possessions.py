@@ -5,7 +5,8 @@ listed here or declared there to have no owner.
 """
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 from trimast.master.registry.access.auth_state import AccessState
 from trimast.master.registry.jobs.records import JobRecord
@@ -17,8 +18,7 @@ from trimast.model.resource_kind import kinds_in
 from trimast.model.token_limits import TOKEN_ID_CHARS
 
 
-@dataclass(frozen=True, slots=True)
-class Possession:
+class Possession(Struct, frozen=True):
     """An object that belongs to one user.
 
     Attributes:

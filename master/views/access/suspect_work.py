@@ -1,7 +1,8 @@
 """Finds the work that a thief may have planted, and that would receive the changed secrets."""
 
-from dataclasses import dataclass
 from typing import Literal
+
+from msgspec import Struct
 
 from trimast.master.registry.cluster.pool_records import PoolRecord
 from trimast.master.registry.jobs.records import JobRecord
@@ -10,8 +11,7 @@ from trimast.master.registry.records import FrameworkRecord
 Work = JobRecord | FrameworkRecord | PoolRecord
 
 
-@dataclass(frozen=True, slots=True)
-class SuspectWork:
+class SuspectWork(Struct, frozen=True):
     """Unfinished work that may have been created or changed since a theft.
 
     Attributes:

@@ -2,7 +2,8 @@
 
 from collections import Counter
 from collections.abc import Iterable
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.records import AgentState
@@ -11,8 +12,7 @@ from trimast.master.views.cluster.agent_health import listed_state
 from trimast.model.resources import Resources, total_scalars
 
 
-@dataclass(frozen=True, slots=True)
-class ClusterCounts:
+class ClusterCounts(Struct, frozen=True):
     """The totals of a cluster.
 
     Attributes:

@@ -2,7 +2,8 @@
 
 from collections import Counter
 from collections.abc import Iterator
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 from trimast.master.leader.failure_memory import Scope
 from trimast.master.leader.pools.demand import find_pools
@@ -17,8 +18,7 @@ from trimast.model.strings import pluralize
 from trimast.model.units import duration_text, format_clock
 
 
-@dataclass(frozen=True, slots=True)
-class MachineRow:
+class MachineRow(Struct, frozen=True):
     """A machine of a pool.
 
     Attributes:
@@ -34,8 +34,7 @@ class MachineRow:
     detail: str
 
 
-@dataclass(frozen=True, slots=True)
-class PoolRow:
+class PoolRow(Struct, frozen=True):
     """A pool of machines on demand. `PoolSettings` describes its settings.
 
     Attributes:

@@ -2,8 +2,9 @@
 
 from collections import Counter
 from collections.abc import Iterator
-from dataclasses import dataclass
 from enum import StrEnum
+
+from msgspec import Struct
 
 from trimast.master.leader.scheduler.volume_pins import find_agents_with_unknown_volumes
 from trimast.master.leader.state import LeaderState
@@ -25,8 +26,7 @@ class HoldAction(StrEnum):
     NONE = "none"
 
 
-@dataclass(frozen=True, slots=True)
-class HoldRow:
+class HoldRow(Struct, frozen=True):
     """One consequence of releasing the hold.
 
     Attributes:

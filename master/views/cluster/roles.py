@@ -2,8 +2,9 @@
 
 from collections import Counter
 from collections.abc import Generator, Iterable, Mapping
-from dataclasses import dataclass, field
 from typing import Any
+
+from msgspec import Struct, field
 
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.records import AgentExecutorKey, Participant, RoleRecord, TaskRecord
@@ -17,8 +18,7 @@ from trimast.model.resources import NOTHING, Resources, total_of, total_scalars
 from trimast.model.task_lifecycle import TaskState
 
 
-@dataclass(slots=True)
-class RoleRow:
+class RoleRow(Struct):
     """One role. Its amounts and waiting jobs include those of its descendants.
 
     Attributes:
@@ -177,8 +177,7 @@ def offers_by_agent(view: RegistryView) -> Mapping[AgentId, list[Offer]]:
     return found
 
 
-@dataclass(slots=True)
-class RolePorts:
+class RolePorts(Struct):
     """Port counts by role. Each role includes its descendants.
 
     Attributes:

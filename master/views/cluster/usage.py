@@ -4,11 +4,12 @@ A period is a range of the numbers of dates; see `FIRST_DATE`.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
 from datetime import date, timedelta
 from enum import StrEnum
 from itertools import product
 from typing import Final
+
+from msgspec import Struct
 
 from trimast.master.registry.clock import ClockReading
 from trimast.master.registry.cluster.usage import (
@@ -38,8 +39,7 @@ class UsageBy(StrEnum):
     MONTH = "month"
 
 
-@dataclass(frozen=True, slots=True)
-class UsageRow:
+class UsageRow(Struct, frozen=True):
     """The usage of one group, such as a role, or a user in a month.
 
     Attributes:

@@ -1,6 +1,6 @@
 """Derives the events of the operator API from committed commands."""
 
-from dataclasses import dataclass
+from msgspec import Struct
 
 from trimast.master.registry.cluster.agents import AdmitAgent, MarkAgentUnreachable
 from trimast.master.registry.command import Command
@@ -27,44 +27,37 @@ from trimast.model.refusal import Refused
 from trimast.model.status_update import StatusUpdate
 
 
-@dataclass(frozen=True, slots=True)
-class TaskAdded:
+class TaskAdded(Struct, frozen=True):
     task: TaskRecord
 
 
-@dataclass(frozen=True, slots=True)
-class TaskUpdated:
+class TaskUpdated(Struct, frozen=True):
     """A task has a new status, reported by its agent or by the master."""
 
     update: StatusUpdate
 
 
-@dataclass(frozen=True, slots=True)
-class AgentAdded:
+class AgentAdded(Struct, frozen=True):
     """An agent has registered, reconnected or changed."""
 
     agent_id: AgentId
 
 
-@dataclass(frozen=True, slots=True)
-class AgentRemoved:
+class AgentRemoved(Struct, frozen=True):
     agent_id: AgentId
 
 
-@dataclass(frozen=True, slots=True)
-class FrameworkAdded:
+class FrameworkAdded(Struct, frozen=True):
     """A framework was added. The tasks of jobs also have a framework while any exist."""
 
     framework_id: FrameworkId
 
 
-@dataclass(frozen=True, slots=True)
-class FrameworkUpdated:
+class FrameworkUpdated(Struct, frozen=True):
     framework_id: FrameworkId
 
 
-@dataclass(frozen=True, slots=True)
-class FrameworkRemoved:
+class FrameworkRemoved(Struct, frozen=True):
     framework_id: FrameworkId
 
 

@@ -1,7 +1,8 @@
 """The details of a framework, and the reservations and volumes of an agent."""
 
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from trimast.master.leader.allocator.shares import WHOLE_CLUSTER, dominant_share
 from trimast.master.leader.state import LeaderState
@@ -17,8 +18,7 @@ from trimast.model.resources import NOTHING, Resources
 ROWS_MAX: Final = 100
 
 
-@dataclass(frozen=True, slots=True)
-class HeldOffer:
+class HeldOffer(Struct, frozen=True):
     """An outstanding offer, or resources that the framework has declined.
 
     Attributes:
@@ -32,8 +32,7 @@ class HeldOffer:
     left_ms: int
 
 
-@dataclass(frozen=True, slots=True)
-class FrameworkDetails:
+class FrameworkDetails(Struct, frozen=True):
     """The allocation state of one framework.
 
     Attributes:
@@ -87,8 +86,7 @@ def framework_details(
     )
 
 
-@dataclass(frozen=True, slots=True)
-class ReservationRow:
+class ReservationRow(Struct, frozen=True):
     """The resources that are reserved for one role, excluding volumes.
 
     Attributes:
@@ -100,8 +98,7 @@ class ReservationRow:
     resources: str
 
 
-@dataclass(frozen=True, slots=True)
-class VolumeRow:
+class VolumeRow(Struct, frozen=True):
     """One persistent volume.
 
     Attributes:

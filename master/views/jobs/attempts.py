@@ -1,8 +1,10 @@
 """Views of the attempts of a job: their records, and where their output is."""
 
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass, field, replace
 from typing import Final
+
+from msgspec import Struct, field
+from msgspec.structs import replace
 
 from trimast.master.registry.checkpoints.table import UNKNOWN_RESUMPTION
 from trimast.master.registry.jobs.attempts import Attempt, EndReason, Whereabouts
@@ -25,8 +27,7 @@ _Group = tuple[str, Whereabouts]
 _NOWHERE: Final = Whereabouts(None, AgentId(""))
 
 
-@dataclass(frozen=True, slots=True)
-class AttemptRow:
+class AttemptRow(Struct, frozen=True):
     """A finished attempt to run an instance.
 
     Attributes:
@@ -91,8 +92,7 @@ class AttemptRow:
     may_lack_earlier: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class OutputLocation:
+class OutputLocation(Struct, frozen=True):
     """Instances in the same state whose output is that of the same attempt number on one agent.
 
     Attributes:

@@ -1,11 +1,11 @@
 """Why a job waits or fails, and the warnings about a job that can never run."""
 
 from collections.abc import Generator, Iterator, Sequence
-from dataclasses import dataclass
 from functools import partial
 from itertools import filterfalse, islice, takewhile
 from typing import Final
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from trimast.master.leader.jobs.stops import has_waited_enough, number_to_restart
@@ -57,8 +57,7 @@ AHEAD_COUNTED_MAX: Final = 1_000
 _MINUTE_MS: Final = 60_000
 
 
-@dataclass(frozen=True, slots=True)
-class JobExplanation:
+class JobExplanation(Struct, frozen=True):
     """Why a job is waiting.
 
     Attributes:

@@ -2,8 +2,9 @@
 
 from collections import Counter
 from collections.abc import Generator, Hashable
-from dataclasses import dataclass, field
 from typing import Final
+
+from msgspec import Struct, field
 
 from trimast.master.registry.jobs.attempts import Attempt, EndReason, JobAttempts
 from trimast.master.registry.jobs.records import JobRecord
@@ -19,8 +20,7 @@ NUMBERS_SHOWN: Final = 20
 _BY_MESSAGE: Final = (EndReason.NEVER_STARTED, EndReason.UPLOAD_FAILED, EndReason.OUTPUT_MISSING)
 
 
-@dataclass(frozen=True, slots=True)
-class AgentCount:
+class AgentCount(Struct, frozen=True):
     """An agent, and a number of attempts on it.
 
     Attributes:
@@ -36,8 +36,7 @@ class AgentCount:
     count: int
 
 
-@dataclass(frozen=True, slots=True)
-class FailureGroup:
+class FailureGroup(Struct, frozen=True):
     """Attempts that ended for the same reason, with the same status and last line of stderr.
 
     Numbers and temporary names in that line may differ.
@@ -83,8 +82,7 @@ def cause_of(attempt: Attempt) -> Hashable:
     return attempt.reason, attempt.is_stopped_before_start, message
 
 
-@dataclass(slots=True)
-class _Tally:
+class _Tally(Struct):
     example: Attempt
     count: int = 0
     retried: int = 0

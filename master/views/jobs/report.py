@@ -7,10 +7,11 @@ import math
 from bisect import bisect_left, bisect_right
 from collections import Counter
 from collections.abc import Generator, Sequence
-from dataclasses import dataclass, field
 from heapq import heappush, heappushpop, nlargest
 from itertools import pairwise
 from typing import Final
+
+from msgspec import Struct, field
 
 from trimast.master.leader.liveness.tracker import AgentTracker
 from trimast.master.registry.jobs.attempts import EndReason, Span, span_of
@@ -38,8 +39,7 @@ For shorter attempts, the time between them matters, so the estimate follows fro
 """
 
 
-@dataclass(frozen=True, slots=True)
-class Straggler:
+class Straggler(Struct, frozen=True):
     """An attempt that has taken at least twice the median, and a second more than it.
 
     Attributes:
@@ -63,8 +63,7 @@ class Straggler:
     item: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class Durations:
+class Durations(Struct, frozen=True):
     """The run times of the instances that are done.
 
     Beyond 10,000 instances, the quantiles and the histogram are estimated from a sample.
@@ -92,8 +91,7 @@ class Durations:
     has_more_stragglers: bool
 
 
-@dataclass(frozen=True, slots=True)
-class Timing:
+class Timing(Struct, frozen=True):
     """The pace of a job.
 
     Attributes:
@@ -109,8 +107,7 @@ class Timing:
     left_ms: int | None
 
 
-@dataclass(frozen=True, slots=True)
-class Sizing:
+class Sizing(Struct, frozen=True):
     """What each instance requests, beside what finished attempts have used.
 
     Attributes:
@@ -128,8 +125,7 @@ class Sizing:
     hints: list[str]
 
 
-@dataclass(frozen=True, slots=True)
-class Grid:
+class Grid(Struct, frozen=True):
     """The states of all instances, in at most 2,500 cells.
 
     Attributes:
@@ -142,8 +138,7 @@ class Grid:
     cells: str
 
 
-@dataclass(frozen=True, slots=True)
-class JobReport:
+class JobReport(Struct, frozen=True):
     """A summary of a job's attempts. That of a large running job may be some seconds old.
 
     Attributes:
@@ -165,8 +160,7 @@ class JobReport:
     failure_group_count: int
 
 
-@dataclass(slots=True)
-class _Totals:
+class _Totals(Struct):
     """Running totals over finished attempts. `done` ones are the successes."""
 
     sample: list[float] = field(default_factory=list)

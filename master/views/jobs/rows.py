@@ -1,12 +1,10 @@
 """Views of jobs: the rows of listings, and details."""
 
-import dataclasses
 from collections.abc import Iterable
-from dataclasses import dataclass
 from functools import lru_cache
 from typing import Final
 
-from msgspec import Struct
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from trimast.master.leader.jobs.samples import samples_of
@@ -41,8 +39,7 @@ from trimast.model.strings import pluralize
 HIDDEN_FAILURES: Final = "it has failures, whose messages need the permission logs"
 
 
-@dataclass(frozen=True, slots=True)
-class Calls:
+class Calls(Struct, frozen=True):
     """The calls of a job with `calls`. Running instances report theirs every few seconds.
 
     Only the leader has those reports, so a follower counts the calls of finished instances.
@@ -138,8 +135,7 @@ class JobRow(Struct, frozen=True, gc=False):
     error: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class InstanceRow:
+class InstanceRow(Struct, frozen=True):
     """One instance of a job.
 
     Attributes:
@@ -196,7 +192,7 @@ class InstanceRow:
     agent_key: str | None = None
     reason: EndReason | None = None
     start_error: StartError | None = None
-    parameters: dict[str, Parameter] = dataclasses.field(default_factory=dict)
+    parameters: dict[str, Parameter] = field(default_factory=dict)
 
 
 _QUEUED_ROW: Final = JobRow(
@@ -438,8 +434,7 @@ def count_calls(state: LeaderState | None, job: JobRecord) -> Calls | None:
     return Calls(job.info.run.calls, done, failed)
 
 
-@dataclass(frozen=True, slots=True)
-class Schedule:
+class Schedule(Struct, frozen=True):
     """The runs of a cron job.
 
     Attributes:
@@ -470,8 +465,7 @@ def _describe_schedule(state: LeaderState, job: JobRecord) -> Schedule | None:
     )
 
 
-@dataclass(frozen=True, slots=True)
-class JobDetails:
+class JobDetails(Struct, frozen=True):
     """A job with its unfinished instances, its latest results and its addresses.
 
     Attributes:
@@ -499,7 +493,7 @@ class JobDetails:
     request_id: str
     schedule: Schedule | None
     rollout: Rollout | None
-    omitted: dict[str, int] = dataclasses.field(default_factory=dict)
+    omitted: dict[str, int] = field(default_factory=dict)
 
 
 def job_details(
@@ -530,7 +524,7 @@ def job_details(
     attempts: Iterable[AttemptRow] = []
     if number is not None:
         attempts = attempt_rows(registry, job, range(number, number + 1))
-    details = dataclasses.replace(
+    details = replace(
         brief_details(state, job, now_ms),
         instances=open_instances(registry, job, only),
         failures=[_decided_row(registry, job, attempt) for attempt in failures],
@@ -540,7 +534,7 @@ def job_details(
     )
     if only is not None:
         return details
-    return dataclasses.replace(details, omitted=_count_omitted(details))
+    return replace(details, omitted=_count_omitted(details))
 
 
 def _count_omitted(details: JobDetails) -> dict[str, int]:

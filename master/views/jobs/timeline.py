@@ -2,10 +2,11 @@
 
 from collections import defaultdict
 from collections.abc import Generator, Hashable, Iterable, Sequence
-from dataclasses import dataclass
 from heapq import heappop, heappush
 from itertools import accumulate, chain
 from typing import Final, Literal
+
+from msgspec import Struct
 
 from trimast.master.registry.jobs.attempts import Attempt, JobAttempts, Span, span_of
 from trimast.master.registry.jobs.records import JobRecord
@@ -25,8 +26,7 @@ OVERLAP_MS: Final = 20
 Result = Literal["done", "failed", "stopped", "running"]
 
 
-@dataclass(frozen=True, slots=True)
-class Bar:
+class Bar(Struct, frozen=True):
     """An attempt, or a running task of a framework.
 
     Attributes:
@@ -46,8 +46,7 @@ class Bar:
     result: Result
 
 
-@dataclass(frozen=True, slots=True)
-class Lane:
+class Lane(Struct, frozen=True):
     """The work of one agent. It has `bars`, or else `load` and `failures`.
 
     Attributes:
@@ -69,8 +68,7 @@ class Lane:
     failures: list[int]
 
 
-@dataclass(frozen=True, slots=True)
-class Marker:
+class Marker(Struct, frozen=True):
     """A change of the leader, or of an agent's availability, that this master remembers.
 
     Attributes:
@@ -84,8 +82,7 @@ class Marker:
     id: str
 
 
-@dataclass(frozen=True, slots=True)
-class Timeline:
+class Timeline(Struct, frozen=True):
     """The attempts in a range of time. With more than 2,000, the lanes show the load instead.
 
     Attributes:

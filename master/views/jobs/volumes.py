@@ -1,10 +1,10 @@
 """Describes the volumes of jobs, and explains how they hold up an instance."""
 
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
 from itertools import chain, islice
 from typing import Final
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from trimast.master.leader.scheduler.volume_pins import PINNED_MAX, Pins
@@ -20,8 +20,7 @@ from trimast.model.jobs.volumes import VOLUME_ROLE, parse_volume_id
 EXPLAINED_MAX: Final = 3
 
 
-@dataclass(frozen=True, slots=True)
-class JobVolumeRow:
+class JobVolumeRow(Struct, frozen=True):
     """The volume of one instance.
 
     Attributes:

@@ -1,7 +1,8 @@
 """The outcome of deploying a service, for scripts that wait for it."""
 
-from dataclasses import dataclass
 from typing import Literal
+
+from msgspec import Struct
 
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.records import TaskRecord
@@ -9,8 +10,7 @@ from trimast.master.registry.state import RegistryState
 from trimast.master.views.services.addresses import serving_task
 
 
-@dataclass(frozen=True, slots=True)
-class Rollout:
+class Rollout(Struct, frozen=True):
     """The progress of a service towards its current version and count.
 
     Attributes:

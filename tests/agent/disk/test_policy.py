@@ -1,9 +1,8 @@
 """The three thresholds, on a disk of 1,000 units with a reserve of 10."""
 
-from dataclasses import replace
-
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from trimast.agent.disk.policy import (
     BYTES,

@@ -11,6 +11,7 @@ from dataclasses import asdict
 from typing import Any, Final
 
 import grpc
+from msgspec import to_builtins
 
 from tests.bench.replication.measured import measured
 from tests.bench.replication.profile_run import profiled
@@ -87,6 +88,6 @@ class Service:
         return json.dumps(asdict(result)).encode()
 
     async def _status(self, request: bytes, context: Any) -> bytes:
-        status = asdict(self._log.status())
+        status = to_builtins(self._log.status())
         status["connected"] = sum(peer.connected for peer in self._log.peers())
         return json.dumps(status).encode()

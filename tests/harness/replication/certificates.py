@@ -1,10 +1,11 @@
 """Certificates of test clusters, as files for each member."""
 
-import dataclasses
 import ssl
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
+
+from msgspec.structs import replace
 
 from trimast.auth.authority import Authority, Issued
 from trimast.model.identity import Identity, IdentityKind
@@ -47,7 +48,7 @@ def files(directory: Path, member: Issued, ca_pem: bytes = BLUE.certificate_pem)
 
 
 def with_key_of(member: Issued, other: Issued) -> Issued:
-    return dataclasses.replace(member, key_pem=other.key_pem)
+    return replace(member, key_pem=other.key_pem)
 
 
 def good_tls(directory: Path, name: str) -> LinkTls:

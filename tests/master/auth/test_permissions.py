@@ -1,6 +1,5 @@
 """Permissions: the orders that a client may give to the leader."""
 
-import dataclasses
 from collections.abc import Iterator
 from contextlib import nullcontext
 from pathlib import Path
@@ -253,7 +252,7 @@ def test_a_framework_subscribes_in_the_name_of_its_client(
     event = FrameworkSubscribed(StreamId(1), None, info)
     with acting_for(Principal(kind, "alice", None)):
         owned = replace(info, principal=owner)
-        expected = dataclasses.replace(event, info=owned, by="alice", is_enrolled=kind is not None)
+        expected = replace(event, info=owned, by="alice", is_enrolled=kind is not None)
         assert attach_owner(event) == expected
         assert attach_owner(None) is None
 

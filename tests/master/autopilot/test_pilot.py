@@ -1,8 +1,9 @@
 """The autopilot's memory of the masters' health."""
 
 from collections.abc import Mapping
-from dataclasses import replace
 from itertools import count
+
+from msgspec.structs import replace
 
 from tests.harness.master.content_masters import LEADING
 from trimast.master.autopilot.pilot import Autopilot, Fleet

@@ -1,9 +1,9 @@
 """The decisions of the autopilot."""
 
-from dataclasses import replace
 from random import Random
 
 import pytest
+from msgspec.structs import replace
 
 from trimast.master.autopilot import policy
 from trimast.master.autopilot.policy import Change, Goal, MasterView, QuorumView, Wait

@@ -1,7 +1,5 @@
 """A request has the same digest whenever it is repeated, and only then."""
 
-import dataclasses
-
 from msgspec.structs import replace
 
 from tests.harness.leader.led_cluster import (
@@ -28,7 +26,7 @@ def test_what_differs_between_two_tries_does_not_count() -> None:
     first = ev.OffersAccepted(StreamId(1), (OfferId("o1"),), (a_task(),), 0)
     again = ev.OffersAccepted(StreamId(7), (OfferId("o9"),), (a_task(),), 0)
     assert request_digest(first) == request_digest(again)
-    other = dataclasses.replace(again, launches=(a_task(TaskId("t2")),))
+    other = replace(again, launches=(a_task(TaskId("t2")),))
     assert request_digest(other) != request_digest(first)
 
 

@@ -1,6 +1,5 @@
 """Tasks as in `/tasks` and `/state`."""
 
-import dataclasses
 import json
 from typing import Any
 
@@ -136,7 +135,7 @@ def a_record(view: RegistryView, number: int, framework_id: str = "f1") -> TaskR
 )
 def test_tasks_are_selected_newest_first(query: TaskQuery, expected: list[str]) -> None:
     view = a_view()
-    view = dataclasses.replace(
+    view = replace(
         view,
         tasks=[a_record(view, 3), a_record(view, 4), a_record(view, 5, "f2")],
         completed_tasks=[a_record(view, 1, FRAMEWORK), a_record(view, 2)],

@@ -1,6 +1,5 @@
 """Query parameters of `/tasks`."""
 
-import dataclasses
 import json
 from typing import Any
 
@@ -126,7 +125,7 @@ def test_a_large_cluster_is_written_in_small_pieces() -> None:
         )
         for n in range(5_000)
     ]
-    large = dataclasses.replace(view, agents={a.agent_id: a for a in agents}, tasks=tasks)
+    large = replace(view, agents={a.agent_id: a for a in agents}, tasks=tasks)
     pieces = list(render_state(large, {}))
     assert max(map(len, pieces)) < 4_000
     state = json.loads("".join(pieces))
@@ -134,7 +133,7 @@ def test_a_large_cluster_is_written_in_small_pieces() -> None:
 
 
 def test_the_summary_does_not_count_tasks_of_removed_frameworks() -> None:
-    [agent] = read(render_summary(dataclasses.replace(a_view(), frameworks={}), {}))["slaves"]
+    [agent] = read(render_summary(replace(a_view(), frameworks={}), {}))["slaves"]
     assert (agent["TASK_RUNNING"], agent["framework_ids"]) == (0, [])
 
 

@@ -1,6 +1,5 @@
 """Queries of the operator API about the cluster."""
 
-import dataclasses
 import json
 from collections.abc import Callable
 from typing import Any
@@ -101,7 +100,7 @@ def test_executors_are_listed_once() -> None:
     tasks = [
         replace(record, info=replace(a_task(TaskId(f"t{n}")), executor=executor)) for n in range(3)
     ]
-    found = response_to(dataclasses.replace(view, tasks=tasks), _Call.GET_EXECUTORS).get_executors
+    found = response_to(replace(view, tasks=tasks), _Call.GET_EXECUTORS).get_executors
     [told] = found.executors
     assert told.executor_info.executor_id.value == "e1"
     assert told.executor_info.framework_id.value == "f1"
@@ -121,7 +120,7 @@ def test_no_listing_contains_commands_environments_or_data() -> None:
     latest = replace(record.latest, data=secret.encode())
     info = replace(record.info, command=command, executor=executor, health_check=check)
     record = replace(record, info=info, latest=latest, reports=(latest,))
-    view = dataclasses.replace(view, tasks=[record], completed_tasks=[record])
+    view = replace(view, tasks=[record], completed_tasks=[record])
     state = response_to(view, _Call.GET_STATE)
     assert len(state.get_state.get_executors.executors) == 1
     added = event_of(cluster.leader.state, TaskAdded(record))
@@ -177,7 +176,7 @@ def test_json_and_protobuf_are_equivalent(kind: "_Call.Type.ValueType") -> None:
 
 def test_many_tasks_are_written_in_small_pieces() -> None:
     view = viewed()
-    many = dataclasses.replace(view, tasks=view.tasks * 500)
+    many = replace(view, tasks=view.tasks * 500)
     response = empty_response(master_pb2.Response, "GET_STATE")
     pieces = list(in_slices(response, CLUSTER_QUERIES[_Call.GET_STATE](response, many), JSON))
     assert max(map(len, pieces)) < 2_000

@@ -13,6 +13,7 @@ from typing import Any, cast
 
 import aiohttp
 import pytest
+from msgspec import structs
 from structlog.testing import capture_logs
 
 from tests.harness.conditions import until
@@ -94,7 +95,7 @@ def a_source(registry: RegistryState, data_dir: Path = Path("/none")) -> BackupS
 
 
 def a_source_with_an_authority() -> BackupSource:
-    source = dataclasses.replace(a_source(RegistryState()), seal_key=lambda: bytes(32))
+    source = structs.replace(a_source(RegistryState()), seal_key=lambda: bytes(32))
     source.registry.access.authorities = (AuthorityRecord(b"old", b"sealed"),)
     source.record(SetRecoveryKey(new_recovery_key().recipient))
     return source
@@ -332,18 +333,17 @@ def test_a_master_without_a_schedule_reports_no_failed_backup(tmp_path: Path) ->
     source.record(RecordBackupFailure(MasterId("m2"), "the disk is full"))
     scheduling = dataclasses.replace(source.config, backup_dir=tmp_path)
     assert (
-        backups.backup_error(dataclasses.replace(source, config=scheduling))
-        == "m2: the disk is full"
+        backups.backup_error(structs.replace(source, config=scheduling)) == "m2: the disk is full"
     )
     assert backups.backup_error(source) == ""
-    with_store = dataclasses.replace(source, policy=lambda: ClusterPolicy(backup_store="s3://b"))
+    with_store = structs.replace(source, policy=lambda: ClusterPolicy(backup_store="s3://b"))
     assert "backup_store needs backup_dir, which m1 lacks" in backups.backup_error(with_store)
 
 
 def test_a_backup_leaves_the_reserve_of_the_log_alone(tmp_path: Path) -> None:
     source = a_source(RegistryState())
     config = dataclasses.replace(source.config, disk_reserve_bytes=1 << 60)
-    source = dataclasses.replace(source, config=config)
+    source = structs.replace(source, config=config)
     tick(BackupScheduler(source, tmp_path), source, 0)
     assert "is almost full" in source.registry.backups.error
     assert not any(tmp_path.iterdir())
@@ -351,7 +351,7 @@ def test_a_backup_leaves_the_reserve_of_the_log_alone(tmp_path: Path) -> None:
 
 def with_store(source: BackupSource, directory: Path, store: Path) -> BackupScheduler:
     policy = dataclasses.replace(source.policy(), backup_store=f"file://{store}")
-    return BackupScheduler(dataclasses.replace(source, policy=lambda: policy), directory)
+    return BackupScheduler(structs.replace(source, policy=lambda: policy), directory)
 
 
 def test_a_restored_cluster_leaves_the_store_alone_until_its_release(tmp_path: Path) -> None:
@@ -471,7 +471,7 @@ def test_a_cluster_deletes_only_the_backups_of_its_own_masters(tmp_path: Path) -
 @pytest.mark.parametrize("ahead_ms", [HOUR_MS // 2, 1_000 * HOUR_MS])
 def test_a_backup_from_the_future_delays_none_and_expires(tmp_path: Path, ahead_ms: int) -> None:
     source = a_source(RegistryState())
-    earlier = dataclasses.replace(source, position=lambda: LogPosition(8, 1, THREE))
+    earlier = structs.replace(source, position=lambda: LogPosition(8, 1, THREE))
     tick(BackupScheduler(earlier, tmp_path), earlier, ahead_ms)
     for hours in range(2):
         tick(BackupScheduler(source, tmp_path), source, hours * HOUR_MS)
@@ -490,7 +490,7 @@ def with_files(data_dir: Path, **sizes: int) -> BackupSource:
         (data_dir / "content" / sha256).write_bytes(bytes(size))
         cluster.submit(name=name, uris=[{"value": f"trimast:#sha256={sha256}", "output_file": "x"}])
     source = a_source(cluster.registry, data_dir)
-    return dataclasses.replace(source, policy=lambda: ClusterPolicy(backups_kept=24))
+    return structs.replace(source, policy=lambda: ClusterPolicy(backups_kept=24))
 
 
 def limit_disk(monkeypatch: pytest.MonkeyPatch, size_bytes: int) -> None:
@@ -521,7 +521,7 @@ def test_keeping_fewer_backups_frees_a_full_disk(
     for hours in range(5):
         tick(BackupScheduler(source, tmp_path / "backups"), source, hours * HOUR_MS)
     limit_disk(monkeypatch, 450_000)
-    source = dataclasses.replace(source, policy=lambda: ClusterPolicy(backups_kept=1))
+    source = structs.replace(source, policy=lambda: ClusterPolicy(backups_kept=1))
     tick(BackupScheduler(source, tmp_path / "backups"), source, 5 * HOUR_MS)
     assert not source.registry.backups.error
     assert len(list(tmp_path.glob("backups/*"))) == 1

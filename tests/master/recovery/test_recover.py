@@ -6,6 +6,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from msgspec import structs
 
 from tests.harness.leader.led_cluster import AGENT
 from tests.harness.master.stored_cluster import THREE, commands, contents, make_data_directory, run
@@ -23,7 +24,9 @@ CLOSED_PORT = 1
 
 def three_at(port: int) -> Configuration:
     address = PeerAddress("127.0.0.1", port)
-    members = {name: replace(member, address=address) for name, member in THREE.members.items()}
+    members = {
+        name: structs.replace(member, address=address) for name, member in THREE.members.items()
+    }
     return replace(THREE, members=members)
 
 

@@ -1,9 +1,9 @@
 """A master is ready once it counts for the quorum."""
 
-from dataclasses import replace
 from unittest.mock import Mock
 
 import pytest
+from msgspec.structs import replace
 
 from trimast.master.server.health import MasterHealth, validate_links, validate_ready
 from trimast.replication.health import HealthReport

@@ -5,7 +5,7 @@ from dataclasses import is_dataclass
 from pathlib import Path
 from typing import Any, Final, get_args, get_type_hints
 
-from msgspec import Raw, msgpack
+from msgspec import Raw, Struct, msgpack
 from msgspec.structs import replace
 
 from tests.harness.agent.full_messages import FULL_SOURCE
@@ -449,7 +449,7 @@ def test_every_stored_type_has_an_example() -> None:
 def types_named_by(kind: Any) -> Iterator[type]:
     if isinstance(kind, type) and issubclass(kind, Value):
         yield kind
-    has_fields = isinstance(kind, type) and (issubclass(kind, Value) or is_dataclass(kind))
+    has_fields = isinstance(kind, type) and (issubclass(kind, Struct) or is_dataclass(kind))
     hints = get_type_hints(kind) if has_fields else {}
     for part in (*get_args(kind), *(hints[name] for name in hints if not name.startswith("_"))):
         yield from types_named_by(part)
@@ -457,7 +457,7 @@ def types_named_by(kind: Any) -> Iterator[type]:
 
 def types_in(value: Any) -> Iterator[type]:
     yield type(value)
-    if isinstance(value, Value) or is_dataclass(value):
+    if isinstance(value, Struct) or is_dataclass(value):
         value = [getattr(value, name) for name in get_type_hints(type(value))]
     if isinstance(value, tuple | list | dict):
         for part in value.values() if isinstance(value, dict) else value:

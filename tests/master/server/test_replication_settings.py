@@ -1,10 +1,11 @@
 """The log gets the addresses of all other masters, and tells them its own."""
 
 import asyncio
-from dataclasses import asdict, replace
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from msgspec.structs import asdict
 
 from tests.harness.conditions import until
 from trimast.auth.identity_directory import MASTERS_FILE, SEAL_FILE, write_masters

@@ -1,6 +1,6 @@
 """A view does not change after it was taken."""
 
-from dataclasses import replace
+from msgspec.structs import replace
 
 from tests.harness.leader.led_cluster import (
     AGENT,

@@ -1,8 +1,7 @@
 """A leader counts only valid acknowledgements, and leads only with contact to a majority."""
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from tests.harness.replication.lone_replica import LoneReplica, body_of, info_of, lone_replica
 from tests.simulation.raft.replica import DISK_SYNC_S

@@ -7,6 +7,7 @@ from pathlib import Path
 from random import Random
 
 import pytest
+from msgspec import structs
 
 from tests.simulation.raft.disk import SimDisk
 from trimast.replication.config import PeerAddress, ReplicationConfig
@@ -72,7 +73,7 @@ def test_former_peers_are_forgotten_but_absent_members_and_spares_are_not() -> N
 
 def test_the_voters_of_two_clusters_exchange_no_raft_messages() -> None:
     met = meeting(known=configuration(1))
-    assert met.opened("b", replace(info("b", 1, disk=2), is_voter=True)) is None
+    assert met.opened("b", structs.replace(info("b", 1, disk=2), is_voter=True)) is None
     assert not met.is_raft_peer("b")
     met.opened("b", info("b", 1, disk=3))
     assert met.is_raft_peer("b"), "an emptied disk of this cluster must catch up"
@@ -233,45 +234,47 @@ def test_an_unknown_peer_is_not_rolled_back() -> None:
 @pytest.mark.parametrize(
     "shown",
     [
-        replace(ORDINARY, configuration=1, term=9, last_index=99),
-        replace(ORDINARY, term=4, last_index=99),
-        replace(ORDINARY, last_index=10),
+        structs.replace(ORDINARY, configuration=1, term=9, last_index=99),
+        structs.replace(ORDINARY, term=4, last_index=99),
+        structs.replace(ORDINARY, last_index=10),
     ],
 )
 def test_a_peer_that_reports_less_than_before_is_rolled_back(shown: msg.ReplicaInfo) -> None:
     known = promises((5, msg.Matched(12)))
     assert known.is_rolled_back("b", shown)
-    assert not known.is_rolled_back("b", replace(shown, disk_id="b2")), "another disk owes nothing"
+    assert not known.is_rolled_back("b", structs.replace(shown, disk_id="b2")), (
+        "another disk owes nothing"
+    )
 
 
 def test_a_vote_given_here_is_remembered() -> None:
     known = promises((6, msg.Vote()))
-    assert known.is_rolled_back("b", replace(ORDINARY, term=6))
-    assert known.is_rolled_back("b", replace(ORDINARY, term=6, voted_for="c"))
-    assert not known.is_rolled_back("b", replace(ORDINARY, term=6, voted_for="a"))
+    assert known.is_rolled_back("b", structs.replace(ORDINARY, term=6))
+    assert known.is_rolled_back("b", structs.replace(ORDINARY, term=6, voted_for="c"))
+    assert not known.is_rolled_back("b", structs.replace(ORDINARY, term=6, voted_for="a"))
     # In a later term it has not acknowledged anything yet.
-    assert not known.is_rolled_back("b", replace(ORDINARY, term=7, voted_for="c"))
+    assert not known.is_rolled_back("b", structs.replace(ORDINARY, term=7, voted_for="c"))
 
 
 def test_a_later_leader_may_truncate_entries_of_an_older_term() -> None:
     known = promises((5, msg.Matched(12)), (6, msg.Heartbeat(1)))
-    assert not known.is_rolled_back("b", replace(ORDINARY, term=6, last_index=3))
+    assert not known.is_rolled_back("b", structs.replace(ORDINARY, term=6, last_index=3))
 
 
 def test_a_late_message_of_an_older_term_is_ignored() -> None:
     known = promises((6, msg.Heartbeat(1)), (5, msg.Matched(12)))
-    assert not known.is_rolled_back("b", replace(ORDINARY, term=6, last_index=3))
+    assert not known.is_rolled_back("b", structs.replace(ORDINARY, term=6, last_index=3))
 
 
 def test_the_highest_acknowledged_index_counts() -> None:
     known = promises((5, msg.Matched(12)), (5, msg.Matched(9)))
-    assert known.is_rolled_back("b", replace(ORDINARY, last_index=10))
-    assert not known.is_rolled_back("b", replace(ORDINARY, last_index=11))
+    assert known.is_rolled_back("b", structs.replace(ORDINARY, last_index=10))
+    assert not known.is_rolled_back("b", structs.replace(ORDINARY, last_index=11))
 
 
 def test_a_newer_configuration_resets_what_a_peer_has_reported() -> None:
     known = promises((5, msg.Matched(12)))
-    later = replace(ORDINARY, configuration=3, term=1, last_index=4)
+    later = structs.replace(ORDINARY, configuration=3, term=1, last_index=4)
     assert not known.is_rolled_back("b", later)
     known.record_info("b", later)
     assert known.is_rolled_back("b", ORDINARY)
@@ -280,5 +283,5 @@ def test_a_newer_configuration_resets_what_a_peer_has_reported() -> None:
 
 def test_a_new_session_keeps_what_a_peer_has_reported() -> None:
     known = promises((5, msg.Matched(12)))
-    known.record_info("b", replace(ORDINARY, last_index=11))
-    assert known.is_rolled_back("b", replace(ORDINARY, last_index=10))
+    known.record_info("b", structs.replace(ORDINARY, last_index=11))
+    assert known.is_rolled_back("b", structs.replace(ORDINARY, last_index=10))

@@ -3,6 +3,7 @@
 from dataclasses import replace
 
 import pytest
+from msgspec import structs
 
 from trimast.replication.config import PeerAddress
 from trimast.replication.membership import Configuration, Member
@@ -25,7 +26,7 @@ def survivor(
     **changes: object,
 ) -> Survivor:
     """`last` is term and index."""
-    return replace(
+    return structs.replace(
         Survivor(
             f"/{name}",
             "prod",
@@ -39,7 +40,7 @@ def survivor(
             last[0],
             commit_index,
         ),
-        **changes,  # type: ignore[arg-type]
+        **changes,
     )
 
 
@@ -121,7 +122,7 @@ def test_two_lives_of_a_cluster_are_refused() -> None:
 def test_two_copies_of_one_disk_are_refused() -> None:
     one = survivor("m1", (1, 50), 1)
     with pytest.raises(RecoveryRefused, match="/m1 and /copy both belong to m1"):
-        assess_survivors([one, replace(one, place="/copy")])
+        assess_survivors([one, structs.replace(one, place="/copy")])
 
 
 def test_blank_directories_are_nothing_to_recover() -> None:

@@ -2,12 +2,12 @@
 
 import asyncio
 import ssl
-from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from random import Random
 
 import pytest
+from msgspec.structs import replace
 
 from tests.harness.conditions import until
 from tests.harness.replication import certificates

@@ -6,10 +6,12 @@ The checks know which faults were injected. They never ask a replica who is heal
 import math
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
 from itertools import combinations
 from typing import Final
+
+from msgspec.structs import replace
 
 from tests.simulation.raft.clients import Clients
 from tests.simulation.raft.fault_pairs import Fault

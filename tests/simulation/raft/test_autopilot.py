@@ -10,6 +10,7 @@ from dataclasses import replace
 from typing import Final
 
 import pytest
+from msgspec import structs
 
 from tests.simulation.raft.fault_pairs import Fault, list_faults
 from tests.simulation.raft.lasting_faults import RECOVERY_S
@@ -161,10 +162,10 @@ def test_a_spare_that_cannot_connect_to_a_deaf_voter_replaces_it() -> None:
         # The spare has the time to judge its links before it can get a vote.
         leader = quorum.world.replicas["a"]
         assert isinstance(leader, PilotedReplica)
-        leader.goal = replace(leader.goal, is_on=False)
+        leader.goal = structs.replace(leader.goal, is_on=False)
         quorum.run(RECOVERY_S)
         assert spare.engine.status().health.impairment is None
-        leader.goal = replace(leader.goal, is_on=True)
+        leader.goal = structs.replace(leader.goal, is_on=True)
         quorum.check_heals()
 
 
@@ -256,7 +257,7 @@ def test_a_spare_of_an_older_release_gets_neither_the_log_nor_a_vote() -> None:
         assert quorum.voters == "abc"
         assert not spare.state
         spare.crash(power=False)
-        spare.config = replace(spare.config, command_version=COMMAND_VERSION)
+        spare.config = structs.replace(spare.config, command_version=COMMAND_VERSION)
         spare.start()
         quorum.check_heals()
 
@@ -266,13 +267,15 @@ def test_a_spare_of_an_older_release_gets_neither_the_log_nor_a_vote() -> None:
 
 def ignore_impairments(patch: pytest.MonkeyPatch) -> None:
     judge = pilot._judge
-    patch.setattr(pilot, "_judge", lambda peer, **facts: judge(replace(peer, health=None), **facts))
+    patch.setattr(
+        pilot, "_judge", lambda peer, **facts: judge(structs.replace(peer, health=None), **facts)
+    )
     test_a_spare_stays_impaired_when_a_voter_dies("slow_disk")
 
 
 def ignore_links(patch: pytest.MonkeyPatch) -> None:
     def forget_links(report: HealthReport) -> bytes:
-        return encode_health_report(replace(report, impairment=None, unreachable=()))
+        return encode_health_report(structs.replace(report, impairment=None, unreachable=()))
 
     patch.setattr(wire, "encode_health_report", forget_links)
     patch.setattr(policy, "SETTLED_S", 1.5 * RECOVERY_S)

@@ -1,9 +1,9 @@
 """Members are added, removed and replaced, and come back with other disks. No commit is lost."""
 
-import dataclasses
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from tests.simulation.raft import replica
 from tests.simulation.raft.forgetful_disk import check_forgetful_disk, commit, have_all, leader_of
@@ -244,7 +244,7 @@ def test_a_member_that_knows_no_current_member_finds_one_by_its_settings() -> No
             world.replicas[gone].crash(power=True)
         commit(world, b"2")
         c = world.replicas["c"]
-        c.config = dataclasses.replace(c.config, peers={name: address_of(name) for name in "abde"})
+        c.config = replace(c.config, peers={name: address_of(name) for name in "abde"})
         c.start()
         assert world.run(20.0, until=have_all(world, "cde"))
         assert world.run(5.0, until=lambda: c.engine.membership().is_voter)

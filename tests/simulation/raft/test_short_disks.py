@@ -1,8 +1,7 @@
 """A replica that is short of disk space does not stop the writes of the others."""
 
-import dataclasses
-
 import pytest
+from msgspec.structs import replace
 
 from tests.simulation.raft.replica import Replica
 from tests.simulation.raft.world import World, simulated
@@ -108,7 +107,7 @@ def test_a_cold_replica_leads_last_like_a_full_one(cold: str, successors: str) -
         for name in cold:
             replica = world.replicas[name]
             replica.crash(power=False)
-            replica.config = dataclasses.replace(replica.config, is_cold=lambda: True)
+            replica.config = replace(replica.config, is_cold=lambda: True)
             replica.start()
             world.run(2.0)
         leader.crash(power=False)

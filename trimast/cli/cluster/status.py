@@ -2,11 +2,11 @@
 
 import json
 from collections.abc import Iterator, Mapping
-from dataclasses import asdict, replace
 from typing import Any
 
 import click
 import msgspec
+from msgspec.structs import replace
 
 from trimast.auth.certificate_errors import LOGIN_REMEDY
 from trimast.auth.expiry import EXPIRING
@@ -90,7 +90,7 @@ def examine(masters: Masters, *, with_messages: bool = True) -> Diagnosis:
 
 def diagnosis_to_json(diagnosis: Diagnosis) -> dict[str, Any]:
     """Return the document of `--json`, in which the parts of the summary are at the top level."""
-    document = asdict(diagnosis)
+    document: dict[str, Any] = msgspec.to_builtins(diagnosis)
     summary = document.pop("summary") or dict.fromkeys(ClusterSummary.__match_args__)
     return document | summary
 

@@ -7,10 +7,10 @@ leader does not know their tasks, and executor messages are never retried.
 import asyncio
 from collections import deque
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Final
 
 import structlog
+from msgspec import Struct
 
 from trimast.mesos.protocol_messages import is_task_unknown
 from trimast.mesos.proxy.leader_stream import CallRefused, LeaderStream, StreamLost
@@ -25,8 +25,7 @@ RECONCILE_INTERVAL_S: Final = 1.0
 """The reconciliation interval. A leader does not respond while a launch is still undecided."""
 
 
-@dataclass(frozen=True, slots=True)
-class CallResponse:
+class CallResponse(Struct, frozen=True):
     """The HTTP status and body of the response to a call."""
 
     status: int = 202

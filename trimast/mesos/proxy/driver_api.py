@@ -3,13 +3,13 @@
 import asyncio
 import uuid
 from collections.abc import Awaitable, Callable, Iterable
-from dataclasses import dataclass
 from typing import Final
 
 import aiohttp
 import structlog
 from aiohttp import web
 from google.protobuf.message import DecodeError
+from msgspec import Struct
 from yarl import URL
 
 from trimast.auth.local_users import LocalUsers
@@ -35,8 +35,7 @@ RESPONSE_TIMEOUT_S: Final = 600.0
 """The response timeout, which is long so that a paused driver does not lose its framework."""
 
 
-@dataclass(frozen=True, slots=True)
-class DriverAddress:
+class DriverAddress(Struct, frozen=True):
     """The `Libprocess-From` header of a driver, such as scheduler-1@10.0.0.1:41234."""
 
     name: str

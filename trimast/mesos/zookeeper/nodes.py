@@ -1,14 +1,14 @@
 """The tree of nodes in which Mesos clients look for the leading master."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
 from typing import Final
+
+from msgspec import Struct, field
 
 GROUP: Final = "/mesos"
 
 
-@dataclass(frozen=True, slots=True)
-class Nodes:
+class Nodes(Struct, frozen=True):
     """The node tree, which is the same on all masters that know the same leader.
 
     Attributes:

@@ -4,17 +4,16 @@ An older master would drop such a field. So a job that sets one is accepted only
 know it.
 """
 
-from dataclasses import dataclass
 from functools import cache
 from typing import get_args, get_type_hints
 
+from msgspec import Struct
 from msgspec.structs import FieldInfo, astuple, fields
 
 from trimast.model.value import Value
 
 
-@dataclass(frozen=True)
-class Since:
+class Since(Struct, frozen=True):
     """The first command version that has a field, as in `nice: Annotated[int, Since(2)] = 0`.
 
     The default of the field is what jobs from before that version mean.

@@ -7,7 +7,6 @@ import socket
 import ssl
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, Final
@@ -16,6 +15,8 @@ import aiohttp
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
+from msgspec import Struct
+from msgspec.structs import replace
 
 from trimast.auth.authority import KEY_BYTES, key_to_pem, new_key
 from trimast.auth.certificate_errors import X509_EXPIRED, is_untrusted_certificate
@@ -84,8 +85,7 @@ _ERRORS: Final[Mapping[int, type[CannotEnroll]]] = {
 }
 
 
-@dataclass(frozen=True, slots=True)
-class Enrolled:
+class Enrolled(Struct, frozen=True):
     """The result of an enrollment. Only masters get `registry_key` and `authority`."""
 
     authorities_pem: bytes

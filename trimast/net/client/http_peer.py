@@ -3,8 +3,7 @@
 import json
 import os
 from binascii import b2a_base64
-from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
 from trimast.model.identity import IdentityKind, host_name_of
 from trimast.net.client.short_http import ShortConnection
@@ -24,8 +23,7 @@ class HasContext(Protocol):
     def client_context(self, *, pins_keys: bool = False) -> "ssl.SSLContext": ...
 
 
-@dataclass(frozen=True, slots=True)
-class HttpPeer:
+class HttpPeer(NamedTuple):
     """The address and credentials for connecting to an HTTP server.
 
     Attributes:

@@ -5,13 +5,13 @@ import enum
 import math
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
 from hashlib import sha256
 from random import Random
 from typing import TYPE_CHECKING, Final
 
 import grpc
 import grpc.aio
+from msgspec import Struct
 
 from trimast.auth.allowed_users import PortOwners
 from trimast.auth.cluster_names import look_up_masters
@@ -49,8 +49,7 @@ ADDRESSES_MAX: Final = 32
 PARTITIONED_AFTER_MS: Final = 5_000
 
 
-@dataclass(frozen=True, slots=True)
-class LeaderAddress:
+class LeaderAddress(Struct, frozen=True):
     """The leader and its `host:port` addresses. `http` may be empty.
 
     Attributes:
@@ -72,8 +71,7 @@ class ResponseKind(enum.Enum):
     REVOKED = enum.auto()
 
 
-@dataclass(frozen=True, slots=True)
-class MasterResponse:
+class MasterResponse(Struct, frozen=True):
     """The last response or error of a master."""
 
     kind: ResponseKind

@@ -1,8 +1,9 @@
 """Raises the limit of open files, and divides it between the ports of a process."""
 
 import resource
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 from trimast.net.server.http_server import CONNECTIONS_MAX
 
@@ -15,8 +16,7 @@ UNLIMITED_FILES: Final = 1_048_576
 """The limit to assume if the system has none."""
 
 
-@dataclass(frozen=True, slots=True)
-class ConnectionShares:
+class ConnectionShares(Struct, frozen=True):
     """Connection limits of each port, so that no port uses up all open files.
 
     Attributes:

@@ -1,12 +1,11 @@
 """The times at which cron jobs are checked and run."""
 
-from dataclasses import dataclass, field
+from msgspec import Struct, field
 
 from trimast.model.ids import JobName
 
 
-@dataclass(slots=True)
-class CronTimes:
+class CronTimes(Struct):
     """The timers of cron jobs.
 
     Invariants:

@@ -2,7 +2,8 @@
 
 from collections import deque
 from collections.abc import Iterable
-from dataclasses import dataclass, field
+
+from msgspec import Struct, field
 
 from trimast.master.leader.jobs.memory.batches import take_batch
 from trimast.master.registry.collections import drop_key
@@ -10,8 +11,7 @@ from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import InstanceId
 
 
-@dataclass(slots=True)
-class StopBacklog:
+class StopBacklog(Struct):
     """The instances to stop in batches, because their job was cancelled, restarted or shrunk.
 
     Invariants:
@@ -31,8 +31,7 @@ class StopBacklog:
         self.covered.add(name)
 
 
-@dataclass(slots=True)
-class LostAgents:
+class LostAgents(Struct):
     """The conclusions that the scheduler has drawn from the tasks of agents with an outage.
 
     Invariants:

@@ -8,10 +8,11 @@ iteration. Later searches resume at a cursor.
 from bisect import bisect_left
 from collections import Counter
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator
-from dataclasses import dataclass, field
 from heapq import merge
 from itertools import chain, filterfalse
 from typing import Final, NamedTuple
+
+from msgspec import Struct, field
 
 from trimast.master.leader.allocator.scarcity import scarce_names
 from trimast.master.registry.records import Restriction
@@ -54,8 +55,7 @@ class Capacity(NamedTuple):
     shares_gpus: bool = True
 
 
-@dataclass(slots=True)
-class EligibleAgents:
+class EligibleAgents(Struct):
     """The agents that could run one kind of instance.
 
     Attributes:
@@ -67,8 +67,7 @@ class EligibleAgents:
     groups: dict[Capacity, tuple[int, list[AgentId]]] = field(default_factory=dict)
 
 
-@dataclass(slots=True)
-class _FreeList:
+class _FreeList(Struct):
     """Agents with free resources, in the order in which these were freed.
 
     Invariants:
@@ -110,8 +109,7 @@ class _FreeList:
         return self.position_of.get(agent_id) == position
 
 
-@dataclass(slots=True)
-class AgentIndex:
+class AgentIndex(Struct):
     """The ready agents by capacity, and in the order in which their resources were freed.
 
     Attributes:

@@ -1,8 +1,9 @@
 """Backs off from agents on which every instance of a job fails."""
 
 from collections.abc import Container, Iterator, Mapping
-from dataclasses import dataclass, field
 from typing import Final, NamedTuple
+
+from msgspec import Struct, field
 
 from trimast.model.ids import AgentId, JobName
 
@@ -12,8 +13,7 @@ BACKOFF_INITIAL_MS: Final = 1_000
 BACKOFF_MAX_MS: Final = 60_000
 
 
-@dataclass(slots=True)
-class Streak:
+class Streak(Struct):
     """The consecutive failures of one job on one agent.
 
     Attributes:
@@ -54,8 +54,7 @@ class FailedStart(NamedTuple):
     at_ms: int
 
 
-@dataclass(slots=True)
-class FailingAgents:
+class FailingAgents(Struct):
     """The failure streaks of all jobs, used to back off from agents that fail every instance.
 
     An agent with a full disk or a missing library may fail instances within milliseconds. It then

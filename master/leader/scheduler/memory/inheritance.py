@@ -3,9 +3,10 @@
 import heapq
 from collections import deque
 from collections.abc import Container
-from dataclasses import dataclass, field
 from operator import itemgetter
 from typing import NamedTuple
+
+from msgspec import Struct, field
 
 from trimast.master.registry.jobs.census import JobCensus
 from trimast.master.registry.jobs.cohorts import Band, Cohort
@@ -19,8 +20,7 @@ class _Line(NamedTuple):
     members: list[tuple[int, JobName]]
 
 
-@dataclass(slots=True)
-class Inheritance:
+class Inheritance(Struct):
     """The unread jobs.
 
     Invariants:

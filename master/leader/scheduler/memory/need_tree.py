@@ -7,11 +7,12 @@ chapters 14 and 18). Nodes are removed when they are empty, and never merged (Se
 
 from bisect import bisect_right
 from collections.abc import Callable
-from dataclasses import dataclass, field
 from itertools import chain
 from math import inf
 from operator import attrgetter
 from typing import Any, Final
+
+from msgspec import Struct, field
 
 from trimast.master.leader.scheduler.memory.needs import Need, find_bounds
 
@@ -26,8 +27,7 @@ _KEY: Final = attrgetter("key")
 _BOUNDS: Final = attrgetter("bounds")
 
 
-@dataclass(slots=True, eq=False)
-class Node:
+class Node(Struct, eq=False):
     """A tree, a part of one, or a leaf. A whole tree can be an item of another tree.
 
     Invariants:
@@ -149,8 +149,7 @@ class Node:
         return halves
 
 
-@dataclass(slots=True)
-class TreeSearch:
+class TreeSearch(Struct):
     """A search for the first leaf whose need is met. The tree may change between its steps.
 
     There is no cursor, which a new or moved leaf could get behind. Each step begins at the root,

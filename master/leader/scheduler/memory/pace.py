@@ -1,7 +1,8 @@
 """Measures how long a job's instances run, to decide how many to prefetch."""
 
-from dataclasses import dataclass
 from typing import Final
+
+from msgspec import Struct
 
 AHEAD_MS: Final = 300
 """The amount of work to prefetch behind each running instance.
@@ -21,8 +22,7 @@ If they turn out to be long, the prefetched instances must be revoked.
 """
 
 
-@dataclass(slots=True)
-class Pace:
+class Pace(Struct):
     """The measured duration of a job's instances.
 
     Attributes:

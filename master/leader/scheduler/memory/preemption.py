@@ -1,12 +1,11 @@
 """Remembers where the search for victims of preemption continues."""
 
-from dataclasses import dataclass, field
+from msgspec import Struct, field
 
 from trimast.model.ids import AgentId, JobName
 
 
-@dataclass(slots=True)
-class PreemptionSearch:
+class PreemptionSearch(Struct):
     """A search for victims, which takes many event loop iterations.
 
     Invariants:

@@ -5,7 +5,8 @@ is followed by one `end`, whether the command is applied or refused.
 """
 
 from collections import Counter
-from dataclasses import dataclass, field
+
+from msgspec import Struct, field
 
 from trimast.master.registry.collections import add_to, drop_key
 from trimast.master.registry.jobs.starts import PrefetchInstances, StartInstances
@@ -14,8 +15,7 @@ from trimast.model.ids import AgentId, JobName, TaskId
 from trimast.model.resources import Resources
 
 
-@dataclass(slots=True)
-class PendingStarts:
+class PendingStarts(Struct):
     """The instances in proposed `StartInstances` commands.
 
     Invariants:
@@ -79,8 +79,7 @@ def _count_by_agent(start: StartInstances) -> Counter[AgentId]:
     return Counter({assignment.agent_id: len(assignment.numbers) for assignment in start.starts})
 
 
-@dataclass(slots=True)
-class PendingPrefetches:
+class PendingPrefetches(Struct):
     """The instances in proposed `PrefetchInstances` commands.
 
     Invariants:
@@ -105,8 +104,7 @@ class PendingPrefetches:
             del self.numbers[command.job]
 
 
-@dataclass(slots=True)
-class PendingReports:
+class PendingReports(Struct):
     """The status reports to acknowledge once their `UpdateInstanceStatuses` is committed."""
 
     _report_ids: dict[int, tuple[bytes, ...]] = field(default_factory=dict)

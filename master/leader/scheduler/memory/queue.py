@@ -9,6 +9,8 @@ from enum import IntEnum, StrEnum, auto
 from heapq import heappop, heappush
 from typing import NamedTuple
 
+import msgspec
+
 from trimast.master.leader.allocator.role_tree import PAST_USAGE_SCALE
 from trimast.master.leader.allocator.shares import dominant_share
 from trimast.master.leader.scheduler.memory.need_tree import END, IsMet, Key, Node
@@ -58,8 +60,7 @@ class _LaneId(NamedTuple):
     section: Section
 
 
-@dataclass(slots=True, eq=False, kw_only=True)
-class JobClass(Node):
+class JobClass(Node, eq=False, kw_only=True):
     """Jobs of one user with the same profile. If the first cannot start, none can.
 
     Attributes:
@@ -70,7 +71,7 @@ class JobClass(Node):
     lane_id: _LaneId
     profile: Profile
     rank: int = 0
-    members: list[tuple[int, JobName]] = field(default_factory=list)
+    members: list[tuple[int, JobName]] = msgspec.field(default_factory=list)
 
     @property
     def head(self) -> JobName:
@@ -78,8 +79,7 @@ class JobClass(Node):
         return name
 
 
-@dataclass(slots=True, eq=False, kw_only=True)
-class Bookmark(JobClass):
+class Bookmark(JobClass, eq=False, kw_only=True):
     """Stands for the unread jobs of a band. It precedes them all, and needs no more than any."""
 
     band: Band

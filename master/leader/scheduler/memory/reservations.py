@@ -2,9 +2,10 @@
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import NamedTuple
+
+from msgspec import Struct, field
 
 from trimast.master.leader.scheduler.memory.outlooks import NEVER_MS, Exit, Outlooks
 from trimast.master.leader.scheduler.time_limits import longest_stay_ms
@@ -36,8 +37,7 @@ class Leaving(NamedTuple):
     total: Resources = NOTHING
 
 
-@dataclass(slots=True)
-class Reservation:
+class Reservation(Struct):
     """Room for some instances of a job, in its role's quota and optionally on agents.
 
     Attributes:
@@ -127,8 +127,7 @@ class Reservation:
         return needed if leaving is None else needed - needed.common(leaving.total)
 
 
-@dataclass(slots=True)
-class Reservations:
+class Reservations(Struct):
     """All reservations, oldest first.
 
     Invariants:

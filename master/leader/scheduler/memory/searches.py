@@ -1,6 +1,6 @@
 """Remembers which classes of each role cannot start, until something happens that may help them."""
 
-from dataclasses import dataclass, field
+from msgspec import Struct, field
 
 from trimast.master.leader.scheduler.memory.need_tree import TreeSearch
 from trimast.master.leader.scheduler.memory.needs import Need
@@ -10,8 +10,7 @@ QuotaLeft = dict[tuple[str, str], int]
 """The thousandths that a role may still use, by kind of quota and resource. Absent is unlimited."""
 
 
-@dataclass(slots=True)
-class Search:
+class Search(Struct):
     """The search for the first job of a role that can start.
 
     Attributes:
@@ -37,8 +36,7 @@ class Search:
     watched: list[Need] = field(default_factory=list)
 
 
-@dataclass(slots=True)
-class Searches:
+class Searches(Struct):
     """The searches of all roles, and the roles that sleep until a quota grows.
 
     Invariants:

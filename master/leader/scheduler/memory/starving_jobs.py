@@ -1,8 +1,9 @@
 """Orders the queued jobs by their claim to a reservation against starvation."""
 
 from bisect import bisect_left, insort
-from dataclasses import dataclass, field
 from typing import NamedTuple
+
+from msgspec import Struct, field
 
 from trimast.model.ids import JobName
 
@@ -23,8 +24,7 @@ class Claim(NamedTuple):
     role: str
 
 
-@dataclass(slots=True)
-class StarvingJobs:
+class StarvingJobs(Struct):
     """Finds the next job to starve, and the strongest claim of each role, without a walk.
 
     Invariants:

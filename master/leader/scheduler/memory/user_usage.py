@@ -1,8 +1,9 @@
 """Counts what the running and proposed instances of each user's jobs request."""
 
 from collections import Counter
-from dataclasses import dataclass, field
 from typing import NamedTuple
+
+from msgspec import Struct, field
 
 from trimast.master.registry.collections import add_to
 from trimast.model.ids import JobName
@@ -17,8 +18,7 @@ class JobUse(NamedTuple):
     time_limit_ms: int | None
 
 
-@dataclass(slots=True)
-class UserUsage:
+class UserUsage(Struct):
     """The usage of jobs by user, as `requeue` has last seen each job.
 
     A shared job counts for its submitter. Otherwise, sharing would double a user's limit.

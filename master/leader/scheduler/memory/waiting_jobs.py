@@ -2,8 +2,9 @@
 
 from bisect import bisect_left, insort
 from collections.abc import Iterable
-from dataclasses import dataclass, field
 from operator import itemgetter
+
+from msgspec import Struct, field
 
 from trimast.master.leader.jobs.memory.batches import take_batch
 from trimast.master.leader.scheduler.memory.queue import JobClass
@@ -14,8 +15,7 @@ from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import Dependency
 
 
-@dataclass(slots=True)
-class WaitingJobs:
+class WaitingJobs(Struct):
     """The waiting times of queued jobs, and the jobs that wait outside the queue.
 
     Invariants, which `requeue` restores after each change of a job:
@@ -96,8 +96,7 @@ class WaitingJobs:
         self.clear_retry(name)
 
 
-@dataclass(slots=True)
-class RequeueBacklog:
+class RequeueBacklog(Struct):
     """The jobs to examine in later batches, because one event may affect thousands.
 
     Invariants:

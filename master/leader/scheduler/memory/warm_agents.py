@@ -1,8 +1,9 @@
 """Remembers the agents that have built an environment, so that placement can prefer them."""
 
 from collections.abc import Container
-from dataclasses import dataclass, field
 from typing import Final
+
+from msgspec import Struct, field
 
 from trimast.model.ids import AgentId
 
@@ -10,8 +11,7 @@ ENVIRONMENTS_MAX: Final = 1_024
 AGENTS_MAX: Final = 256
 
 
-@dataclass(slots=True)
-class WarmAgents:
+class WarmAgents(Struct):
     """The agents on which each environment has recently run, by its owner and digest.
 
     This is only a hint: an agent may have evicted the environment, and a new leader knows none.

@@ -5,8 +5,9 @@ but never lets it advance too early.
 """
 
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import dataclass, field
 from typing import NamedTuple
+
+from msgspec import Struct, field
 
 from trimast.master.registry.jobs.records import JobRecord, RolloutProgress
 from trimast.model.ids import JobName, TaskId
@@ -19,8 +20,7 @@ class Wait(NamedTuple):
     expected_ms: int
 
 
-@dataclass(slots=True)
-class Rollout:
+class Rollout(Struct):
     """The rolling update or rolling restart of one service.
 
     Attributes:
@@ -48,8 +48,7 @@ class Rollout:
         self.wait = wait
 
 
-@dataclass(slots=True)
-class Rollouts:
+class Rollouts(Struct):
     """The services whose instances are being replaced.
 
     Invariants, which `track` restores after each change of a job:
@@ -134,8 +133,7 @@ class SurgePhase(NamedTuple):
     is_up: bool
 
 
-@dataclass(slots=True)
-class SurgeClocks:
+class SurgeClocks(Struct):
     """The time since which each new attempt of a surge has been in its phase.
 
     Invariants:

@@ -1,11 +1,11 @@
 """The recent measurements of services that scale with their CPU use."""
 
 from collections import deque
-from dataclasses import dataclass, field
+
+from msgspec import Struct, field
 
 
-@dataclass(slots=True)
-class ScalingHistory:
+class ScalingHistory(Struct):
     """What this leader has seen of a service that scales with its CPU use.
 
     Attributes:

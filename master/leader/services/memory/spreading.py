@@ -1,8 +1,9 @@
 """The searches and earlier moves of services that spread. A new leader starts without them."""
 
 from collections.abc import Iterator
-from dataclasses import dataclass, field
 from typing import Final, NamedTuple
+
+from msgspec import Struct, field
 
 from trimast.model.agent_link import LinkId
 from trimast.model.backoff import exponential_delay_ms
@@ -45,8 +46,7 @@ class Move(NamedTuple):
         )
 
 
-@dataclass(slots=True)
-class TargetSearch:
+class TargetSearch(Struct):
     """A search among the eligible agents, which takes several event loop iterations.
 
     Attributes:
@@ -59,8 +59,7 @@ class TargetSearch:
     obstacle: str = ""
 
 
-@dataclass(slots=True)
-class Spreading:
+class Spreading(Struct):
     """The state of one service with the strategy `spread`.
 
     Attributes:

@@ -1,8 +1,7 @@
 """Executors subscribe, disconnect, and subscribe again."""
 
-from dataclasses import replace
-
 import pytest
+from msgspec.structs import replace
 
 from tests.harness.agent.one_agent import (
     ADDRESS,

@@ -1,6 +1,5 @@
 """The arguments of `podman run`, and what is refused before it runs."""
 
-import dataclasses
 import os
 from pathlib import Path
 from typing import Any
@@ -117,7 +116,7 @@ def test_the_environment_is_in_a_file_unless_that_cannot_hold_it(tmp_path: Path)
 
 
 def test_with_cgroup_v2_the_container_is_below_the_cgroup_of_podman(tmp_path: Path) -> None:
-    found = words(tmp_path, place=dataclasses.replace(PLACE, group="", is_split=True))
+    found = words(tmp_path, place=replace(PLACE, group="", is_split=True))
     assert "--cgroups=split" in found
     assert not [word for word in found if word.startswith("--cgroup-parent")]
 

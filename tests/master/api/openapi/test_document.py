@@ -13,8 +13,7 @@ from trimast.master.api.openapi.document import OpenApiRoutes
 
 @cache
 def document() -> Any:
-    owners: Iterator[object] = map(object.__new__, find_route_owners())
-    return json.loads(json.dumps(OpenApiRoutes(owners).document))
+    return json.loads(json.dumps(OpenApiRoutes(find_route_owners()).document))
 
 
 def values_of(word: str, within: Any) -> Iterator[Any]:

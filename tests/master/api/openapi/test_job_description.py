@@ -9,12 +9,13 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from trimast.master.api.openapi.document import Schema
-from trimast.master.api.openapi.job_description import JOB_SCHEMAS
+from trimast.master.api.openapi.job_description import build_job_schemas
 from trimast.model.jobs.info import JobInfo
 from trimast.model.jobs.names import validate_job_name
 from trimast.model.jobs.parser import job_from_fields
 from trimast.model.units import duration_ms
 
+JOB_SCHEMAS: Final = build_job_schemas()
 TABLES: Final[Mapping[str, tuple[Schema, Mapping[str, Any]]]] = {
     "": (JOB_SCHEMAS["JobSpec"], {}),
     "health": (JOB_SCHEMAS["HealthSpec"], {"port": 80}),

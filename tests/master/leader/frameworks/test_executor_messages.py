@@ -1,7 +1,5 @@
 """Messages between frameworks and executors are forwarded or dropped."""
 
-import dataclasses
-
 import pytest
 from msgspec.structs import replace
 
@@ -77,7 +75,7 @@ def test_shutting_down_a_built_in_executor_kills_its_tasks(
     cluster.running_task(replace(a_task(), executor=executor))
     elsewhere = ExecutorShutdownRequested(STREAM, AgentId("a9"), ExecutorId(named))
     assert cluster.feed(elsewhere) == []
-    effects = cluster.feed(dataclasses.replace(elsewhere, agent_id=AGENT))
+    effects = cluster.feed(replace(elsewhere, agent_id=AGENT))
     assert orders_in(effects, KillTask) == [KillTask(FRAMEWORK, TASK, None)] * is_killed
 
 

@@ -1,10 +1,10 @@
 """Results of operations are repeated until acknowledged."""
 
-from dataclasses import replace
 from typing import Any
 
 import pytest
 from msgspec import structs
+from msgspec.structs import replace
 
 from tests.harness.leader.led_cluster import AGENT, FRAMEWORK, SETTINGS, STREAM
 from tests.harness.leader.operations import (

@@ -1,10 +1,9 @@
 """A lockout leaves a thief no credential, also if their commands are already on the way."""
 
 from collections.abc import Iterator
-from dataclasses import fields
 
 import pytest
-from msgspec.structs import replace
+from msgspec.structs import fields, replace
 
 from tests.harness.line_counter import count_lines
 from tests.harness.registry import access_commands as examples

@@ -1,6 +1,6 @@
 """All that a user owns is listed, and work without an owner is found."""
 
-from dataclasses import fields
+from inspect import get_annotations
 
 import pytest
 from msgspec.structs import replace
@@ -56,8 +56,8 @@ OF_THE_CLUSTER = """
 
 
 def test_each_part_of_the_registry_is_listed_or_known_to_need_no_listing() -> None:
-    parts = [*fields(RegistryState), *fields(JobsState), *fields(AccessState)]
-    names = {part.name for part in parts if not part.name.startswith("_")}
+    parts = map(get_annotations, (RegistryState, JobsState, AccessState))
+    names = {name for part in parts for name in part if not name.startswith("_")}
     classified = (LISTED + DETAILS_OF_LISTED + HISTORY + OF_THE_CLUSTER).split()
     assert names == set(classified), "if users own the new part, add it to `list_possessions`"
 

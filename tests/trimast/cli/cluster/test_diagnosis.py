@@ -4,6 +4,7 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
+from msgspec import structs
 
 from trimast.cli.cluster.diagnosis import Diagnosis, diagnose
 from trimast.cli.cluster.problem import NAMED_MAX
@@ -70,7 +71,7 @@ def reports(
 
 def with_master(name: str, **fields: Any) -> Diagnosis:
     found = reports()
-    return diagnose(found | {name: replace(found[name], **fields)}, SUMMARY, 0)
+    return diagnose(found | {name: structs.replace(found[name], **fields)}, SUMMARY, 0)
 
 
 @pytest.mark.parametrize(
@@ -97,7 +98,7 @@ def test_more_masters_than_the_templates_allow_are_a_problem(
         reason=WaitReason.STEADY,
         detail="",
     )
-    summary = replace(
+    summary = structs.replace(
         SUMMARY, autopilot=autopilot, spares_max=spares_max, unstarted_masters=unstarted
     )
     assert diagnose(reports(), summary, 0).healthy is not is_problem
@@ -122,10 +123,10 @@ def test_a_healthy_cluster_fits_on_one_screen() -> None:
 def with_spare(found: dict[str, MasterStatus], **fields: Any) -> Diagnosis:
     """Judge a cluster with the running spare m6, and the destroyed one m7."""
     listed = [MemberHealth("m6", "m6:5050", "m6:5052", "")]
-    found = {name: replace(report, spares=listed) for name, report in found.items()}
-    found["m6"] = replace(found["m2"], id="m6", is_voter=False, spares=[], **fields)
+    found = {name: structs.replace(report, spares=listed) for name, report in found.items()}
+    found["m6"] = structs.replace(found["m2"], id="m6", is_voter=False, spares=[], **fields)
     roster = [*IDS, "m6", "m7"]
-    return diagnose(found, replace(SUMMARY, master_identities=roster, roster=roster), 0)
+    return diagnose(found, structs.replace(SUMMARY, master_identities=roster, roster=roster), 0)
 
 
 def test_spares_are_no_problem_and_add_no_failure_tolerance() -> None:
@@ -156,11 +157,11 @@ def test_a_lost_spare_is_a_problem_unless_another_can_replace_a_voter() -> None:
             reason=WaitReason.STEADY,
             detail="",
         )
-        summary = replace(SUMMARY, autopilot=autopilot, spares_max=spares_max)
+        summary = structs.replace(SUMMARY, autopilot=autopilot, spares_max=spares_max)
         return [found.problem for found in diagnose(reports(), summary, 0).problems]
 
     former_voter = PilotedMaster("m6", False, MasterCondition.UNREACHABLE, "")
-    lost = replace(former_voter, id="m7", is_lost_spare=True)
+    lost = structs.replace(former_voter, id="m7", is_lost_spare=True)
     assert list_problems(former_voter, lost) == [
         "spare m7 is down, and no other spare can replace a voter that fails"
     ]
@@ -168,7 +169,9 @@ def test_a_lost_spare_is_a_problem_unless_another_can_replace_a_voter() -> None:
     assert not list_problems(lost, is_on=False)
     assert not list_problems(lost, spares_max=0)
     assert list_problems(lost, spares_max=1)
-    assert not list_problems(lost, replace(former_voter, condition=MasterCondition.CATCHING_UP))
+    assert not list_problems(
+        lost, structs.replace(former_voter, condition=MasterCondition.CATCHING_UP)
+    )
 
 
 @pytest.mark.parametrize("reason", WaitReason)
@@ -182,7 +185,7 @@ def test_each_reason_of_the_autopilot_is_shown(reason: WaitReason) -> None:
         reason=reason,
         detail="why",
     )
-    diagnosis = diagnose(reports(), replace(SUMMARY, autopilot=autopilot), 0)
+    diagnosis = diagnose(reports(), structs.replace(SUMMARY, autopilot=autopilot), 0)
     assert "Autopilot     on, size 5; why" in format_diagnosis(diagnosis, 0)
     assert diagnosis.healthy == (reason is not WaitReason.BACKOFF)
 
@@ -231,7 +234,7 @@ def test_a_master_that_only_this_machine_cannot_reach_still_counts() -> None:
 
 def test_a_master_that_was_removed_is_ignored() -> None:
     found = reports()
-    removed = replace(found["m1"], id="m0", term=9, configuration=1, version="0+old")
+    removed = structs.replace(found["m1"], id="m0", term=9, configuration=1, version="0+old")
     assert diagnose(found | {"m0": removed}, SUMMARY, 0).healthy
 
 
@@ -251,7 +254,9 @@ def test_the_masters_of_a_local_cluster_are_revived() -> None:
 def test_a_majority_of_emptied_disks_needs_a_recovery() -> None:
     found = reports(leader=None)
     for name in IDS[:3]:
-        found[name] = replace(found[name], is_voter=False, configuration=0, term=0, applied_index=0)
+        found[name] = structs.replace(
+            found[name], is_voter=False, configuration=0, term=0, applied_index=0
+        )
     [problem] = diagnose(found, None, 0).problems
     assert problem.problem.endswith("m1, m2, m3 lost their data")
     assert "run on m4: trimast recover" in problem.remedy
@@ -292,10 +297,10 @@ def test_problems_of_a_master(fields: dict[str, Any], tolerance: int, problem: s
 def test_problems_of_agents_and_jobs_name_a_command() -> None:
     missing = [MissingAgent(f"a{n}", "host", "unreachable") for n in range(9)]
     failing = [FailingJob("report", "ann", FailureKind.CRON, "failed", "report@1")]
-    summary = replace(
+    summary = structs.replace(
         SUMMARY,
-        agents=replace(AGENTS, states={"unreachable": 9}, missing=missing),
-        jobs=replace(JOBS, failing=failing, longest_waiting=WaitingJob("big", DAY_MS)),
+        agents=structs.replace(AGENTS, states={"unreachable": 9}, missing=missing),
+        jobs=structs.replace(JOBS, failing=failing, longest_waiting=WaitingJob("big", DAY_MS)),
     )
     remedies = [each.remedy for each in diagnose(reports(), summary, 0).problems]
     assert len(remedies) == 6
@@ -317,7 +322,9 @@ def test_a_cluster_is_not_healthy_while_its_work_is_unknown() -> None:
     ],
 )
 def test_problems_of_backups(fields: dict[str, Any], command: str) -> None:
-    [problem] = diagnose(reports(), replace(SUMMARY, backup=replace(BACKUP, **fields)), 0).problems
+    [problem] = diagnose(
+        reports(), structs.replace(SUMMARY, backup=structs.replace(BACKUP, **fields)), 0
+    ).problems
     assert problem.remedy.endswith(command)
 
 
@@ -329,10 +336,10 @@ def test_backlog_and_brake_have_a_remedy(
     backlog: int, problem: str, remedy: str, count: int
 ) -> None:
     missing = [MissingAgent("a1", "host", "disconnected")]
-    agents = replace(
+    agents = structs.replace(
         AGENTS, missing=missing, backlog=backlog, unresponsive=9, is_brake_engaged=True
     )
-    problems = diagnose(reports(), replace(SUMMARY, agents=agents), 0).problems
+    problems = diagnose(reports(), structs.replace(SUMMARY, agents=agents), 0).problems
     assert problem in problems[0].problem
     assert remedy in problems[0].remedy
     assert len(problems) == count
@@ -343,7 +350,7 @@ def test_an_agent_without_a_described_problem_is_named_with_its_state() -> None:
         MissingAgent("a1", "one", "stalled", "it hangs"),
         MissingAgent("a2", "two", "short_of_space"),
     ]
-    summary = replace(SUMMARY, agents=replace(AGENTS, missing=missing))
+    summary = structs.replace(SUMMARY, agents=structs.replace(AGENTS, missing=missing))
     assert [found.problem for found in diagnose(reports(), summary, 0).problems] == [
         "agent a1 (one) is stalled: it hangs",
         "agent a2 (two) is short_of_space",
@@ -352,8 +359,8 @@ def test_an_agent_without_a_described_problem_is_named_with_its_state() -> None:
 
 def test_the_users_who_fill_a_disk_are_named() -> None:
     use = UserDiskUse("mal", 90 << 20, 3, is_over_share=True)
-    agents = replace(AGENTS, over_disk_share={"a2": [use]})
-    problems = diagnose(reports(), replace(SUMMARY, agents=agents), 0).problems
+    agents = structs.replace(AGENTS, over_disk_share={"a2": [use]})
+    problems = diagnose(reports(), structs.replace(SUMMARY, agents=agents), 0).problems
     assert [found.problem for found in problems] == [
         "users exceed their share of the disk of agent a2: mal has 90.0 MiB in 3 files",
     ]
@@ -361,41 +368,43 @@ def test_the_users_who_fill_a_disk_are_named() -> None:
 
 def test_an_unknown_condition_is_shown_and_counted_as_the_leader_describes_it() -> None:
     missing = [MissingAgent("a1", "one", "hot", problem="too hot: 99 C", remedy="cool it")]
-    agents = replace(AGENTS, missing=missing, states={"hot": 4, "active": 1})
-    named, total = diagnose(reports(), replace(SUMMARY, agents=agents), 0).problems
+    agents = structs.replace(AGENTS, missing=missing, states={"hot": 4, "active": 1})
+    named, total = diagnose(reports(), structs.replace(SUMMARY, agents=agents), 0).problems
     assert (named.problem, named.remedy) == ("agent a1 (one) is too hot: 99 C", "cool it")
     assert total.problem == "4 agents in total accept no tasks"
 
 
 def test_an_agent_with_untrusted_claims_is_a_problem() -> None:
-    agents = replace(AGENTS, distrusted={"S7": "hostname b"})
-    [problem] = diagnose(reports(), replace(SUMMARY, agents=agents), 0).problems
+    agents = structs.replace(AGENTS, distrusted={"S7": "hostname b"})
+    [problem] = diagnose(reports(), structs.replace(SUMMARY, agents=agents), 0).problems
     assert problem.problem == "agent S7 has claims that the masters do not trust: hostname b"
     assert "trimast agent trust S7" in problem.remedy
 
 
 def test_a_machine_with_the_keys_of_a_master_must_be_a_member() -> None:
-    [found] = diagnose(reports(), replace(SUMMARY, master_identities=[*IDS, "m6"]), 0).problems
+    [found] = diagnose(
+        reports(), structs.replace(SUMMARY, master_identities=[*IDS, "m6"]), 0
+    ).problems
     assert "trimast revoke master m6" in found.remedy
     assert found.remedy.endswith("if you do not know that machine: trimast lockout m6")
 
 
 def test_a_refused_copy_is_named_with_both_addresses() -> None:
-    agents = replace(AGENTS, copies=[CopiedAgent("a1", "original:5051", "clone:5051")])
-    [found] = diagnose(reports(), replace(SUMMARY, agents=agents), 0).problems
+    agents = structs.replace(AGENTS, copies=[CopiedAgent("a1", "original:5051", "clone:5051")])
+    [found] = diagnose(reports(), structs.replace(SUMMARY, agents=agents), 0).problems
     assert "a1 at original:5051 has a copy at clone:5051" in found.problem
     assert found.remedy == "on the copy: trimast join"
 
 
 def test_the_former_agent_of_a_reinstalled_machine_is_to_be_removed() -> None:
     missing = [MissingAgent("a1", "host", "unreachable")]
-    agents = replace(AGENTS, missing=missing, successors={"a1": "a2"})
-    [found] = diagnose(reports(), replace(SUMMARY, agents=agents), 0).problems
+    agents = structs.replace(AGENTS, missing=missing, successors={"a1": "a2"})
+    [found] = diagnose(reports(), structs.replace(SUMMARY, agents=agents), 0).problems
     assert found.remedy.endswith("trimast agent remove a1")
 
 
 def test_jobs_whose_files_have_too_few_copies_are_named() -> None:
-    summary = replace(SUMMARY, underreplicated_jobs={"rare": 1, "lost": 0})
+    summary = structs.replace(SUMMARY, underreplicated_jobs={"rare": 1, "lost": 0})
     assert [found.problem for found in diagnose(reports(), summary, 0).problems] == [
         "a file of job lost is on no master that responds",
         "a file of job rare is on only 1 master",
@@ -404,14 +413,14 @@ def test_jobs_whose_files_have_too_few_copies_are_named() -> None:
 
 def test_a_few_jobs_with_lost_results_are_named_and_all_are_counted() -> None:
     lost = {f"job{number}": 2 for number in range(27)}
-    problems = diagnose(reports(), replace(SUMMARY, lost_results=lost), 0).problems
+    problems = diagnose(reports(), structs.replace(SUMMARY, lost_results=lost), 0).problems
     assert problems[0].remedy.startswith("trimast job retry --lost job0;")
     assert problems[-1].problem == "27 jobs in total have lost results"
     assert len(problems) == NAMED_MAX + 1
 
 
 def test_a_backup_in_a_store_needs_no_note() -> None:
-    summary = replace(SUMMARY, backup=replace(BACKUP, path="s3://b/prod.backup"))
+    summary = structs.replace(SUMMARY, backup=structs.replace(BACKUP, path="s3://b/prod.backup"))
     lines = list(format_diagnosis(diagnose(reports(), summary, 0), 0))
     assert lines[-3] == "Last backup   60s ago, s3://b/prod.backup"
 
