@@ -4,12 +4,21 @@
 
 * aiohttp loads the system's CA certificates when it is imported: 2 MiB and 0.1 s. Code that
   connects to public servers, such as the fetcher, loads them itself.
+
+Imports create many objects and little garbage, so this module also delays the next garbage
+collection until they are over. Each server then sets its own threshold.
 """
 
+import gc
 import os
 import sys
 from types import ModuleType
-from typing import cast
+from typing import Final, cast
+
+IMPORTED_OBJECTS_MAX: Final = 500_000
+"""About three times the objects that the imports of a master create."""
+
+gc.set_threshold(IMPORTED_OBJECTS_MAX)
 
 # gRPC writes a line in its own format for each failed connection. Set the variable to see them.
 os.environ.setdefault("GRPC_VERBOSITY", "NONE")

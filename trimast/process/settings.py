@@ -7,6 +7,7 @@ import tomllib
 import types
 import typing
 from collections.abc import Callable, Mapping
+from functools import cache
 from itertools import pairwise
 from pathlib import Path
 from typing import Any, Final, NoReturn, TypeVar
@@ -77,9 +78,8 @@ def settings_command(
         name: The name of the process: "master" or "agent".
     """
     hints = typing.get_type_hints(config_type)
-    helps = describe_fields(config_type)
     options: list[click.Parameter] = [
-        _option(field, hints[field.name], helps.get(field.name, ""))
+        _option(field, hints[field.name], config_type)
         for field in dataclasses.fields(config_type)  # type: ignore[arg-type]
     ]
     config_file = click.Option(
@@ -110,7 +110,17 @@ def settings_command(
     )
 
 
-def _option(field: "dataclasses.Field[Any]", hint: Any, about: str) -> click.Option:
+class _SettingOption(click.Option):
+    """An option whose help text is read from the source only when it is shown."""
+
+    config_type: type
+
+    def get_help_record(self, ctx: click.Context) -> tuple[str, str] | None:
+        self.help = describe_fields(self.config_type).get(str(self.name), "")
+        return super().get_help_record(ctx)
+
+
+def _option(field: "dataclasses.Field[Any]", hint: Any, config_type: type) -> click.Option:
     flag = "--" + field.name.replace("_", "-")
     default = field.default
     if field.default_factory is not dataclasses.MISSING:
@@ -122,16 +132,17 @@ def _option(field: "dataclasses.Field[Any]", hint: Any, about: str) -> click.Opt
         given["default"] = default
     if hint is bool:
         flag = f"{flag}/--no-{flag[2:]}"
-    return click.Option(
+    option = _SettingOption(
         [flag, field.name],
         type=_click_type(hint),
         required=is_required,
         show_default=not is_required and default not in (None, "", ()),
         envvar=ENVIRONMENT_PREFIX + field.name.upper(),
         show_envvar=True,
-        help=about,
         **given,
     )
+    option.config_type = config_type
+    return option
 
 
 def _click_type(hint: Any) -> Any:
@@ -209,6 +220,7 @@ def _is_string_list(value: Any) -> bool:
     )
 
 
+@cache
 def describe_fields(config_type: type[Any]) -> dict[str, str]:
     """Return the docstrings below the fields of a dataclass, which Python does not store."""
     [definition] = ast.parse(inspect.getsource(config_type)).body

@@ -9,8 +9,6 @@ import socket
 import struct
 from typing import Final
 
-import psutil
-
 _SIOCSIFHWADDR: Final = 0x8924
 _SIOCGIFHWADDR: Final = 0x8927
 _IFREQ: Final = struct.Struct("16s24x")
@@ -25,6 +23,8 @@ class Gateways:
 
     def pin(self, gateway: str) -> None:
         """Fix the MAC address of the interface with this IP address, if any. Raises OSError."""
+        import psutil  # Most agents never need it.
+
         for name, addresses in psutil.net_if_addrs().items():
             if all(found.address != gateway for found in addresses):
                 continue

@@ -1,14 +1,13 @@
 """Converts values to protobuf messages whose fields have the same names, and back.
 
-The functions are generated once for each pair of types, as in `dataclasses`, and are as fast as
-handwritten ones. A field that exists on only one side is an error at import time.
+Each function is generated on its first use, and is as fast as a handwritten one. A field that
+exists on only one side is an error then, so a test generates all functions.
 """
 
 import types
-from collections.abc import Callable, Iterable, Mapping
-from dataclasses import MISSING, dataclass, fields, is_dataclass
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from enum import Enum
-from functools import cache
+from functools import cache, cached_property
 from textwrap import indent
 from typing import Any, Final, Generic, TypeVar, Union, cast, get_args, get_origin, get_type_hints
 
@@ -17,12 +16,11 @@ from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 from msgspec import NODEFAULT, Struct, structs
 
-ValueT = TypeVar("ValueT")
+ValueT = TypeVar("ValueT", bound=Struct)
 MessageT = TypeVar("MessageT", bound=Message)
 
 
-@dataclass(frozen=True, slots=True)
-class Converter:
+class Converter(Struct, frozen=True):
     """Custom conversion functions, for a type whose message has other names or needs validation.
 
     Attributes:
@@ -49,8 +47,6 @@ class MessageMap(Generic[ValueT, MessageT]):
 
     Attributes:
         value_type: The type of the values.
-        fill: Writes a value into an empty message.
-        read: Builds a value from a message. Raises ValueError or KeyError.
     """
 
     def __init__(
@@ -64,39 +60,66 @@ class MessageMap(Generic[ValueT, MessageT]):
         self.value_type: Final = value_type
         self._message_type: Final = message_type
         self._converters: Final = converters
+        self._exclude: Final = frozenset(exclude)
         self._names: dict[str, Any] = {"Value": value_type}
-        hints = get_type_hints(value_type)
-        sent: dict[str, Any] = dict(message_type.DESCRIPTOR.fields_by_name.items())
-        for name in exclude:
-            sent.pop(name, None)
-        statements = ["pass"]
-        arguments = []
-        parameters = ["message"]
-        for field in _fields_of(value_type):
-            if field.name in exclude:
-                if field.default in (MISSING, NODEFAULT):
-                    parameters.append(field.name)
-                    arguments.append(f"{field.name}={field.name}")
-                continue
-            target = sent.pop(field.name, None)
-            if target is None:
-                raise TypeError(f"{message_type.__name__} lacks {value_type.__name__}.{field.name}")
-            kind = field.name if field.name in converters else hints[field.name]
-            statements.append(self._write_source(kind, f"value.{field.name}", target))
+
+    @cached_property
+    def fill(self) -> Callable[[MessageT, ValueT], None]:
+        """The function that writes a value into an empty message."""
+        statements = [
+            self._write_source(kind, f"value.{field.name}", target)
+            for field, kind, target in self._match_fields()
+        ]
+        return self._define("fill", ["message", "value"], "\n".join(statements) or "pass")
+
+    @cached_property
+    def read(self) -> Callable[..., ValueT]:
+        """The function that builds a value from a message. It raises ValueError or KeyError."""
+        required = [
+            field.name
+            for field in self._fields
+            if field.name in self._exclude and field.default is NODEFAULT
+        ]
+        arguments = [f"{name}={name}" for name in required]
+        for field, kind, target in self._match_fields():
             arguments.append(f"{field.name}={self._read_source(kind, field, target)}")
-        if sent:
-            raise TypeError(f"{value_type.__name__} lacks {', '.join(sent)}")
-        source = "def fill(message, value):\n" + indent("\n".join(statements), "    ") + "\n"
-        source += f"def read({', '.join(parameters)}):\n"
-        source += f"    return Value({', '.join(arguments)})\n"
-        exec(source, self._names)
-        self.fill: Final[Callable[[MessageT, ValueT], None]] = self._names["fill"]
-        self.read: Final[Callable[..., ValueT]] = self._names["read"]
+        return self._define("read", ["message", *required], f"return Value({', '.join(arguments)})")
 
     def write(self, value: ValueT) -> MessageT:
         message = self._message_type()
         self.fill(message, value)
         return message
+
+    @cached_property
+    def _fields(self) -> tuple[structs.FieldInfo, ...]:
+        return structs.fields(self.value_type)
+
+    @cached_property
+    def _hints(self) -> dict[str, Any]:
+        return get_type_hints(self.value_type)  # Unlike `_fields`, this strips `Annotated`.
+
+    def _match_fields(self) -> Iterator[tuple[Any, Any, FieldDescriptor]]:
+        """Yield each field of the value, its type or converter's name, and its message field.
+
+        Raises:
+            TypeError: Only one side has a field.
+        """
+        value_name = self.value_type.__name__
+        sent: dict[str, Any] = dict(self._message_type.DESCRIPTOR.fields_by_name.items())
+        for field in self._fields:
+            if field.name in self._exclude:
+                continue
+            if field.name not in sent:
+                raise TypeError(f"{self._message_type.__name__} lacks {value_name}.{field.name}")
+            kind = field.name if field.name in self._converters else self._hints[field.name]
+            yield field, kind, sent.pop(field.name)
+        if missing := [name for name in sent if name not in self._exclude]:
+            raise TypeError(f"{value_name} lacks {', '.join(missing)}")
+
+    def _define(self, name: str, parameters: list[str], body: str) -> Callable[..., Any]:
+        exec(f"def {name}({', '.join(parameters)}):\n{indent(body, '    ')}\n", self._names)
+        function: Callable[..., Any] = self._names[name]
+        return function
 
     def _named(self, what: Any) -> str:
         """Return a name by which the generated source can refer to a function or mapping."""
@@ -157,7 +180,7 @@ class MessageMap(Generic[ValueT, MessageT]):
             return f"tuple(map({read_item}, {field}))"
         read = self._reader(kind, target)
         value = field if read is None else f"{read}({field})"
-        has_default = value_field.default not in (MISSING, NODEFAULT) and value_field.default
+        has_default = value_field.default is not NODEFAULT and value_field.default
         if target.message_type is not None and has_default:
             return f"{value} if {is_set} else {self._named(value_field.default)}"
         return value
@@ -178,7 +201,7 @@ class MessageMap(Generic[ValueT, MessageT]):
         known = self._converters.get(kind)
         if isinstance(known, MessageMap):
             return known
-        if known is not None or not (is_dataclass(kind) or _is_struct(kind)):
+        if known is not None or not _is_struct(kind):
             return None
         assert target.message_type is not None
         message_type = GetMessageClass(target.message_type)
@@ -187,12 +210,6 @@ class MessageMap(Generic[ValueT, MessageT]):
 
 def _is_struct(kind: Any) -> bool:
     return isinstance(kind, type) and issubclass(kind, Struct)
-
-
-def _fields_of(kind: Any) -> tuple[Any, ...]:
-    if _is_struct(kind):
-        return structs.fields(kind)
-    return fields(kind)
 
 
 def _optional(kind: Any) -> Any:

@@ -1,7 +1,10 @@
 """Values become messages with the same fields, and what one side lacks is an error at once."""
 
+from importlib import import_module
+
 import pytest
 
+from tests.harness.sources import name_of, sources
 from trimast.model.access import Grant, Level
 from trimast.model.agent_link import KillTask
 from trimast.model.ids import FrameworkId, TaskId
@@ -54,6 +57,22 @@ def test_both_sides_have_the_same_fields() -> None:
         name: str
 
     with pytest.raises(TypeError, match=r"IdentityRecord lacks Granted\.client"):
-        MessageMap(Granted, access_pb2.IdentityRecord)
+        MessageMap(Granted, access_pb2.IdentityRecord).write(Granted("", None))
     with pytest.raises(TypeError, match="Name lacks kind"):
-        MessageMap(Name, access_pb2.IdentityRecord)
+        MessageMap(Name, access_pb2.IdentityRecord).read(access_pb2.IdentityRecord())
+
+
+def test_the_functions_of_every_map_of_the_product_can_be_generated() -> None:
+    """They are generated on first use, so a process starts even if a field is missing."""
+    maps = []
+    for path in sources():
+        if "MessageMap(" not in path.read_text(encoding="utf-8"):
+            continue
+        name = name_of(path).removesuffix(".py").removeprefix("trimast/").replace("/", ".")
+        for member in vars(import_module(f"trimast.{name}")).values():
+            candidates = member.values() if isinstance(member, dict) else [member]
+            maps += [found for found in candidates if isinstance(found, MessageMap)]
+    assert len(maps) > 40
+    for message_map in maps:
+        assert callable(message_map.fill)
+        assert callable(message_map.read)
