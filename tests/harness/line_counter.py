@@ -1,4 +1,4 @@
-"""Measures work in executed lines of Python, which do not depend on the speed of the machine.
+"""Measures work in lines or calls of Python, which do not depend on the speed of the machine.
 
 Each pass through a loop or a comprehension counts. Work in C does not, such as copying a dict or
 matching a regular expression, and neither does work in other threads.
@@ -6,6 +6,7 @@ matching a regular expression, and neither does work in other threads.
 
 import gc
 import sys
+from collections import Counter
 from collections.abc import Callable
 from types import FrameType
 from typing import Any, TypeVar
@@ -46,3 +47,26 @@ def count_lines(
         if was_collecting:
             gc.enable()
     return result, lines
+
+
+def count_calls(function: Callable[[], object]) -> Counter[str]:
+    """Call the function, and return how often each function of the product has been entered.
+
+    Libraries do not count, so that their upgrades change nothing. A generator counts each time
+    that it is resumed.
+    """
+    calls: Counter[str] = Counter()
+
+    def profile(frame: FrameType, event: str, _argument: object) -> None:
+        module = frame.f_globals.get("__name__", "")
+        if event == "call" and module.startswith("trimast."):
+            calls[f"{module}.{frame.f_code.co_qualname}"] += 1
+
+    previous_profile = sys.getprofile()
+    gc.collect()  # Otherwise, the finalizers of unrelated objects could run meanwhile.
+    sys.setprofile(profile)
+    try:
+        function()
+    finally:
+        sys.setprofile(previous_profile)
+    return calls

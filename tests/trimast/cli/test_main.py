@@ -14,6 +14,7 @@ import pytest
 from tests.harness.clients.command import ROOT, CommandResult, invoke, trimast
 from tests.harness.clients.fake_jobs import a_job, an_instance, details
 from tests.harness.clients.fake_master import FakeMaster, run
+from tests.harness.import_budgets import check_import_budget
 from trimast.local.cluster_file import plan_cluster, save
 
 
@@ -21,18 +22,15 @@ def run_command(*arguments: str, **variables: str) -> CommandResult:
     return asyncio.run(invoke(*arguments, **variables))
 
 
-def test_help_needs_neither_grpc_nor_rich() -> None:
-    script = (
-        "import sys\n"
-        "from trimast.cli.__main__ import cli\n"
-        "cli.main(['--help'], standalone_mode=False)\n"
-        "assert not {'grpc', 'google.protobuf', 'rich', 'asyncio'} & set(sys.modules)\n"
-    )
-    done = subprocess.run(
-        [sys.executable, "-c", script], cwd=ROOT, capture_output=True, text=True, check=False
-    )
-    assert done.returncode == 0, done.stderr
-    assert "kill-leader" in done.stdout
+RUN_COMMAND = (
+    "import sys\n"
+    "from trimast.cli.__main__ import cli\n"
+    "sys.exit(cli.main(sys.argv[1:], standalone_mode=False))\n"
+)
+
+
+def test_help_imports_little() -> None:
+    assert not check_import_budget("--help", RUN_COMMAND, "--help") & HEAVY
 
 
 HEAVY = {
@@ -82,37 +80,18 @@ class _Master(BaseHTTPRequestHandler):
     "command", ["jobs", "submit -- true", "run -- true", "job wait web", "cancel web"]
 )
 def test_short_commands_import_little(command: str, tmp_path: Path) -> None:
-    script = (
-        "import sys\n"
-        "from trimast.cli.__main__ import cli\n"
-        "import trimast.auth.client_context\n"  # With certificates as well.
-        "from contextlib import suppress\n"
-        "with suppress(SystemExit): assert not cli.main(sys.argv[2:], standalone_mode=False)\n"
-        "sys.exit(' '.join(set(sys.argv[1].split()) & set(sys.modules)))\n"
-    )
+    program = f"import trimast.auth.client_context\n{RUN_COMMAND}"  # With certificates as well.
     with ThreadingHTTPServer(("127.0.0.1", 0), _Master) as server:
         cluster = plan_cluster(tmp_path, [server.server_port, 1, 2, 3], 1, 1, "")
         save(cluster)
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
         name, _, more = command.partition(" -- ")
-        done = subprocess.run(
-            [
-                sys.executable,
-                "-c",
-                script,
-                " ".join(HEAVY),
-                *name.split(),
-                "--dir",
-                str(tmp_path),
-                *more.split(),
-            ],
-            cwd=ROOT,
-            capture_output=True,
-            text=True,
-            check=False,
-        )
-        server.shutdown()
-    assert done.stderr.strip() in ("", "web is being cancelled")
+        arguments = [*name.split(), "--dir", str(tmp_path), *more.split()]
+        try:
+            loaded = check_import_budget(name.removesuffix(" web"), program, *arguments)
+        finally:
+            server.shutdown()
+    assert not loaded & HEAVY
 
 
 @pytest.mark.parametrize("group", [[], ["tls"]], ids=["trimast", "trimast tls"])

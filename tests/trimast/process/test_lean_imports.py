@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.import_budgets import check_import_budget
 from trimast.auth.authority import Authority
 
 
@@ -19,12 +20,20 @@ def printed_by(program: str, **variables: str) -> str:
 
 
 @pytest.mark.parametrize("process", ["agent", "master"])
-def test_servers_do_not_import_rich(process: str) -> None:
+def test_servers_import_little(process: str) -> None:
+    loaded = check_import_budget(process, f"import trimast.{process}.__main__")
+    assert not loaded & {"cryptography", "psutil", "rich.console"}
+
+
+@pytest.mark.parametrize("process", ["agent", "master"])
+def test_servers_collect_no_garbage_during_their_imports(process: str) -> None:
     program = (
-        f"import {process}.__main__, sys;"
-        "print([name for name in sys.modules if name.startswith('rich.')])"
+        "import gc, trimast.process.lean_imports\n"
+        "gc.callbacks.append(print)\n"
+        f"import trimast.{process}.__main__\n"
+        "gc.callbacks.clear()"
     )
-    assert printed_by(program) == "[]\n"
+    assert printed_by(program) == ""
 
 
 def test_certificate_authorities_are_loaded_only_on_demand(tmp_path: Path) -> None:
