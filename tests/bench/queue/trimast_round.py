@@ -28,7 +28,8 @@ from tests.bench.queue.workload import (
 from tests.harness.clients.url_opener import opener_for
 from trimast.net.client.http_peer import HttpPeer
 
-WATCHERS: Final = 500
+WATCHERS: Final = 250
+"""A user may have 300 open calls."""
 WATCHED_CHANGES: Final = 7
 CHANGE_INTERVAL_S: Final = 0.3
 HOLD_REASON: Final = "held by the benchmark"

@@ -31,7 +31,7 @@ class Figure(StrEnum):
     START_CPU = "leader's CPU per start, ms"
     TOTAL_CPU = "CPU of all daemons and the task per start, ms"
     FAILOVER = "kill -9 until 20 more starts, ms"
-    BLOCKING_QUERY = "one of 500 blocking queries, ms"
+    BLOCKING_QUERY = "one of 250 blocking queries, ms"
     SCRAPE = "scrape, ms"
     STATUS = "status command, ms"
     LISTING = "complete listing, ms"
