@@ -136,7 +136,6 @@ OPENS_WITH_A_QUESTION = re.compile(
 SAYS_NOT_WHAT_IT_IS = re.compile(r'"{3}\s*(Args|Attributes):')
 
 MAY_HAVE_DATACLASSES = (
-    "agent/launcher/",
     # The public interface of Python, and commands, which start faster without msgspec.
     *(f"trimast/{name}/" for name in ("cli", "framework", "jobs", "local", "output", "plugins")),
     *("trimast/auth/known_clusters.py", "trimast/stores/"),

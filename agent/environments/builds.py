@@ -6,7 +6,6 @@ tools instead.
 """
 
 import asyncio
-import dataclasses
 import os
 import shutil
 import signal
@@ -424,7 +423,7 @@ class Builder:
             stdout=str(workspace.log),
             stderr=str(workspace.log),
             user=task.user,
-            restrictions=dataclasses.replace(task.restrictions, rlimits=(), namespaces=namespaces),
+            restrictions=replace(task.restrictions, rlimits=(), namespaces=namespaces),
             cgroup=cgroup_name(launch) if task.cgroup else "",
             bounds=plan_step_bounds(task.bounds, mem_bytes=self._rules.memory_mib * MIB),
             own_shm=task.own_shm,

@@ -18,9 +18,11 @@ import signal
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
 from stat import S_ISFIFO
 from typing import Any, Final, NoReturn
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from trimast.agent.launcher.fork import adopt_context, reset_oom_score, reset_signals
 from trimast.agent.launcher.launch import Launch, is_same_process
@@ -49,8 +51,7 @@ _TASK_PID: Final = "2"
 """The pid of a task in a pid namespace of its own: see `namespaces.py`."""
 
 
-@dataclass(frozen=True, slots=True)
-class ProcessContext:
+class ProcessContext(Struct, frozen=True):
     """The context in which a task runs.
 
     Attributes:
@@ -214,8 +215,7 @@ Failure = dict[str, Any]
 """The fields of an `ExecReport` that say why a process could not start."""
 
 
-@dataclass(slots=True)
-class ExecProcess:
+class ExecProcess(Struct):
     """A command that runs inside a task.
 
     Attributes:

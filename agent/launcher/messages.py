@@ -7,9 +7,10 @@ side ignores it. Any other change needs a new `VERSION`. `Hello` and the first t
 """
 
 import signal
-from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
+
+from msgspec import Struct
 
 from trimast.agent.launcher.bridge import Bridge
 from trimast.agent.launcher.cgroups.interface import PROCESS, Bounds, Usage
@@ -41,8 +42,7 @@ class LaunchPhase(StrEnum):
     """The launcher has no record of the launch."""
 
 
-@dataclass(frozen=True, slots=True)
-class Restrictions:
+class Restrictions(Struct, frozen=True):
     """The restrictions that are applied to a process before its program starts.
 
     Attributes:
@@ -60,8 +60,7 @@ class Restrictions:
 UNRESTRICTED: Final = Restrictions()
 
 
-@dataclass(frozen=True, slots=True)
-class Terminal:
+class Terminal(Struct, frozen=True):
     """The terminal of a task.
 
     Attributes:
@@ -74,8 +73,7 @@ class Terminal:
     columns: int = 0
 
 
-@dataclass(frozen=True, slots=True)
-class Streams:
+class Streams(Struct, frozen=True):
     """What a relay does with the standard streams of a task; see `relay.py`.
 
     Attributes:

@@ -7,9 +7,9 @@ for the main process are used, which include the descendants that it has waited 
 import contextlib
 import os
 import time
-from dataclasses import dataclass
 from typing import Final
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from trimast.agent.launcher.cgroups.interface import Groups
@@ -24,8 +24,7 @@ _RSS_ERROR_BYTES: Final = 2 * 1024 * 1024
 """The kernel counts the memory of a process only approximately."""
 
 
-@dataclass(slots=True)
-class _Counters:
+class _Counters(Struct):
     """The counters of a cgroup, which consecutive tasks may share.
 
     Attributes:

@@ -3,7 +3,8 @@
 import contextlib
 import os
 import signal
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 from trimast.agent.launcher.proc_stat import (
     GONE,
@@ -20,8 +21,7 @@ from trimast.agent.launcher.proc_stat import (
 from trimast.process.system_calls import pidfd_open, pidfd_send_signal
 
 
-@dataclass(frozen=True, slots=True)
-class ProcessFacts:
+class ProcessFacts(Struct, frozen=True):
     """The fields of /proc/PID/stat that the launcher uses.
 
     Attributes:

@@ -1,6 +1,5 @@
 """Restricts each task to its own GPUs. See docs/decisions/0042-the-kernel-closes-gpus.md."""
 
-import dataclasses
 import os
 from collections.abc import Collection, Iterable
 from pathlib import Path
@@ -51,7 +50,7 @@ class MachineGpus(Struct, frozen=True):
         )
         inside = visible_gpu_variables(gpus)
         if close and others and start.bounds is not None:
-            bounds = dataclasses.replace(start.bounds, closed_devices=others)
+            bounds = replace(start.bounds, closed_devices=others)
             return replace(start, bounds=bounds, environment=start.environment | inside)
         if gpus and self.is_amd:
             # HIP reads both variables, and applies CUDA's to the GPUs that ROCR's has selected.

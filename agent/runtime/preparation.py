@@ -1,6 +1,5 @@
 """Prepares a task's launch: creates its sandbox and builds the order for the launcher."""
 
-import dataclasses
 import os
 import pwd
 import resource
@@ -250,7 +249,7 @@ class LaunchPreparer:
             )
         bounds = bounds_of(order.task.resources, order.task.limits, self._isolation.rules)
         if order.options.survives_oom:
-            bounds = dataclasses.replace(bounds, survives_oom=True)
+            bounds = replace(bounds, survives_oom=True)
         launch = LaunchId(order.key, order.fence)
         start = StartTask(
             launch=launch,

@@ -2,8 +2,9 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
-from dataclasses import asdict, dataclass
 from typing import Final
+
+from msgspec.structs import asdict
 
 from trimast.agent.launcher.cgroups.interface import Usage
 from trimast.agent.launcher.messages import UsageReport
@@ -13,8 +14,7 @@ from trimast.process.shared_calls import SharedCalls
 RESPONSE_TIMEOUT_S: Final = 2.0
 
 
-@dataclass(frozen=True, slots=True)
-class TaskUsage(Usage):
+class TaskUsage(Usage, frozen=True):
     """The resource usage of a task.
 
     Attributes:

@@ -1,7 +1,8 @@
 """The interface to cgroups, which is the same for v1 and v2."""
 
-from dataclasses import dataclass
 from typing import Final, Protocol
+
+from msgspec import Struct
 
 CGROUP_1: Final = "cgroup1"
 CGROUP_2: Final = "cgroup2"
@@ -16,8 +17,7 @@ Device = tuple[int, int]
 """Major and minor number of a character device."""
 
 
-@dataclass(frozen=True, slots=True)
-class Bounds:
+class Bounds(Struct, frozen=True):
     """The limits of a cgroup. None means unlimited.
 
     Attributes:
@@ -40,14 +40,13 @@ class Bounds:
 
     def check(self) -> None:
         """Raise ValueError if a limit is negative."""
-        for name in self.__slots__:
+        for name in self.__struct_fields__:
             value = getattr(self, name)
             if isinstance(value, int) and value < 0:
                 raise ValueError(f"{name} must not be negative, but is {value}")
 
 
-@dataclass(frozen=True, slots=True)
-class Memory:
+class Memory(Struct, frozen=True):
     """The memory statistics of a cgroup, in bytes.
 
     Attributes:
@@ -59,8 +58,7 @@ class Memory:
     peak: int
 
 
-@dataclass(frozen=True, slots=True)
-class Usage:
+class Usage(Struct, frozen=True):
     """The resource usage of a cgroup.
 
     Attributes:

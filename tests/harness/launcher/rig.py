@@ -7,12 +7,11 @@ import socket
 import subprocess
 import time
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import asdict
 from glob import glob
 from pathlib import Path
 from typing import Any
 
-from msgspec.structs import fields
+from msgspec.structs import asdict, fields
 
 from trimast.agent.launcher import messages, trampoline
 from trimast.agent.launcher.cgroups.interface import PROCESS

@@ -4,10 +4,10 @@ import os
 import subprocess
 import sys
 from collections.abc import Iterator
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from tests.harness.launcher.cgroup_root import cgroup_root
 from tests.harness.launcher.fake_cgroup2 import FakeCgroup2
