@@ -20,6 +20,7 @@ import sys
 import tempfile
 import time
 import urllib.request
+import uuid
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass
 from pathlib import Path
@@ -36,6 +37,7 @@ from trimast.local.cluster_file import ClusterFile
 from trimast.local.lifecycle import bring_down, bring_up, cluster_in, kill_member
 from trimast.local.processes import ProcessIdentity, start_detached
 from trimast.master.recovery.registry_counts import count
+from trimast.master.registry.records import ClusterIdentity
 from trimast.master.registry.snapshot import capture
 from trimast.master.registry.state import RegistryState
 from trimast.master.registry.versions import COMMAND_VERSION
@@ -170,7 +172,9 @@ def write_crowded(
 
 def write_registry(path: Path, registry: RegistryState, cluster_id: str, *, index: int) -> None:
     """Write a backup of a registry, as of this log index."""
-    registry.rules_version = COMMAND_VERSION  # Otherwise, it would count as older than release 1.2.
+    # Without these two, masters and agents would take the cluster for older than release 1.2.
+    registry.rules_version = COMMAND_VERSION
+    registry.identity = ClusterIdentity(uuid.uuid4().hex)
     state = capture(registry)
     nobody = Configuration(1, {"m1": Member("disk", PeerAddress("127.0.0.1", 1))})
     header = BackupHeader(cluster_id, nobody, index, 1, 0, "m1", count(state).as_fields())
