@@ -23,7 +23,7 @@ from trimast.model.jobs.info import JOBS
 from trimast.process.fair_slots import FairSlots
 
 INTERVAL_MIN_S: Final = 0.02
-"""The time between two evaluations of one query, so that one response covers a burst of changes."""
+"""The pause of a query that was woken in vain, so that a busy cluster cannot keep it running."""
 SWEEP_S: Final = 1.0
 """Queries are also evaluated this often, since the leader's memory changes without the log."""
 SWEEP_STEP_MIN_S: Final = 0.002
@@ -95,9 +95,12 @@ class ChangeWatch:
         with self.subscribe([subject]) as changed:
             result = await evaluate()
             self._join_sweep(changed, subject)
+            was_woken = False
             while is_known(result) and loop.time() < deadline_s:
-                await asyncio.sleep(min(INTERVAL_MIN_S, deadline_s - loop.time()))
+                if was_woken:
+                    await asyncio.sleep(min(INTERVAL_MIN_S, deadline_s - loop.time()))
                 await wait_until(changed, deadline_s)
+                was_woken = True
                 await slot.acquire(user)
                 changed.clear()
                 began_s = process_time()

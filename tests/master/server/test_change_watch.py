@@ -120,6 +120,23 @@ def test_a_change_during_an_evaluation_is_not_missed() -> None:
     assert asyncio.run(changes.block(CLUSTER, evaluate, "old".__eq__, HOUR_S)) == "new"
 
 
+def test_only_a_query_that_was_woken_in_vain_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(change_watch, "INTERVAL_MIN_S", HOUR_S)
+    changes = ChangeWatch(RegistryState())
+    results = ["old", "new", "old", "old", "new"]
+
+    async def evaluate() -> str:
+        changes.wake_all()
+        return results.pop(0)
+
+    async def story() -> None:
+        assert await changes.block(CLUSTER, evaluate, "old".__eq__, HOUR_S) == "new"
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(changes.block(CLUSTER, evaluate, "old".__eq__, HOUR_S), 0.1)
+
+    asyncio.run(story())
+
+
 def test_changes_outside_the_log_reach_all_queries(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(change_watch, "SWEEP_S", 0.01)
     changes = ChangeWatch(RegistryState())
