@@ -19,6 +19,7 @@ from trimast.jobs.failure_causes import REMEDIES, FailureCause, classify_row
 from trimast.jobs.report import advise_retry, describe_failures, describe_time_left
 from trimast.model.strings import printable
 from trimast.net.client.responses import Calls, JobDetails, JobRow
+from trimast.output.agent_client import ConnectionPool
 
 EXPLAIN_AFTER_S: Final = 3.0
 """Time without a running instance after which the reason is printed."""
@@ -34,6 +35,7 @@ class JobWatch:
         cancels: Cancel the job if the wait is interrupted or stdout is closed.
         is_quiet: Print nothing but the reasons why tasks were stopped.
         task_input: What to send to the task of a single-instance job.
+        pool: See `TaskStreams`.
 
     Attributes:
         ended: The job and its instances, once the job has finished.
@@ -48,7 +50,9 @@ class JobWatch:
         cancels: bool = False,
         is_quiet: bool = False,
         task_input: TaskInput | None = None,
+        pool: ConnectionPool | None = None,
     ) -> None:
+        self._pool = pool
         self._masters = masters
         self._client = client
         self._name = name
@@ -166,7 +170,7 @@ class JobWatch:
             self._followed.add(current)
             agent = self._masters.agent_at(row["agent_http"], row.get("agent_key"))
             self._streams = TaskStreams(
-                agent, current, job["index"], shows_output=not self._is_quiet
+                agent, current, job["index"], shows_output=not self._is_quiet, pool=self._pool
             )
             if not has_ended:
                 self._streams.start(self._input)

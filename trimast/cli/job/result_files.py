@@ -8,7 +8,7 @@ from trimast.cli.connection import Masters
 from trimast.jobs.api import JobApi
 from trimast.jobs.environments.summary_text import NAMES_SHOWN
 from trimast.net.errors import ClusterError
-from trimast.output.agent_client import AgentClient
+from trimast.output.agent_client import AgentClient, ConnectionPool
 from trimast.output.errors import ReadError
 from trimast.output.protocol import STREAMS, Attempts, FileQuery
 
@@ -18,7 +18,9 @@ ENTRIES_MAX: Final = 200
 TIMEOUT_S: Final = 2.0
 
 
-def describe_result_files(masters: Masters, client: JobApi, name: str) -> str | None:
+def describe_result_files(
+    masters: Masters, client: JobApi, name: str, pool: ConnectionPool
+) -> str | None:
     """Return a line about the files that `trimast job fetch` would copy, if there are any.
 
     The outcome of the job is known by now, so a failure to list the files is not an error.
@@ -32,7 +34,7 @@ def describe_result_files(masters: Masters, client: JobApi, name: str) -> str | 
     paths = set[str]()
     for row in locations[:LOCATIONS_MAX]:
         peer = masters.agent_at(row["agent_http"], row.get("agent_key"))
-        agent = AgentClient(peer, timeout_s=TIMEOUT_S)
+        agent = AgentClient(peer, pool, timeout_s=TIMEOUT_S)
         attempts = Attempts(name, page["job"]["index"], row["numbers"], row["attempt"])
         listing = agent.read_files(attempts, FileQuery("*", is_listing=True))
         with suppress(ReadError), closing(listing):

@@ -4,7 +4,7 @@ import json
 import os
 import sys
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any, BinaryIO, Final
 
@@ -43,6 +43,7 @@ from trimast.model.jobs.arrays import parse_array
 from trimast.model.jobs.names import validate_job_name
 from trimast.model.strings import printable, printable_lines
 from trimast.net.client.responses import Submission
+from trimast.output.agent_client import ConnectionPool
 from trimast.slurm.request import Layout, Request, format_warning
 from trimast.slurm.terms import Untranslatable, read_keyword
 
@@ -239,8 +240,8 @@ def _note_shared_directory(job: JobRequest) -> None:
         )
 
 
-def _note_result_files(masters: Masters, client: JobApi, name: str) -> None:
-    if line := describe_result_files(masters, client, name):
+def _note_result_files(masters: Masters, client: JobApi, name: str, pool: ConnectionPool) -> None:
+    if line := describe_result_files(masters, client, name, pool):
         click.echo(f"trimast: {printable(line)}", err=True)
 
 
@@ -361,7 +362,8 @@ def run(
     if is_dry_run:
         print_dry_run(masters, job)
         return
-    with cli_errors(), interrupt_on_signals(), masters.jobs() as client:
+    pool = ConnectionPool()
+    with cli_errors(), interrupt_on_signals(), masters.jobs() as client, closing(pool):
         try:
             name = client.submit(job, print_summary)["name"]
         except KeyboardInterrupt:
@@ -369,7 +371,7 @@ def run(
                 client.cancel(job.verbatim["name"], "interrupted")
             raise
         watch = JobWatch(
-            masters, client, name, cancels=True, is_quiet=as_json, task_input=task_input
+            masters, client, name, cancels=True, is_quiet=as_json, task_input=task_input, pool=pool
         )
         exit_code = watch.wait()
         if as_json:
@@ -379,7 +381,7 @@ def run(
         if fetches and not (exit_code or job.runs_here):
             _fetch_files(client, name, job)
         elif not (as_json or job.runs_here):
-            _note_result_files(masters, client, name)
+            _note_result_files(masters, client, name, pool)
     click.get_current_context().exit(exit_code)
 
 

@@ -21,7 +21,7 @@ from trimast.output.protocol import Attempts, Launch
 from trimast.output.reader import Reader
 from trimast.output.tail import Tail
 
-FIRST_PAUSE_S: Final = 0.02
+FIRST_PAUSE_S: Final = 0.04
 LONGEST_PAUSE_S: Final = 0.25
 UNREACHABLE_AFTER_S: Final = 5.0
 
@@ -35,6 +35,7 @@ class TaskStreams:
 
     Args:
         job_index: Tells this job's task from one of an earlier job with the same name.
+        pool: Keeps the connections for later requests. The caller closes it.
 
     Attributes:
         connection_error: What to tell the user once the agent has been unreachable, or has refused,
@@ -42,13 +43,19 @@ class TaskStreams:
     """
 
     def __init__(
-        self, agent: HttpPeer, task_id: str, job_index: int, *, shows_output: bool
+        self,
+        agent: HttpPeer,
+        task_id: str,
+        job_index: int,
+        *,
+        shows_output: bool,
+        pool: ConnectionPool | None = None,
     ) -> None:
         self.task_id = task_id
         self.connection_error = ""
         self._launch = Launch(JOBS, task_id)
         self._pool = ConnectionPool()
-        self._agent = AgentClient(agent, self._pool)
+        self._agent = AgentClient(agent, pool or self._pool)
         name, number, attempt = task_id.rsplit(".", 2)
         attempts = Attempts(name, job_index, [int(number)], int(attempt))
         self._reader = Reader(agent=self._agent, agent_id=agent.address, attempts=attempts)
@@ -168,20 +175,20 @@ class TaskStreams:
 
     def _copy_once(self) -> bool:
         """Print the next chunk of each stream. Return whether there was one."""
-        if self._shows_output and not self._outputs:
-            self._find_output()
+        if not self._shows_output:
+            return False
+        outputs = self._outputs or {
+            1: Tail(self._reader, "stdout", holds=True),
+            2: Tail(self._reader, "stderr", holds=True),
+        }
         has_copied = False
-        for file, output in self._outputs.items():
-            if data := output.read():
+        for file, output in outputs.items():
+            data = output.read()
+            self._outputs = outputs  # Without a ReadError, the attempt has output.
+            if data:
                 _write_all(file, data)
                 has_copied = True
         return has_copied
-
-    def _find_output(self) -> None:
-        """Open both streams, or raise ReadError if the attempt has no output yet."""
-        stdout = Tail(self._reader, "stdout", holds=True)
-        stdout.written_bytes()
-        self._outputs = {1: stdout, 2: Tail(self._reader, "stderr", holds=True)}
 
 
 def _write_all(file: int, data: bytes) -> None:
