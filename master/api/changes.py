@@ -3,6 +3,8 @@
 The command of a request stores the outcome together with the effect. If there is no such command,
 a `RecordOutcome` stores it before the response is sent. A request without an id cannot be
 recognized again, so its response only needs the confirmation that any read needs.
+
+A batch has no outcome of its own. Each of its parts is a request, which its position identifies.
 """
 
 import asyncio
@@ -22,6 +24,7 @@ from trimast.master.api.errors import ApiError, NotLeader
 from trimast.master.leader.effects import RespondToOperator
 from trimast.master.leader.events import CommandRequested, LeaderEvent
 from trimast.master.registry.request_outcomes import DETAIL_CHARS_MAX, ClientRequest, RequestOutcome
+from trimast.master.registry.requests import validate_request
 from trimast.master.registry.state import RegistryState
 from trimast.master.server.leader_check import LeaderCheck
 from trimast.master.server.leadership import ActiveLeader
@@ -99,9 +102,18 @@ class KeyedLocks:
         finally:
             self._running.pop(key).set()
 
+    async def wait_for(self, key: Hashable) -> None:
+        """Wait until the request that holds a key now, if any, has released it."""
+        if key in self._running:
+            await self._running[key].wait()
+
 
 class Change(Struct):
-    """One attempt of a request, at one leader."""
+    """One attempt of a request, at one leader.
+
+    Attributes:
+        on_proposed: Called when a command gets its place in the order of the log.
+    """
 
     http_request: web.Request
     request: ClientRequest
@@ -110,6 +122,7 @@ class Change(Struct):
     leader: ActiveLeader
     leader_check: LeaderCheck
     operator_requests: OperatorRequests
+    on_proposed: Callable[[], object] = lambda: None
     _is_confirmed: bool = False
 
     @property
@@ -156,6 +169,45 @@ class Change(Struct):
                 await self._finish(RequestOutcome())
         return response
 
+    def check_batch(self) -> None:
+        """Raise ApiError if no part of this batch may be carried out."""
+        self.split_off(0)._check_fingerprint()
+        if refusal := validate_request(self.registry, self.request):
+            raise ApiError.from_refusal(refusal)
+
+    def split_off(self, position: int) -> "Change":
+        """Return the attempt of one part of this batch."""
+        key = blake2b(b"%b%d" % (self.request.key, position), digest_size=_KEY_BYTES).digest()
+        options = self.options
+        if self._is_remembered:  # A job takes a second submission with its id for a retry.
+            options = replace(options, request_id=key.hex())
+        request = replace(self.request, key=key)
+        return replace(self, request=request, options=options)
+
+    async def run_part(
+        self,
+        handle: Callable[[], Awaitable[ResponseT]],
+        replay: Callable[[RequestOutcome], Awaitable[ResponseT]],
+    ) -> ResponseT | ApiError:
+        """Like `run` for a part of a batch, but return a refusal.
+
+        Even a temporary refusal becomes final. The client reports it beside the other outcomes,
+        so no delayed attempt may succeed afterwards.
+        """
+        try:
+            return await self.run(handle, replay)
+        except NotLeader:
+            raise LeadershipLost from None  # Earlier parts may have taken effect.
+        except ApiError as error:
+            refusal = error
+        try:
+            await self._finish(_outcome_of(refusal))
+        except NotLeader:
+            raise LeadershipLost from None
+        except ApiError as error:
+            return ApiError(503, f"{error}; {UNKNOWN_EFFECT}", ErrorCode.OUTCOME_UNKNOWN)
+        return refusal
+
     async def submit(
         self, build_event: Callable[[int], LeaderEvent], *, is_last: bool
     ) -> RespondToOperator:
@@ -168,6 +220,7 @@ class Change(Struct):
             return event
 
         self._check_client()
+        self.on_proposed()
         response = await self.operator_requests.execute(self.leader, build)
         if response.index:
             self._is_confirmed = True

@@ -10,12 +10,13 @@ Positional parameters come from the path, keyword-only ones from the query, and 
 body. See docs/http-api.md for the conventions that all routes share.
 """
 
+import asyncio
 import inspect
 import json
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import EnumMeta
-from functools import cached_property
+from functools import cached_property, partial
 from hashlib import blake2b
 from typing import Annotated, Any, Final, Literal, TypeVar, get_args, get_origin, get_type_hints
 
@@ -55,17 +56,23 @@ from trimast.net.errors import (
 )
 from trimast.net.server.http_server import BODIES, BodyRefused, json_error
 from trimast.net.server.large_input import read_input
+from trimast.process.event_loop import Throttle
 from trimast.process.fair_slots import FairSlots
 
 BODY_BYTES_MAX: Final = 1024 * 1024
 SETTINGS_BYTES_MAX: Final = 64 * 1024
 """For bodies with resources that the event loop parses, which takes 0.6 s for each MiB."""
 WAIT_MAX_MS: Final = 60_000
+PARTS_IN_PROGRESS_MAX: Final = 64
+"""One commit wakes at most this many parts of a batch, in one event loop iteration."""
+PARTS_PER_GROUP: Final = 16
+"""Parts whose tasks are created together run in one iteration, and so share a log entry."""
 
 Count = Annotated[int, msgspec.Meta(ge=0, le=2**53)]
 """A non-negative integer that JSON and the log can both represent."""
 
 HandlerT = TypeVar("HandlerT", bound=Callable[..., Awaitable[Any]])
+ResponseT = TypeVar("ResponseT")
 Replay = Callable[[Any, "Call", RequestOutcome], Awaitable[Any]]
 
 _OPTION_HEADERS: Final = {
@@ -117,6 +124,7 @@ class Route(Struct, frozen=True, dict=True):
     body_type: str
     body_bytes_max: int
     is_repeatable: bool
+    is_batch: bool
     has_secret: bool
     replay: Replay | None
     handler: Callable[..., Awaitable[Any]]
@@ -178,6 +186,7 @@ def route(
     body_type: str = "",
     body_bytes_max: int = BODY_BYTES_MAX,
     is_repeatable: bool = False,
+    is_batch: bool = False,
     has_secret: bool = False,
     replay: Replay | None = None,
 ) -> Callable[[HandlerT], HandlerT]:
@@ -194,6 +203,7 @@ def route(
         body_type: The handler reads the body itself, which has this content type.
         body_bytes_max: A larger JSON body is refused.
         is_repeatable: A second effect is harmless at any later time, so no outcome is remembered.
+        is_batch: The handler makes its changes with `Call.run_parts`, and needs no `replay`.
         has_secret: Not even a digest of the body may be stored.
         replay: The method that builds the response to a change that has succeeded before. Every
             change needs one, unless its handler returns None.
@@ -213,12 +223,14 @@ def route(
             body_type=body_type,
             body_bytes_max=body_bytes_max,
             is_repeatable=is_repeatable,
+            is_batch=is_batch,
             has_secret=has_secret,
             replay=replay,
             handler=handler,
         )
         has_response = handler.__annotations__["return"] is not None
-        assert replay or not (declared.is_change and has_response), f"{path} needs `replay`"
+        needs_replay = declared.is_change and has_response and not is_batch
+        assert replay or not needs_replay, f"{path} needs `replay`"
         vars(handler)["route"] = declared
         return handler
 
@@ -309,6 +321,57 @@ class Call:
         if fence is None:
             fence = self.registry.epoch
         await self._change.claim(fence)
+
+    async def run_parts(
+        self,
+        handlers: Sequence[Callable[["Call"], Awaitable[ResponseT]]],
+        replay: Callable[["Call", RequestOutcome], Awaitable[ResponseT]],
+    ) -> list[ResponseT | ApiError]:
+        """Run each handler as a request of its own, and return their responses and refusals.
+
+        A handler begins once the previous one has proposed its command or has finished. So the log
+        has the commands in this order, and yet they share commits.
+        """
+        batch = self._change
+        assert batch is not None
+        batch.check_batch()
+        free_slots = asyncio.Semaphore(PARTS_IN_PROGRESS_MAX)
+        throttle = Throttle()
+        may_begin = [asyncio.Event() for _ in range(len(handlers) + 1)]
+        may_begin[0].set()
+        has_failed = False
+
+        async def run(position: int) -> ResponseT | ApiError:
+            nonlocal has_failed
+            change = batch.split_off(position)
+            change.on_proposed = may_begin[position + 1].set
+            part = replace(self, _change=change)
+            try:
+                await may_begin[position].wait()
+                await throttle.acquire()
+                if has_failed:  # The retry repeats an earlier part, on which this one may depend.
+                    raise LeadershipLost
+                return await change.run_part(
+                    partial(handlers[position], part), partial(replay, part)
+                )
+            except Exception:
+                has_failed = True
+                raise
+            finally:
+                may_begin[position + 1].set()
+                free_slots.release()
+
+        tasks = []
+        for position in range(len(handlers)):
+            await free_slots.acquire()
+            if position % PARTS_PER_GROUP == 0:
+                await may_begin[position].wait()
+            if has_failed:
+                break
+            tasks.append(asyncio.create_task(run(position)))
+        # No part is cancelled: the next attempt must find the outcome of each proposed command.
+        await asyncio.gather(*tasks, return_exceptions=True)
+        return [task.result() for task in tasks]
 
     async def audit(self, action: str) -> None:
         """Record an action that is not a command; see `OperatorRequests.record`."""
@@ -444,7 +507,9 @@ class Router:
         if declared.has_secret:
             data = b""
         identity = identify_request(request, options, data)
-        async with self._attempts.hold((identity.user, identity.key)):
+        # A batch counts as one open call, so those of one user run one after another.
+        key = b"" if declared.is_batch else identity.key
+        async with self._attempts.hold((identity.user, key)):
             leader = self._leader_check.leadership.leader
             if leader is None:
                 raise NotLeader
@@ -460,6 +525,8 @@ class Router:
             call = Call(
                 request, self._registry, leader.state, leader, self._requests, _change=change
             )
+            if declared.is_batch:
+                return await declared.handler(owner, call, **arguments)
 
             async def replay(outcome: RequestOutcome) -> Any:
                 if declared.replay is None:

@@ -89,6 +89,7 @@ def test_responses_have_the_described_form(ask: Ask) -> None:
     ask("GET", "/v1/jobs/described/instances/0", f"{job}/instances/{{number}}")
     ask("POST", "/v1/jobs/described/cancel", f"{job}/cancel")
     ask("POST", "/v1/job-states?wait_ms=30000", "/v1/job-states", {"names": ["described", "x"]})
+    assert ask("POST", "/v1/job-batches", body={"jobs": [JOB, {}]})["outcomes"][1]["refusal"]
     ask("POST", "/v1/jobs/described/forget", f"{job}/forget")
     assert "error" in ask("GET", "/v1/jobs/described", job)
     assert "count" in ask("POST", "/v1/jobs", body={**JOB, "count": 0})["error"]

@@ -1,7 +1,7 @@
 """Translates between the names that a caller uses and the keys of jobs."""
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from itertools import islice
 from typing import Final
 
@@ -48,6 +48,14 @@ def show_name(registry: RegistryState, key: str) -> str:
     if job is None:
         return name_of(key)
     return refer_to(registry, registry.owner_name(current_user()), job)
+
+
+def list_dependency_names(info: JobInfo) -> Iterator[str]:
+    """Yield the bare names of all jobs that the dependencies of a submitted job may mean."""
+    for dependency in info.policy.after:
+        name = name_of(dependency.job.rpartition("/")[2])
+        yield name
+        yield name.rpartition("_")[0]  # See `_find_by_array_index`.
 
 
 def bind_names(call: Call, info: JobInfo, key: JobName) -> JobInfo:

@@ -2,11 +2,13 @@
 
 from msgspec import Struct
 
+from trimast.master.api.errors import ApiError
 from trimast.master.api.jobs.names import show_name
 from trimast.master.api.router import Call
 from trimast.master.registry.request_outcomes import JobRevision, RequestOutcome
 from trimast.master.views.jobs.explanations import warnings_about
 from trimast.master.views.jobs.failure_groups import item_of
+from trimast.net.errors import ErrorCode, ErrorReason
 
 
 class Submission(Struct, frozen=True):
@@ -29,6 +31,42 @@ class Submission(Struct, frozen=True):
     is_changed: bool
     warnings: list[str]
     notes: tuple[str, ...] = ()
+
+
+class JobRefusal(Struct, frozen=True):
+    """Why a job of a batch was not accepted, as in an error response.
+
+    Attributes:
+        error: The problem and its remedy, for people.
+        code: The kind of error, for programs.
+        reason: A more specific cause, or null.
+    """
+
+    error: str
+    code: ErrorCode
+    reason: ErrorReason | None
+
+
+class BatchOutcome(Struct, frozen=True):
+    """The outcome of one job of a batch.
+
+    Attributes:
+        submission: The accepted job, or null.
+        refusal: Why the job was not accepted, or null.
+    """
+
+    submission: Submission | None
+    refusal: JobRefusal | None
+
+
+class BatchOutcomes(Struct, frozen=True):
+    """The response to a batch.
+
+    Attributes:
+        outcomes: One item for each job, in the same order.
+    """
+
+    outcomes: list[BatchOutcome]
 
 
 class JobActionResult(Struct, frozen=True):
@@ -57,6 +95,15 @@ def describe_submission(
         warnings=warnings_about(call.leader.state, job.name),
         notes=notes,
     )
+
+
+def describe_outcome(result: Submission | ApiError) -> BatchOutcome:
+    if isinstance(result, Submission):
+        return BatchOutcome(result, None)
+    # The message may quote input that JSON cannot encode.
+    message = str(result).encode(errors="backslashreplace").decode()
+    code = result.code or ErrorCode.for_status(result.status)
+    return BatchOutcome(None, JobRefusal(message, code, result.reason))
 
 
 async def replay_submission(_routes: object, call: Call, outcome: RequestOutcome) -> Submission:

@@ -1,6 +1,7 @@
 """The routes for jobs and their instances."""
 
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Annotated, Any, Literal
 
 import msgspec
@@ -17,16 +18,24 @@ from trimast.master.api.access.redaction import (
 from trimast.master.api.changes import KeyedLocks
 from trimast.master.api.errors import ApiError
 from trimast.master.api.jobs.listing import select_jobs
-from trimast.master.api.jobs.names import bind_names, find_job, look_up, show_name
+from trimast.master.api.jobs.names import (
+    bind_names,
+    find_job,
+    list_dependency_names,
+    look_up,
+    show_name,
+)
 from trimast.master.api.jobs.parser import keep_grace_of_1_0, keep_strategy_of_1_1, parse_job
 from trimast.master.api.jobs.responses import (
+    BatchOutcomes,
     JobActionResult,
     Submission,
+    describe_outcome,
     describe_submission,
     replay_action,
     replay_submission,
 )
-from trimast.master.api.jobs.stored_files import HoldFiles, require_files
+from trimast.master.api.jobs.stored_files import HoldFiles, require_files, share_holds
 from trimast.master.api.jobs.waiters import wait_for_jobs
 from trimast.master.api.pages import ITEMS_MAX, Listing, PageRequest
 from trimast.master.api.router import WAIT_MAX_MS, Body, Call, Count, route
@@ -65,7 +74,7 @@ from trimast.model.access import Verb, team_of
 from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.ids import JobName
 from trimast.model.jobs.info import JobInfo
-from trimast.model.jobs.names import KEY_MARK, NAME_CHARS_MAX, name_of
+from trimast.model.jobs.names import BATCH_JOBS_MAX, KEY_MARK, NAME_CHARS_MAX, name_of
 from trimast.model.jobs.notes import list_notes
 from trimast.model.jobs.patterns import validate_pattern
 from trimast.model.jobs.rules import find_defaults, validate_job_rules
@@ -81,6 +90,16 @@ log = structlog.get_logger()
 
 _Name = Annotated[str, msgspec.Meta(max_length=2 * NAME_CHARS_MAX)]
 _User = Annotated[str, msgspec.Meta(max_length=256)]
+
+
+class JobBatch(Body, frozen=True):
+    """Several jobs to submit.
+
+    Attributes:
+        jobs: Each is a body of `POST /v1/jobs`.
+    """
+
+    jobs: Annotated[list[msgspec.Raw], msgspec.Meta(max_length=BATCH_JOBS_MAX)]
 
 
 class JobActionRequest(Body, frozen=True):
@@ -209,7 +228,41 @@ class JobRoutes:
             owner: The user whose job this updates; by default, you. If a service of somebody
                 else has the name, the response is 409.
         """
+        return await self._submit(call, body, self._hold_files, check_index, owner)
+
+    @route("POST", "/v1/job-batches", Verb.RUN, is_batch=True)
+    async def submit_jobs(self, call: Call, body: JobBatch) -> BatchOutcomes:
+        """Submit several jobs in this order, each as `POST /v1/jobs` would.
+
+        The status is 200 even if jobs are refused. A job may depend on an earlier one.
+        """
+        if not call.registry.has_rules_of_2_0:  # An older leader could not answer a retry.
+            problem = "batches need release 2.0 on all masters; submit the jobs one by one"
+            raise ApiError(409, problem, reason=ErrorReason.MASTER_OUTDATED)
+        async with share_holds(self._hold_files) as hold_files:
+
+            async def submit(job: msgspec.Raw, part: Call) -> Submission:
+                try:
+                    description = str(job, "utf-8")
+                except UnicodeDecodeError as error:
+                    raise ApiError(400, f"the description is invalid: {error}") from None
+                return await self._submit(part, description, hold_files)
+
+            handlers = [partial(submit, job) for job in body.jobs]
+            results = await call.run_parts(handlers, partial(replay_submission, self))
+        return BatchOutcomes(list(map(describe_outcome, results)))
+
+    async def _submit(
+        self,
+        call: Call,
+        body: str,
+        hold_files: HoldFiles,
+        check_index: int | None = None,
+        owner: str = "",
+    ) -> Submission:
         job = await self._parse(body, {})
+        for name in list_dependency_names(job):  # An earlier job of a batch may not be committed.
+            await self._names.wait_for(name)
         principal = current_principal()
         async with self._names.hold(job.name):  # Otherwise two users could choose the same key.
             key = choose_key(call.registry, owner or call.user, job)
@@ -224,7 +277,7 @@ class JobRoutes:
             command = SubmitJob(job, call.request_id, check_index=check_index, owner=owner)
             if taken := command.validate_owner(call.registry, call.user):
                 raise ApiError(409, taken)  # The commit would speak of permissions.
-            return await commit_job(call, command, self._hold_files)
+            return await commit_job(call, command, hold_files)
 
     async def _parse(self, body: str, defaults: dict[str, Any]) -> JobInfo:
         try:

@@ -1,7 +1,7 @@
 """Lets a command start a job only when a majority of the masters holds its files."""
 
 from collections.abc import AsyncIterator, Callable, Collection
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 
 from msgspec.structs import replace
 
@@ -55,6 +55,22 @@ async def require_files(hold: HoldFiles, call: Call, command: _Start) -> AsyncIt
         raise ApiError(503, f"{problem}; nothing was changed, so try again") from None
     except LeaderChanged:
         raise NotLeader from None
+
+
+@asynccontextmanager
+async def share_holds(hold: HoldFiles) -> AsyncIterator[HoldFiles]:
+    """Yield a `hold` that lasts until the block ends, and so asks about each file only once."""
+    held: set[str] = set()
+    async with AsyncExitStack() as holds:
+
+        @asynccontextmanager
+        async def hold_once(files: Collection[str]) -> AsyncIterator[None]:
+            if missing := set(files) - held:
+                await holds.enter_async_context(hold(missing))
+                held.update(missing)
+            yield
+
+        yield hold_once
 
 
 def _find_target(registry: RegistryState, command: _Start) -> int | None:

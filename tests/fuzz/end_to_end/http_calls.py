@@ -55,6 +55,7 @@ CALLS: Final = (
     _Call("POST", "/v1/jobs/{job}/instances/0/move"),
     _Call("POST", "/v1/jobs/{job}/instances/0/cancel"),
     _Call("POST", "/v1/jobs/none/cancel"),
+    _Call("POST", "/v1/job-batches", body={"jobs": [{"name": "{job}", "command": "true"}, {}]}),
     _Call("POST", "/v1/job-states", body={"names": ["{job}", "last"], "until": "any"}),
     _Call("POST", "/v1/agents/{agent_id}/trust", body={"resources": "cpus:8", "attributes": "a:b"}),
     _Call("GET", "/v1/brake"),

@@ -9,6 +9,8 @@ from typing import Final
 
 from trimast.model.ids import JobName, validate_id
 
+BATCH_JOBS_MAX: Final = 250
+"""The most jobs in one request. Clients split longer lists."""
 NAME_CHARS_MAX: Final = 200
 TIME_CHARS: Final = 18
 """The length of the timestamp suffix in the name of a cron run."""

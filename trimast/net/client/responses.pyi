@@ -179,6 +179,15 @@ class Bar(TypedDict):
     to_ms: int
     result: str
 
+# trimast.master.api.jobs.responses.BatchOutcome
+class BatchOutcome(TypedDict):
+    submission: Submission | None
+    refusal: JobRefusal | None
+
+# trimast.master.api.jobs.responses.BatchOutcomes
+class BatchOutcomes(TypedDict):
+    outcomes: list[BatchOutcome]
+
 # trimast.master.api.cluster.agent_routes.Brake
 class Brake(TypedDict):
     is_engaged: bool
@@ -495,6 +504,12 @@ class JobLogs(TypedDict):
 class JobOutcomes(TypedDict):
     outcomes: list[InstanceOutcome]
     next: int | None
+
+# trimast.master.api.jobs.responses.JobRefusal
+class JobRefusal(TypedDict):
+    error: str
+    code: str
+    reason: str | None
 
 # trimast.master.views.jobs.report.JobReport
 class JobReport(TypedDict):
