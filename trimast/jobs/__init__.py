@@ -30,7 +30,14 @@ if TYPE_CHECKING:
         PartialResults,
         ResultsMissing,
     )
-    from trimast.jobs.groups import list_jobs, states, wait_all, wait_any
+    from trimast.jobs.groups import (
+        SubmissionFailed,
+        list_jobs,
+        states,
+        submit_all,
+        wait_all,
+        wait_any,
+    )
     from trimast.jobs.job import Attempt, Calls, Failure, Instance, Job, Progress, submit
     from trimast.net.errors import (
         ClusterError,
@@ -57,7 +64,14 @@ else:
             "PartialResults",
             "ResultsMissing",
         ),
-        "jobs.groups": ("list_jobs", "states", "wait_all", "wait_any"),
+        "jobs.groups": (
+            "SubmissionFailed",
+            "list_jobs",
+            "states",
+            "submit_all",
+            "wait_all",
+            "wait_any",
+        ),
         "net.errors": (
             "ClusterError",
             "Conflict",
@@ -106,6 +120,7 @@ __all__ = [
     "PartialResults",
     "Progress",
     "ResultsMissing",
+    "SubmissionFailed",
     "as_completed",
     "find_own_address",
     "has_cluster",
@@ -115,6 +130,7 @@ __all__ = [
     "results",
     "states",
     "submit",
+    "submit_all",
     "upload",
     "wait_all",
     "wait_any",

@@ -15,6 +15,7 @@ from trimast.jobs.provenance import collect_provenance
 from trimast.jobs.recipe import record_recipe
 from trimast.jobs.request import JobRequest, parse_job
 from trimast.jobs.script_files import find_copied_script, refuse_directives
+from trimast.jobs.shared_steps import run_once
 from trimast.jobs.uploads import upload_plan
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import JobName
@@ -105,7 +106,10 @@ class JobApi:
         body = plan.job.to_body()
         if body.get("provenance") is None:  # An engine has collected its own.
             runs_in_place = job.inherits_environment and not job.cwd
-            provenance = collect_provenance(summary, runs_in_place=runs_in_place)
+            provenance = run_once(
+                ("provenance", plan.key),
+                lambda: collect_provenance(summary, runs_in_place=runs_in_place),
+            )
             script = find_copied_script(job)
             if provenance or script:
                 recipe = record_recipe(job, plan.sources, summary, script)

@@ -1,12 +1,71 @@
-"""Functions for many jobs at once, each of which needs a single request."""
+"""Functions for many jobs at once, which need far fewer requests than a loop."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Any
 
 from trimast.jobs.api import JobApi, has_finished
+from trimast.jobs.batches import submit_in_batches
 from trimast.jobs.connections import as_addresses, connect
-from trimast.jobs.errors import warn_about_caveats
-from trimast.jobs.job import Job
+from trimast.jobs.errors import warn_about, warn_about_caveats
+from trimast.jobs.job import Job, description
 from trimast.net.client.responses import JobRow
+from trimast.net.errors import ClusterError
+
+
+class SubmissionFailed(ClusterError):
+    """`submit_all` has not submitted all of its jobs. The accepted ones continue.
+
+    Attributes:
+        outcomes: For each job, its handle or the error that `submit` would have raised.
+    """
+
+    def __init__(self, message: str, outcomes: Sequence[Job | Exception] = ()) -> None:
+        super().__init__(message)
+        self.outcomes = list(outcomes)
+
+
+def submit_all(
+    jobs: Iterable[Mapping[str, Any]], *, masters: str | Sequence[str] = ""
+) -> list[Job]:
+    """Submit many jobs in this order, and return their handles. Common files are sent once.
+
+    Args:
+        jobs: For each job, the `command`, the `name` and the fields that `submit` takes. A job may
+            name an earlier one in `after`.
+
+    Raises:
+        ValueError: A job has no valid `command` or `items`. No job was submitted.
+        SubmissionFailed: Some jobs were not accepted. It has the outcome of each job.
+
+    Example::
+
+        jobs = submit_all({"command": ["./fit", name], "memory": size} for name, size in inputs)
+        wait_all(jobs)
+    """
+    described = []
+    for position, fields in enumerate(jobs):
+        given: dict[str, Any] = {"command": None, **fields}
+        try:
+            described.append(description(**given))
+        except ValueError as error:
+            raise ValueError(f"jobs[{position}]: {error}") from None
+    addresses = as_addresses(masters)
+    outcomes: list[Job | Exception] = []
+    errors: list[str] = []
+    # A warning may be raised as an error, which must not interrupt the submission.
+    for position, outcome in enumerate(list(submit_in_batches(connect(masters), described))):
+        if isinstance(outcome, Exception):
+            outcomes.append(outcome)
+            errors.append(f"jobs[{position}]: {outcome}")
+        else:
+            warn_about(outcome)
+            outcomes.append(Job(outcome["name"], addresses, outcome["index"]))
+    if errors:
+        message = (
+            f"{len(errors)} of {len(outcomes)} jobs were not accepted; the first is {errors[0]}"
+        )
+        raise SubmissionFailed(message, outcomes)
+    return [job for job in outcomes if isinstance(job, Job)]
 
 
 def states(jobs: Iterable[Job | str]) -> dict[str, str]:

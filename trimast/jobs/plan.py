@@ -4,6 +4,7 @@ Every submission passes through here, so slow modules are imported only for jobs
 """
 
 import os
+import re
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -28,6 +29,7 @@ from trimast.jobs.environments.user_code import add_local_modules, add_user_pyth
 from trimast.jobs.request import JobRequest
 from trimast.jobs.script_files import find_copied_script
 from trimast.jobs.selection import Selection
+from trimast.jobs.shared_steps import run_once
 
 if TYPE_CHECKING:
     from trimast.jobs.environments.archives import Archive
@@ -44,6 +46,7 @@ class Plan(NamedTuple):
         shims: See `plan_shims`.
         is_engine: Whether it runs the workers of an engine; see `select_files`.
         unsent: See `Summary`.
+        key: Plans with the same key send the same files and packages; see `run_once`.
     """
 
     job: JobRequest
@@ -53,6 +56,7 @@ class Plan(NamedTuple):
     is_engine: bool = False
     selection: Selection = Selection()
     unsent: Sequence[str] = ()
+    key: str = ""
 
     @property
     def sends_files(self) -> bool:
@@ -71,16 +75,18 @@ class Plan(NamedTuple):
 
     def with_files(self) -> "Plan":
         """Return the plan with its `selection`. Raises BadDescription."""
-        selection = self.select_files()
+        selection = run_once(("select", self.key), self.select_files)
         if self.sends_files and not self.job.inherits_environment:
             _warn_about_archives(self.job, self.sources.project)
         return self._replace(selection=selection)
 
     def summarize(self) -> Summary:
         """Return what the job gets, and how that differs from the user's own environment."""
+        return run_once(("summarize", self.key), self._summarize)._replace(unsent=self.unsent)
+
+    def _summarize(self) -> Summary:
         project = self.sources.project
         summary = summarize(self.sources, self.selection, self.archive)
-        summary = summary._replace(unsent=self.unsent)
         if project is None or self.job.has_image or self.is_engine:
             return summary
         from trimast.jobs.environments.own_environment import list_environments
@@ -125,8 +131,17 @@ def make_plan(job: JobRequest, sources: Sources) -> Plan:
             _warn_about_launchers(job.command or (), sources.project)
             shims = plan_shims(command, sources.project)
             planned = planned._replace(command=put_shims_on_path(command, shims))
-    plan = Plan(planned, sources, archive, shims).with_files()
+    plan = Plan(planned, sources, archive, shims, key=_make_key(planned, sources)).with_files()
     return plan._replace(unsent=_list_unsent_arguments(plan))
+
+
+def _make_key(job: JobRequest, sources: Sources) -> str:
+    """Return what decides the files and packages of a job. Its name and its size do not."""
+    # Of the arguments, only directories matter; see `list_mentioned_names`.
+    paths = [path for word in job.words for path in re.findall(r"[\w./-]+", word) if "/" in path]
+    directories = [path if os.path.isdir(path) else os.path.dirname(path) for path in paths]
+    job = job._replace(verbatim={}, command=directories, env={})
+    return repr((job, sources._replace(command=None)))
 
 
 def _add_python_path(job: JobRequest, project: Path | None) -> JobRequest:
@@ -182,7 +197,7 @@ def _obtain_environment(job: JobRequest, sources: Sources) -> "Archive | None":
         keeps_versions=job.is_long_lived, interpreter=sources.interpreter, imports=sources.imports
     )
     try:
-        return obtain_archive(request)
+        return run_once(("resolve", repr(request)), lambda: obtain_archive(request))
     except BadDescription as error:
         if job.asks_for_environment or sources.requirements != (CURRENT,):
             raise

@@ -9,6 +9,7 @@ from typing import Final
 
 from trimast.jobs.description import BadDescription
 from trimast.jobs.environments.declarations import PYPROJECT, parse_toml, read_text
+from trimast.jobs.shared_steps import run_once
 
 _MARKERS: Final = (
     ("uv.lock",),
@@ -24,6 +25,10 @@ Each member of a workspace has its own pyproject.toml, and docs/ often has a req
 
 def find_project_root(start: Path) -> Path | None:
     """Return the nearest directory with a marker of the highest rank, unless it has opted out."""
+    return run_once(("root", start), lambda: _find_root(start))
+
+
+def _find_root(start: Path) -> Path | None:
     directories = list_enclosing_directories(start)
     for markers in _MARKERS:
         for directory in directories:
@@ -33,7 +38,8 @@ def find_project_root(start: Path) -> Path | None:
 
 
 def has_opted_out(start: Path) -> bool:
-    return not all(map(_is_managed, list_enclosing_directories(start)))
+    key = ("opted out", start)
+    return run_once(key, lambda: not all(map(_is_managed, list_enclosing_directories(start))))
 
 
 def _is_managed(root: Path) -> bool:

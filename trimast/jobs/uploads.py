@@ -8,6 +8,7 @@ from trimast.jobs.description import BadDescription
 from trimast.jobs.environments.layout import pack_scaffold, translate_paths
 from trimast.jobs.plan import Plan
 from trimast.jobs.request import JobRequest
+from trimast.jobs.shared_steps import run_once
 from trimast.model.jobs.choices import ENVIRONMENT_ARCHIVE
 from trimast.net.client.api_client import ApiClient
 from trimast.net.client.uploads import ContentChanged
@@ -36,12 +37,19 @@ def attach_files(api: ApiClient, plan: Plan) -> Plan:
 
     job = plan.job
     project = plan.sources.project
-    uris, selection = upload_files(
-        api, plan.selection, plan.select_files, has_project=project is not None
+    uris, selection = run_once(
+        ("upload", plan.key),
+        lambda: upload_files(
+            api, plan.selection, plan.select_files, has_project=project is not None
+        ),
     )
     if not job.inherits_environment:
         if scaffold := pack_scaffold(job, project, plan.shims):
-            uri = {"value": api.upload(scaffold), "output_file": ".trimast-cwd.tar", "cache": True}
+            uri = {
+                "value": _upload(api, scaffold),
+                "output_file": ".trimast-cwd.tar",
+                "cache": True,
+            }
             uris = [uri, *uris]
         job = translate_paths(job, project)
     volumes = [_mark_if_sent(volume, job.files) for volume in job.volumes]
@@ -56,7 +64,7 @@ def attach_environment(
     from trimast.jobs.environments.archives import discard_archive
 
     try:
-        api.upload_all([archive.tar])
+        run_once(("upload", archive.tar.uri), lambda: api.upload_all([archive.tar]))
     except ContentChanged:
         discard_archive(archive)
         raise BadDescription(
@@ -77,10 +85,14 @@ def attach_environment(
     }
     uris = list(job.uris)
     if archive.generated_files:  # They follow the project, and so replace those of an older build.
-        generated = api.upload(archive.generated_files)
+        generated = _upload(api, archive.generated_files)
         uris.append({"value": generated, "output_file": ".trimast-generated.tar", "cache": True})
     job = job.with_fields(environment=environment)
     return job._replace(uris=[*uris, uri], has_environment=True)
+
+
+def _upload(api: ApiClient, data: bytes) -> str:
+    return run_once(("upload", data), lambda: api.upload(data))
 
 
 def _mark_if_sent(volume: str, files: Iterable[str]) -> str:

@@ -145,10 +145,19 @@ def submit(
 
     The masters start the job when resources are available, and keep it running after this command
     exits. Instead of a command, you can pass a script such as job.sh, which is uploaded if
-    necessary, or a job file such as job.toml; see docs/jobs.md. The usual options of sbatch and
-    docker run, such as --mem, --time and -e, are accepted too, and override the #SBATCH lines of a
-    script.
+    necessary, or a job file such as job.toml; see docs/jobs.md. A file such as jobs.jsonl, or - for
+    stdin, has one job per line. The usual options of sbatch and docker run, such as --mem, --time
+    and -e, are accepted too, and override the #SBATCH lines of a script.
     """
+    if len(command) == 1 and (command[0] == "-" or command[0].endswith(".jsonl")):
+        given = (options["name"], each_line, each_row, check_index, owner)
+        if waits or any(value is not None for value in given):
+            raise InvalidUsage(
+                "--name, --each-line, --each-row, --check-index, --owner and --wait need a single"
+                " job; to wait for several, pass their names to `trimast job wait`"
+            )
+        _submit_lines(resolve_masters(target), command[0], options, is_dry_run=is_dry_run)
+        return
     if "/" in (options["name"] or ""):
         owner, _, options["name"] = options["name"].rpartition("/")
     is_job_file = len(command) == 1 and command[0].endswith(".toml")
@@ -184,7 +193,8 @@ def submit(
         print_dry_run(masters, job)
         return
     with cli_errors(), masters.jobs() as client:
-        submission = _submit(client, job, check_index, owner)
+        submission = client.submit(job, print_summary, check_index=check_index, owner=owner)
+        _print_notes(submission, job)
         if not waits:
             print(submission["name"])
             return
@@ -192,6 +202,61 @@ def submit(
         if fields.get("service"):
             sys.exit(watch.wait_for_rollout(submission["version"]))
         sys.exit(watch.wait())
+
+
+def _submit_lines(
+    masters: Masters, path: str, options: Mapping[str, Any], *, is_dry_run: bool
+) -> None:
+    """Submit the jobs of a file of JSON lines. Raise Failed unless all of them are accepted."""
+    from trimast.jobs.batches import submit_in_batches
+
+    jobs = _read_job_lines(path, options, is_local=masters.is_local)
+    if is_dry_run:
+        for job in jobs.values():
+            print_dry_run(masters, job)
+        return
+    failed_count = 0
+    with cli_errors(), masters.jobs() as client:
+        outcomes = submit_in_batches(client, jobs.values(), print_summary)
+        for (place, job), outcome in zip(jobs.items(), outcomes, strict=True):
+            if isinstance(outcome, Exception):
+                Failed(f"{place}: {job.verbatim['name']}: {outcome}").show()
+                failed_count += 1
+            else:
+                _print_notes(outcome, job)
+                print(outcome["name"])
+    if failed_count:
+        raise Failed(f"{failed_count} of {len(jobs)} submissions have failed")
+
+
+def _read_job_lines(
+    path: str, options: Mapping[str, Any], *, is_local: bool
+) -> dict[str, JobRequest]:
+    """Return the job on each line that is not blank, by its place such as `jobs.jsonl:7`."""
+    try:
+        data = sys.stdin.buffer.read() if path == "-" else Path(path).read_bytes()
+    except OSError as error:
+        raise InvalidUsage(f"{path} cannot be read: {error}") from None
+    source = "stdin" if path == "-" else path
+    jobs: dict[str, JobRequest] = {}
+    for number, line in enumerate(data.splitlines(), 1):
+        if not line.strip():
+            continue
+        place = f"{source}:{number}"
+        try:
+            fields = json.loads(line)
+            if not isinstance(fields, dict):
+                raise ValueError('must be a JSON object such as {"command": "date"}')
+            fields = _apply_options(fields, Path(source), options)
+            jobs[place] = parse_job(fields, is_local=is_local)
+        except json.JSONDecodeError as error:
+            problem = f"invalid JSON in column {error.colno}: {error.msg}"
+            raise InvalidUsage(f"{place}: {problem}; no job was submitted") from None
+        except ValueError as error:
+            raise InvalidUsage(f"{place}: {error}; no job was submitted") from None
+    if not jobs:
+        raise InvalidUsage(f"{source} has no jobs; write one JSON object per line")
+    return jobs
 
 
 def _prepare(
@@ -245,13 +310,7 @@ def _note_result_files(masters: Masters, client: JobApi, name: str, pool: Connec
         click.echo(f"trimast: {printable(line)}", err=True)
 
 
-def _submit(
-    client: JobApi,
-    job: JobRequest,
-    check_index: int | None = None,
-    owner: str | None = None,
-) -> Submission:
-    submission = client.submit(job, print_summary, check_index=check_index, owner=owner)
+def _print_notes(submission: Submission, job: JobRequest) -> None:
     name = submission["name"]
     if not submission["is_changed"]:
         click.echo(f"trimast: {name} is already waiting or running; nothing has changed", err=True)
@@ -261,7 +320,6 @@ def _submit(
     for note in submission.get("notes", ()):
         click.echo(f"trimast: warning: {printable(note)}", err=True)
     _note_numbering(name, job.verbatim.get("array"))
-    return submission
 
 
 def print_summary(summary: Summary) -> None:
@@ -282,13 +340,20 @@ def _note_numbering(name: str, array: object) -> None:
 
 
 def _from_file(path: Path, options: Mapping[str, Any]) -> dict[str, Any]:
-    """Load a job file. Command line options override it, key by key within tables."""
+    """Load a job file, and apply the command line options to it."""
     import tomllib
 
     try:
         fields = tomllib.loads(path.read_text(encoding="utf-8"))
     except (OSError, ValueError) as error:
         raise InvalidUsage(f"{path} cannot be read: {error}") from None
+    return _apply_options(fields, path, options)
+
+
+def _apply_options(
+    fields: dict[str, Any], path: Path, options: Mapping[str, Any]
+) -> dict[str, Any]:
+    """Return a job from a file. Command line options override it, key by key within tables."""
     command = fields.get("command") or [path.stem]
     explicit = build_job_fields([path.stem], options)
     terms = list(options.get(SLURM_TERMS, ()))

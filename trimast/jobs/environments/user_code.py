@@ -31,6 +31,7 @@ from trimast.jobs.environments.programs import PYTHONS
 from trimast.jobs.environments.sources import Sources, takes_default_packages
 from trimast.jobs.project import can_be_project
 from trimast.jobs.request import JobRequest
+from trimast.jobs.shared_steps import run_once
 
 _NO_EVIDENCE: Final = (*PYTHONS, "trimast")
 """The programs that agents may have without any environment."""
@@ -128,7 +129,8 @@ def _find_python(job: JobRequest, sources: Sources) -> Interpreter:
     directory = sources.project
     if directory is None and can_be_project(Path.cwd()):
         directory = Path.cwd()
-    return find_user_python([*named, *list_environments(directory)])
+    key = ("python", directory, *named)
+    return run_once(key, lambda: find_user_python([*named, *list_environments(directory)]))
 
 
 def _list_modules(job: JobRequest, sources: Sources) -> set[str]:
@@ -136,14 +138,19 @@ def _list_modules(job: JobRequest, sources: Sources) -> set[str]:
     runs_python = not set(PYTHONS).isdisjoint(_list_own_words(job))
     if not (sources.project or job.files or runs_python):
         return set()
+    key = ("imports", sources.project, tuple(job.files), job.exclusions)
+    names = [*_list_command_imports(job), *run_once(key, lambda: _list_file_imports(job, sources))]
+    return {name.partition(".")[0] for name in names}
+
+
+def _list_file_imports(job: JobRequest, sources: Sources) -> set[str]:
     from trimast.jobs.environments.imports import list_files, read_imports
 
     files = []
     for path in filter(None, [sources.project, *map(Path, job.files)]):
         files += list_files(path.absolute(), job.exclusions) if path.is_dir() else [path]
     code = [file for file in files if file.name != SETUP_SCRIPT]  # Only a build runs that.
-    names = [*_list_command_imports(job), *read_imports(code)]
-    return {name.partition(".")[0] for name in names}
+    return set(read_imports(code))
 
 
 def _list_command_imports(job: JobRequest) -> list[str]:
