@@ -183,7 +183,27 @@ class TrimastExecutor(core.Executor):  # type: ignore[misc]
         request = translate_submitit(given, explicit)
         tasks = request.nodes * request.fields.get("max_per_agent", 1)
         if tasks > 1 and len(calls) > 1:  # There are no arrays of gangs.
-            return [job for call in calls for job in self._internal_process_submissions([call])]
+            groups = [[call] for call in calls]
+        else:
+            groups = [calls]
+        described = [self._describe_job(group, given, request, tasks) for group in groups]
+        try:
+            jobs.submit_all(fields for fields, _ in described)
+        except jobs.SubmissionFailed as failure:
+            # The caller gets no handles, so nothing else could stop the accepted jobs.
+            for outcome in failure.outcomes:
+                if isinstance(outcome, jobs.Job):
+                    outcome.cancel("a job that was submitted with it was refused")
+            raise next(
+                error for error in failure.outcomes if isinstance(error, Exception)
+            ) from None
+        ids = [job_id for _, job_ids in described for job_id in job_ids]
+        return [TrimastJob(self.folder, job_id, range(tasks)) for job_id in ids]
+
+    def _describe_job(
+        self, calls: list[Any], given: dict[str, Any], request: Request, tasks: int
+    ) -> tuple[dict[str, Any], list[str]]:
+        """Write the calls of one job to the folder. Return its fields, and the id of each call."""
         fields = _to_job_fields(request)
         fields["count"] = tasks * len(calls)
         timeout_min = given.get("timeout_min", 0)
@@ -214,8 +234,7 @@ class TrimastExecutor(core.Executor):  # type: ignore[misc]
         can_resume = any(hasattr(call.function, "checkpoint") for call in calls)
         if can_resume and not fields.get("at_most_once"):
             fields["retries"] = self.max_num_timeout
-        jobs.submit(name=name, **_prepare_job(given, fields, self.folder))
-        return [TrimastJob(self.folder, job_id, range(tasks)) for job_id in ids]
+        return {"name": name, **_prepare_job(given, fields, self.folder)}, ids
 
 
 def _make_directory(path: Path) -> None:

@@ -3,7 +3,7 @@
 import asyncio
 import os
 import re
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 from shlex import quote, split
@@ -93,9 +93,8 @@ class Executor(RemoteExecutor):  # type: ignore[misc]
         """Report the steps that have finished, and yield all others."""
         active = {step.external_jobid: step for step in active_jobs}
         try:
-            for name, step in list(active.items()):
-                if step.aux and self.wait and (refusal := self._submit(step)):
-                    self._report(active.pop(name), f"was refused: {refusal}")
+            for name, refusal in self._submit([step for step in active_jobs if step.aux]):
+                self._report(active.pop(name), f"was refused: {refusal}")
             for name, state in _find_states([n for n in active if not active[n].aux]).items():
                 if state not in ("waiting", "running"):
                     failure = None if state == "done" else _describe_failure(name, state)
@@ -168,20 +167,40 @@ class Executor(RemoteExecutor):  # type: ignore[misc]
         )
         return setup.fields
 
-    def _submit(self, step: Any) -> str | None:
-        """Submit the job of a step, and return the reason if the cluster refuses it."""
-        is_repeated = step.external_jobid in self._unfinished
-        self._unfinished.add(step.external_jobid)
+    def _submit(self, new_steps: list[Any]) -> Iterator[tuple[str, Exception]]:
+        """Submit the jobs of steps, and yield the name and the error of each refused one."""
+        described = []
+        ready = []
+        for step in new_steps:
+            if not self.wait:  # Snakemake is stopping.
+                return
+            try:
+                described.append({"name": step.external_jobid, **self._add_environment(step.aux)})
+                ready.append(step)
+            except (jobs.NoLeader, jobs.OutcomeUnknown):
+                raise
+            except (jobs.ClusterError, ValueError) as error:
+                yield step.external_jobid, error
+        names = {step.external_jobid for step in ready}
+        repeated = names & self._unfinished
+        self._unfinished |= names
+        outcomes: Sequence[jobs.Job | Exception]
         try:
-            jobs.submit(name=step.external_jobid, **self._add_environment(step.aux))
-        except (jobs.NoLeader, jobs.OutcomeUnknown):
-            raise
-        except (jobs.ClusterError, ValueError) as error:
+            outcomes = jobs.submit_all(described)
+        except jobs.SubmissionFailed as failure:
+            outcomes = failure.outcomes
+        outage = None
+        for step, outcome in zip(ready, outcomes, strict=True):
             # After a lost response, a conflict means that the job has already run.
-            if not (is_repeated and isinstance(error, jobs.Conflict)):
-                return str(error)
-        step.aux = None
-        return None
+            has_run = step.external_jobid in repeated and isinstance(outcome, jobs.Conflict)
+            if isinstance(outcome, jobs.Job) or has_run:
+                step.aux = None
+            elif isinstance(outcome, jobs.NoLeader | jobs.OutcomeUnknown):
+                outage = outage or outcome
+            else:
+                yield step.external_jobid, outcome
+        if outage is not None:
+            raise outage
 
     def _report(self, step: Any, failure: str | None) -> None:
         self._unfinished.discard(step.external_jobid)
