@@ -38,14 +38,14 @@ class Commands:
 
     def __init__(self, variables: dict[str, str], cache: Path) -> None:
         kept = {k: v for k, v in os.environ.items() if k != "PYTHONDONTWRITEBYTECODE"}
-        self._environment = {**kept, "PYTHONPYCACHEPREFIX": str(cache), **variables}
+        self.environment = {**kept, "PYTHONPYCACHEPREFIX": str(cache), **variables}
 
     def call(self, checkout: str, *arguments: str) -> float:
         """Returns its CPU time in ms."""
         before = resource.getrusage(resource.RUSAGE_CHILDREN)
         subprocess.run(
             [sys.executable, "-P", "-m", "trimast.cli", *arguments],
-            env={**self._environment, "PYTHONPATH": checkout},
+            env={**self.environment, "PYTHONPATH": checkout},
             stdout=subprocess.DEVNULL,
             check=True,
         )
