@@ -25,7 +25,7 @@ from typing import Final
 
 import psutil
 
-from tests.bench.commands import open_cluster
+from tests.bench.build_cluster import cluster_of
 from tests.bench.other_build import AGAINST, checkouts
 from tests.bench.spread import Median
 from trimast.process.modules import IMPORT_ROOT
@@ -91,11 +91,9 @@ class Workstation:
     @contextmanager
     def with_new_cluster(self) -> Iterator[None]:
         """Use a cluster whose agent has built nothing, and empty caches on this side."""
-        with (
-            TemporaryDirectory() as directory,
-            open_cluster(Path(directory), self._checkout) as variables,
-        ):
-            self._variables |= variables
+        with cluster_of(self._checkout, agents=1) as cluster:
+            directory = str(cluster.joined.directory)
+            self._variables |= cluster.variables
             self._cluster_directory = directory
             self._variables["XDG_CACHE_HOME"] = f"{directory}/cache"
             self._variables["UV_CACHE_DIR"] = f"{directory}/cache/uv"
