@@ -136,7 +136,9 @@ class LaunchPreparer:
         self._for_container = for_container
         self._for_bridge = for_bridge
         self._sandboxes = sandboxes
-        self._is_below_shm = sandboxes.root.resolve().is_relative_to("/dev/shm")
+        root = sandboxes.root.resolve()
+        self._is_below_shm = root.is_relative_to("/dev/shm")
+        self._is_below_tmp = any(map(root.is_relative_to, _TMP))
         self._isolation = isolation
         self._has_cgroups = has_cgroups
         self._volumes = volumes
@@ -278,7 +280,9 @@ class LaunchPreparer:
             self._check_sandbox_visible(start)
             if client and user is not None:
                 passwd = write_passwd(sandbox, user) if order.user.isdecimal() else ""
-                start = replace(start, own_tmp=_make_tmp(sandbox, user), passwd=passwd)
+                # Below /tmp, the mount would hide the sandbox from its task.
+                own_tmp = "" if self._is_below_tmp else _make_tmp(sandbox, user)
+                start = replace(start, own_tmp=own_tmp, passwd=passwd)
             if container is not None and container.network is Network.BRIDGE:
                 start = replace(start, bridge=self._for_bridge(launch, container.port_mappings))
             return self._with_gpus(order, start), None
@@ -463,12 +467,7 @@ def _grant_access(shared: Path, user: User) -> None:
 
 
 def _make_tmp(sandbox: Path, user: User) -> str:
-    """Create the task's private /tmp, which counts toward its disk and is deleted with it.
-
-    Return "" if the sandbox itself is below /tmp, where the mount would hide it from the task.
-    """
-    if any(sandbox.resolve().is_relative_to(tmp) for tmp in _TMP):
-        return ""
+    """Create the task's private /tmp, which counts toward its disk and is deleted with it."""
     directory = sandbox / TMP
     directory.mkdir(PRIVATE)
     os.chown(directory, user.uid, user.gid)
