@@ -130,7 +130,7 @@ class DiskController:
             raise Unavailable(reason)
 
     def wake(self) -> None:
-        """Read the free space at once, because tasks are about to start."""
+        """End the long pause of an idle agent, because tasks are about to start."""
         self._wakeup.set()
 
     async def recover(self, held: Collection[tuple[TaskKey, int]]) -> None:
@@ -161,11 +161,12 @@ class DiskController:
             if monotonic_ms() >= save_clock_ms:
                 save_clock_ms = monotonic_ms() + CLOCK_SAVED_MS
                 await asyncio.to_thread(self._sources.sandboxes.save_clock)
-            pause_s = POLL_S
+            # This also lets the sandboxes of many short tasks share one visit.
+            await asyncio.sleep(POLL_S)
             if not self._sources.state.tasks:
-                pause_s = min(ROUND_MS, self._due_ms - monotonic_ms()) / 1000
-            with suppress(TimeoutError):
-                await asyncio.wait_for(self._wakeup.wait(), pause_s)
+                pause_s = min(ROUND_MS, self._due_ms - monotonic_ms()) / 1000 - POLL_S
+                with suppress(TimeoutError):
+                    await asyncio.wait_for(self._wakeup.wait(), pause_s)
 
     async def run_round(self) -> bool:
         """Walk, decide and act. Return whether anything was deleted."""
