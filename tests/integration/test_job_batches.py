@@ -11,6 +11,7 @@ from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster
 from tests.harness.conditions import eventually
 from trimast.jobs.api import JobApi
 from trimast.jobs.batches import submit_in_batches
+from trimast.model.jobs.names import BATCH_JOBS_MAX
 from trimast.net.client.api_client import ApiClient, _Write
 from trimast.net.errors import Conflict, Denied, InvalidRequest, NotFound
 
@@ -170,3 +171,15 @@ def test_a_killed_leader_neither_loses_nor_repeats_a_job(
         assert sorted(listed) == sorted(output.split()[::2])
         assert api.get("/v1/jobs/updated")["job"]["version"] == 500
     cluster.revive(leader)
+
+
+def test_an_interrupt_does_not_hide_jobs_that_were_sent(cluster: JoinedCluster) -> None:
+    def describe() -> Iterator[dict[str, Any]]:
+        yield from ({**WAITS, "name": f"sent-{n:03}"} for n in range(BATCH_JOBS_MAX + 1))
+        raise KeyboardInterrupt
+
+    outcomes: list[object] = []
+    with connect(cluster, "bob") as api:
+        with pytest.raises(KeyboardInterrupt):
+            outcomes.extend(submit_in_batches(JobApi(api), describe()))
+        assert len(outcomes) == len(list(api.list("/v1/jobs", name="sent-*"))) == BATCH_JOBS_MAX

@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 from typing import Any, Final
 
 from trimast.jobs.api import JobApi
@@ -52,8 +52,11 @@ def submit_in_batches(
         batch = next(batches)
         while batch:
             response = sender.submit(submitter.send, batch)
-            batch = next(batches, [])  # It is prepared while the masters work.
-            yield from response.result()
+            try:
+                batch = next(batches, [])  # It is prepared while the masters work.
+                wait([response])
+            finally:  # Even after Ctrl-C, the user must learn which jobs exist.
+                yield from response.result()
 
 
 def _divide(jobs: Iterable[_Prepared]) -> Iterator[list[_Prepared]]:
