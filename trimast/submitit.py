@@ -24,6 +24,7 @@ import psutil
 
 from trimast import jobs
 from trimast.jobs.connections import connect
+from trimast.jobs.description import new_suffix
 from trimast.jobs.engines.shared_directory import describe_shared_directories, in_shared_directory
 from trimast.jobs.environments.build_log import read_build_log
 from trimast.jobs.environments.workers import prepare_workers
@@ -211,7 +212,7 @@ class TrimastExecutor(core.Executor):  # type: ignore[misc]
             timeout_min = duration_ms(fields.get("time_limit", "0s")) / 60_000
         title = given.get("slurm", {}).get("job_name") or given.get("name", "")
         stem = re.sub("[^A-Za-z0-9]+", "-", title).strip("-")[:40] or "submitit"
-        name = f"{stem}-{os.urandom(5).hex()}"
+        name = f"{stem}-{new_suffix()}"
         is_array = len(calls) > 1
         ids = [name]
         if is_array:

@@ -11,6 +11,7 @@ from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster
 from tests.harness.conditions import eventually
 from trimast.jobs.api import JobApi
 from trimast.jobs.batches import submit_in_batches
+from trimast.jobs.description import new_name
 from trimast.model.jobs.names import BATCH_JOBS_MAX
 from trimast.net.client.api_client import ApiClient, _Write
 from trimast.net.errors import Conflict, Denied, InvalidRequest, NotFound
@@ -183,3 +184,15 @@ def test_an_interrupt_does_not_hide_jobs_that_were_sent(cluster: JoinedCluster) 
         with pytest.raises(KeyboardInterrupt):
             outcomes.extend(submit_in_batches(JobApi(api), describe()))
         assert len(outcomes) == len(list(api.list("/v1/jobs", name="sent-*"))) == BATCH_JOBS_MAX
+
+
+def test_jobs_wait_in_the_order_of_their_batch(cluster: JoinedCluster) -> None:
+    jobs = [{**WAITS, "name": f"step{number}"} for number in (9, 10, 11, 3, 2, 1, 4)]
+    jobs += [{**WAITS, "name": new_name("unnamed")} for _ in range(30)]
+    with connect(cluster, "ada") as api:
+        outcomes = submit_in_batches(JobApi(api), jobs)
+        places = [(each["index"], each["name"]) for each in outcomes if isinstance(each, dict)]
+    assert len(places) == len(jobs)
+    assert places == sorted(places)  # This is the order of the queue.
+    unnamed = [name for _, name in places[-30:]]
+    assert unnamed == sorted(unnamed)  # So they need not wait for each other's commits.

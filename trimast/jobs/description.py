@@ -3,7 +3,9 @@
 import os
 import re
 import reprlib
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import cache
+from itertools import count
 from pathlib import Path
 from types import UnionType
 from typing import Any, Final
@@ -50,7 +52,7 @@ class BadDescription(ValueError):
 
 
 def new_name(command: str | Sequence[str] | None, image: Any = None) -> str:
-    """Generate a job name, with enough random digits to be unique among thousands of jobs.
+    """Generate a job name, with enough digits to be unique among thousands of jobs.
 
     Raises:
         BadDescription: The command names no program.
@@ -63,7 +65,20 @@ def new_name(command: str | Sequence[str] | None, image: Any = None) -> str:
         words = command.split()
     name = Path(words[0]).stem
     stem = "".join(c for c in name if c.isascii() and (c.isalnum() or c in "_-")) or "job"
-    return f"{stem[:40]}-{os.urandom(5).hex()}"
+    return f"{stem[:40]}-{new_suffix()}"
+
+
+def new_suffix() -> str:
+    """Return ten hexadecimal digits. They count up, because ascending names can share a commit."""
+    return f"{next(_start_suffixes()) % 16**10:010x}"
+
+
+@cache
+def _start_suffixes() -> Iterator[int]:
+    return count(int.from_bytes(os.urandom(5)))
+
+
+os.register_at_fork(after_in_child=_start_suffixes.cache_clear)
 
 
 def check_description(fields: Mapping[str, Any]) -> None:

@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from trimast import jobs
 from trimast.jobs.connections import connect
+from trimast.jobs.description import new_suffix
 from trimast.jobs.engines.shared_directory import describe_shared_directories
 from trimast.jobs.environments.workers import prepare_workers
 from trimast.jobs.watchdog import Watchdog
@@ -77,7 +78,7 @@ class Executor(RemoteExecutor):  # type: ignore[misc]
 
     def run_job(self, job: Any) -> None:
         rule = re.sub(r"\W+", "_", job.name, flags=re.ASCII)[:80]
-        name = f"{self._run}-{rule}-{os.urandom(4).hex()}"
+        name = f"{self._run}-{rule}-{new_suffix()[2:]}"
         fields = self._translate(job)
         files = [*job.get_wait_for_files(), self.snakefile]
         patience_s = self.workflow.execution_settings.latency_wait

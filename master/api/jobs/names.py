@@ -8,9 +8,10 @@ from typing import Final
 from msgspec.structs import replace
 
 from trimast.auth.principal import current_user
+from trimast.master.api.changes import KeyedLocks
 from trimast.master.api.errors import ApiError
 from trimast.master.api.router import Call
-from trimast.master.registry.jobs.names import find_named, list_namesakes, refer_to
+from trimast.master.registry.jobs.names import choose_key, find_named, list_namesakes, refer_to
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import JobName
@@ -50,7 +51,24 @@ def show_name(registry: RegistryState, key: str) -> str:
     return refer_to(registry, registry.owner_name(current_user()), job)
 
 
-def list_dependency_names(info: JobInfo) -> Iterator[str]:
+async def wait_for_earlier(
+    locks: KeyedLocks, call: Call, job: JobInfo, earlier: list[JobName]
+) -> None:
+    """Wait for the commits of those earlier jobs of a batch that must precede this one.
+
+    Args:
+        earlier: The ascending keys of the jobs that may be uncommitted. It gets that of `job`.
+    """
+    for name in _list_dependency_names(job):
+        await locks.wait_for(name)
+    # The queue orders the jobs of one log entry by their keys.
+    key = choose_key(call.registry, call.user, job)
+    while earlier and earlier[-1] > key:
+        await locks.wait_for(name_of(earlier.pop()))
+    earlier.append(key)
+
+
+def _list_dependency_names(info: JobInfo) -> Iterator[str]:
     """Yield the bare names of all jobs that the dependencies of a submitted job may mean."""
     for dependency in info.policy.after:
         name = name_of(dependency.job.rpartition("/")[2])

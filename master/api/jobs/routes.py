@@ -18,13 +18,7 @@ from trimast.master.api.access.redaction import (
 from trimast.master.api.changes import KeyedLocks
 from trimast.master.api.errors import ApiError
 from trimast.master.api.jobs.listing import select_jobs
-from trimast.master.api.jobs.names import (
-    bind_names,
-    find_job,
-    list_dependency_names,
-    look_up,
-    show_name,
-)
+from trimast.master.api.jobs.names import bind_names, find_job, look_up, show_name, wait_for_earlier
 from trimast.master.api.jobs.parser import keep_grace_of_1_0, keep_strategy_of_1_1, parse_job
 from trimast.master.api.jobs.responses import (
     BatchOutcomes,
@@ -228,7 +222,8 @@ class JobRoutes:
             owner: The user whose job this updates; by default, you. If a service of somebody
                 else has the name, the response is 409.
         """
-        return await self._submit(call, body, self._hold_files, check_index, owner)
+        job = await self._parse(body, {})
+        return await self._submit(call, job, body, self._hold_files, check_index, owner)
 
     @route("POST", "/v1/job-batches", Verb.RUN, is_batch=True)
     async def submit_jobs(self, call: Call, body: JobBatch) -> BatchOutcomes:
@@ -239,6 +234,7 @@ class JobRoutes:
         if not call.registry.has_rules_of_2_0:  # An older leader could not answer a retry.
             problem = "batches need release 2.0 on all masters; submit the jobs one by one"
             raise ApiError(409, problem, reason=ErrorReason.MASTER_OUTDATED)
+        earlier: list[JobName] = []
         async with share_holds(self._hold_files) as hold_files:
 
             async def submit(job: msgspec.Raw, part: Call) -> Submission:
@@ -246,7 +242,9 @@ class JobRoutes:
                     description = str(job, "utf-8")
                 except UnicodeDecodeError as error:
                     raise ApiError(400, f"the description is invalid: {error}") from None
-                return await self._submit(part, description, hold_files)
+                info = await self._parse(description, {})
+                await wait_for_earlier(self._names, part, info, earlier)
+                return await self._submit(part, info, description, hold_files)
 
             handlers = [partial(submit, job) for job in body.jobs]
             results = await call.run_parts(handlers, partial(replay_submission, self))
@@ -255,14 +253,12 @@ class JobRoutes:
     async def _submit(
         self,
         call: Call,
+        job: JobInfo,
         body: str,
         hold_files: HoldFiles,
         check_index: int | None = None,
         owner: str = "",
     ) -> Submission:
-        job = await self._parse(body, {})
-        for name in list_dependency_names(job):  # An earlier job of a batch may not be committed.
-            await self._names.wait_for(name)
         principal = current_principal()
         async with self._names.hold(job.name):  # Otherwise two users could choose the same key.
             key = choose_key(call.registry, owner or call.user, job)
