@@ -146,7 +146,7 @@ class StartTask(Value, tag=True):
         predecessor: The launch that must succeed first, or None to start immediately.
         streams: None for a task that has no input, and writes only to `stdout` and `stderr`.
         is_proxy: True if the program only waits for the task's processes, as `podman run` does.
-        has_used_cgroup: Set by the launcher if `cgroup` is that of the predecessor.
+        has_used_cgroup: Set by the launcher if an earlier task has used `cgroup`.
         rss_bytes: The value of RLIMIT_RSS, or 0 to keep the launcher's.
         oom_score_adj: The value to which its OOM score adjustment is raised.
         cwd: Its working directory, or "" for `directory`.
