@@ -4,6 +4,7 @@ Every submission passes through here, so slow modules are imported only for jobs
 """
 
 import os
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
@@ -21,6 +22,7 @@ from trimast.jobs.environments.launchers import split_selection, strip_launcher
 from trimast.jobs.environments.programs import MainProgram, find_program_root, find_python_script
 from trimast.jobs.project import can_be_project, find_project_root, has_opted_out
 from trimast.jobs.request import JobRequest
+from trimast.jobs.shared_steps import run_once
 from trimast.model.jobs.environments import NOT_WITH_IMAGE, validate_python_request
 
 
@@ -69,7 +71,9 @@ def choose_for_command(job: JobRequest) -> Sources:
     if isinstance(given, str) or is_placed:
         given = []  # Its words need not name files of this machine.
     takes_default = takes_default_packages(job)
-    home_of_venv = here if root is None and takes_default and can_be_project(here) else root
+    home_of_venv = root
+    if root is None and takes_default and run_once(("plain", here), partial(can_be_project, here)):
+        home_of_venv = here
     command = list(given) if inherits else strip_launcher(given, home_of_venv)
     position = find_python_script(command)
     script = None

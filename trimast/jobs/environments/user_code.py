@@ -105,7 +105,9 @@ def _add_undeclared(job: JobRequest, sources: Sources) -> Sources:
     words = _list_own_words(job)
     if sources.project is not None:
         words = list_shell_words(job.command or ())
-    runs_program = program not in _NO_EVIDENCE and is_installed_program(program)
+    runs_program = False
+    if program not in _NO_EVIDENCE:
+        runs_program = run_once(("installed", program), lambda: is_installed_program(program))
     # Agents may lack `python`, which can be replaced only at the start of a command.
     runs_program |= "python" in words[1:]
     runs_python = not set(PYTHONS).isdisjoint(map(os.path.basename, words))
