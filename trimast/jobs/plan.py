@@ -138,9 +138,9 @@ def make_plan(job: JobRequest, sources: Sources) -> Plan:
 def _make_key(job: JobRequest, sources: Sources) -> str:
     """Return what decides the files and packages of a job. Its name and its size do not."""
     # Of the arguments, only directories matter; see `list_mentioned_names`.
-    paths = [path for word in job.words for path in re.findall(r"[\w./-]+", word) if "/" in path]
-    directories = [path if os.path.isdir(path) else os.path.dirname(path) for path in paths]
-    job = job._replace(verbatim={}, command=directories, env={})
+    paths = (path for word in job.words for path in re.findall(r"[\w./-]+", word))
+    directories = (path if os.path.isdir(path) else os.path.dirname(path) for path in paths)
+    job = job._replace(verbatim={}, command=list(filter(None, directories)), env={})
     return repr((job, sources._replace(command=None)))
 
 
