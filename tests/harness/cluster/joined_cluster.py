@@ -32,7 +32,7 @@ from trimast.auth.recovery_key import KEY_PATTERN
 from trimast.cli.machines import directories
 from trimast.cli.machines.startup import is_running
 from trimast.cli.machines.token_input import STANDARD_INPUT
-from trimast.local.processes import keepers_under, launchers_under, stop
+from trimast.local.processes import identify_process, keepers_under, launchers_under, stop
 from trimast.model.identity import IdentityKind
 from trimast.model.join_token import parse_token
 from trimast.net.client.http_peer import HttpPeer
@@ -246,8 +246,10 @@ class JoinedCluster:
             for machine in self.machines
             for kind, number in (("agent", signal.SIGUSR1), ("master", signal.SIGKILL))
         }
+        signalled = []
         for process in list_processes("cmdline"):
             for path in numbers.keys() & set(process.info["cmdline"] or ()):
+                signalled.append(identify_process(process.pid))
                 with suppress(psutil.NoSuchProcess):
                     process.send_signal(numbers[path])
         directory = self.directory
@@ -255,6 +257,8 @@ class JoinedCluster:
             lambda: not [*launchers_under(directory), *keepers_under(directory)], within_s=10
         )
         stop([*launchers_under(directory), *keepers_under(directory)], 5)
+        # An agent outlives its launcher, and writes to its directory until it exits.
+        stop(filter(None, signalled), 5)
 
 
 def authorities_of(machine: Path) -> bytes:
