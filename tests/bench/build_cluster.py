@@ -81,8 +81,11 @@ class BuildCluster:
 
         They are a JSON object. Each list of samples in it is replaced by its median.
         """
+        # Inside the checkout, jobs would bring it as their project.
         printed = subprocess.check_output(
-            [sys.executable, "-P", "-c", program, *arguments], env={**os.environ, **self.variables}
+            [sys.executable, "-P", "-c", program, *arguments],
+            cwd=self.scratch,
+            env={**os.environ, **self.variables},
         )
         figures = json.loads(printed).items()
         return {name: Median(each) if isinstance(each, list) else each for name, each in figures}
