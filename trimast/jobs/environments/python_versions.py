@@ -1,6 +1,7 @@
 """Computes with requests for a version of Python: "3.12", a range such as ">=3.10", or ""."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
+from functools import lru_cache
 from typing import Final
 
 from packaging.specifiers import SpecifierSet
@@ -63,7 +64,8 @@ def _to_range(request: str) -> SpecifierSet:
     return SpecifierSet(request)
 
 
-def _list_oldest_releases(request: str) -> dict[int, str]:
+@lru_cache  # This compares over a thousand versions, and is needed for each package.
+def _list_oldest_releases(request: str) -> Mapping[int, str]:
     """Return the oldest allowed release of each minor version that has one."""
     allowed = _to_range(request)
     releases = {}

@@ -23,6 +23,7 @@ from tests.harness.clients.python_projects import (
     unpack,
     write_files,
 )
+from tests.harness.line_counter import count_calls
 from trimast.jobs.description import BadDescription
 from trimast.jobs.environments import archives
 from trimast.jobs.environments.archives import Archive, obtain_archive
@@ -80,6 +81,11 @@ def test_versions_of_python_are_combined() -> None:
     assert choose_python("<3.11", "3.12") == "3.10"
     with pytest.raises(BadDescription, match="no supported version"):
         intersect(["3.11", ">=3.12"])
+
+
+def test_choosing_python_for_a_further_package_compares_no_versions() -> None:
+    choose_python("3.11", "3.11")
+    assert count_calls(lambda: choose_python("3.11", "3.11")).total() < 10
 
 
 @pytest.mark.long
