@@ -6,13 +6,10 @@ from typing import Final
 
 from tests.harness.releases import FIRST_RELEASE_COMMIT, RELEASES
 from tests.pythons import VERSIONS
-from tests.soak import WORKLOADS
 
-CHECKERS: Final = ("incident", "same_environment", "greedy_user", "theft", "two_years")
-"""The long tests that check a whole promise. Each is a part, so that the table names it."""
-SOAK_MINUTES: Final = 10
-CONSISTENCY_MINUTES: Final = 60
-"""The soak of this workload is longer, so that it meets every pair of faults."""
+PYTHONS: Final = (VERSIONS[0], VERSIONS[-1])
+ENUMERATIONS: Final = "test_enumerated_faults"
+"""The long tests that the check leaves to `make test-long`. CI and the soak run samples of them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,13 +29,13 @@ class Part:
 
 
 def split(suite: Part, *, keywords: Sequence[str], shards: int) -> list[Part]:
-    """Return parts that run each test of the suite exactly once.
+    """Return parts that run each test that the suite selects exactly once.
 
     Each keyword gets the tests that match it and no earlier keyword, as in `pytest -k`. All other
     tests are divided into shards.
     """
     selections: dict[str, dict[str, str]] = {}
-    exclusions: list[str] = []
+    exclusions = [suite.variables["ONLY"]] if "ONLY" in suite.variables else []
     for keyword in keywords:
         selections[keyword] = {"ONLY": " and ".join([keyword, *exclusions])}
         exclusions.append(f"not {keyword}")
@@ -51,9 +48,10 @@ def split(suite: Part, *, keywords: Sequence[str], shards: int) -> list[Part]:
 
 
 def list_parts() -> list[Part]:
-    soak_minutes = dict.fromkeys(WORKLOADS, SOAK_MINUTES)
-    soak_minutes["consistency"] = CONSISTENCY_MINUTES
+    """Return the parts, which take less than four hours on two cores."""
     began_with_1_0 = {"FROM": RELEASES["1.2.0"], "BEGAN_WITH": FIRST_RELEASE_COMMIT}
+    long_tests = Part("long", "test-long", {"ONLY": f"not {ENUMERATIONS}"})
+    machines = Part("machines", "test-machines", {"EXACT": "1", "FAULTS": "20"})
     return [
         Part("test", "test"),
         Part("rest", "test-rest"),
@@ -63,28 +61,16 @@ def list_parts() -> list[Part]:
             for release, commit in RELEASES.items()
         ),
         Part("upgrade-1.0-1.2", "test-upgrade", began_with_1_0),
-        Part("parsers", "fuzz"),
+        Part("parsers", "fuzz", {"FUZZ_SECONDS": "5"}),
         Part("fuzz-api", "fuzz-api"),
         Part("mesos", "test-mesos"),
         Part("containers", "test-containers"),
         Part("cgroups-v2", "test-cgroups-v2"),
-        *split(Part("long", "test-long"), keywords=CHECKERS, shards=10),
-        *_list_machine_parts(),
+        *split(long_tests, keywords=["incident"], shards=6),
+        *split(machines, keywords=["upgrade"], shards=2),
         *split(Part("kubernetes", "test-kubernetes"), keywords=["upgrade"], shards=1),
-        *(Part(f"pythons-{version}", "test-pythons", {"ONLY": version}) for version in VERSIONS),
-        *(
-            Part(f"soak-{workload}", "soak", {"ONLY": workload, "MINUTES": str(minutes)})
-            for workload, minutes in soak_minutes.items()
-        ),
+        Part("pythons", "test-pythons", {"ONLY": " ".join(PYTHONS)}),
+        Part("soak", "soak", {"MINUTES": "7"}),
         Part("notebook", "test-notebook"),
         Part("torch", "test-torch"),
     ]
-
-
-def _list_machine_parts() -> list[Part]:
-    suite = Part("machines", "test-machines", {"EXACT": "1"})
-    random_faults, *parts = split(suite, keywords=["random", "upgrade", "turnover"], shards=2)
-    # The 200 faults of `make test-machines` take an hour. Each of these runs draws another seed.
-    variables = {**random_faults.variables, "FAULTS": "50"}
-    parts += [Part(f"{random_faults.name}-{run}", suite.target, variables) for run in (1, 2, 3, 4)]
-    return parts

@@ -40,6 +40,11 @@ def test_a_split_suite_has_complementary_selections() -> None:
     ]
 
 
+def test_the_parts_of_a_suite_keep_its_selection() -> None:
+    parts = split(Part("x", "test-x", {"ONLY": "not b"}), keywords=["a"], shards=1)
+    assert [part.variables["ONLY"] for part in parts] == ["a and not b", "not b and not a"]
+
+
 @pytest.mark.parametrize("count", [1, 2, 10])
 def test_every_file_is_in_exactly_one_shard(count: int) -> None:
     shards = [Shard.parse(f"{number}/{count}") for number in range(1, count + 1)]
