@@ -115,6 +115,14 @@ def run_sweep_in_a_project(shell: Shell) -> None:
     assert shell.run(results).count(" done ") == 6
 
 
+def run_sweep_of_the_readme(shell: Shell) -> None:
+    session = r"project\$ (.*?)\nproject\$ (.*?)\n(.*?)```"
+    [(sweep, results, shown)] = re.findall(session, (ROOT / "README.md").read_text(), re.DOTALL)
+    shell.run(sweep)
+    duration = re.compile(r"done +\S+")
+    assert duration.sub("", shell.run(results)) == duration.sub("", shown)
+
+
 def run_round_trip(shell: Shell) -> None:
     write_files(shell.directory, {".gitignore": "out\n", "out/old": "", "exp/table": "old"})
     line = "sh -c 'echo $0 > table; echo $0 > ../out/plot; touch ~/.history'"
@@ -135,6 +143,7 @@ def test_the_examples_succeed(shell: Shell) -> None:
     run_first_examples(shell)
     shell.run("git init -q")
     run_sweep_in_a_project(shell)
+    run_sweep_of_the_readme(shell)
     run_round_trip(shell)
 
 

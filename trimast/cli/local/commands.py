@@ -230,5 +230,5 @@ def _describe(cluster: ClusterFile) -> None:
         print(f"  web UI: {url}")
     is_default = cluster.directory == default_directory()
     where = "" if is_default else f" --dir {cluster.directory}"
-    print(f"  trimast run{where} -- echo hello      trimast tasks{where} --completed")
+    print(f"  trimast run{where} -- echo hello      trimast jobs{where}")
     print(f"  trimast down{where}")
