@@ -23,7 +23,7 @@ from trimast.master.leader.scheduler.memory.agent_index import (
 from trimast.master.leader.scheduler.memory.needs import is_imagined
 from trimast.master.leader.scheduler.memory.reservations import Purpose
 from trimast.master.leader.scheduler.ready_agents import update_agent_index
-from trimast.master.leader.scheduler.room import Room
+from trimast.master.leader.scheduler.room import UNLIMITED, Room
 from trimast.master.leader.scheduler.time_limits import longest_stay_ms
 from trimast.master.leader.scheduler.user_limits import find_user_headroom
 from trimast.master.leader.scheduler.volume_pins import Pins, keep_room_on, list_next_starts
@@ -49,7 +49,6 @@ from trimast.model.jobs.rules import validate_job_rules
 from trimast.model.ports import number_of_ports
 from trimast.model.resources import NOTHING, Resources
 
-_UNLIMITED: Final = 1 << 30
 _ELIGIBLE_CACHED_MAX: Final = 1_000
 
 
@@ -377,7 +376,7 @@ def find_lasting_obstacle(snapshot: Snapshot) -> Obstacle | None:
     cluster = snapshot.cluster
     job = snapshot.job
     least = job.min_started
-    most = job.policy.max_per_agent or _UNLIMITED
+    most = job.policy.max_per_agent or UNLIMITED
     if cluster.registry.job_rules and validate_job_rules(cluster.registry.job_rules, job):
         return Obstacle.RULE
     limits = cluster.allocator.order.limits_of(job.policy.role)
@@ -505,7 +504,7 @@ def _eligible_agents(state: LeaderState, job: JobInfo) -> list[tuple[int, list[A
     if selected is not None:
         index.scanned += len(selected)
         return [
-            (count_fitting(job, capacity.total, _UNLIMITED), [agent_id])
+            (count_fitting(job, capacity.total, UNLIMITED), [agent_id])
             for agent_id, capacity in selected.items()
             if capacity.rules not in excluding
             and _validate_capacity(job, capacity) is None
@@ -536,7 +535,7 @@ def _eligible_agents(state: LeaderState, job: JobInfo) -> list[tuple[int, list[A
     index.scanned += len(unseen)
     for capacity, agents in unseen.items():
         if capacity.rules not in excluding and _validate_capacity(job, capacity) is None:
-            per_agent = count_fitting(job, capacity.total, _UNLIMITED)
+            per_agent = count_fitting(job, capacity.total, UNLIMITED)
             index.scanned += len(agents)
             _, agent_ids = found.groups.setdefault(capacity, (per_agent, []))
             agent_ids += index.filter_matching(agents, job.policy.constraints)

@@ -25,7 +25,7 @@ from trimast.model.ids import AgentId
 from trimast.model.resources import NOTHING, Resources
 
 _READY: Final = AgentStatus(Connection.READY)
-_UNLIMITED: Final = 1 << 30
+UNLIMITED: Final = 1 << 30
 
 
 class Room(Struct):
@@ -61,7 +61,7 @@ class Room(Struct):
     withheld: Resources = NOTHING
     owed: Resources = NOTHING
     ports: list[int] = field(default_factory=list)
-    volume_slots: int = _UNLIMITED
+    volume_slots: int = UNLIMITED
     has_environment: bool = False
     is_releasable: bool = False
     time_left_ms: int | None = None
