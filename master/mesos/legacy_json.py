@@ -81,7 +81,7 @@ def task_document(view: RegistryView, task: TaskRecord) -> dict[str, Any]:
     }
 
 
-def executor_documents(view: RegistryView, tasks: Iterable[TaskRecord]) -> list[dict[str, Any]]:
+def executor_documents(tasks: Iterable[TaskRecord]) -> list[dict[str, Any]]:
     """Return the executors of these tasks, without duplicates."""
     found: dict[tuple[str, str], dict[str, Any]] = {}
     for task in tasks:
@@ -125,7 +125,7 @@ def full_agent_documents(view: RegistryView, tasks: TasksByAgent) -> Iterator[di
                 selected(total, lambda kind: not kind.role)
             ),
             "used_resources_full": _resources_by_role(
-                shares_of_tasks(view, tasks.get(agent.agent_id, ()))
+                shares_of_tasks(tasks.get(agent.agent_id, ()))
             ),
             "offered_resources_full": _resources_by_role(
                 shares_of_offers(offers.get(agent.agent_id, ()))
@@ -193,13 +193,13 @@ def _framework_document(
     active = groups.active.get(framework_id, [])
     unreachable = groups.unreachable.get(framework_id, [])
     completed = groups.completed.get(framework_id, [])
-    used = total_of(shares_of_tasks(view, active).values())
+    used = total_of(shares_of_tasks(active).values())
     return {
         **_fields(view, framework, used, offers),
         "tasks": task_documents(view, active),
         "unreachable_tasks": task_documents(view, unreachable),
         "completed_tasks": task_documents(view, completed),
-        "executors": iter(executor_documents(view, active)),
+        "executors": iter(executor_documents(active)),
         "offers": map(offer_document, offers),
     }
 

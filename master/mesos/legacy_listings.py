@@ -227,7 +227,7 @@ def render_summary(view: RegistryView, master: Mapping[str, object]) -> Pieces:
             "hostname": framework.info.hostname,
             "webui_url": framework.info.webui_url,
             "capabilities": sorted(framework.info.capabilities),
-            "used_resources": _flat(shares_of_tasks(view, live.get(framework.framework_id, ()))),
+            "used_resources": _flat(shares_of_tasks(live.get(framework.framework_id, ()))),
             "offered_resources": _flat(shares_of_offers(offers.get(framework.framework_id, ()))),
             **_counts(by_framework.get(framework.framework_id)),
             "slave_ids": of_framework.get(framework.framework_id, []),

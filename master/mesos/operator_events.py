@@ -258,7 +258,7 @@ def _agent_added(leader: LeaderState, agent_id: AgentId) -> _Event | None:
         agent_to_proto(
             agent,
             total=leader.registry.total_on(agent_id),
-            used=shares_of_tasks(leader.registry, leader.registry.tasks_of_agent(agent_id)),
+            used=shares_of_tasks(leader.registry.tasks_of_agent(agent_id)),
             offered=shares_of_offers(leader.ledger.offers_of(agent_id)),
             connected=leader.agents.status(agent_id).is_registered,
             has_checkpoints=bool(count_only_on(leader.registry, agent_id)),

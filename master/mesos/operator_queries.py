@@ -89,7 +89,7 @@ def fill_frameworks(frameworks: _Response.GetFrameworks, view: RegistryView) -> 
             put(
                 framework_to_proto(
                     record,
-                    held=shares_of_tasks(view, tasks),
+                    held=shares_of_tasks(tasks),
                     offers=groups.offers.get(framework_id, ()),
                     executors=executors_of(framework_id, _live_executors(tasks)),
                     connected=not is_removed and framework_id in view.subscribed,
@@ -114,7 +114,7 @@ def fill_agents(agents: _Response.GetAgents, view: RegistryView) -> Steps:
             agent_to_proto(
                 record,
                 total=view.total_on(record),
-                used=shares_of_tasks(view, tasks.get(record.agent_id, ())),
+                used=shares_of_tasks(tasks.get(record.agent_id, ())),
                 offered=shares_of_offers(offers.get(record.agent_id, ())),
                 connected=record.agent_id in view.linked,
                 has_checkpoints=record.agent_id in view.evacuating,

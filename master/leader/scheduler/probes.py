@@ -8,7 +8,6 @@ from trimast.master.leader.state import LeaderState
 from trimast.master.registry.jobs.attempts import EndReason
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.starts import can_skip_ahead
-from trimast.master.registry.state import RegistryState
 from trimast.model.ids import AgentId
 from trimast.model.jobs.info import JobInfo
 
@@ -69,7 +68,7 @@ def fails_on_most_agents(state: LeaderState, job: JobInfo) -> bool:
     return 2 * len(suspects.keys() & agent_ids) > len(agent_ids)
 
 
-def choose_probe(registry: RegistryState, job: JobRecord, first: int, earlier_probes: int) -> int:
+def choose_probe(job: JobRecord, first: int, earlier_probes: int) -> int:
     """Return the instance with which to probe a failing agent. `first` is the next in line.
 
     Bad parameters are usually neighbors. So the first probe is the last instance, and the others

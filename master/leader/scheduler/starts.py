@@ -229,7 +229,7 @@ def _probe_failing_agent(
 def _take_probe(state: LeaderState, job: JobInfo, new: list[int], earlier_probes: int) -> int:
     """Return an instance for a failing agent, and shorten `new` by one to stay within limits."""
     record = state.registry.jobs.records[job.name]
-    probe = choose_probe(state.registry, record, new[0], earlier_probes)
+    probe = choose_probe(record, new[0], earlier_probes)
     if state.jobs.is_proposed(job.name, probe) or find_home(state.registry, job, probe):
         probe = new[0]
     new.remove(probe if probe in new else new[-1])

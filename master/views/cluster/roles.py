@@ -141,9 +141,7 @@ RoleShares = Mapping[str, Resources]
 TasksByAgent = Mapping[AgentId, list[TaskRecord]]
 
 
-def shares_of_tasks(
-    registry: RegistryState | RegistryView, tasks: Iterable[TaskRecord]
-) -> RoleShares:
+def shares_of_tasks(tasks: Iterable[TaskRecord]) -> RoleShares:
     """Return the usage by role. Each executor counts once, and terminated tasks do not count."""
     counts: dict[str, Counter[Resources]] = {}
     executors: set[AgentExecutorKey] = set()

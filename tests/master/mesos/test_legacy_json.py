@@ -103,7 +103,7 @@ def test_an_executor_is_listed_once_for_all_its_tasks() -> None:
     task = replace(a_task(resources=ONE_CORE), executor=executor)
     view = a_view()
     records = [replace(r, info=task) for r in view.tasks * 2]
-    [document] = executor_documents(view, records)
+    [document] = executor_documents(records)
     assert (document["executor_id"], document["slave_id"]) == ("e1", "a1")
     assert task_document(view, records[0])["executor_id"] == "e1"
 

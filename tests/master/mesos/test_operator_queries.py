@@ -129,7 +129,7 @@ def test_no_listing_contains_commands_environments_or_data() -> None:
     assert updated is not None
     for message in (state, added, updated):
         assert secret.encode() not in message.SerializeToString()
-    documents = [task_document(view, record), *executor_documents(view, [record])]
+    documents = [task_document(view, record), *executor_documents([record])]
     assert secret not in json.dumps(documents)
 
 

@@ -16,7 +16,6 @@ from tests.harness.steps import finish_steps
 from trimast.master.leader.events import AgentDisconnected
 from trimast.master.registry.cluster.roles import SetRoles, change_from_fields
 from trimast.master.registry.records import AgentState, TaskRecord
-from trimast.master.registry.state import RegistryState
 from trimast.master.views.cluster.role_warnings import validate_guarantees, validate_names
 from trimast.master.views.cluster.roles import (
     RoleRow,
@@ -116,13 +115,13 @@ def test_the_resources_of_a_role_include_ports() -> None:
     port = Resources.of({"cpus": 1000}, {"ports": [(31000, 31001)]})
     tasks = [a_record("a", "web"), a_record("b", "web", port), a_record("c", "db")]
     both = Resources.of({"cpus": 2000}, {"ports": [(31000, 31001)]})
-    assert shares_of_tasks(RegistryState(), tasks) == {"web": both, "db": CORE}
+    assert shares_of_tasks(tasks) == {"web": both, "db": CORE}
 
 
 def test_an_executor_counts_once_and_a_finished_task_not_at_all() -> None:
     tasks = [with_executor(a_record("a", "web")), with_executor(a_record("b", "web"))]
     ended = replace(a_record("c", "web"), state=TaskState.FINISHED)
-    assert shares_of_tasks(RegistryState(), [*tasks, ended]) == {"web": CORE.times(3)}
+    assert shares_of_tasks([*tasks, ended]) == {"web": CORE.times(3)}
 
 
 def test_tasks_and_offers_are_found_by_agent() -> None:
