@@ -212,13 +212,13 @@ class OwnIdentity:
         self._certificate = certificate
         self._key = key
 
-    def is_renewal_due(self, now: datetime | None = None) -> bool:
+    def is_renewal_due(self) -> bool:
         """Return whether the certificate should be renewed.
 
         This is the case after half of its lifetime, after a CA rotation, and if a wrong clock has
         dated it in the future.
         """
-        now = now or datetime.now(UTC)
+        now = datetime.now(UTC)
         half = (self._facts.not_after - self._facts.not_before) / 2
         is_old = now >= self._facts.not_before + half
         return is_old or now < self._facts.not_before or not self._is_of_signing_authority

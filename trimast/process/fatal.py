@@ -21,7 +21,7 @@ _NO_MEMORY_TO_LOG: Final = (
 )
 
 
-def abort_process(event: str, *, exit_code: int = FATAL_EXIT_CODE, **fields: object) -> NoReturn:
+def abort_process(event: str, **fields: object) -> NoReturn:
     """Log the event and exit immediately. Only the logs are flushed, with a timeout.
 
     Pass `exc_info` as a field to include a traceback.
@@ -32,7 +32,7 @@ def abort_process(event: str, *, exit_code: int = FATAL_EXIT_CODE, **fields: obj
     except MemoryError:
         os.write(sys.stderr.fileno(), _NO_MEMORY_TO_LOG)
     finally:
-        os._exit(exit_code)
+        os._exit(FATAL_EXIT_CODE)
 
 
 def abort_after_failure(event: object, error: Exception) -> NoReturn:

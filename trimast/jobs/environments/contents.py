@@ -177,9 +177,9 @@ def _write_tar(files: dict[str, Member]) -> bytes:
     return archive.getvalue()
 
 
-def applies_here(marker: Marker | None, extra: str = "") -> bool:
+def applies_here(marker: Marker | None) -> bool:
     """Return whether a requirement with this marker applies to the calling interpreter."""
-    return marker is None or marker.evaluate({"extra": extra})
+    return marker is None or marker.evaluate({"extra": ""})
 
 
 def applies_on_agents(marker: Marker | None, python: str, extra: str = "") -> bool:
