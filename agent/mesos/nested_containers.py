@@ -63,7 +63,6 @@ class NestedContainer(Struct, eq=False):
 
     name: Name
     process: ExecProcess
-    has_terminal: bool
     ended: asyncio.Future[int]
     listeners: set[asyncio.Queue[OutputChunk | None]] = field(default_factory=set)
     is_reading: bool = False
@@ -147,7 +146,7 @@ class NestedContainers:
             self._count(outcome)
         ended = asyncio.get_running_loop().create_future()
         ended.add_done_callback(lambda _: self._slots.release(user))
-        nested = NestedContainer(name, process, order.has_terminal, ended)
+        nested = NestedContainer(name, process, ended)
         self._held[name] = nested
         log.info("nested_container_launched", parent=name[0], name=name[1], pid=process.pid)
         return nested

@@ -55,9 +55,7 @@ async def a_container() -> AsyncIterator[Container]:
     loop = asyncio.get_running_loop()
     process = ExecProcess(1, loop.create_future(), loop.create_future(), 42, pipes)
     try:
-        yield Container(
-            NestedContainer(("parent", "c"), process, False, loop.create_future()), theirs
-        )
+        yield Container(NestedContainer(("parent", "c"), process, loop.create_future()), theirs)
     finally:
         pipes.close()
         for file in theirs:
