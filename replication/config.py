@@ -1,6 +1,5 @@
 """Settings of a replica of the log, with their units, meaning and bounds."""
 
-import ipaddress
 import re
 from collections.abc import Callable, Mapping
 from pathlib import Path
@@ -8,6 +7,7 @@ from typing import Final
 
 from msgspec import Struct, field
 
+from trimast.model.addresses import is_loopback
 from trimast.model.units import MIB
 from trimast.replication.membership import PeerAddress as PeerAddress
 from trimast.replication.membership import SealCheck
@@ -284,13 +284,13 @@ class ReplicationConfig(Struct, frozen=True, kw_only=True):
     @property
     def is_local(self) -> bool:
         """Whether this replica listens on loopback."""
-        return _is_loopback(self.listen_host)
+        return is_loopback(self.listen_host)
 
     def _require_encryption(self) -> None:
         if self.tls is not None or self.insecure or not self.peers:
             return
         hosts = (self.listen_host, *(address.host for address in self.peers.values()))
-        open_to_others = sorted({host for host in hosts if not _is_loopback(host)})
+        open_to_others = sorted({host for host in hosts if not is_loopback(host)})
         if open_to_others:
             raise ValueError(
                 f"the Raft link would be plaintext on {', '.join(open_to_others)}, and any "
@@ -303,11 +303,3 @@ class ReplicationConfig(Struct, frozen=True, kw_only=True):
 def _check(holds: bool, setting: str, value: object) -> None:
     if not holds:
         raise ValueError(f"replication setting {setting} is out of bounds: {value}")
-
-
-def _is_loopback(host: str) -> bool:
-    try:
-        return ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        # Other names may resolve to another address later.
-        return host == "localhost"

@@ -34,6 +34,7 @@ def is_loopback(hostname: str) -> bool:
     """Return whether the host is a loopback address."""
     address = address_in(hostname)
     if address is None:
+        # Other names may resolve to another address later.
         return hostname == "localhost"
     return ip_address(address).is_loopback
 
