@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final
 from msgspec import Struct
 
 from trimast.auth.charter import REFOUNDED_ADVICE
+from trimast.auth.client_context import unverified_context
 from trimast.auth.expiry import EXPIRED_AUTHORITY_REMEDY
 from trimast.model.identity import MASTER_HOST
 
@@ -36,9 +37,7 @@ async def diagnose_tls(
 
 async def _probe(address: str, identity: "OwnIdentity | None") -> TlsFailure | None:
     if identity is None:
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        context.check_hostname = False
-        context.verify_mode = ssl.CERT_NONE
+        context = unverified_context()
     else:
         context = identity.http2_context()
     host, _, port = address.rpartition(":")

@@ -24,6 +24,14 @@ def context_trusting(
     return context
 
 
+def unverified_context() -> ssl.SSLContext:
+    """Return a context that accepts any server. Send no secret through it."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
+    return context
+
+
 class ClientCertificate(NamedTuple):
     """The certificate in a directory, without renewal; see `OwnIdentity` for that."""
 

@@ -2,7 +2,6 @@
 
 import json
 import os
-import ssl
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -12,6 +11,7 @@ from urllib.parse import urlsplit
 
 import click
 
+from trimast.auth.client_context import unverified_context
 from trimast.auth.known_clusters import IDENTITY_VARIABLE, default_machine_directory, read_settings
 from trimast.cli.errors import Failed, InvalidUsage, cli_errors
 from trimast.model.addresses import join_host_port, local_host
@@ -187,20 +187,13 @@ def _get(url: str, timeout_s: float) -> HttpResponse:
     context = None
     default_port = 80
     if parts.scheme == "https":
-        context = _unverified_context()
+        # No secret is sent, and the response affects only the exit code.
+        context = unverified_context()
         default_port = 443
     address = join_host_port(host, parts.port or default_port)
     target = f"{parts.path}?{parts.query}".removesuffix("?")
     with ShortConnection(address, context, host, timeout_s) as connection:
         return connection.ask("GET", target, timeout_s=timeout_s)
-
-
-def _unverified_context() -> ssl.SSLContext:
-    """Skip verification: no secret is sent, and the response affects only the exit code."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname = False
-    context.verify_mode = ssl.CERT_NONE
-    return context
 
 
 def _endpoint_urls(url: str, default_path: str) -> list[str]:

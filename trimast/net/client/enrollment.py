@@ -21,7 +21,7 @@ from msgspec.structs import replace
 from trimast.auth.authority import KEY_BYTES, key_to_pem, new_key
 from trimast.auth.certificate_errors import X509_EXPIRED, is_untrusted_certificate
 from trimast.auth.certificates import key_digest
-from trimast.auth.client_context import context_trusting
+from trimast.auth.client_context import context_trusting, unverified_context
 from trimast.auth.cluster_names import resolve_addresses
 from trimast.auth.endorsement import ENDORSEMENT_HEADER, is_endorsed
 from trimast.auth.expiry import EXPIRED_AUTHORITY_REMEDY
@@ -270,7 +270,7 @@ async def renew(
         try:
             await _get_authorities(address, context)
         except aiohttp.ClientConnectorCertificateError as error:
-            offered_pem, _ = await _get_authorities(address, _unverified_context())
+            offered_pem, _ = await _get_authorities(address, unverified_context())
             replacement_pem = find_replacement(offered_pem, authorities_pem, datetime.now(UTC))
             if replacement_pem is not None:
                 return context_trusting(replacement_pem)
@@ -361,13 +361,6 @@ def is_named_by(token: JoinToken, authorities_pem: bytes) -> bool:
     )
 
 
-def _unverified_context() -> ssl.SSLContext:
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname = False
-    context.verify_mode = ssl.CERT_NONE
-    return context
-
-
 async def _get_authorities(
     address: str, context: ssl.SSLContext, query: str = ""
 ) -> tuple[bytes, str]:
@@ -386,7 +379,7 @@ async def _is_ready(address: str) -> bool:
     try:
         async with (
             aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(UNREADY_DELAY_S)) as session,
-            session.get(url, ssl=_unverified_context(), allow_redirects=False) as response,
+            session.get(url, ssl=unverified_context(), allow_redirects=False) as response,
         ):
             return response.status == 200
     except (aiohttp.ClientError, OSError):
@@ -395,7 +388,7 @@ async def _is_ready(address: str) -> bool:
 
 async def _fetch_authority(address: str, token: JoinToken) -> bytes:
     """Fetch the CA certificate and verify it against the token, before the secret is sent."""
-    unverified = _unverified_context()
+    unverified = unverified_context()
     if token.is_template:
         nonce = secrets.token_hex(16)
         query = f"?key_id={token.authority.hex()}&nonce={nonce}"
