@@ -1,8 +1,7 @@
-"""Opens gRPC channels that detect dead peers, and reads streamed responses from them."""
+"""Opens gRPC channels that detect dead peers."""
 
-import asyncio
-from collections.abc import AsyncIterator, Mapping
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Final
 
 import grpc
 import grpc.aio
@@ -62,34 +61,3 @@ def open_channel(
     # Machines may change their addresses, so the certificates of masters have a common name.
     options = (*options, ("grpc.ssl_target_name_override", MASTER_HOST))
     return grpc.aio.secure_channel(address, identity.channel_credentials(), options=options)
-
-
-ReplyT = TypeVar("ReplyT")
-
-
-async def batches(
-    call: grpc.aio.UnaryStreamCall[Any, ReplyT], *, idle_timeout_s: float
-) -> AsyncIterator[ReplyT]:
-    """Yield the replies of a streaming call that has no timeout of its own.
-
-    Raises:
-        AioRpcError: The master's error, or DEADLINE_EXCEEDED if a batch took too long.
-    """
-    try:
-        while (reply := await _next(call, idle_timeout_s)) is not grpc.aio.EOF:
-            yield reply
-    finally:
-        call.cancel()  # This has no effect if the call has finished.
-
-
-async def _next(call: grpc.aio.UnaryStreamCall[Any, ReplyT], idle_timeout_s: float) -> Any:
-    try:
-        async with asyncio.timeout(idle_timeout_s):
-            return await call.read()
-    except TimeoutError:
-        raise grpc.aio.AioRpcError(
-            grpc.StatusCode.DEADLINE_EXCEEDED,
-            initial_metadata=grpc.aio.Metadata(),
-            trailing_metadata=grpc.aio.Metadata(),
-            details=f"no response for {idle_timeout_s:g} s",
-        ) from None
