@@ -4,12 +4,8 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
-import structlog
-
 from trimast.agent.core.effects import CloseExecutorStream, SendToExecutor
 from trimast.agent.core.executor_messages import ExecutorMessage
-
-log = structlog.get_logger()
 
 QUEUED_MAX: Final = 10_000
 """The queue limit. Beyond it, the stream is closed and the executor must subscribe again."""
