@@ -16,7 +16,6 @@ from trimast.master.leader.liveness.availability import (
 )
 from trimast.master.leader.state import LeaderState
 from trimast.master.metrics.leader_gauge import restrict_to_leader
-from trimast.master.registry.access.ownership import owner_of_job
 from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.cluster.pool_records import Stage
 from trimast.master.registry.jobs.cron import find_last_success
@@ -373,7 +372,7 @@ def _job_metrics(registry: RegistryState, clock_ms: ClusterMs) -> Iterator[Metri
         label = "cron_skipped" if job.skipped_runs else job.kind
         named.add_metric([job.name, job.owner, label], 1)
     for name in summary.set_aside:
-        owner = owner_of_job(registry, JobName(name))
+        owner = registry.jobs.owner_of(JobName(name))
         named.add_metric([name, owner, "set_aside"], 1)
     yield from (counts, named)
 

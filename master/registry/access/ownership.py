@@ -59,14 +59,14 @@ def validate_access(
             )
             if error is None and info.name in state.jobs.records:  # It changes that job.
                 error = validate_permission(
-                    user, grant, Verb.CONTROL, owner_of_job(state, info.name)
+                    user, grant, Verb.CONTROL, state.jobs.owner_of(info.name)
                 )
             error = error or validate_sharing(state, info, user)
             return error or validate_stored_files(state, info, user)
         case ControlJob(action=JobAction.FORGET) if _has_shared(state, user, command.job):
             return validate_permission(user, grant, Verb.RUN)  # A former member needs the name.
         case ControlJob() | ScaleJob() | StopInstances():
-            error = validate_permission(user, grant, Verb.CONTROL, owner_of_job(state, command.job))
+            error = validate_permission(user, grant, Verb.CONTROL, state.jobs.owner_of(command.job))
             job = state.jobs.records.get(command.job)
             if error is None and job is not None and _starts_tasks(command):
                 error = validate_start(user, grant, job)
@@ -75,7 +75,7 @@ def validate_access(
             return error
         case ChangeTimeLimit():
             # A user who may no longer use the role must not prolong their work in it.
-            error = validate_permission(user, grant, Verb.CONTROL, owner_of_job(state, command.job))
+            error = validate_permission(user, grant, Verb.CONTROL, state.jobs.owner_of(command.job))
             job = state.jobs.records.get(command.job)
             if error is None and job is not None:
                 return validate_start(user, grant, job)
@@ -162,7 +162,7 @@ def owner_of_task(state: RegistryState, framework_id: FrameworkId, task_id: Task
         return owner_of_framework(state, framework_id)
     task = state.tasks.get(TaskKey(JOBS, task_id))
     if task is None:
-        return owner_of_job(state, name_of_job(task_id))
+        return state.jobs.owner_of(name_of_job(task_id))
     return state.owner_of(task)
 
 
@@ -176,10 +176,3 @@ def owner_of_framework(state: RegistryState, framework_id: FrameworkId) -> str:
     if framework is None:
         return ""
     return framework.info.principal
-
-
-def owner_of_job(state: RegistryState, name: JobName) -> str:
-    job = state.jobs.records.get(name)
-    if job is None:
-        return ""
-    return job.owner

@@ -110,6 +110,13 @@ class JobsState:
         """Return a job, or what is left of it in `past`."""
         return self.records.get(job) or self.past.get(job)
 
+    def owner_of(self, name: JobName) -> str:
+        """Return the owner of a listed job, or "" if there is no such job."""
+        job = self.records.get(name)
+        if job is None:
+            return ""
+        return job.owner
+
     def select(self, names: Iterable[JobName]) -> list[JobRecord]:
         """Return the records of these listed jobs, oldest first."""
         return sorted(map(self.records.__getitem__, names), key=attrgetter("index", "info.name"))

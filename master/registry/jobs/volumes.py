@@ -45,15 +45,8 @@ class VolumeNeeds(NamedTuple):
         return {volume.agent_id for volume in self.existing}
 
 
-def _owner_of(state: RegistryState, job: JobInfo) -> str:
-    record = state.jobs.records.get(job.name)
-    if record is None:
-        return ""
-    return record.owner
-
-
 def find_needs(state: RegistryState, job: JobInfo, number: int) -> VolumeNeeds:
-    owner = _owner_of(state, job)
+    owner = state.jobs.owner_of(job.name)
     existing: list[JobVolume] = []
     writers: list[TaskRecord] = []
     disk_mib = sum(claim.size_mib for claim in job.run.claims)
@@ -101,7 +94,7 @@ def count_storable(
     volumes = state.job_volumes_on(agent_id)
     count = VOLUMES_PER_USER_MAX
     if needs.missing:
-        owner = _owner_of(state, job)
+        owner = state.jobs.owner_of(job.name)
         count -= sum(volume.key.owner == owner for volume in volumes)
         count //= needs.missing
     if needs.disk_mib and state.agents[agent_id].info.resources.scalar_milli("disk"):
@@ -142,7 +135,7 @@ def can_claim(state: RegistryState, job: JobInfo, number: int, agent_id: AgentId
 def claim_volumes(state: RegistryState, job: JobInfo, task: TaskRecord) -> None:
     """Give a new task its volumes, and create the missing ones. `can_claim` must hold."""
     for claim in job.run.claims:
-        key = VolumeKey(_owner_of(state, job), claim.name, task.instance_id.number)
+        key = VolumeKey(state.jobs.owner_of(job.name), claim.name, task.instance_id.number)
         if key not in state.job_volumes:
             add_volume(state, JobVolume(key, task.agent_id, key.held_since(task.fence)))
         volume = state.job_volumes[key]

@@ -3,7 +3,7 @@
 from collections import Counter
 
 from trimast.master.leader.state import LeaderState
-from trimast.master.registry.access.ownership import owner_of_framework, owner_of_job
+from trimast.master.registry.access.ownership import owner_of_framework
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import AgentId, FrameworkId
 from trimast.model.jobs.info import JOBS, InstanceId
@@ -45,7 +45,7 @@ def _describe_task_owner(registry: RegistryState, framework_id: FrameworkId, tas
     if framework_id != JOBS:
         return _describe_framework(registry, framework_id)
     job = InstanceId.parse(task.task_id).job
-    return f"job {job}{_owner_suffix(owner_of_job(registry, job))}"
+    return f"job {job}{_owner_suffix(registry.jobs.owner_of(job))}"
 
 
 def _describe_framework(registry: RegistryState, framework_id: FrameworkId) -> str:
