@@ -41,7 +41,7 @@ function summary(state, actions, details) {
   const lines = isExplained(row, route.query) ? responses.explanation?.data?.lines ?? [] : [];
   const explanation = responses.explanation?.data;
   const needs = explanation && "needs" in explanation ? explanation.needs : null;
-  const about = h("span", {}, `${kind}${row.owner && ` of ${row.owner}`}, submitted ${ago(row.submitted_at_ms, now)}`);
+  const about = h("span", {}, `${kind}, submitted ${row.owner && `by ${row.owner} `}${ago(row.submitted_at_ms, now)}`);
   return panel(row.name, { wide: true, key: "summary", aside: [status, about] }, h("div", { class: "job-summary" },
     errorMessage(responses.job.error),
     fields?.command && !row.calls && h("code", { class: "job-command" }, commandLine(fields.command)),
