@@ -4,6 +4,7 @@ import asyncio
 import io
 import shutil
 import tempfile
+from contextlib import chdir
 from pathlib import Path
 from typing import Final
 
@@ -25,15 +26,9 @@ TASKS: Final = 214
 SIMULATE: Final = """\
 #!/bin/sh
 seed=$2
-case $(( seed * seed % 211 % 32 )) in
-  7|20) sleep 0.7; echo "OSError: [Errno 28] No space left on device" >&2; exit 1;;
-  11) sleep 0.4; echo "ValueError: the solver diverged at step 1$seed" >&2; exit 2;;
-esac
-test $seed = 124 && sleep 5 && dd if=/dev/zero of=/dev/null bs=410M count=1
 sleep 1.$(( seed * 37 % 47 + seed * 11 % 43 + 10 ))
-echo converged
+echo "{\\"energy\\": $(( seed * seed % 211 ))}" > result.json
 """
-"""A program that fails for some seeds, for two causes, and is slow for one."""
 
 
 async def take_pictures() -> None:
@@ -48,7 +43,6 @@ async def take_pictures() -> None:
             )
             await _run_sweep(cluster)
             await _take_job(browser, cluster)
-            await asyncio.to_thread(connect(cluster.master_addresses).cancel, "sweep")
             await revive(directory)
             await _fail_over(cluster_in(directory))
             await _take_failover(browser, cluster)
@@ -59,33 +53,33 @@ async def take_pictures() -> None:
 
 
 async def _run_sweep(cluster: ClusterFile) -> None:
-    """Start a job, kill the leader meanwhile, and return when most of the job is done."""
+    """Run a job to its end, and kill the leader halfway."""
     client = connect(cluster.master_addresses)
     program = cluster.directory / "simulate"
     program.write_text(SIMULATE)
     program.chmod(0o755)
-    fields = {"name": "sweep", "command": "./simulate --seed {}", "cwd": str(cluster.directory)}
-    await asyncio.to_thread(client.submit, {**fields, "count": 400, "cpus": 1, "memory": "2G"})
+    fields = {"name": "sweep", "command": "./simulate --seed {}", "files": [program.name]}
+    with chdir(cluster.directory):
+        await asyncio.to_thread(client.submit, {**fields, "count": 400, "cpus": 1})
 
     async def wait_for(done: int) -> None:
         while (await asyncio.to_thread(client.show, "sweep"))["job"]["done"] < done:  # noqa: ASYNC110
             await asyncio.sleep(0.2)
 
-    await wait_for(140)
+    await wait_for(200)
     kill_member(cluster, (await leader_of(cluster, 10)).id)
-    await wait_for(190)
+    await wait_for(400)
 
 
 async def _take_job(browser: Browser, cluster: ClusterFile) -> None:
     page = await browser.new_page(viewport={"width": 1240, "height": 1100})
     await page.goto(f"http://{await _living_master(cluster)}/#/job/sweep")
     await page.locator("timeline-chart canvas").wait_for()
-    await page.locator("duration-histogram canvas").wait_for()
     # A hidden page requests nothing, so both pictures show the same moment.
     await page.evaluate("void Object.defineProperty(document, 'hidden', { value: true })")
     for colours in ("light", "dark"):
         await page.emulate_media(color_scheme="dark" if colours == "dark" else "light")
-        last = await page.locator(".panel", has=page.locator("duration-histogram")).bounding_box()
+        last = await page.locator(".panel", has=page.locator("timeline-chart")).bounding_box()
         assert last is not None
         await page.screenshot(
             path=DIRECTORY / f"job-{colours}.png",
