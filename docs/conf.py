@@ -15,7 +15,8 @@ exclude_patterns = ["decisions/README.md"]  # reference/decisions.md is generate
 html_theme = "furo"
 html_show_copyright = False
 # `make docs` downloads Mermaid, so that readers of the site need no internet.
-html_static_path = ["diagrams.js", "../.venv/mermaid/mermaid.min.js"]
+html_css_files = ["site.css"]
+html_static_path = ["diagrams.js", "site.css", "../.venv/mermaid/mermaid.min.js"]
 
 # The pages are plain Markdown, which is also read in the repository.
 myst_heading_anchors = 4
