@@ -49,7 +49,7 @@ def start(machine: Machine, *, until: str = "id") -> dict[str, Any]:
     if _has_unit(unit):
         unit_environment.point_to(_environment_file(machine), machine.settings)
         _chown_to_unit_user(unit, machine)
-        subprocess.run(["systemctl", "enable", "--now", unit], check=True)
+        _control_unit(unit, "enable", "--now")
     else:
         arguments = ["--config", str(machine.settings)]
         if machine.kind == "master":
@@ -138,7 +138,7 @@ def stop(machine: Machine) -> None:
     """Stop the process if it runs. The tasks of an agent keep running."""
     unit = f"trimast-{machine.kind}"
     if _has_unit(unit) and _unit_runs(machine):
-        subprocess.run(["systemctl", "stop", unit], check=True)
+        _control_unit(unit, "stop")
     if (process := _find_process(machine)) is not None:
         processes.stop([process], STOP_TIMEOUT_S)
 
@@ -209,6 +209,23 @@ def _has_unit(unit: str) -> bool:
         return False
     found = subprocess.run(["systemctl", "cat", unit], capture_output=True, check=False)
     return found.returncode == 0
+
+
+def _control_unit(unit: str, *action: str) -> None:
+    """Run `systemctl`. If that fails, raise Failed with the reason from the unit's journal."""
+    command = ["systemctl", *action, unit]
+    if subprocess.run(command, check=False).returncode == 0:
+        return
+    journal = subprocess.run(
+        ["journalctl", f"--unit={unit}", f"--lines={LOG_LINES_SHOWN}", "--output=cat"],
+        capture_output=True,
+        text=True,
+        errors="replace",
+        check=False,
+    )
+    raise Failed(
+        f"`{' '.join(command)}` failed; the end of the journal:\n{journal.stdout.rstrip()}"
+    )
 
 
 def _chown_to_unit_user(unit: str, machine: Machine) -> None:

@@ -62,6 +62,20 @@ def test_start_gives_the_account_nothing_that_its_links_lead_to(
     assert master.identity.owner() == (master.identity / "regular").owner() == ACCOUNT.pw_name
 
 
+def test_start_shows_why_a_unit_has_failed(
+    master: Machine, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    scripts = {"systemctl": 'test "$1" != enable', "journalctl": "echo the data is too old"}
+    for name, script in scripts.items():
+        (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
+        (tmp_path / name).chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.setattr(startup, "SYSTEMD", tmp_path)
+    monkeypatch.setattr(startup, "SETTINGS_OF_UNITS", tmp_path)
+    with pytest.raises(Failed, match="the data is too old"):
+        startup.start(master)
+
+
 def test_start_appends_no_log_to_a_file_of_root(master: Machine, marker: Path) -> None:
     master.log.symlink_to(marker)
     with pytest.raises((PermissionError, Failed)):
