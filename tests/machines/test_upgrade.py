@@ -49,13 +49,18 @@ class Machines:
         for machine in self._bed.machines:
             machine.variables["TRIMAST_RESOURCES"] = "cpus:8;mem:2048;disk:4000;ports:[31000-32000]"
             machine.boot()
-        return self._form_cluster("trimast init --cluster prod")
+        printed = self._form_cluster("trimast init --cluster prod")
+        guide = section("deploying", "Upgrade to 2.0")
+        for machine in self._masters:
+            machine.run(guide.command("SNAPSHOT_AFTER_BYTES", HOST=machine.address))
+        return printed
 
     def run_on_first_master(self, command: str) -> str:
         return self._first.run(command)
 
     def upgrade_first_master(self) -> None:
         for machine in self._masters:
+            machine.run("sed -i /SNAPSHOT_AFTER_BYTES/d /etc/trimast/master.env")
             for name in RETENTION_SETTINGS:
                 machine.run(f"echo TRIMAST_{name.upper()}={YEAR_MS} >> /etc/trimast/master.env")
         self._upgrade(self._first, "master")
