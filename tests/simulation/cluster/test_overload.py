@@ -101,6 +101,8 @@ class OverloadStory(Story):
 
     def _start_work(self) -> None:
         fields = {"name": "web", "command": ["serve"], "service": True, "strategy": "spread"}
+        # Otherwise, the service would spread again, which also stops healthy instances.
+        fields["update"] = {"surge": "never"}
         info = parse(fields | {"count": len(self.agents), "cpus": 1, "lost_after": "3s"})
         assert info is not None
         assert self.masters.newest is not None
