@@ -161,7 +161,7 @@ class _Scenario:
             self._workstation.run(user, guide.command("login --address", ADDRESS=address))
         self._wait_for_versions(upgraded=len(MASTERS) + AGENTS)
         hold = section("backup-and-recovery", "The hold")
-        for job in ("web", "long", "array"):
+        for job in ("web", f"{DEVELOPER}/long", f"{DEVELOPER}/array"):
             self._workstation.run(ADMIN, hold.command("job cancel", NAME=job))
         self._workstation.run(ADMIN, hold.command("hold release"))
 
