@@ -133,6 +133,9 @@ def test_each_user_has_their_own_names(cluster: JoinedCluster, tmp_path: Path) -
     assert [row["name"] for row in listed] == [f"{OWNER}/fit", "fit"]
     cluster.run("job", "fetch", "fit", user=MEMBER)
     assert (tmp_path / "fit/0/model").read_text() == f"{MEMBER} fit\n"
+    [agent] = json.loads(cluster.run("agents", "--json"))
+    results = json.loads(cluster.run("agent", "show", agent["id"], "--json"))["results"]
+    assert {f"{OWNER}/fit", f"{MEMBER}/fit"} <= results.keys()
 
     hint = f"did you mean {OWNER}/fit or {MEMBER}/fit?"
     assert hint in cluster.run("job", "forget", "fit", code=1)

@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING, Literal
 from msgspec import Struct
 
 from trimast.master.api.errors import ApiError
+from trimast.master.api.jobs.names import show_name
 from trimast.master.api.pages import Listing
 from trimast.master.api.router import Body, Call, Count, has_labels, route
 from trimast.master.leader.agents.drain import validate_activation
@@ -26,7 +27,7 @@ from trimast.model.access import Verb
 from trimast.model.agent import AgentTraits
 from trimast.model.attributes import attributes_from_text, format_attributes
 from trimast.model.identity import IdentityKind
-from trimast.model.ids import AgentId, JobName
+from trimast.model.ids import AgentId
 from trimast.model.resource_syntax import resources_from_text
 from trimast.model.status import BRAKE_REMEDY
 
@@ -62,7 +63,7 @@ class AgentDetails(Struct, frozen=True):
     reservations: list[ReservationRow]
     volumes: list[VolumeRow]
     results: dict[str, int]
-    checkpoints: dict[JobName, int]
+    checkpoints: dict[str, int]
 
 
 class Brake(Struct, frozen=True):
@@ -159,12 +160,14 @@ class AgentRoutes:
         """
         agent = _find(call, agent_id)
         registry = call.registry
+        results = registry.jobs.count_unstored(agent.agent_id)
+        checkpoints = count_only_on(registry, agent.agent_id)
         return AgentDetails(
             agent_row(registry, agent, call.state),
             reservation_rows(registry, agent.agent_id),
             volume_rows(registry, agent.agent_id, disk_use_of(call.state, agent.agent_id)),
-            registry.jobs.count_unstored(agent.agent_id),
-            count_only_on(registry, agent.agent_id),
+            {show_name(registry, key): count for key, count in results.items()},
+            {show_name(registry, key): count for key, count in checkpoints.items()},
         )
 
     @route("POST", "/v1/agents/{agent_id}/drain", Verb.OPERATE)

@@ -7,6 +7,7 @@ from trimast.master.registry.access.ownership import owner_of_framework
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import AgentId, FrameworkId
 from trimast.model.jobs.info import JOBS, InstanceId
+from trimast.model.jobs.names import name_of
 from trimast.model.resources import Resources
 from trimast.model.task import TaskInfo
 from trimast.model.units import format_clock
@@ -45,7 +46,7 @@ def _describe_task_owner(registry: RegistryState, framework_id: FrameworkId, tas
     if framework_id != JOBS:
         return _describe_framework(registry, framework_id)
     job = InstanceId.parse(task.task_id).job
-    return f"job {job}{_owner_suffix(registry.jobs.owner_of(job))}"
+    return f"job {name_of(job)}{_owner_suffix(registry.jobs.owner_of(job))}"
 
 
 def _describe_framework(registry: RegistryState, framework_id: FrameworkId) -> str:
