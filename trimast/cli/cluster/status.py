@@ -71,8 +71,11 @@ def examine(masters: Masters, *, with_messages: bool = True) -> Diagnosis:
         if masters.directory is not None:
             remedy = ". Run `trimast revive`"
         elif masters.identity is not None:
-            remedy = ". Run `trimast start` on their machines, or `trimast init --restore FILE` if "
-            remedy += "their disks are lost"
+            remedy = (
+                ". If they were replaced or have moved, run `trimast login --address NEW_MASTER`."
+                " If they are down, run `trimast start` on their machines. Only if the whole"
+                " cluster is lost, run `trimast init --restore FILE`"
+            )
         raise LeaderMissing(f"no master responds at {', '.join(masters.addresses)}{remedy}")
     best = best_informed(reports)
     peer = masters.master_at(collected.addresses[best.id])
