@@ -154,7 +154,7 @@ async def _change(call: Call, name: str, settings: dict[str, object]) -> None:
         raise ApiError(400, str(error)) from None
     problem = validate_names(call.registry, command) or validate_guarantees(call.registry, command)
     if problem is not None:
-        raise ApiError(409, f"{problem}; `force` sets it anyway")
+        raise ApiError(409, f"{problem}; to set it anyway, pass --force (`force` in the API)")
     await call.commit(command)
 
 

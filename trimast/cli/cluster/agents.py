@@ -176,7 +176,7 @@ def _describe_remainder(details: AgentDetails) -> str:
     if checkpoints := details.get("checkpoints"):
         return (
             f"checkpoints remaining: {sum(checkpoints.values())} ({_list_counts(checkpoints)}); "
-            "they need another active agent that meets the constraints of their job"
+            "they are copied as soon as another active agent meets the constraints of their job"
         )
     return ""
 
