@@ -9,6 +9,7 @@ from contextlib import closing
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, Final
+from urllib.request import urlopen
 
 import click
 import pytest
@@ -134,7 +135,8 @@ def test_each_user_has_their_own_names(cluster: JoinedCluster, tmp_path: Path) -
     cluster.run("job", "fetch", "fit", user=MEMBER)
     assert (tmp_path / "fit/0/model").read_text() == f"{MEMBER} fit\n"
     [agent] = json.loads(cluster.run("agents", "--json"))
-    results = json.loads(cluster.run("agent", "show", agent["id"], "--json"))["results"]
+    with cluster.proxy() as url, urlopen(f"{url}/v1/agents/{agent['id']}", timeout=60) as response:
+        results = json.load(response)["results"]
     assert {f"{OWNER}/fit", f"{MEMBER}/fit"} <= results.keys()
 
     hint = f"did you mean {OWNER}/fit or {MEMBER}/fit?"
