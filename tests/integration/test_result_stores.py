@@ -56,7 +56,7 @@ def agents_of(cluster: JoinedCluster) -> list[Path]:
 
 
 def row_of(cluster: JoinedCluster, name: str) -> Any:
-    return json.loads(cluster.run("job", "show", name, "--json"))["job"]
+    return json.loads(cluster.run("job", "show", name, "--json", user="ann"))["job"]
 
 
 def run(cluster: JoinedCluster, options: str, script: str, user: str = "ann", code: int = 0) -> str:
@@ -71,7 +71,7 @@ def submit(cluster: JoinedCluster, options: str, script: str, code: int) -> str:
 def fail_start(cluster: JoinedCluster, name: str, store: str) -> str:
     """Submit a job with an unusable store, and return why it has not started."""
     submit(cluster, f"--name {name} --results {store}", "echo 42", code=1)
-    [attempt] = json.loads(cluster.run("job", "attempts", name, "--json"))
+    [attempt] = json.loads(cluster.run("job", "attempts", name, "--json", user="ann"))
     assert attempt["reason"] == "never_started"
     return str(attempt["message"])
 
@@ -87,7 +87,7 @@ def fail_upload(
     break_store()
     gate.unlink()
     assert eventually(lambda: row_of(cluster, name)["ended_at_ms"] is not None)
-    [attempt] = json.loads(cluster.run("job", "attempts", name, "--json"))
+    [attempt] = json.loads(cluster.run("job", "attempts", name, "--json", user="ann"))
     assert (attempt["reason"], attempt["exit_code"]) == ("upload_failed", 0)
     assert (row_of(cluster, name)["state"], attempt["is_stored"]) == ("failed", False)
     return str(attempt["message"])
@@ -126,7 +126,7 @@ def test_a_job_takes_the_results_of_another_of_the_same_user(
     assert found.split() == ["36000006", "out", "stderr", "stdout"]
     uri = f"{row_of(cluster, name)['results']}/1/0/stdout"
     assert run(cluster, "--uri " + uri.replace("/stdout", ".manifest.json"), "ls *.json")
-    assert "belongs to another user" in run(cluster, f"--input-from {name}", ":", "bob", code=2)
+    assert "belongs to another user" in run(cluster, f"--input-from ann/{name}", ":", "bob", code=2)
     uri = uri.replace("stdout", "out/x")
     assert "a result of another user" in run(cluster, f"--uri {uri}", ":", "bob", code=1)
     assert "there is no such file" in run(cluster, f"--uri {uri}", ":", code=1)
@@ -156,7 +156,7 @@ def test_the_list_of_attempts_says_which_are_stored(cluster: JoinedCluster) -> N
     submit(cluster, f"--name listed --results {STORE}", "true", code=0)
     fail_start(cluster, "unlisted", "s3://other")
     for name, expected in (("listed", "yes"), ("unlisted", "no")):
-        header, row = cluster.run("job", "attempts", name).splitlines()
+        header, row = cluster.run("job", "attempts", name, user="ann").splitlines()
         assert dict(zip(header.split(), row.split(), strict=False))["stored"] == expected
 
 
@@ -165,9 +165,9 @@ def test_a_missing_output_fails_the_attempt(cluster: JoinedCluster) -> None:
         cluster, "--name lazy --outputs model.pt", "ln -s /etc/passwd model.pt", code=1
     )
     assert "no file in its sandbox matches the output 'model.pt'" in message
-    table = cluster.run("job", "attempts", "lazy")
+    table = cluster.run("job", "attempts", "lazy", user="ann")
     assert "output_missing" in table
-    [attempt] = json.loads(cluster.run("job", "attempts", "lazy", "--json"))
+    [attempt] = json.loads(cluster.run("job", "attempts", "lazy", "--json", user="ann"))
     assert attempt["message"] in table
 
 
@@ -253,7 +253,8 @@ def test_all_results_outlive_killed_processes_and_deleted_agents(
         assert waiting.returncode == 3
 
     assert eventually(lambda: '"active"' not in cluster.run("agents", "--json"), within_s=120)
-    attempt = json.loads(cluster.run("job", "attempts", "all.3", "--json"))[-1]["attempt"]
+    attempts = json.loads(cluster.run("job", "attempts", "all.3", "--json", user="ann"))
+    attempt = attempts[-1]["attempt"]
     path = row_of(cluster, "all")["results"].removeprefix("s3:/")
     assert s3.forward("PUT", f"{path}/3/{attempt}/stdout", b"4\n")[0] == 200
     message = cluster.run("logs", "all.3", user="ann", code=1)
