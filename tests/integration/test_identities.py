@@ -153,7 +153,7 @@ def test_a_password_has_the_level_that_was_granted(cluster: JoinedCluster) -> No
     assert ask(cluster, master, "GET /v1/permissions", password).status == 403
     cluster.run("grant", "grafana", "developer")
     assert eventually(lambda: ask(cluster, master, "GET /v1/permissions", password).status == 200)
-    for request in ("GET /v1/audit", "GET /v1/jobs/of-a/instances/0/file?path=stdout"):
+    for request in ("GET /v1/audit", "GET /v1/jobs/user-a%2Fof-a/instances/0/file?path=stdout"):
         assert ask(cluster, master, request, password).status == 403
     cluster.run("revoke", "user", "grafana")
     assert eventually(lambda: ask(cluster, master, "GET /v1/permissions", password).status == 403)
@@ -184,8 +184,8 @@ def test_a_session_has_only_the_rights_of_its_user(cluster: JoinedCluster) -> No
         assert ask(cluster, leader, "POST /v1/sessions", link=link, secret=chosen).status == status
     assert ask(cluster, leader, "GET /v1/jobs", f"Bearer {secret}").status == 200
     for request in (
-        "GET /v1/jobs/of-a/instances/0/file?path=stdout",
-        "POST /v1/jobs/of-a/retry",
+        "GET /v1/jobs/user-a%2Fof-a/instances/0/file?path=stdout",
+        "POST /v1/jobs/user-a%2Fof-a/retry",
         "GET /v1/audit",
         "POST /v1/links",
     ):
