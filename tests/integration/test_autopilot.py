@@ -216,7 +216,11 @@ def test_a_master_returns_after_all_that_it_knew_were_replaced(tmp_path: Path, m
         cluster.revive(sleeper)
         if event:
             assert eventually(lambda: event in read_log(sleeper))
-            cluster.run("join", template, "--dir", str(sleeper))
+            join = ["join", template, "--dir", str(sleeper)]
+            if missed == "revocation":
+                assert "--readmit" in cluster.run(*join, code=2)
+                join.append("--readmit")
+            cluster.run(*join)
         assert eventually(lambda: len(find(cluster, is_voter=False)) == 1)
 
 
