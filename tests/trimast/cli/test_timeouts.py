@@ -40,11 +40,17 @@ SourceFileLoader.exec_module = execute_and_raise_timeouts
 PARALLEL_COMMANDS = 4
 MEMBER = "m4=127.0.0.1:1/127.0.0.1:2/127.0.0.1:3"
 ARGUMENTS = {
+    "agent set": "x --needs gpus",
     "backup": "--out backup",
+    "cancel": "x",
+    "config reset": "offer_timeout_ms",
+    "config set": "offer_timeout_ms 90s",
     "grant": "ann viewer",
     "handover": "ann --to bob",
     "account": "ann --assigned",
+    "job hold": "x",
     "job move": "x.0",
+    "job release": "x",
     "job scale": "x 2",
     "lockout": "--since 1d --yes",
     "master add": MEMBER,
@@ -53,6 +59,8 @@ ARGUMENTS = {
     "role set": "x --weight 2",
     "run": "-- true",
     "secret set": "x --file input",
+    "sso link": "ann --subject x",
+    "sso set": "--issuer https://127.0.0.1:1 --client-id x",
     "submit": "-- true",
     "template issue": "templates --masters 127.0.0.1",
     "token revoke": "token",
