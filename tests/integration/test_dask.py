@@ -287,7 +287,8 @@ def test_other_users_get_neither_the_key_nor_a_connection(tmp_path: Path) -> Non
         with cluster.begin_python(SHARED, user="ada") as program:
             assert program.stdout is not None
             pid, key, job = json.loads(program.stdout.readline())
-            shown = cluster.run("job", "show", job, "--json") + cluster.run("logs", job)
+            name = f"ada/{job}"
+            shown = cluster.run("job", "show", name, "--json") + cluster.run("logs", name)
             assert key not in shown + str(psutil.Process(pid).environ())
             ports = [
                 connection.laddr[1]

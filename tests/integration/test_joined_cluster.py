@@ -233,13 +233,13 @@ def test_who_reuses_the_name_of_a_job_does_not_get_its_files(cluster: JoinedClus
     cluster.log_in("thief", "developer")
     payroll = ("submit", "--name", "payroll", "--", "sh", "-c")
     cluster.run(*payroll, "echo secret > s.txt", user="payer")
-    cluster.run("job", "wait", "payroll")
+    cluster.run("job", "wait", "payer/payroll")
     agent = f"agent {cluster.address(cluster.machines[3])}:5051"
     launches = f"{agent} /sandbox/jobs/payroll.0.0"
     [fence] = json.loads(response_to(cluster, "payer", launches)[1])["fences"]
     cluster.run("job", "forget", "payroll", user="payer")
     cluster.run(*payroll, "echo mine", user="thief")
-    cluster.run("job", "wait", "payroll")
+    cluster.run("job", "wait", "thief/payroll")
     path = f"/frameworks/jobs/executors/payroll.0.0/latest/s.txt&fence={fence}"
     read = f"{agent} /files/read?offset=0&path={path}"
     assert response_to(cluster, "payer", read)[0] == 200
@@ -288,9 +288,10 @@ def test_the_work_of_a_revoked_client_is_listed_and_can_be_cancelled(
     cluster.log_in("gone", "developer")
     cluster.run("submit", "--name", "left", "--cron", "@hourly", "--", "true", user="gone")
     cluster.run("revoke", "user", "gone")
-    assert json.loads(cluster.run("job", "show", "left", "--json"))["job"]["state"] != "cancelled"
+    show = ("job", "show", "gone/left", "--json")
+    assert json.loads(cluster.run(*show))["job"]["state"] != "cancelled"
     cluster.run("revoke", "user", "gone", "--cancel")
-    assert json.loads(cluster.run("job", "show", "left", "--json"))["job"]["state"] == "cancelled"
+    assert json.loads(cluster.run(*show))["job"]["state"] == "cancelled"
 
 
 @pytest.mark.long

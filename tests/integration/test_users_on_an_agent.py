@@ -254,14 +254,14 @@ def test_messages_reach_neither_other_users_nor_support_bundles(agent: SharedAge
             "/outputs",
             "/explanation",
         )
-        paths += [f"/v1/jobs/{job}{part}" for part in parts]
+        paths += [f"/v1/jobs/{USER_A}%2F{job}{part}" for part in parts]
     seen = {path: json.dumps(agent.request(USER_B, path)) for path in paths}
     bundle = agent.directory / "bundle.tar.gz"
     agent.cluster.run("debug", "--output", str(bundle))
     seen["bundle"] = gzip.decompress(bundle.read_bytes()).decode()
     agent.cancel(USER_A, "crashing")
     assert [name for name, text in seen.items() if item in text] == []
-    assert "output_missing" in seen["/v1/jobs/array/attempts"]
+    assert "output_missing" in seen[f"/v1/jobs/{USER_A}%2Farray/attempts"]
 
 
 def test_a_user_with_all_their_slots_delays_nobody_and_loses_them_with_the_tasks(

@@ -129,7 +129,7 @@ async def everywhere(cluster: JoinedCluster) -> dict[str, str]:
         await scheduler.until(TaskState.FAILED, "shown-fetching", "shown-missing")
         agent_id = json.loads(await asyncio.to_thread(cluster.run, "agents", "--json"))[0]["id"]
         about = {
-            "name": "shown-job",
+            "name": "dev%2Fshown-job",
             "number": "0",
             "task_id": "shown-task",
             "framework_id": str(driver.framework_id),
