@@ -40,7 +40,7 @@ def cluster(tmp_path: Path, store: StoreServer) -> Iterator[JoinedCluster]:
             cluster.run("grant", user, "developer", "--roles", user)
             cluster.run("role", "set", user, "--limit", f"cpus:{cpus}")
         submit(cluster, "filler", "--count 100 --max-per-agent 1", "exec sleep 900", user="bob")
-        assert eventually(lambda: show(cluster, "filler")["running"] == 2)
+        assert eventually(lambda: show(cluster, "bob/filler")["running"] == 2)
         yield cluster
     logs = list(tmp_path.glob("machine-*/*/*log"))
     assert logs
@@ -56,7 +56,7 @@ def submit(
 
 
 def show(cluster: JoinedCluster, name: str) -> Any:
-    return json.loads(cluster.run("job", "show", name, "--json"))["job"]
+    return json.loads(cluster.run("job", "show", name, "--json", user="alice"))["job"]
 
 
 def await_reason(cluster: JoinedCluster, name: str, reason: str, within_s: float = 90) -> None:
@@ -68,7 +68,7 @@ def await_reason(cluster: JoinedCluster, name: str, reason: str, within_s: float
 
 def await_success(cluster: JoinedCluster, name: str) -> None:
     eventually(lambda: show(cluster, name)["ended_at_ms"] is not None, within_s=150, every_s=1)
-    assert show(cluster, name)["state"] == "done", cluster.run("job", "show", name)
+    assert show(cluster, name)["state"] == "done", cluster.run("job", "show", name, user="alice")
 
 
 def test_results_outlast_a_crash_of_the_store_and_the_end_of_the_cluster(
@@ -81,7 +81,7 @@ def test_results_outlast_a_crash_of_the_store_and_the_end_of_the_cluster(
         submit(cluster, "total", f"--count 4 --input-from parts {results}", f"{READ_PARTS} > all")
         await_reason(cluster, "readers", f"cannot read {store.url}")
         await_reason(cluster, "total", store.url)
-        assert store.url not in cluster.run("explain", "readers", user="bob")
+        assert store.url not in cluster.run("explain", "alice/readers", user="bob")
         cluster.kill(cluster.leader())
     await_success(cluster, "readers")
     await_success(cluster, "total")
@@ -108,7 +108,7 @@ def test_finished_work_waits_for_its_store(cluster: JoinedCluster, store: StoreS
         await_reason(cluster, "work", f"waiting to upload its results: {store.url}")
         cluster.kill(cluster.leader())
         await_reason(cluster, "work", "waiting to upload")
-        assert store.url not in cluster.run("explain", "work", user="bob")
+        assert store.url not in cluster.run("explain", "alice/work", user="bob")
     await_success(cluster, "work")
     assert cluster.run("logs", "work", "--results", store.url, user="alice") == "ran\n"
 
@@ -141,20 +141,22 @@ def test_only_short_work_uses_the_room_of_a_wide_job(cluster: JoinedCluster) -> 
     cluster.run("role", "set", "bob", "--limit", "cpus:6")
     submit(cluster, "week", "--cpus 2 --time-limit 7d", "exec sleep 900", user="bob")
     submit(cluster, "hour", "--cpus 2 --time-limit 1h", "exec sleep 900", user="bob")
-    assert eventually(lambda: show(cluster, "week")["running"] and show(cluster, "hour")["running"])
+    assert eventually(
+        lambda: show(cluster, "bob/week")["running"] and show(cluster, "bob/hour")["running"]
+    )
     hour_ends = datetime.now(UTC) + timedelta(hours=1)
     submit(cluster, "wide", "--cpus 3", "true")
     await_reason(cluster, "wide", "expected start: by", within_s=360)
     submit(cluster, "endless", "--count 10", "exec sleep 900", user="bob")
-    assert eventually(lambda: show(cluster, "endless")["running"] == 1)
-    await_reason(cluster, "endless", "reserved")
+    assert eventually(lambda: show(cluster, "bob/endless")["running"] == 1)
+    await_reason(cluster, "bob/endless", "reserved")
 
     cluster.kill(cluster.leader())
     await_reason(cluster, "wide", "expected start: by")
     [start] = re.findall(r"expected start: by (\S+),", cluster.run("explain", "wide", user="alice"))
     assert abs(datetime.fromisoformat(start) - hour_ends) < timedelta(minutes=3)
     submit(cluster, "short", "--count 5 --time-limit 1m", "true", user="bob")
-    await_success(cluster, "short")
-    assert show(cluster, "endless")["running"] == 1
+    await_success(cluster, "bob/short")
+    assert show(cluster, "bob/endless")["running"] == 1
     cluster.run("cancel", "hour", user="bob")
     await_success(cluster, "wide")

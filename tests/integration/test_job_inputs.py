@@ -38,13 +38,13 @@ def submit(cluster: JoinedCluster, name: str, options: str, script: str, user: s
     cluster.run(*arguments, "--", "sh", "-c", script, user=user)
 
 
-def show(cluster: JoinedCluster, name: str) -> Any:
-    return json.loads(cluster.run("job", "show", name, "--json"))["job"]
+def show(cluster: JoinedCluster, name: str, user: str = "ann") -> Any:
+    return json.loads(cluster.run("job", "show", name, "--json", user=user))["job"]
 
 
 def await_output(cluster: JoinedCluster, name: str) -> list[str]:
     assert eventually(lambda: show(cluster, name)["ended_at_ms"] is not None, within_s=600)
-    assert show(cluster, name)["state"] == "done", cluster.run("job", "show", name)
+    assert show(cluster, name)["state"] == "done", cluster.run("job", "show", name, user="ann")
     return cluster.run("logs", f"{name}.0", user="ann").split()
 
 
@@ -61,9 +61,9 @@ def test_instances_wait_for_a_store_that_is_away(cluster: JoinedCluster) -> None
         "cat inputs/*/0/stdout",
     )
     assert eventually(lambda: "mount it" in cluster.run("explain", "patient", user="ann"))
-    assert "mount it" not in cluster.run("explain", "patient", user="bob")
+    assert "mount it" not in cluster.run("explain", "ann/patient", user="bob")
     assert eventually(
-        lambda: "never_started" in cluster.run("job", "attempts", "patient"), within_s=120
+        lambda: "never_started" in cluster.run("job", "attempts", "ann/patient"), within_s=120
     )
     away.rename(store)
     assert await_output(cluster, "patient") == ["42"]
@@ -74,7 +74,7 @@ def test_an_agent_reads_only_the_input_of_its_tasks(cluster: JoinedCluster) -> N
     peer = HttpPeer(f"{cluster.address(source)}:5051", OwnIdentity(reader / "agent" / "identity"))
 
     def read(name: str, prefix: str = "/peers") -> bytes | int:
-        since = show(cluster, name)["index"]
+        since = show(cluster, name, user=name.removeprefix("of-"))["index"]
         response = AgentClient(peer).request(
             "GET", f"{prefix}/jobs/{name}/files", since=since, numbers="0,1", attempt=0
         )
@@ -86,7 +86,7 @@ def test_an_agent_reads_only_the_input_of_its_tasks(cluster: JoinedCluster) -> N
     submit(cluster, "reader", f"{ON_EACH_AGENT} --input-from of-ann", "exec sleep 600")
     assert eventually(lambda: "marker" in str(read("of-ann")))
     assert read("of-ann", prefix="") == read("of-bob") == 403
-    cluster.run("job", "cancel", "reader")
+    cluster.run("job", "cancel", "ann/reader")
     assert eventually(lambda: read("of-ann") == 403, within_s=60)
 
 
@@ -97,11 +97,11 @@ def test_a_large_array_is_complete_after_restarts_and_a_failover(cluster: Joined
     submit(cluster, "gate", "", "exec sleep 900")
     submit(cluster, "total", "--input-from parts --after gate:any", script)
     await_output(cluster, "parts")
-    cluster.run("job", "hold", "total")
-    cluster.run("job", "cancel", "gate")
+    cluster.run("job", "hold", "ann/total")
+    cluster.run("job", "cancel", "ann/gate")
     assert eventually(lambda: show(cluster, "gate")["ended_at_ms"] is not None)
     cluster.run("stop", "--dir", str(source))
-    cluster.run("job", "release", "total")
+    cluster.run("job", "release", "ann/total")
     assert eventually(lambda: "does not respond" in show(cluster, "total")["reason"], within_s=120)
     cluster.restart(reader, "agent")
     cluster.restart_leader()
