@@ -41,10 +41,11 @@ def check_readers(cluster: JoinedCluster, masters: list[Path]) -> set[str]:
         lines = [f"{user} {number}\n" for number in range(COUNT)]
         assert cluster.run("logs", user, user=user) == "".join(lines)
         assert cluster.run("task", "logs", f"{user}.1", user=user) == lines[1]
-        for command in (("logs", user), ("task", "logs", f"{user}.1")):
+        job = f"{user}/{user}"
+        for command in (("logs", job), ("task", "logs", f"{job}.1")):
             assert "only for its own work" in cluster.run(*command, user=other, code=1)
         for master, number in product(masters, range(COUNT)):
-            instance = f"/v1/jobs/{user}/instances/{number}"
+            instance = f"/v1/jobs/{user}%2F{user}/instances/{number}"
             part = json.loads(get(cluster, master, user, f"{instance}/file")[1])
             assert (part["text"], part["is_deciding"]) == (lines[number], True)
             sources.add(part["source"])
