@@ -28,7 +28,7 @@ from tests.harness.machines.cloud import (
     set_user_data,
     wait_until_joined,
 )
-from tests.harness.machines.cluster import ADMIN, MachineCluster
+from tests.harness.machines.cluster import ADMIN, DEVELOPER, MachineCluster
 from tests.harness.machines.machine import OUTSIDE, Machine
 from tests.harness.machines.records import PRINT_OUTPUT, expected_outputs
 from trimast.jobs import Job
@@ -211,9 +211,9 @@ def test_a_cluster_outlives_all_of_its_machines(
     assert waiting.outputs() == {0: content}
     assert array.outputs() == expected_outputs("array", ROUNDS + 1)
     with cluster.acting_as(SLEEPING_COMMAND_LINE):
-        shown = cluster.command("job", "show", "array")
+        shown = cluster.command("job", "show", f"{DEVELOPER}/array")
     assert shown.code == 0, shown.output
     with cluster.acting_as(SLEEPING_PROGRAM):
-        assert Job("array").state == "done"
+        assert Job(f"{DEVELOPER}/array").state == "done"
     assert client.outages == []
     assert pages == []
