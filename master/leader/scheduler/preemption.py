@@ -92,8 +92,9 @@ def _find_claimants(state: LeaderState, now_ms: int) -> Iterator[JobName]:
         )
         for job in filter(None, map(jobs.records.get, names)):
             priority = job.info.policy.priority
-            if not is_short and priority - lowest.get(role, priority) < PRIORITY_DISTANCE:
-                break  # The queue is ordered by priority, so later jobs have no victims either.
+            may_be_owed = is_short or job.info.name in scheduler.lost.replaceable
+            if not may_be_owed and priority - lowest.get(role, priority) < PRIORITY_DISTANCE:
+                continue
             if scheduler.waiting.since_ms[job.info.name] <= since_ms:
                 yield job.info.name
 
@@ -113,11 +114,7 @@ def _preempt_for(
     ):
         return []  # Instances were stopped for the job already. It must use that room first.
     waiting = len(scheduler.startable(job, PREEMPTED_FOR_MAX, clock_ms))
-    state.update_shares()
-    order = state.allocator.order
-    owed = order.times_owed(info.policy.role, info.run.template.resources, waiting)
-    # Otherwise several jobs of the role would each preempt for the same unmet guarantee.
-    owed -= _number_promised(order, scheduler.reservations, info, waiting)
+    owed = _count_owed(state, info, waiting)
     has_waited = clock_ms - scheduler.waiting.since_ms[info.name] >= PREEMPT_AFTER_MS
     # Until the longer delay has passed, only the guarantee justifies a victim.
     wanted = waiting if has_waited else owed
@@ -141,6 +138,21 @@ def _preempt_for(
         StopInstances(victim, tuple(found), StopReason.PREEMPTED)
         for victim, found in numbers.items()
     ]
+
+
+def _count_owed(state: LeaderState, job: JobInfo, limit: int) -> int:
+    """Return how many instances, up to `limit`, the unmet guarantee of the job's role covers."""
+    state.update_shares()
+    order = state.allocator.order
+    needed = job.run.template.resources
+    # An overdue attempt on an absent agent passes its part of the guarantee to its successor.
+    released = {}
+    if replaced := state.jobs.lost.count_replaceable(job.name):
+        released[jobs_of(job.policy.role)] = needed.amounts.times(replaced)
+    with order.assuming(released=released):
+        owed = order.times_owed(job.policy.role, needed, limit)
+        # Otherwise several jobs of the role would each preempt for the same unmet guarantee.
+        return owed - _number_promised(order, state.jobs.reservations, job, limit)
 
 
 def _number_promised(order: RoleTree, reservations: Reservations, job: JobInfo, limit: int) -> int:

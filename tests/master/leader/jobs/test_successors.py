@@ -1,11 +1,13 @@
 """An attempt on an absent agent is given up only by the command that starts its successor."""
 
+from dataclasses import replace
 from typing import Any
 
 import pytest
 
 from tests.harness.leader.job_cluster import JobCluster, an_agent
 from trimast.master.leader.scheduler.memory.failing_agents import FailedStart
+from trimast.master.leader.scheduler.preemption import OWED_AFTER_MS
 from trimast.master.registry.jobs.attempts import EndReason
 from trimast.master.registry.jobs.records import JobState
 from trimast.master.registry.jobs.submission import JobAction
@@ -198,6 +200,17 @@ def test_an_attempt_and_its_successor_do_not_both_count_against_the_quota() -> N
     cluster.connect("a3", an_agent(cpus=2))
     cluster.wait(100)
     assert sorted(list_started(cluster)) == ["job.0.0", "job.0.1", "next.0.0"]
+
+
+def test_a_successor_preempts_for_the_guarantee_that_its_attempt_uses() -> None:
+    cluster = with_a_partition(role="eng")
+    state = cluster.leader.state
+    state.settings = replace(state.settings, preempt=True)
+    cluster.set_role("eng", guarantee="cpus:1")
+    cluster.wait(OUTAGE_MS + OWED_AFTER_MS)
+    assert len(cluster.killed) == 1
+    cluster.end("other.0.0", state=TaskState.KILLED, wait_ms=1_000)
+    assert list_started(cluster) == ["job.0.0", "job.0.1"]
 
 
 @pytest.mark.parametrize(("lost_after", "wait_ms"), [("10s", 10_000), ("never", OUTAGE_MS)])
