@@ -33,7 +33,7 @@ from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import JobInfo
 from trimast.model.jobs.validation import count_copied_parts
 
-CHECKS_MAX: Final = 700
+CHECKS_MAX: Final = 600
 """The approximate limit of job-to-agent comparisons in one event loop iteration."""
 CHECKS_PER_JOB: Final = 3
 CHECKS_PER_START: Final = 7
