@@ -2,9 +2,11 @@
 
 import asyncio
 import signal
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
+import psutil
 import pytest
 
 from tests.harness.cluster.local_cluster import StartCluster
@@ -12,16 +14,24 @@ from tests.harness.conditions import eventually
 from trimast.jobs import submit
 from trimast.local.failover import leader_of
 from trimast.local.lifecycle import cluster_in, kill_member, revive
-from trimast.local.processes import launchers_under, send
+from trimast.local.processes import LAUNCHER_NAME, ProcessIdentity, launchers_under, send
 
 VICTIMS = ("launchers", "a1", "launchers", "leader", "launchers", "a2") * 2
 BETWEEN_KILLS = 400
 COUNT = 3 * BETWEEN_KILLS * len(VICTIMS) // 2
 
 
+def is_child_of_keeper(process: ProcessIdentity) -> bool:
+    """Tell a launcher from a new task, which has the launcher's name until its first exec."""
+    with suppress(psutil.NoSuchProcess):
+        parent = psutil.Process(process.pid).parent()
+        return parent is not None and parent.name() != LAUNCHER_NAME
+    return False
+
+
 def kill(directory: Path, victim: str) -> None:
     if victim == "launchers":
-        for launcher in list(launchers_under(directory)):
+        for launcher in list(filter(is_child_of_keeper, launchers_under(directory))):
             send(launcher, signal.SIGKILL)
         return
     if victim == "leader":
