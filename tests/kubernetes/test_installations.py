@@ -5,6 +5,7 @@ import re
 import pytest
 
 from tests.harness.kubernetes.release import Release, commands_with, start_job, wait_until
+from trimast.jobs import Job
 
 
 def test_an_installation_without_a_quorum_fails(release: Release) -> None:
@@ -34,6 +35,7 @@ def test_tasks_survive_a_restore_after_the_loss_of_all_masters(release: Release)
     release.log_in("m4")
     release.shell("trimast hold release --yes")
     assert release.shell("trimast run --cpus 0.1 -- echo again") == "again\n"
+    job = Job(f"operator-m1/{job.name}")  # The new login is another user's.
     assert job.progress.running == 1
     assert job.attempts == []
 
