@@ -7,7 +7,7 @@ from typing import Final
 
 DOCS: Final = Path(__file__).parents[2] / "docs"
 _CODE: Final = re.compile(r"^ *```sh\n(.*?)^ *```$|^ *```\w*\n.*?^ *```$|`([^`]+)`", re.M | re.S)
-_PLACEHOLDER: Final = re.compile(r"(?<![\w$-])[A-Z][A-Z_]+\b")
+_PLACEHOLDER: Final = re.compile(r"(?<![\w$-])(?!TRIMAST_)[A-Z][A-Z_]+\b")
 
 
 @dataclass(frozen=True, slots=True)
