@@ -69,7 +69,7 @@ def test_a_frozen_disk_blocks_no_request(
         for path in ("/health", "/metrics", "/v1/status/master"):
             assert request_status(cluster, "admin", path) == 200
         assert request_status(cluster, "admin", "/ready") in {200, 503}
-        assert request_status(cluster, "admin", "/v1/jobs") == 307
+        assert request_status(cluster, "admin", "/v1/jobs") == 200  # m1 forwards it.
     assert eventually(lambda: request_status(cluster, "admin", "/ready") == 200)
     cluster.run("audit", "--verify")
     assert eventually(lambda: not list(disk.path.glob("**/content/.*")))
