@@ -43,7 +43,7 @@ def test_processes_of_mpi_find_each_other_and_run_in_their_own_instances(
     submitted = trimast(
         cluster,
         *("submit", "--count", "4", "--gang", "--ports", "1", "--max-per-agent", "2"),
-        *("--file", "mpirun.sh", "--file", "sum.py"),
+        *("--file", "mpirun.sh", "--file", "sum.py", "--requirements", "none"),
         *("--env", f"PATH={TOOLS}:/usr/bin:/bin", "--", "sh", "mpirun.sh", "python", "sum.py"),
         cwd=tmp_path,
     )
