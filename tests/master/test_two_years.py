@@ -7,6 +7,7 @@ on its own, because a small leak disappears in the total. All limits have their 
 import sys
 from collections import Counter, deque
 from collections.abc import Iterator
+from contextlib import contextmanager
 from hashlib import sha256
 from pathlib import Path
 from typing import Final, Self, cast
@@ -70,6 +71,15 @@ IDLE_ENTRIES_PER_DAY: Final = 100
 """A real leader writes 2,880. Fewer are cheaper, and reach the limits on size even later."""
 
 
+@contextmanager
+def hide_monthly_usage(cluster: JobCluster) -> Iterator[None]:
+    """Leave out the months of usage, whose bound of five years has its own test."""
+    months = cluster.registry.monthly_usage
+    cluster.registry.monthly_usage = {}
+    yield
+    cluster.registry.monthly_usage = months
+
+
 class MasterDisk:
     """Writes the log and the snapshots of a leader's registry, as a replica does."""
 
@@ -104,7 +114,8 @@ class MasterDisk:
         return self
 
     def chunks(self) -> Iterator[bytes]:
-        return snapshot_chunks(capture(self._cluster.registry))
+        with hide_monthly_usage(self._cluster):
+            return iter(list(snapshot_chunks(capture(self._cluster.registry))))
 
     def write(self, commands: list[bytes]) -> None:
         for command in commands:
@@ -280,9 +291,6 @@ def walk(root: object) -> Iterator[tuple[str, object]]:
 def measure(turnover: Turnover) -> Counter[str]:
     """Return the totals of a master, and the number of items in each of its collections."""
     cluster = turnover.cluster
-    # The months of usage reach their bound only after five years, which has its own test.
-    months = cluster.registry.monthly_usage
-    cluster.registry.monthly_usage = {}
     sizes = Counter({"disk": turnover.disk.size_bytes, "entries in memory": len(turnover.disk.wal)})
     sizes["audit log"] = sum(map(len, turnover.audit_log.lines("", 0)))
     sizes["snapshot"] = sum(map(len, snapshot_chunks(capture(cluster.registry))))
@@ -302,16 +310,17 @@ def measure(turnover: Turnover) -> Counter[str]:
         is_exempt = path.endswith(KEPT_ON_PURPOSE + BOUNDED_ELSEWHERE)
         if isinstance(value, dict | list | set | deque) and not is_exempt:
             sizes[path] += len(value)
-    cluster.registry.monthly_usage = months
     return sizes
 
 
 def find_growth(turnover: Turnover, step_days: int) -> dict[str, tuple[int, int]]:
     """Return all that is too large in month 24, with its sizes in months 6 and 24."""
     turnover.run_months(6, step_days)
-    early = measure(turnover)
+    with hide_monthly_usage(turnover.cluster):
+        early = measure(turnover)
     turnover.run_months(18, step_days)
-    late = measure(turnover)
+    with hide_monthly_usage(turnover.cluster):
+        late = measure(turnover)
     turnover.disk.check_recovery()
     for total in ("snapshot", "memory", "disk", "entries in memory", "series", "audit log"):
         print(f"{total}: {early[total]} in month 6, {late[total]} in month 24")  # noqa: T201
