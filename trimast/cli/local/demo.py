@@ -261,7 +261,7 @@ def print_result(result: Result, console: Console, *, logs: Path | None) -> None
     console.print(f"    counted in {result.counted_in_s:.1f} s, the failover included")
     if logs is not None:
         console.print(f"    logs of all processes: {logs}")
-    console.print("    next: `trimast up`, then `trimast run -- echo hello` and `trimast tasks`")
+    console.print("    next: `trimast up`, then `trimast run -- echo hello` and `trimast jobs`")
 
 
 def _failover_table(failover: Failover, tally: Tally) -> Table:
