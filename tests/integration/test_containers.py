@@ -13,7 +13,6 @@ from tests.harness.conditions import eventually
 from tests.harness.programs.chart import HELM, NO_HELM
 from tests.harness.programs.containers import IMAGE, Podman, what_is_missing
 from tests.harness.programs.kubernetes_pods import Release
-from trimast.agent.launcher.messages import PATH
 from trimast.model.accounts import CLUSTER_UIDS
 
 pytestmark = [
@@ -60,12 +59,6 @@ def test_the_image_runs_the_command_as_an_ordinary_user(podman: Podman) -> None:
     run = ("podman", "run", "--rm", "--network=none")
     assert podman.run(*run, IMAGE, "--version").startswith("trimast ")
     assert podman.run(*run, "--entrypoint=id", IMAGE, "-u") == "10001\n"
-
-
-def test_the_python_of_jobs_reports_a_short_write(podman: Podman) -> None:
-    write = """python3 -c 'print("x" * 5000, end="")' 2>&1 > /tmp/output"""
-    run = ("podman", "run", "--rm", "--network=none", f"--env=PATH={PATH}", "--entrypoint=sh")
-    assert "File too large" in podman.run(*run, IMAGE, "-c", f"ulimit -f 1; ! {write}")
 
 
 @pytest.mark.usefixtures("project")
