@@ -92,7 +92,13 @@ def run_faults(seed: int) -> SimulatedMachines:
     cluster.until(lambda: jobs.number_running(JobName("web")) == REPLICAS, 60_000)
     cluster.until(lambda: cluster.framework.is_content, 60_000)
     cluster.wait(3_000)
+    # The service may be spreading again, with a surge.
+    cluster.until(lambda: count_processes(cluster) == REPLICAS, 60_000)
     return cluster
+
+
+def count_processes(cluster: SimulatedMachines) -> int:
+    return sum(len(machine.processes.running) for machine in cluster.machines if machine.is_up)
 
 
 def remove_dead_machines(cluster: SimulatedMachines) -> None:
@@ -109,7 +115,7 @@ def check_promises(cluster: SimulatedMachines) -> None:
     by_id = {machine.agent_id: machine for machine in alive}
     assert len(by_id) == len(alive), "two machines act as one agent"
     assert all(machine.is_registered for machine in alive)
-    assert sum(len(machine.processes.running) for machine in alive) == REPLICAS
+    assert count_processes(cluster) == REPLICAS
     for agent in registry.agents.values():
         assert agent.phase in (AgentPhase.ACTIVE, AgentPhase.DRAINING)
         assert agent.info.resources == by_id[agent.agent_id].total
