@@ -268,7 +268,7 @@ def test_of_two_jobs_with_one_name_at_the_same_moment_one_is_refused(
                 )
                 for user in ("ann", "bob")
             ]
-            assert sorted(each.result()[0] for each in responses) == [200, 403]
+            assert sorted(each.result()[0] for each in responses) == [200, 409]
             cluster.run("job", "cancel", name)
 
 

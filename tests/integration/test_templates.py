@@ -347,7 +347,8 @@ def test_all_name_the_restore_after_a_second_founding_and_no_task_is_lost(
     restore = ("--restore", backup, "--key-file", str(key_file))
     cluster.run("init", *restore, *options_of(cluster, master))
     starts.with_suffix(".end").touch()
-    cluster.run("job", "wait", "work")
+    [job] = json.loads(cluster.run("jobs", "--completed", "--name=work", "--json"))
+    cluster.run("job", "wait", job["name"])
     assert starts.read_text() == "started\n"
 
 
@@ -431,5 +432,6 @@ def test_masters_that_have_all_moved_find_each_other(cluster: JoinedCluster) -> 
     moved = {f"{cluster.network}.1{number}:5052" for number in (1, 2, 3)}
     cluster.run("token", "agent", "--timeout", "30")
     assert eventually(
-        lambda: {row["grpc"] for row in json.loads(cluster.run("masters", "--json"))} == moved
+        lambda: {row["grpc"] for row in json.loads(cluster.run("masters", "--json"))} == moved,
+        retry_on=(AssertionError,),  # The local master may still be replaying its log.
     )
