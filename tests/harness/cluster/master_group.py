@@ -20,8 +20,11 @@ JOIN_TIMEOUT_S = 180.0
 FREQUENT_COMPACTION = """
 import sys
 if "trimast.master" in sys.orig_argv:
-    from trimast.replication.config import ReplicationConfig
-    ReplicationConfig.__init__.__kwdefaults__.update(snapshot_after_ms=2_000, trailing_entries=0)
+    from trimast.replication import config
+    class FrequentConfig(config.ReplicationConfig, kw_only=True):
+        snapshot_after_ms: int = 2_000
+        trailing_entries: int = 0
+    config.ReplicationConfig = FrequentConfig
 """
 """A `sitecustomize` with which masters compact every 2 s, as they otherwise do every week."""
 
