@@ -48,7 +48,7 @@ def split(suite: Part, *, keywords: Sequence[str], shards: int) -> list[Part]:
 
 
 def list_parts() -> list[Part]:
-    """Return the parts, which take less than four hours on two cores."""
+    """Return the parts. Together, they should take at most four hours on two cores."""
     began_with_1_0 = {"FROM": RELEASES["1.2.0"], "BEGAN_WITH": FIRST_RELEASE_COMMIT}
     long_tests = Part("long", "test-long", {"ONLY": f"not {ENUMERATIONS}"})
     machines = Part("machines", "test-machines", {"EXACT": "1", "FAULTS": "20"})
