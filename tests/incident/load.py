@@ -36,11 +36,12 @@ class Load:
         goal = max(self.starts("batch"), default=0) + INSTANCES
         wait_until(lambda: max(self.starts("batch"), default=0) > goal, "the batch job advances")
 
-    def check(self, *, restarts: int, repeats_max: int) -> None:
+    def check(self, *, restarts: int, moves_max: int, repeats_max: int) -> None:
         """Check that no instance was skipped, and how many ran again since the last check.
 
         Args:
             restarts: of instances of the service.
+            moves_max: of instances of the service, which spreads again after an outage.
             repeats_max: of instances of the batch job.
         """
         self.wait_for_progress()
@@ -51,4 +52,10 @@ class Load:
         self._repeats = repeats
         self._service_starts += restarts
         wait_until(lambda: len(self.starts("web")) >= self._service_starts, "the service runs")
-        assert len(self.starts("web")) == self._service_starts
+        service_starts = len(self.starts("web"))
+        assert service_starts - self._service_starts <= moves_max
+        self._service_starts = service_starts
+
+
+def count_service_instances(agent: Machine) -> int:
+    return agent.read("cat /proc/[0-9]*/cmdline || true").count("sleep\0" + "100000\0")

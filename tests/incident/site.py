@@ -9,7 +9,7 @@ from typing import Any, Final
 from tests.harness.cluster.joined_cluster import RECOVERY_KEY, TOKEN
 from tests.incident.conditions import wait_until
 from tests.incident.documents import fill_in, section
-from tests.incident.load import Load
+from tests.incident.load import INSTANCES, Load, count_service_instances
 from tests.incident.machines import Machine, Network, say
 from tests.incident.monitoring import Monitoring
 
@@ -116,7 +116,7 @@ class Site:
             assert "Traceback" not in result.err
         return "".join(each.out + each.err for each in results)
 
-    def settle(self, *, restarts: int = 0, repeats_max: int = 0) -> None:
+    def settle(self, *, restarts: int = 0, moves_max: int = 0, repeats_max: int = 0) -> None:
         """Check that the incident is over, and what it did to the load (see `Load.check`)."""
         wait_until(lambda: self.status().get("healthy"), "the cluster is healthy", self.status)
         status = self.status()
@@ -130,7 +130,13 @@ class Site:
             return self.alerts.query("up == 1", "instance")
 
         wait_until(lambda: scraped() == targets, "Prometheus scrapes all machines", scraped)
-        self.load.check(restarts=restarts, repeats_max=repeats_max)
+
+        def count_instances() -> list[int]:
+            return list(filter(None, map(count_service_instances, self.agents)))
+
+        spread = [1] * INSTANCES
+        wait_until(lambda: count_instances() == spread, "the service is spread", count_instances)
+        self.load.check(restarts=restarts, moves_max=moves_max, repeats_max=repeats_max)
         self.alerts.check_quiet()
         self.is_settled = True
         say("=== The cluster is healthy, and no alert fires.")

@@ -18,7 +18,7 @@ from tests.harness.wheel import site_packages
 from tests.incident.conditions import wait_until
 from tests.incident.conftest import Sites
 from tests.incident.documents import fill_in, remedy, section
-from tests.incident.load import INSTANCES
+from tests.incident.load import INSTANCES, count_service_instances
 from tests.incident.machines import SHARED, Machine, needs_machines, say
 from tests.incident.site import MASTERS, SETUP, Site, id_of, in_parallel
 
@@ -244,10 +244,6 @@ def test_one_agent_of_four_is_lost_without_a_page(site: Site) -> None:
     site.settle(restarts=instances, repeats_max=INSTANCES)
 
 
-def count_service_instances(agent: Machine) -> int:
-    return agent.read("cat /proc/[0-9]*/cmdline || true").count("sleep\0" + "100000\0")
-
-
 def test_all_machines_lose_power(site: Site) -> None:
     machines = [*site.masters, *site.agents]
     in_parallel(Machine.power_off, machines)
@@ -260,7 +256,8 @@ def test_all_machines_lose_power(site: Site) -> None:
     assert re.search(r"web\..*agent restarted", events)
     # An instance that had just finished also runs again if its checksum was not written yet.
     lost_results = sum(map(int, re.findall(r"job batch results lost +(\d+)", events)))
-    site.settle(restarts=INSTANCES, repeats_max=INSTANCES + lost_results)
+    # The agent that returns first may get all instances of the service.
+    site.settle(restarts=INSTANCES, moves_max=INSTANCES - 1, repeats_max=INSTANCES + lost_results)
 
 
 def test_three_of_five_masters_are_lost_for_good(site: Site) -> None:
