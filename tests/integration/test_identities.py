@@ -337,7 +337,7 @@ def test_root_starts_recovers_and_restores_a_master_as_its_account(
         write_private(owned.directory / "key", key.encode())
         [machine] = owned.machines
         assert set(psutil.Process(owned.pid(machine)).uids()) == {account.pw_uid}
-        owned.run("submit", "--file", __file__, "--", "true")
+        owned.run("submit", "--file", __file__, "--requirements", "none", "--", "true")
         owned.run("backup", "--out", f"{name}/backup")
         for _ in range(2):
             owned.set_up("join", TOKEN.findall(printed)[0])
