@@ -80,12 +80,7 @@ class AgentAccess:
 
         cluster = self.identity.identity.cluster
         self.identifier = Identifier(cluster, self._rules, now=lambda: datetime.now(UTC))
-        self._http = HttpAccess(
-            self.identifier,
-            AGENT_ROUTES,
-            owner_of=owners.owner_of_request,
-            is_missing=owners.is_missing,
-        )
+        self._http = HttpAccess(self.identifier, AGENT_ROUTES, owner_of=owners.owner_of_request)
         app.middlewares.append(self._http.middleware)
         app.middlewares.append(owners.protect_former_owner)
         app.middlewares.append(self._client_calls.middleware)

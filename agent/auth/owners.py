@@ -16,6 +16,7 @@ from trimast.model.access import Verb
 from trimast.model.agent_link import RunTask
 from trimast.model.ids import FrameworkId, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS
+from trimast.net.server.http_guard import Owner
 from trimast.net.server.http_server import json_error
 
 ORDERED_MAX: Final = 20_000
@@ -56,7 +57,7 @@ class RequestOwners:
         self._sandboxes = sandboxes
         self._paths = paths
 
-    def owner_of_request(self, request: web.Request) -> str | None:
+    def owner_of_request(self, request: web.Request) -> Owner | None:
         """Return the owner of the launch that the request's handler will find.
 
         Return None if the request refers to no launch or to several. In the latter case, the
@@ -68,10 +69,11 @@ class RequestOwners:
                 return None
         elif "name" in names or "/files/" not in request.path:
             return None
+        # Look only once. Another thread may be creating the sandbox.
         sandbox = self._sandbox_of(request)
         if sandbox is None:
-            return UNKNOWN
-        return self._sandboxes.current_owner_of(sandbox)
+            return Owner(UNKNOWN, is_missing=_names_task(request))
+        return Owner(self._sandboxes.current_owner_of(sandbox))
 
     @web.middleware
     async def protect_former_owner(
@@ -93,16 +95,6 @@ class RequestOwners:
         record_refused(f"{request.method} {request.path}", error)
         return json_error(403, error)
 
-    def is_missing(self, request: web.Request) -> bool:
-        """Return whether the request names a task without a sandbox on this agent.
-
-        Other unknown paths, such as /etc/passwd, do not count: a well-behaved client never sends
-        them.
-        """
-        path = request.query.get("path", "")
-        names_task = "task_id" in request.match_info or path.startswith("/frameworks/")
-        return names_task and self._sandbox_of(request) is None
-
     def _sandbox_of(self, request: web.Request) -> Path | None:
         names = request.match_info
         if "task_id" not in names:
@@ -115,6 +107,12 @@ class RequestOwners:
         key = TaskKey(FrameworkId(names["framework_id"]), TaskId(names["task_id"]))
         fence = _parse_fence(request) if is_output else None
         return self._sandboxes.find(key, fence)
+
+
+def _names_task(request: web.Request) -> bool:
+    """Return False for paths such as /etc/passwd, which a well-behaved client never sends."""
+    path = request.query.get("path", "")
+    return "task_id" in request.match_info or path.startswith("/frameworks/")
 
 
 def _parse_fence(request: web.Request) -> int | None:

@@ -150,6 +150,9 @@ def test_the_input_of_a_developer_survives_a_failover_an_agent_restart_and_a_dra
             joined.run("agent", "activate", agent["id"])
             assert process.stdout.readline() == "began\n"
             out, err = process.communicate(parts[3], WAIT_MAX_S)
+        except BrokenPipeError:
+            assert process.stderr is not None
+            pytest.fail(f"the client has exited: {process.stderr.read()}")
         finally:
             process.terminate()
     assert out.split()[0] == hashlib.sha256("".join(parts).encode()).hexdigest()

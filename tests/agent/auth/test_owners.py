@@ -13,6 +13,7 @@ from trimast.agent.sandbox.files import PathLookup
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.model.agent_link import RunTask
 from trimast.model.ids import FrameworkId, TaskId, TaskKey
+from trimast.net.server.http_guard import Owner
 
 DECOY = "/frameworks/jobs/executors/web.0.1/runs/3"
 WEB = {"framework_id": "jobs", "task_id": "web.0.1"}
@@ -34,6 +35,12 @@ def launched(directory: Path) -> Sandboxes:
         boxes.create(AGENT, key, fence)
     boxes.create(AGENT, TaskKey(FrameworkId("f1"), TaskId("nobody's")), 7)
     return boxes
+
+
+def find_owner(boxes: Sandboxes, path: str, names: dict[str, str]) -> Owner | None:
+    match_info = UrlMappingMatchInfo(names, None)  # type: ignore[arg-type]
+    request = make_mocked_request("GET", path, match_info=match_info)
+    return RequestOwners(boxes, PathLookup(boxes, Path("/w"))).owner_of_request(request)
 
 
 @pytest.mark.parametrize(
@@ -61,10 +68,8 @@ def launched(directory: Path) -> Sandboxes:
 def test_the_owner_is_that_of_the_launch(
     tmp_path: Path, path: str, names: dict[str, str], owner: str | None
 ) -> None:
-    boxes = launched(tmp_path)
-    match_info = UrlMappingMatchInfo(names, None)  # type: ignore[arg-type]
-    request = make_mocked_request("GET", path, match_info=match_info)
-    assert RequestOwners(boxes, PathLookup(boxes, Path("/w"))).owner_of_request(request) == owner
+    found = find_owner(launched(tmp_path), path, names)
+    assert (found and found.user) == owner
 
 
 @pytest.mark.parametrize(
@@ -81,10 +86,23 @@ def test_the_owner_is_that_of_the_launch(
 def test_a_task_without_a_sandbox_is_missing(
     tmp_path: Path, path: str, names: dict[str, str], is_missing: bool
 ) -> None:
-    boxes = launched(tmp_path)
-    match_info = UrlMappingMatchInfo(names, None)  # type: ignore[arg-type]
-    request = make_mocked_request("GET", path, match_info=match_info)
-    assert RequestOwners(boxes, PathLookup(boxes, Path("/w"))).is_missing(request) is is_missing
+    found = find_owner(launched(tmp_path), path, names)
+    assert found is not None
+    assert found.is_missing is is_missing
+
+
+def test_a_sandbox_that_appears_during_the_check_still_counts_as_missing(tmp_path: Path) -> None:
+    """Otherwise its own user would be refused, and `trimast run` would cancel the job."""
+
+    class CreatedMeanwhile(Sandboxes):
+        def find(self, key: TaskKey, fence: int | None = None) -> Path | None:
+            found = super().find(key, fence)
+            self.share(AGENT, key, 3)
+            return found
+
+    boxes = CreatedMeanwhile(tmp_path, owner_of=lambda *_: "ann")
+    assert find_owner(boxes, "/stdin/jobs/web.0.1", WEB) == Owner("", is_missing=True)
+    assert find_owner(boxes, "/stdin/jobs/web.0.1", WEB) == Owner("ann")
 
 
 def test_owners_of_orders_are_kept_until_there_are_many(monkeypatch: pytest.MonkeyPatch) -> None:

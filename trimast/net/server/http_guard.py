@@ -4,7 +4,7 @@ import re
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 from weakref import WeakKeyDictionary
 
 from aiohttp import web
@@ -51,6 +51,19 @@ class SessionEnded(Unidentified):
     """The session of a browser is not valid, and asking its user for a password would not help."""
 
 
+class Owner(NamedTuple):
+    """The owner of the task that a request refers to.
+
+    Attributes:
+        user: Who started the task, or "" if that is unknown.
+        is_missing: True if the task has no files here. A user who may access their own tasks then
+            gets a 404, and no denial is logged.
+    """
+
+    user: str
+    is_missing: bool = False
+
+
 class Routes:
     """The permission that each route requires. Routes without a rule are denied, and fail `check`.
 
@@ -95,10 +108,8 @@ class HttpAccess:
 
     Args:
         find_credential: Returns the request's valid password or its session; None without either.
-        owner_of: Returns the user who started the affected work; None if the request concerns
-            something else, or if the handler checks ownership.
-        is_missing: Returns whether the request is for a task that has no files here. A user who may
-            access their own tasks then gets a 404, and no denial is logged.
+        owner_of: Returns the owner of the affected work; None if the request concerns something
+            else, or if the handler checks ownership.
     """
 
     def __init__(
@@ -107,14 +118,12 @@ class HttpAccess:
         routes: Routes,
         *,
         find_credential: Callable[[web.Request], Credential | None] = lambda _request: None,
-        owner_of: Callable[[web.Request], str | None] = lambda _request: None,
-        is_missing: Callable[[web.Request], bool] = lambda _request: False,
+        owner_of: Callable[[web.Request], Owner | None] = lambda _request: None,
     ) -> None:
         self._identifier = identifier
         self._routes = routes
         self._find_credential = find_credential
         self._owner_of = owner_of
-        self._is_missing = is_missing
         self._connections: WeakKeyDictionary[web.RequestHandler, tuple[Credential, Principal]] = (
             WeakKeyDictionary()
         )
@@ -155,17 +164,18 @@ class HttpAccess:
         elif owner is None:
             error = principal.validate_any_permission(verb)
         else:
-            error = principal.validate_permission(verb, owner)
+            error = principal.validate_permission(verb, owner.user)
         with acting_for(principal):
             if error is not None:
-                if principal.validate_any_permission(verb) is None and self._is_missing(request):
+                is_missing = owner is not None and owner.is_missing
+                if is_missing and principal.validate_any_permission(verb) is None:
                     return json_error(404, "this agent has no files of such a task")
                 record_refused(f"{request.method} {_subject_of(request)}", error)
                 return json_error(403, error)
             if owner is None:
                 return await handler(request)
             if verb is Verb.LOGS:
-                record_read(_subject_of(request), owner)
+                record_read(_subject_of(request), owner.user)
             self._owned_requests[request.protocol] = request, verb
             try:
                 return await handler(request)
@@ -228,9 +238,9 @@ class HttpAccess:
             return False
         request, verb = self._owned_requests[connection]
         owner = self._owner_of(request)
-        if not owner:
+        if owner is None or not owner.user:
             return False  # The files were deleted meanwhile, which gives them to nobody else.
-        return principal.validate_permission(verb, owner) is not None
+        return principal.validate_permission(verb, owner.user) is not None
 
 
 def certificate_of(request: web.Request) -> bytes | None:

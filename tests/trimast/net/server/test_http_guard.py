@@ -28,6 +28,7 @@ from trimast.net.server.http_guard import (
     ON_BEHALF_OF,
     Credential,
     HttpAccess,
+    Owner,
     Routes,
     identity_headers,
     restrict_to_local_users,
@@ -57,10 +58,16 @@ def _short_stop_grace(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("trimast.net.server.http_server.STOP_GRACE_S", 0.05)
 
 
+def _owner_in_query(request: web.Request) -> Owner | None:
+    if "owner" not in request.query:
+        return None
+    return Owner(request.query["owner"], is_missing="missing" in request.query)
+
+
 def tell(
     tmp_path: Path,
     story: Story,
-    owner_of: Callable[[web.Request], str | None] = lambda request: request.query.get("owner"),
+    owner_of: Callable[[web.Request], Owner | None] = _owner_in_query,
 ) -> None:
     async def page(request: web.Request) -> web.Response:
         if "wait" in request.query:
@@ -77,7 +84,6 @@ def tell(
             ROUTES,
             find_credential=_with_password,
             owner_of=owner_of,
-            is_missing=lambda request: "missing" in request.query,
         )
         app = new_application()
         AccessLog(tmp_path).mount(app)
@@ -270,7 +276,7 @@ def test_a_stream_ends_when_its_work_is_handed_over(tmp_path: Path) -> None:
             assert not stream.done()
             stream.cancel()
 
-    tell(tmp_path, story, lambda request: owners[request.query["job"]])
+    tell(tmp_path, story, lambda request: Owner(owners[request.query["job"]]))
 
 
 def test_clients_that_do_not_complete_the_handshake_are_disconnected(
