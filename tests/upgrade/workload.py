@@ -131,5 +131,6 @@ class Workload:
         for name, starts in Counter(self._witness.starts).items():
             starts_max = 1
             if self._may_move_service and name.startswith("web."):
-                starts_max += AGENTS  # Each drain may move the instance.
+                # Each drain may move the instance, and so may the spreading after it.
+                starts_max += 2 * AGENTS
             assert starts <= starts_max, f"{name} has started {starts} times"
