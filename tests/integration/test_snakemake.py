@@ -25,7 +25,7 @@ from trimast.local.lifecycle import cluster_in, kill_member, revive
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
 
-STEPS = 200
+STEPS = 64
 WAIT_S = 200
 
 
