@@ -223,7 +223,7 @@ TORCH_TESTS := tests/integration/test_torch.py tests/integration/test_checkpoint
 # Shards may run at the same time, but must not install at the same time.
 test-long: setup
 	@flock --close Makefile $(MAKE) --no-print-directory long-tools
-	$(BIN)/pytest -q -n 2 --no-loadscope-reorder --tier=long $(SELECTION) \
+	$(BIN)/pytest -q -n 2 --no-loadscope-reorder --durations=10 --tier=long $(SELECTION) \
 		$(addprefix --ignore=,$(MESOS_TESTS) $(NOTEBOOK_TESTS) $(TORCH_TESTS))
 
 # With NOTEBOOK_PYTHON=..., a notebook with another Python.
