@@ -129,7 +129,7 @@ def test_clients_can_do_what_their_level_allows(cluster: JoinedCluster) -> None:
     cluster.run("submit", *HELD, user="dev")
     assert eventually(lambda: "running" in cluster.run("tasks", "--json", user="dev"))
     [task] = [row["id"] for row in json.loads(cluster.run("tasks", "--json"))]
-    for order in (("job", "cancel", "held"), ("task", "kill", task), ("task", "logs", task)):
+    for order in (("job", "cancel", "dev/held"), ("task", "kill", task), ("task", "logs", task)):
         assert "only for its own work, not for that of dev" in cluster.run(
             *order, user="eve", code=1
         )
