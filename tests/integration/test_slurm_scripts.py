@@ -23,8 +23,9 @@ from mpi4py.MPI import COMM_WORLD as world
 open(f"rank-{world.rank}", "w").write(str(world.size))
 """
 SUBMITIT = """
-import submitit
+import submitit, sys
 executor = submitit.AutoExecutor("logs")
+executor.update_parameters(trimast_python=sys.executable)
 assert executor.submit(lambda: submitit.JobEnvironment().cluster).result() == "trimast"
 """
 
