@@ -88,6 +88,7 @@ class Usage:
         self._launches: dict[LaunchId, _Launch] = {}
         self._writers: dict[Path, LaunchId] = {}
         self._volume_users: dict[Path, str] = {}
+        self._volume_rows: dict[Path, Row] = {}
         self._layers: dict[LaunchId, tuple[Path, ...]] = {}
         self._images: Mapping[str, Size] = {}
         self._podman_query: asyncio.Task[None] | None = None
@@ -114,9 +115,8 @@ class Usage:
         return self.trees.update(owners, is_urgent=is_urgent, found_late=layers)
 
     def list_rows(self) -> list[Row]:
-        rows = list(self._list_task_rows())
-        for path, user in self._volume_users.items():
-            rows.append(Row(path, user, Kind.PINNED, self.trees[path].local_size))
+        self._update_volume_rows()
+        rows = [*self._list_task_rows(), *self._volume_rows.values()]
         for user, size in self._sources.list_checkpoints().items():
             rows.append(Row("checkpoints", user, Kind.PINNED, size))
         for key, cache in self._list_caches().items():
@@ -199,6 +199,16 @@ class Usage:
                 paths = [sources.volumes.path_of(*name) for name in names]
                 attached.setdefault(sandbox, []).extend(paths)
         return attached
+
+    def _update_volume_rows(self) -> None:
+        rows = {
+            path: Row(path, user, Kind.PINNED, self.trees[path].local_size)
+            for path, user in self._volume_users.items()
+        }
+        # No walk finds a volume in the trash. Without its last row, other users would pay for it.
+        for path in self._sources.volumes.list_doomed() & self._volume_rows.keys():
+            rows[path] = self._volume_rows[path]
+        self._volume_rows = rows
 
     def _list_task_rows(self) -> Iterator[Row]:
         live = self._sources.sandboxes.live()

@@ -199,6 +199,10 @@ class Volumes:
             return {}
         return {path: self._read_user(path.parent.name, path.name) for path in paths}
 
+    def list_doomed(self) -> set[Path]:
+        """Return the former directory of each volume whose files are being deleted."""
+        return {self.path_of(volume.role, volume.persistence_id) for volume in self._destroying}
+
     def _read_user(self, role: str, volume_id: str) -> str:
         parsed = parse_volume_id(volume_id)
         if parsed is None or role != VOLUME_ROLE:

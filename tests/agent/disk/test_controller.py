@@ -18,14 +18,16 @@ from trimast.agent.core.events import RunTasks
 from trimast.agent.disk import controller, finished
 from trimast.agent.disk.deletions import DeletionRecord
 from trimast.agent.disk.finished import READ_GRACE_MS
-from trimast.agent.sandbox import output_routes, trash
+from trimast.agent.sandbox import output_routes, trash, volumes
 from trimast.agent.sandbox.contents import record_outputs
 from trimast.agent.sandbox.output_files import read_results
 from trimast.agent.sandbox.output_routes import OutputRoutes
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.auth.principal import ANYBODY, current_user
+from trimast.model.agent import VolumeRecord
 from trimast.model.agent_link import RunTask
 from trimast.model.ids import JobName, LaunchId
+from trimast.model.jobs.volumes import VolumeKey
 from trimast.process import tree_walk
 
 __all__ = ["rig"]
@@ -196,6 +198,38 @@ def test_no_sandbox_is_missing_before_recovery(rig: Rig, monkeypatch: pytest.Mon
             assert b"stdout" in await (await client.get("/jobs/job/files")).read()
 
     asyncio.run(story())
+
+
+def test_a_volume_counts_for_its_user_until_its_files_are_gone(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    gate = threading.Event()
+
+    def remove_slowly(paths: list[str]) -> None:
+        gate.wait()
+        trash.remove_trees(paths)
+
+    async def story() -> None:
+        try:
+            rig.volumes.reconcile((VolumeRecord(volume, is_doomed=True),))
+            await conditions.until(lambda: not path.exists())
+            await rig.controller.run_round()
+            assert kept(result) == "x"
+        finally:
+            gate.set()
+        while len(rig.controller.report.users) > 1:
+            await rig.controller.run_round()
+        assert [user.user for user in rig.controller.report.users] == ["ann"]
+
+    monkeypatch.setattr(volumes, "remove_trees", remove_slowly)
+    result = rig.run("small", "ann", 2)
+    volume = VolumeKey("bob", "data", 0).held_since(1)
+    rig.volumes.reconcile_now((VolumeRecord(volume),))
+    path = rig.volumes.path_of(volume.role, volume.persistence_id)
+    write(path, large=95)
+    rig.collect()
+    asyncio.run(story())
+    assert kept(result) == "x"
 
 
 def test_slow_deletions_delay_only_their_user(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:

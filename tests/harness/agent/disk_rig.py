@@ -41,6 +41,7 @@ def create_controller(
     state: AgentState | None = None,
     cached: "Cache | None" = None,
     caches: UserCaches | None = None,
+    volumes: Volumes | None = None,
     shrink_cache: Callable[[UserCache, int, bool], Awaitable[bool]] = lambda *_: asyncio.sleep(
         0, False
     ),
@@ -53,7 +54,7 @@ def create_controller(
     sources = Sources(
         state=state or welcomed_agent().state,
         sandboxes=boxes,
-        volumes=Volumes(boxes.root / "volumes", lambda _event: None),
+        volumes=volumes or Volumes(boxes.root / "volumes", lambda _event: None),
         caches=UserCaches(boxes.root / "caches", "boot") if caches is None else caches,
         shrink_cache=shrink_cache,
         find_layers=lambda _launch: asyncio.sleep(0, ()),
@@ -114,6 +115,7 @@ class Rig:
         self.registry = CollectorRegistry()
         self.caches = UserCaches(self.root / "caches", "boot")
         self.caches.open()
+        self.volumes = Volumes(self.root / "volumes", lambda _event: None)
         self.controller = create_controller(
             self.boxes,
             Limits(kept_max, 10**9, 0.1, reserve=Size(2 * UNIT, 0), capacity=Size()),
@@ -122,6 +124,7 @@ class Rig:
             state=self.agent.state,
             cached=self.cache,
             caches=self.caches,
+            volumes=self.volumes,
             shrink_cache=self._shrink_cache,
             submit=self.stops.append,
             disk=self._disk,
