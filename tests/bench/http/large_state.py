@@ -1,6 +1,7 @@
 """Measures `/state` of a large cluster, and its effect on launches at the same time."""
 
 import asyncio
+import shutil
 import time
 import urllib.request
 from pathlib import Path
@@ -28,6 +29,9 @@ async def bench(directory: Path) -> dict[str, Any]:
     backup = directory / "crowded.backup"
     await asyncio.to_thread(write_crowded, backup, TASKS, cluster.name, TASKS // AGENTS)
     await asyncio.to_thread(restore_all, cluster, backup)
+    # The backup has another history, so the masters would refuse the agents' old identities.
+    for agent in cluster.agents:
+        shutil.rmtree(directory / agent.id)
     cluster = await bring_up(directory)
     leader = await leader_of(cluster, _LEADER_WITHIN_S)
     asking = Poller(f"http://{leader.http}/state")
