@@ -2,7 +2,9 @@
 
 import asyncio
 import math
+import os
 from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -176,7 +178,13 @@ class Rig:
 
 
 def measure(root: Path) -> Size:
-    return Size(UNIT * sum(path.lstat().st_size // UNIT for path in root.rglob("*")))
+    """Return the size of a tree in whole units. Other threads may delete files meanwhile."""
+    units = 0
+    for directory, _, names in os.walk(root):
+        for name in names:
+            with suppress(FileNotFoundError):
+                units += Path(directory, name).lstat().st_size // UNIT
+    return Size(UNIT * units)
 
 
 def write(sandbox: Path, **files: int) -> None:
