@@ -97,7 +97,7 @@ class Workstation:
             self._cluster_directory = directory
             self._variables["XDG_CACHE_HOME"] = f"{directory}/cache"
             self._variables["UV_CACHE_DIR"] = f"{directory}/cache/uv"
-            self.time_ms(*_PLAIN_JOB)
+            self.time_plain_job_ms()
             yield
 
     def read_agent_cpu_s(self) -> float:
@@ -125,15 +125,19 @@ class Workstation:
         (self.project / "edited.py").write_text(f"VERSION = {version}\n")
         return f"import edited; assert edited.VERSION == {version}"
 
-    def time_ms(self, *command: str) -> float:
-        """Return the duration of a command, which must succeed."""
+    def time_plain_job_ms(self) -> float:
+        # Inside the project, the job would bring it along, and build its environment.
+        return self.time_ms(*_PLAIN_JOB, directory=self.project.parent)
+
+    def time_ms(self, *command: str, directory: Path | None = None) -> float:
+        """Return the duration of a successful command, by default in the project."""
         # The command must not pay for the writes of the one before it. Other file systems are
         # left alone, because a test may have frozen one.
         subprocess.run(["sync", "--file-system", self.project], check=True)
         began_s = time.perf_counter()
         result = subprocess.run(
             command,
-            cwd=self.project,
+            cwd=directory or self.project,
             env=self._variables,
             stdin=subprocess.DEVNULL,
             capture_output=True,
@@ -149,7 +153,7 @@ def time_cached_starts(workstation: Workstation, rounds: int) -> _Samples:
     with workstation.with_new_cluster():
         workstation.time_ms(*_IN_PROJECT, "import onnxruntime")
         for _ in range(rounds):
-            yield workstation.time_ms(*_IN_PROJECT, "pass"), workstation.time_ms(*_PLAIN_JOB)
+            yield workstation.time_ms(*_IN_PROJECT, "pass"), workstation.time_plain_job_ms()
 
 
 def time_first_starts(workstation: Workstation, rounds: int) -> _Samples:
