@@ -35,7 +35,8 @@ from trimast.process.uv import find_uv
 FILE_COUNT: Final = 1_000
 PROJECT_BYTES: Final = 50 * 1024 * 1024
 _RUN: Final = (sys.executable, "-P", "-m", "trimast.cli", "run")
-_PLAIN_JOB: Final = (*_RUN, "--", "python3", "-c", "pass")
+# A wrapper named python3 in the agent's PATH, such as that of pyenv, would slow only this job.
+_PLAIN_JOB: Final = (*_RUN, "--", "/usr/bin/python3", "-c", "pass")
 _IN_PROJECT: Final = (*_RUN, "--project", ".", "--", "python3", "-c")
 
 _PYPROJECT: Final = """
@@ -80,8 +81,6 @@ class Workstation:
         self._variables = {
             **os.environ,
             **index_variables(os.environ),
-            # A wrapper named python3, such as that of pyenv, would slow only the plain job.
-            "PATH": f"{sys.base_prefix}/bin{os.pathsep}{os.environ['PATH']}",
             "PYTHONPATH": checkout,
             "PYTHONDONTWRITEBYTECODE": "",
             "TRIMAST_CLUSTERS": str(directory / "logins"),
