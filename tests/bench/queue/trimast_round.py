@@ -38,7 +38,10 @@ STARTS_AFTER_FAILOVER: Final = 20
 
 def measure_build(checkout: str, _directory: Path, jobs: Sequence[QueuedJob]) -> Figures:
     resources = f"cpus:{AGENT_CPUS};mem:8000;disk:8000"
-    with cluster_of(checkout, agents=AGENTS, resources=resources) as cluster:
+    limits = {"user_jobs_max": len(jobs) + 1, "jobs_max": 2 * len(jobs)}
+    with cluster_of(
+        checkout, agents=AGENTS, resources=resources, master_settings=limits
+    ) as cluster:
         trimast = cluster.trimast
         machine = cluster.joined.leader()
         leader = cluster.peer_of(machine)
