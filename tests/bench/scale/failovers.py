@@ -131,6 +131,7 @@ class _Rounds:
         self._submitted = 0
         self._exits: Counter[int] = Counter()
         self._unreachable_before = 0
+        self._last_epoch: int | None = None
 
     async def run(self, number: int) -> dict[str, Any]:
         """Return the figures of one failover."""
@@ -141,8 +142,10 @@ class _Rounds:
             await self._revive()
             if not plan.hurries:
                 await self._masters.until_agents_wait(plan.agents)
-        former = await self._masters.leader()
-        assert former is not None
+        # The handshakes of the restarted master can starve the leader, and cause an election.
+        former = await self._masters.leader(plan.patience_s)
+        if former is None:
+            raise TimeoutError(f"no master leads before kill {number}")
         pids = [self._masters.pid(master.id) for master in self._alive()]
         self._dead.append(former.master_id)
         async with aiohttp.ClientSession() as session:
@@ -194,11 +197,14 @@ class _Rounds:
         spent_s = self._cpu_since(cpu_before_s)
         peak_mib = masters.peak_memory_mib()
         last = await masters.leader(patience_s, epoch_min=former.epoch + 1)
+        elections_before_kill = former.epoch - (self._last_epoch or former.epoch)
+        self._last_epoch = last.epoch if last else None
         heard = self._frameworks.figures
         offers_s = [at_s for at_s in heard["first_offers_s"] if at_s > killed_s]
         return {
             "recovered": is_recovered and None not in served.values(),
             "linked_at_kill": linked_at_kill,
+            "elections_before_kill": elections_before_kill,
             "leaders": last.epoch - former.epoch if last else None,
             "leader": last and last.master_id,
             "leader_s": leader_s,
