@@ -1,6 +1,7 @@
 # `make demo` and `make test` are all a newcomer needs: each sets up what it wants by itself.
 
-PYTHON := python3
+# Ray, onnxruntime and atheris have no builds for a later Python. The real path also works for other users.
+PYTHON := $(shell python$(file <.python-version) -c "import os, sys; print(os.path.realpath(sys.executable))")
 BIN := .venv/bin
 PIP := $(BIN)/python -m pip
 # Installs $(1). uv needs a third of pip's time, but knows no settings of pip: whoever has an index of their own set
@@ -42,7 +43,7 @@ help-all: help
 	@echo "make test-machines      reboots, power cuts and clones of machines with systemd (needs root; ONLY=name, FAULTS=200)"
 	@echo "make test-kubernetes    the image and the chart on Kubernetes with three nodes (needs root; ONLY=name)"
 	@echo "make test-cgroups-v2    the launcher's tests in a virtual machine with cgroups v2"
-	@echo "make test-pythons       the demo and the main tests on Python 3.11 to 3.15"
+	@echo "make test-pythons       the demo and the main tests on Python 3.14 and 3.15"
 	@echo "make test-mesos         compare all responses with those of a real Mesos 1.11.0"
 	@echo "make test-notebook      a typical session in a real Jupyter kernel"
 	@echo "make test-torch         a distributed PyTorch program that loses a machine"
@@ -115,13 +116,13 @@ LOCK_TOOLS := poetry1:poetry==1.8.5 poetry2:poetry==2.5.4 'pdm:pdm==2.29.4 hishe
 
 .venv/stores/ready: | .venv/ready
 	rm -rf $(@D)
-	micromamba create -qy -p $(CURDIR)/$(@D) -c conda-forge seaweedfs=4.18 rclone=1.73.3 nodejs=22
-	PATH="$(CURDIR)/$(@D)/bin:$$PATH" npm install --global --prefix $(@D) --ignore-scripts --loglevel error azurite@3.37.0
+	micromamba create -qy -p $(CURDIR)/$(@D) -c conda-forge seaweedfs=4.18 rclone=1.73.3 nodejs=26
+	PATH="$(CURDIR)/$(@D)/bin:$$PATH" npm install --global --prefix $(@D) --ignore-scripts --loglevel error azurite@3.38.0
 	@touch $@
 
 .venv/openid/ready: | .venv/ready
 	@$(require_npm)
-	npm install --prefix $(@D) --cache .venv/cache/npm --save-exact --ignore-scripts --no-audit --no-fund --loglevel error oidc-provider@9.16.1
+	npm install --prefix $(@D) --cache .venv/cache/npm --save-exact --ignore-scripts --no-audit --no-fund --loglevel error oidc-provider@9.17.0
 	@touch $@
 
 .venv/helm: | .venv/ready
@@ -337,7 +338,7 @@ dist: .venv/installed
 	$(BIN)/python -m deploy.release $(ARTIFACTS)
 
 # These packages have no dependencies that could change. uPlot supplies the types for the page's copy of it.
-WEB_TOOLS := @biomejs/biome@2.6.12 typescript@5.9.3 uplot@1.6.32
+WEB_TOOLS := @biomejs/biome@2.6.13 typescript@7.1.2 uplot@1.6.32
 WEB_SCRIPTS = $(filter-out %/uplot.js,$(wildcard master/api/web/page/*.js))
 .PHONY: web-lint
 web-lint: .venv/installed
@@ -366,7 +367,7 @@ findings:
 
 # Selects the newest dependencies that pyproject.toml allows.
 lock: .venv/installed
-	$(BIN)/uv pip compile -q --system-certs --upgrade --python-version 3.11 --python-platform linux --extra results \
+	$(BIN)/uv pip compile -q --system-certs --upgrade --python-version $(file <.python-version) --python-platform linux --extra results \
 		--generate-hashes --no-annotate --custom-compile-command 'make lock' -o deploy/requirements.lock pyproject.toml
 
 pictures: setup test-tools

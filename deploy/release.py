@@ -22,7 +22,7 @@ from trimast.model.version import VERSION
 ROOT: Final = Path(__file__).parents[1]
 LOCK: Final = ROOT / "deploy" / "requirements.lock"
 PREFIX: Final = Path("/opt/trimast")
-PYTHON: Final = "3.11"
+PYTHON: Final = (ROOT / ".python-version").read_text().strip()
 GLIBC_MINOR: Final = 28
 """The packages run with glibc 2.28 or later, as `nfpm.yaml` declares."""
 BASE_IMAGE: Final = "localhost/trimast-base"

@@ -87,7 +87,7 @@ class ElectionCause(StrEnum):
         return self.name in Impairment.__members__
 
     @classmethod
-    def from_impairment(cls, impairment: Impairment | None) -> "ElectionCause | None":
+    def from_impairment(cls, impairment: Impairment | None) -> ElectionCause | None:
         """Return the cause that a leader's impairment is, or None if it causes no election."""
         if impairment is None or impairment is Impairment.LINK_DOWN:
             return None

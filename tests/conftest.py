@@ -13,7 +13,6 @@
 * Ordinary users learn at the end which tests only root can run.
 """
 
-import ast
 import gc
 import os
 import re
@@ -23,7 +22,6 @@ import sys
 from collections import Counter
 from collections.abc import Generator
 from pathlib import Path
-from typing import Any
 
 import pytest
 from hypothesis import HealthCheck, find, settings, strategies
@@ -60,23 +58,6 @@ Left to `make test-all`: formatting, lint and types, the largest simulations, mo
 processes, the conformance of the Mesos API, containers, the web UI and the packages. As root, it
 installs Debian packages. `make test-rest` runs only what is left.
 """
-
-
-def _parse_without_collection(*arguments: Any, parse: Any = ast.parse, **options: Any) -> Any:
-    """Call `ast.parse`, which is not reentrant in early releases of Python 3.11 (gh-106905).
-
-    A finalizer that an earlier test has left behind may log a traceback, which parses source code.
-    """
-    was_enabled = gc.isenabled()
-    gc.disable()
-    try:
-        return parse(*arguments, **options)
-    finally:
-        if was_enabled:
-            gc.enable()
-
-
-ast.parse = _parse_without_collection
 
 
 class _ByFile(LoadScopeScheduling):  # type: ignore[misc]

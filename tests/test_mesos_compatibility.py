@@ -48,7 +48,7 @@ def table(section: str) -> dict[str, str]:
     return dict(_ROW.findall(body))
 
 
-def state_of(kind: "scheduler_pb2.Call.Type.ValueType") -> str:
+def state_of(kind: scheduler_pb2.Call.Type.ValueType) -> str:
     """The result of a call with only the required fields."""
     call = scheduler_pb2.Call(type=kind)
     name = scheduler_pb2.Call.Type.Name(kind).lower()

@@ -124,7 +124,7 @@ def run_pytest(directory: Path, arguments: list[str]) -> int:
     except PermissionError:
         print(
             f"SKIPPED: the tests as an ordinary user, who cannot execute {python.resolve()}."
-            " To run them, use `make clean test PYTHON=/usr/bin/python3`."
+            " To run them, use `make clean test PYTHON=...` with one that all may run."
         )
         return 0
 

@@ -61,12 +61,12 @@ _STATES: Final = {
 """The states of Slurm, which submitit expects. All other instances are RUNNING."""
 
 
-def _find_instance(job_id: str) -> "jobs.Instance":
+def _find_instance(job_id: str) -> jobs.Instance:
     name, _, number = job_id.partition("_")
     return jobs.Instance(jobs.Job(name), int(number or 0))
 
 
-def _find_target(job_id: str) -> "jobs.Instance | jobs.Job":
+def _find_target(job_id: str) -> jobs.Instance | jobs.Job:
     """Return what a submitit id stands for: an instance of a job array, or else a whole job."""
     instance = _find_instance(job_id)
     if "_" in job_id:

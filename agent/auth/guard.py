@@ -118,7 +118,7 @@ class AgentAccess:
         return self._ordered.owner_of(key, fence)
 
 
-def _load_identity(directory: Path) -> "OwnIdentity":
+def _load_identity(directory: Path) -> OwnIdentity:
     from trimast.auth.own_identity import OwnIdentity
 
     return OwnIdentity(directory)

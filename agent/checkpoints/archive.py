@@ -272,7 +272,7 @@ class Unpacker:
             if self._changes.setdefault(path, change) != change:
                 self.conflicts.add(path)
 
-    def _apply(self, reader: "_ChunkReader", changes_bytes: int) -> dict[str, bytes]:
+    def _apply(self, reader: _ChunkReader, changes_bytes: int) -> dict[str, bytes]:
         """Apply the entries whose paths nobody else has changed, and return the changes."""
         changes: dict[str, bytes] = {}
         with closing(SandboxTree(self._sandbox, self._owner)) as tree:
@@ -289,7 +289,7 @@ class Unpacker:
                         changes[path] = self._apply_change(header, contents, tree, path)
                     elif not header.deleted:
                         _create(header, contents, tree, path)
-            except (DecodeError, ValueError, OverflowError, RecursionError):
+            except DecodeError, ValueError, OverflowError, RecursionError:
                 raise CheckpointLost(_DAMAGED) from None
         raise CheckpointLost(_DAMAGED)
 

@@ -51,7 +51,7 @@ THREADS_MAX: Final = 16
 CONFLICTS_SHOWN: Final = 5
 _APPEND: Final = os.O_WRONLY | os.O_APPEND
 
-_Chunks = Generator[bytes, None, None]
+_Chunks = Generator[bytes]
 _Consume = Callable[[Iterator[bytes]], None]
 
 

@@ -88,7 +88,7 @@ class SegmentWriter:
             self._last = None
 
 
-def read_segments(directory: Path, count: int, size_bytes: int) -> Generator[bytes, None, None]:
+def read_segments(directory: Path, count: int, size_bytes: int) -> Generator[bytes]:
     """Yield an archive in chunks. Raises OSError, also if its size is not `size_bytes`."""
     read_bytes = 0
     for number in range(count):

@@ -93,7 +93,7 @@ class CheckpointStorage:
         parts = (held.id.job_index, held.id.number, held.id.attempt, held.id.fence)
         return self._root / ".".join(map(str, parts))
 
-    def read(self, held: HeldCheckpoint) -> Generator[bytes, None, None]:
+    def read(self, held: HeldCheckpoint) -> Generator[bytes]:
         """Yield an archive. One that is damaged is deleted, so that nobody keeps waiting for it."""
         try:
             yield from read_segments(self.path_of(held), held.segment_count, held.size_bytes)

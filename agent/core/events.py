@@ -48,7 +48,7 @@ class UnreadableOrder(Value):
     """
 
     errors: tuple[str, ...]
-    rest: "Order | None" = None
+    rest: Order | None = None
 
 
 Order = (

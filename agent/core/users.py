@@ -43,7 +43,7 @@ class TaskUsers(Value):
     logins: Mapping[str, str] = {}
     holders: Mapping[str, str] = {}
 
-    def with_accounts(self, accounts: Iterable[UnixAccount]) -> "TaskUsers":
+    def with_accounts(self, accounts: Iterable[UnixAccount]) -> TaskUsers:
         logins = {account.user: account.login for account in accounts if account.login}
         return replace(self, logins=logins, holders={login: user for user, login in logins.items()})
 

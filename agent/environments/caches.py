@@ -322,7 +322,7 @@ class UserCache:
     def _is_unchanged(self, name: str) -> bool:
         try:
             return self._read_fingerprint(name) == self._take_fingerprint(name)
-        except (FileNotFoundError, PermissionError, TreeTooLarge):
+        except FileNotFoundError, PermissionError, TreeTooLarge:
             return False
 
     def _take_fingerprint(self, name: str) -> str:

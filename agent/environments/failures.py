@@ -21,7 +21,7 @@ class BuildFailed(FetchFailed):
         self.reason = reason
         self.output = output
 
-    def copy(self) -> "BuildFailed":
+    def copy(self) -> BuildFailed:
         """Return the failure without its traceback, which keeps the secrets of a task alive."""
         return BuildFailed(self.reason, self.output)
 

@@ -2,7 +2,7 @@
 
 from collections import OrderedDict
 from collections.abc import Callable, Hashable
-from typing import Final, Generic, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from trimast.agent.environments.failures import BuildFailed
 from trimast.model.jobs.info import InstanceId
@@ -13,10 +13,8 @@ JOB_IDLE_S: Final = 900.0
 REORDER_S: Final = 5.0
 """Instances that arrive within this time may overtake each other."""
 
-T = TypeVar("T")
 
-
-class Memo(Generic[T]):
+class Memo[T]:
     """A bounded mapping whose entries expire."""
 
     def __init__(self, now_s: Callable[[], float], entries_max: int = ENTRIES_MAX) -> None:

@@ -478,5 +478,5 @@ def _signal(process: ExecProcess, number: int) -> None:
     for send in send_to:
         try:
             send(process.pid, number)
-        except (OSError, OverflowError):
+        except OSError, OverflowError:
             continue  # No process group yet, already exited, or an invalid signal.

@@ -9,11 +9,9 @@ one take a slower path through the standard library.
 """
 
 import json
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 import msgspec
-
-T = TypeVar("T")
 
 _ENCODER: Final = msgspec.json.Encoder(order="deterministic")
 
@@ -30,7 +28,7 @@ def encode(value: object) -> bytes:
         return json.dumps(builtins, separators=(",", ":")).encode("ascii")
 
 
-class Decoder(Generic[T]):
+class Decoder[T]:
     """Decodes and validates values of one type, which may be a union of tagged structs."""
 
     def __init__(self, value_type: Any) -> None:

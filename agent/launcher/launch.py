@@ -45,7 +45,7 @@ class StartFailure(NamedTuple):
     start_error: StartError
 
     @classmethod
-    def from_error(cls, error: Exception, prefix: str = "") -> "StartFailure":
+    def from_error(cls, error: Exception, prefix: str = "") -> StartFailure:
         number = error.errno if isinstance(error, OSError) else None
         start_error = StartError.OTHER
         if isinstance(error, ExplainedError):
@@ -55,7 +55,7 @@ class StartFailure(NamedTuple):
         return cls(f"{prefix}{error}", number or 0, start_error)
 
     @classmethod
-    def decode(cls, data: bytes) -> "StartFailure":
+    def decode(cls, data: bytes) -> StartFailure:
         """Read what a child has written to its error pipe."""
         return cls(data[2:].decode("utf-8", "replace"), data[0], _START_ERRORS[data[1]])
 

@@ -60,7 +60,7 @@ class Orphans:
         try:
             with open(self._path(launch), "rb") as file:
                 status = _EXIT.decode(file.read())
-        except (OSError, DecodeError):
+        except OSError, DecodeError:
             return None
         if status.boot_id != launch.boot_id:
             return None

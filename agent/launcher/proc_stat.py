@@ -30,7 +30,7 @@ def stat_of(pid: int) -> list[bytes] | None:
     # This runs for every task start, and a file object would cost more than the system calls.
     try:
         file = os.open(f"/proc/{pid}/stat", os.O_RDONLY | os.O_CLOEXEC)
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return None
     try:
         text = os.read(file, _BYTES_MAX)

@@ -71,7 +71,7 @@ def run_behind_relay(streams: Streams, listener: socket.socket | None, errors: i
     exit_like(check_outputs(wait_for_exit(task), outputs))
 
 
-def _serve(task: int, feed: "InputFeed | None", copies: "list[OutputCopy]") -> None:
+def _serve(task: int, feed: InputFeed | None, copies: list[OutputCopy]) -> None:
     """Run until the task has exited and its output is copied."""
     while True:
         poll = select.poll()
@@ -88,7 +88,7 @@ def _serve(task: int, feed: "InputFeed | None", copies: "list[OutputCopy]") -> N
             feed.advance()
 
 
-def _copy_until_closed(copies: "list[OutputCopy]") -> None:
+def _copy_until_closed(copies: list[OutputCopy]) -> None:
     while sources := [copy.source for copy in copies if copy.is_open]:
         select.select(sources, [], [])
         for copy in copies:
@@ -146,7 +146,7 @@ class InputFeed:
         self._sender: socket.socket | None = None
         os.set_blocking(target, False)
 
-    def register(self, poll: "select.poll") -> None:
+    def register(self, poll: select.poll) -> None:
         poll.register(self._listener, select.POLLIN)
         if self._pending and self._target is not None:
             poll.register(self._target, select.POLLOUT)

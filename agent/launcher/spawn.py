@@ -101,7 +101,7 @@ class Spawner:
                 *_drop_privileges(restrictions, order.user),
                 *_run_program(order),
             ]
-        except (ValueError, struct.error):
+        except ValueError, struct.error:
             return None  # A forked process reports what is wrong with the order.
         message = trampoline.encode_steps(self._processor, steps)
         return Plan(steps, message) if len(message) <= trampoline.MESSAGE_BYTES_MAX else None

@@ -336,7 +336,7 @@ class Supervisor:
         """Read the error pipe, which closes without data when the program starts."""
         try:
             failure = os.read(launch.errors, _FAILURE_BYTES_MAX)
-        except (BlockingIOError, ConnectionResetError):  # The process was killed.
+        except BlockingIOError, ConnectionResetError:  # The process was killed.
             failure = b""
         self._selector.unregister(launch.errors)
         os.close(launch.errors)

@@ -163,7 +163,7 @@ class TerminalServer:
                 self._handle(message)
         except BlockingIOError:
             return
-        except (OSError, BadMessage, struct.error):
+        except OSError, BadMessage, struct.error:
             data = b""
         if not data:
             self._detach(attached)

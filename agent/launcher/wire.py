@@ -1,6 +1,6 @@
 """Frames on the connection between an agent and its launcher: a length, then a JSON message."""
 
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from trimast.agent.launcher.json_codec import DecodeError, Decoder, encode
 from trimast.agent.launcher.messages import BadMessage, Order, Report, TerminalMessage
@@ -13,8 +13,6 @@ ORDERS: Final = Decoder[Order](Order)
 REPORTS: Final = Decoder[Report](Report)
 TERMINAL_MESSAGES: Final = Decoder[TerminalMessage](TerminalMessage)
 
-MessageT = TypeVar("MessageT")
-
 
 def to_frame(message: Order | Report | TerminalMessage) -> bytes:
     """Return the frame of a message, or raise BadMessage if it is too long."""
@@ -23,7 +21,7 @@ def to_frame(message: Order | Report | TerminalMessage) -> bytes:
     return len(body).to_bytes(LENGTH_BYTES, "big") + body
 
 
-class FrameReader(Generic[MessageT]):
+class FrameReader[MessageT]:
     """Collects received bytes and returns complete messages."""
 
     def __init__(self, decoder: Decoder[MessageT]) -> None:

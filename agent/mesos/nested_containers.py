@@ -72,7 +72,7 @@ class NestedContainer(Struct, eq=False):
         assert self.process.pipes is not None
         return self.process.pipes
 
-    def listen(self) -> "OutputListener":
+    def listen(self) -> OutputListener:
         return OutputListener(self)
 
 

@@ -116,7 +116,7 @@ async def _serve_output(
         if serving.done():
             serving.result()
             await response.write_eof()
-    except (OSError, ClientError):
+    except OSError, ClientError:
         pass  # The client has disconnected.
     finally:
         output.close()

@@ -147,7 +147,7 @@ class OperatorApi:
 
     def _steps(
         self,
-        call_type: "_Call.Type.ValueType",
+        call_type: _Call.Type.ValueType,
         message: agent_pb2.Response,
         usage: Usage,
         shows_nested: bool,

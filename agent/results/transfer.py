@@ -201,7 +201,7 @@ class Transfer:
         manifest_bytes, chunks = self._manifest.encode(is_result_file_checked=is_checked)
         store.write(prefix + MANIFEST_SUFFIX, manifest_bytes, chunks)
 
-    def _read(self, entries_max: int | None = None) -> Generator[_File, None, None]:
+    def _read(self, entries_max: int | None = None) -> Generator[_File]:
         files = read_results(self._sandbox, "*", self._rotation, self._plan.outputs, entries_max)
         total_bytes = 0
         path_bytes = 0
@@ -230,7 +230,7 @@ class Transfer:
         finally:
             files.close()
 
-    def _track(self, contents: Iterable[bytes], digest: "hashlib._Hash") -> Iterator[bytes]:
+    def _track(self, contents: Iterable[bytes], digest: hashlib._Hash) -> Iterator[bytes]:
         try:
             for chunk in contents:
                 self._check_abandoned()

@@ -61,11 +61,11 @@ class _Queue(Struct):
     """
 
     user: str
-    waiting: deque["_Upload"] = field(default_factory=deque)
-    running: set[tuple["_Upload", ...]] = field(default_factory=set)
+    waiting: deque[_Upload] = field(default_factory=deque)
+    running: set[tuple[_Upload, ...]] = field(default_factory=set)
     success_s: float = 0.0
 
-    def take(self) -> tuple["_Upload", ...]:
+    def take(self) -> tuple[_Upload, ...]:
         """Remove the next upload or batch, and return what is not abandoned."""
         taken = [self.waiting.popleft()]
         waiting = self.waiting

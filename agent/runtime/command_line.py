@@ -102,7 +102,7 @@ def user_of(order: StartProcess) -> User | None:
         return User(name, int(name), int(name), (int(name),))
     try:
         entry = pwd.getpwnam(name)
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         # A lookup also finds nothing if no file can be opened. This raises the true error then.
         os.close(os.open(os.devnull, os.O_RDONLY))
         raise CannotStart(f"user {name!r} does not exist on this machine") from None

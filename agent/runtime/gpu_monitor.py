@@ -62,7 +62,7 @@ async def _query_utilization(root: Path) -> dict[str, int]:
         if _is_amd(root):
             return await asyncio.to_thread(_read_amd_utilization, root)
         return parse_utilization(await _run_nvidia_smi("--query-gpu=index,utilization.gpu"))
-    except (DriverFailed, OSError):
+    except DriverFailed, OSError:
         return {}
 
 

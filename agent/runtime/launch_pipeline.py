@@ -236,7 +236,7 @@ class LaunchFetcher:
             await asyncio.wait(self._waiters)
 
     async def _wait(
-        self, run: LaunchId, fetch: "asyncio.Task[Prepared | StartFailed]", prepared: Prepared
+        self, run: LaunchId, fetch: asyncio.Task[Prepared | StartFailed], prepared: Prepared
     ) -> None:
         await asyncio.wait([fetch])
         outcome = start_failed(run, CANCELLED) if fetch.cancelled() else fetch.result()

@@ -114,7 +114,7 @@ class Terminals:
         try:
             with shorten_socket_path(f"{self._directory}/{name}") as path:
                 return await asyncio.open_unix_connection(path)
-        except (FileNotFoundError, ConnectionError):
+        except FileNotFoundError, ConnectionError:
             return None  # There is no socket, or the task has just terminated.
 
     def forget(self, launch: LaunchId) -> None:

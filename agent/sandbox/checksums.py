@@ -114,7 +114,7 @@ class Checksums:
         except FileNotFoundError:
             self._bounds = _Bounds(legacy_fence=highest)
             adopted = frozenset(map(self._name_of, running))
-        except (OSError, DecodeError):
+        except OSError, DecodeError:
             self._bounds = _Bounds()
         if self._bounds.incarnation != incarnation:
             self._bounds = _Bounds(

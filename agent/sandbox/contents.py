@@ -13,7 +13,7 @@ from contextlib import suppress
 from enum import Enum, StrEnum, auto
 from functools import reduce
 from pathlib import Path
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from msgspec import DecodeError, Struct, field, msgpack
 
@@ -57,7 +57,6 @@ _CLOCK_REALTIME_COARSE: Final = 5
 TICK_NS_MAX: Final = 10_000_000
 """The times of files lag behind the wall clock by up to one tick of the kernel."""
 
-T = TypeVar("T")
 _Stamp = tuple[int, int, float, float]
 """The inode, size, mtime and ctime of a file. A task cannot change a file and keep all of them."""
 _INPUT_NOTE: Final[Any] = dict[bytes, _Stamp] | tuple[FileSet]
@@ -106,10 +105,10 @@ class Size(NamedTuple):
     bytes: int = 0
     files: int = 0
 
-    def plus(self, other: "Size", factor: int = 1) -> "Size":
+    def plus(self, other: Size, factor: int = 1) -> Size:
         return Size(self.bytes + factor * other.bytes, self.files + factor * other.files)
 
-    def minus(self, other: "Size") -> "Size":
+    def minus(self, other: Size) -> Size:
         """Return the difference, but at least 0 in each unit."""
         return Size(max(0, self.bytes - other.bytes), max(0, self.files - other.files))
 
@@ -145,7 +144,7 @@ class Contents(Struct, frozen=True):
     has_hidden_results: bool = False
 
     @classmethod
-    def load(cls, sandbox: Path) -> "Contents":
+    def load(cls, sandbox: Path) -> Contents:
         """Read the notes of a sandbox. Without them, all files are results. Raises OSError."""
         outputs = read_note(sandbox, Note.OUTPUTS, list[str])
         return cls(
@@ -437,12 +436,12 @@ def write_note(sandbox: Path, note: Note, data: bytes) -> None:
         file.write(data)
 
 
-def read_note(sandbox: Path, note: Note, kind: type[T]) -> T | None:
+def read_note[T](sandbox: Path, note: Note, kind: type[T]) -> T | None:
     """Return a note, or None if it is missing or a power failure has truncated it."""
     try:
         with open(f"{sandbox}{note}", "rb") as file:
             return msgpack.decode(file.read(), type=kind)
-    except (FileNotFoundError, DecodeError):
+    except FileNotFoundError, DecodeError:
         return None
 
 

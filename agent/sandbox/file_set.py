@@ -41,7 +41,7 @@ class FileSet(Struct):
         bucket.extend(digest)
         return True
 
-    def update(self, other: "FileSet") -> None:
+    def update(self, other: FileSet) -> None:
         """Add the files of another set. Those in both count twice. Raises TreeTooLarge."""
         self._grow(other.count)
         for number, digests in other.buckets.items():

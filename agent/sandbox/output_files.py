@@ -51,7 +51,7 @@ def read_results(
     *,
     checks_hard_links: bool = False,
     is_result: bool = False,
-) -> Generator[_File, None, None]:
+) -> Generator[_File]:
     """Yield the matching files and links, without following the sandbox's untrusted symlinks.
 
     Args:

@@ -346,7 +346,7 @@ class Sandboxes:
 
 
 def _read_record(
-    key: TaskKey, run: "os.DirEntry[str]", names: Collection[str], clock: FileClock
+    key: TaskKey, run: os.DirEntry[str], names: Collection[str], clock: FileClock
 ) -> SandboxRecord:
     path = Path(run.path)
     has_owner = run.name + Note.USER in names or run.name + Note.OWNER in names
@@ -397,7 +397,7 @@ def _close_to_containers(runs: Path) -> None:
     runs.chmod(PASSABLE)
 
 
-def _runs_in(runs: Path) -> Iterator["os.DirEntry[str]"]:
+def _runs_in(runs: Path) -> Iterator[os.DirEntry[str]]:
     with os.scandir(runs) as entries:
         for entry in entries:
             if entry.name.isdecimal() and entry.is_dir(follow_symlinks=False):
@@ -425,7 +425,7 @@ def owner_of(sandbox: Path) -> str:
     try:
         with open(f"{sandbox}{Note.OWNER}", "rb") as file:
             return file.read(_OWNER_BYTES_MAX).decode()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return ""
 
 

@@ -232,7 +232,7 @@ async def _stream_process(
         await asyncio.gather(*outputs)
         await response.write(_json_line(exit_status_document(process.ended.result())))
         await response.write_eof()
-    except (OSError, ClientError):
+    except OSError, ClientError:
         pass  # The client has disconnected.
     finally:
         for task in tasks:

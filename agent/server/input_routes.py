@@ -57,7 +57,7 @@ class InputHandler:
         try:
             async with asyncio.timeout(WAIT_S):
                 receipt = await self._terminals.send_input(launch, offset, data, is_last=is_last)
-        except (OSError, EOFError):  # This includes the timeout. The client repeats the chunk.
+        except OSError, EOFError:  # This includes the timeout. The client repeats the chunk.
             return offset, False
         if receipt is None:
             raise ExecRefused(409, "the task does not take input, or has just terminated")

@@ -7,7 +7,7 @@ refused individually, and the rest of the order is executed.
 
 from collections.abc import Callable, Iterable, Iterator
 from functools import lru_cache
-from typing import Final, TypeVar
+from typing import Final
 
 from google.protobuf.message import DecodeError
 from msgspec.structs import replace
@@ -52,9 +52,6 @@ from trimast.protos.trimast.v1 import agent_link_pb2 as pb
 LINK_TIMEOUT_MS_MIN: Final = 100
 
 _FIELD_OF: Final = {codec.value_type: name for name, codec in NOTICES.items()}
-
-MessageT = TypeVar("MessageT")
-ValueT = TypeVar("ValueT")
 
 
 class OrderDecoder:
@@ -201,7 +198,7 @@ def _known_identity(
     return message
 
 
-def _read_each(
+def _read_each[MessageT, ValueT](
     read: Callable[[MessageT], ValueT], messages: Iterable[MessageT]
 ) -> tuple[tuple[ValueT, ...], tuple[str, ...]]:
     """Return the values that can be decoded, and the errors of the others."""

@@ -7,7 +7,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from itertools import count
 from random import Random
-from typing import Final, TypeVar
+from typing import Final
 
 import grpc.aio
 import structlog
@@ -44,7 +44,6 @@ from trimast.protos.trimast.v1 import agent_link_pb2, agent_link_pb2_grpc
 
 log = structlog.get_logger()
 
-ReplyT = TypeVar("ReplyT")
 LinkEvent = LinkOpened | LinkClosed | OrderReceived
 
 OUTBOX_REPORTS_MAX: Final = 100_000
@@ -277,7 +276,7 @@ class MasterLink:
         may_be_successor = is_same_cluster or not self._cluster_uuid()
         return may_be_successor and invitation.epoch > self._invitation.epoch
 
-    def _accept(self, invitation: Invitation) -> "asyncio.Task[bool] | None":
+    def _accept(self, invitation: Invitation) -> asyncio.Task[bool] | None:
         """Make this stream the link, unless the agent knows of a better leader."""
         if not self._can_accept(invitation):
             return None
@@ -415,7 +414,7 @@ class MasterLink:
         return "the master closed the link", is_registered
 
 
-async def _await_reply(call: Awaitable[ReplyT]) -> ReplyT | None:
+async def _await_reply[ReplyT](call: Awaitable[ReplyT]) -> ReplyT | None:
     """Return the reply of the leader, or None if the call has failed."""
     try:
         return await call
@@ -442,5 +441,5 @@ async def _write_all(call: Call, outbox: _Outbox) -> None:
     try:
         while True:
             await call.write(await outbox.take())
-    except (grpc.aio.AioRpcError, asyncio.InvalidStateError):
+    except grpc.aio.AioRpcError, asyncio.InvalidStateError:
         return  # The link has closed; its reader gets the reason.

@@ -34,7 +34,7 @@ class PeerRoute:
 
     def __init__(
         self,
-        identifier: "Identifier",
+        identifier: Identifier,
         authorize: AuthorizeInput,
         outputs: OutputRoutes,
         checkpoints: CheckpointStorage,

@@ -82,7 +82,7 @@ class StandbyStreams:
         finder: LeaderFinder,
         random: Random,
         notice: StandbyNotice,
-        accept: Callable[[Invitation], "asyncio.Task[bool] | None"],
+        accept: Callable[[Invitation], asyncio.Task[bool] | None],
         on_denied: Callable[[str], None],
     ) -> None:
         self.cluster_size = 0

@@ -27,15 +27,13 @@ class TlsFailure(Struct, frozen=True):
     remedy: str
 
 
-async def diagnose_tls(
-    addresses: Iterable[str], identity: "OwnIdentity | None"
-) -> TlsFailure | None:
+async def diagnose_tls(addresses: Iterable[str], identity: OwnIdentity | None) -> TlsFailure | None:
     """Return the TLS failure of the first master that has one, or None if TLS is not the cause."""
     results = await asyncio.gather(*(_probe(address, identity) for address in addresses))
     return next(filter(None, results), None)
 
 
-async def _probe(address: str, identity: "OwnIdentity | None") -> TlsFailure | None:
+async def _probe(address: str, identity: OwnIdentity | None) -> TlsFailure | None:
     if identity is None:
         context = unverified_context()
     else:
@@ -48,7 +46,7 @@ async def _probe(address: str, identity: "OwnIdentity | None") -> TlsFailure | N
                 found = await _shake_hands(reader, writer, context, identity)
             finally:
                 writer.transport.abort()
-    except (OSError, TimeoutError):
+    except OSError, TimeoutError:
         return None
     if found is None:
         return None
@@ -59,7 +57,7 @@ async def _shake_hands(
     reader: asyncio.StreamReader,
     writer: asyncio.StreamWriter,
     context: ssl.SSLContext,
-    identity: "OwnIdentity | None",
+    identity: OwnIdentity | None,
 ) -> tuple[str, str] | None:
     """Return the cause and the remedy of a failure. Raises OSError for other errors."""
     try:

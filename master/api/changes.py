@@ -175,7 +175,7 @@ class Change(Struct):
         if refusal := validate_request(self.registry, self.request):
             raise ApiError.from_refusal(refusal)
 
-    def split_off(self, position: int) -> "Change":
+    def split_off(self, position: int) -> Change:
         """Return the attempt of one part of this batch."""
         key = blake2b(b"%b%d" % (self.request.key, position), digest_size=_KEY_BYTES).digest()
         options = self.options

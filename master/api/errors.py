@@ -37,13 +37,13 @@ class ApiError(Exception):
         self.reason = reason
 
     @classmethod
-    def from_refusal(cls, refusal: Refused) -> "ApiError":
+    def from_refusal(cls, refusal: Refused) -> ApiError:
         error = cls(http_status_of(refusal.reason), refusal.detail, _CODES.get(refusal.reason))
         error.reason = _REASONS.get(refusal.reason)
         return error
 
     @classmethod
-    def from_outcome(cls, refusal: Refused, status: int) -> "ApiError":
+    def from_outcome(cls, refusal: Refused, status: int) -> ApiError:
         """Return the error that was stored with this status and its `refusal_reason`."""
         return cls(status, refusal.detail, reason=_REASONS.get(refusal.reason))
 

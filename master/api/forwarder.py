@@ -103,7 +103,7 @@ class RequestForwarder:
                 await _relay(request, body, master, response)
         except _NotHandled as reason:
             return _try_again(str(reason), ErrorCode.NO_LEADER)
-        except (_ResponseLost, aiohttp.ClientError, TimeoutError):
+        except _ResponseLost, aiohttp.ClientError, TimeoutError:
             if not response.prepared:
                 return _report_lost_response(is_read=is_read)
             abort_connection(request)  # A truncated stream must not look complete.

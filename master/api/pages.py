@@ -6,7 +6,7 @@ listing appears exactly once, even if the leader changes between two pages.
 
 from collections.abc import Callable, Iterable
 from operator import gt, itemgetter, lt
-from typing import Annotated, Any, Final, Generic, TypeVar
+from typing import Annotated, Any, Final
 
 import msgspec
 from msgspec import Struct
@@ -16,8 +16,6 @@ from trimast.process.event_loop import SLICE_S, Slice, rest
 ITEMS_MAX: Final = 10_000
 PAGE_BYTES_MAX: Final = 4 * 1024 * 1024
 """The total size of the items of a page. Users choose the size of an item, as with labels."""
-
-RowT = TypeVar("RowT")
 
 
 class PageRequest(Struct, frozen=True):
@@ -34,7 +32,7 @@ class PageRequest(Struct, frozen=True):
     reverse: bool = False
 
 
-class Listing(Struct, Generic[RowT], frozen=True):
+class Listing[RowT](Struct, frozen=True):
     """The response of a route that lists things.
 
     Attributes:

@@ -324,8 +324,8 @@ class Call:
 
     async def run_parts(
         self,
-        handlers: Sequence[Callable[["Call"], Awaitable[ResponseT]]],
-        replay: Callable[["Call", RequestOutcome], Awaitable[ResponseT]],
+        handlers: Sequence[Callable[[Call], Awaitable[ResponseT]]],
+        replay: Callable[[Call, RequestOutcome], Awaitable[ResponseT]],
     ) -> list[ResponseT | ApiError]:
         """Run each handler as a request of its own, and return their responses and refusals.
 

@@ -174,7 +174,7 @@ def _parse_credentials(header: str | None) -> tuple[str, str] | None:
         return None
     try:
         text = base64.b64decode(encoded.strip(), validate=True).decode("utf-8")
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         return None
     principal, colon, secret = text.partition(":")
     if not colon or not principal:

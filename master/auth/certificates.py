@@ -79,7 +79,7 @@ class Signer:
         record: AuthorityRecord,
         kind: IdentityKind,
         name: str,
-        request: "SigningRequest",
+        request: SigningRequest,
         grant: Grant | None = None,
         ends_at_ms: int | None = None,
     ) -> bytes:
@@ -106,7 +106,7 @@ class Signer:
             return None
         try:
             return self._authority(authorities[0])
-        except (TlsFilesRefused, NoAuthority):
+        except TlsFilesRefused, NoAuthority:
             return None
 
     def _authority(self, record: AuthorityRecord) -> Authority:
@@ -210,7 +210,7 @@ def find_staged_replacement(master: OwnIdentity, seal: Seal) -> ReplaceAuthority
         return None
     try:
         staged = read_replacement(master.directory, seal, open_authority(known, seal))
-    except (TlsFilesRefused, NoAuthority):
+    except TlsFilesRefused, NoAuthority:
         return None  # `refresh_certificate` logs the error.
     if staged is None:
         return None

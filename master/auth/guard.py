@@ -189,7 +189,7 @@ class MasterAccess:
         """The SHA-256 of this master's public key, or b"" without certificates."""
         return b"" if self.identity is None else self.identity.key_digest
 
-    def find_seal(self) -> "Seal | None":
+    def find_seal(self) -> Seal | None:
         """Return the current registry key, or None if this master has none."""
         return None if self.signer is None else self.signer.seal
 
@@ -257,14 +257,14 @@ class MasterAccess:
     def on_scrape(self, certificate_expiry_s: float) -> None:
         self._scraper_expiry_s = certificate_expiry_s
 
-    def _find_authority_expiry_s(self, identity: "OwnIdentity") -> float:
+    def _find_authority_expiry_s(self, identity: OwnIdentity) -> float:
         """Return when the authority or one of its issuers expires. Only signers know those."""
         if self.signer and (authority := self.signer.find_authority(self._access().authorities)):
             return authority.not_after.timestamp()
         return identity.expiry_times()["authority"]
 
     async def _replace_expired_authority(
-        self, identity: "OwnIdentity", submit: Callable[[LeaderEvent], None]
+        self, identity: OwnIdentity, submit: Callable[[LeaderEvent], None]
     ) -> None:
         """Use and propose the authority from `trimast tls replace` until the registry has one."""
         from trimast.master.auth.certificates import find_staged_replacement

@@ -34,7 +34,7 @@ class HttpCredentials:
 
     def __init__(
         self,
-        identifier: "Identifier",
+        identifier: Identifier,
         access: Callable[[], AccessState],
         find_passwords: Callable[[], Passwords | None],
         prometheus: CollectorRegistry,

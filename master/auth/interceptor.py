@@ -4,8 +4,6 @@ Clients of one kind therefore cannot lock out another kind. Each agent and frame
 its stream. At the limit, streams that have not sent a first message are evicted first.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter as Tally
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator, Mapping
@@ -13,7 +11,7 @@ from contextlib import aclosing, asynccontextmanager, contextmanager, suppress
 from enum import StrEnum
 from functools import partial
 from time import perf_counter
-from typing import Any, Final, NoReturn, TypeAlias
+from typing import Any, Final, NoReturn
 
 import grpc
 import grpc.aio
@@ -46,7 +44,7 @@ LOG_EVERY_MS: Final = 10_000
 FIRST_MESSAGE_MAX_S: Final = 1.0
 
 _Context = grpc.aio.ServicerContext[Any, Any]
-_Handler: TypeAlias = "grpc.RpcMethodHandler[Any, Any]"
+type _Handler = grpc.RpcMethodHandler[Any, Any]
 
 
 class _MalformedRequest(Exception):
@@ -241,9 +239,7 @@ class CallLimits(grpc.aio.ServerInterceptor):
             await _refuse(context, request, grpc.StatusCode.PERMISSION_DENIED, error)
 
     @asynccontextmanager
-    async def _admit(
-        self, method: str, context: _Context, request: Any
-    ) -> AsyncGenerator[None, None]:
+    async def _admit(self, method: str, context: _Context, request: Any) -> AsyncGenerator[None]:
         """Count the call as open until it completes, or refuse it if the limit is reached."""
         caller = caller_of(method)
         try:
@@ -300,7 +296,7 @@ def end_call(task: asyncio.Task[Any], reason: str) -> None:
     task.cancel(Unidentified(reason))
 
 
-async def _write_replies(replies: AsyncGenerator[Any, None], context: _Context) -> None:
+async def _write_replies(replies: AsyncGenerator[Any], context: _Context) -> None:
     """Write a handler's replies. If gRPC did so, a cancellation in a write would bypass us."""
     async with aclosing(replies):
         async for reply in replies:
@@ -392,7 +388,7 @@ class CallCounts:
         code = grpc.StatusCode.OK.name
         try:
             yield
-        except (asyncio.CancelledError, grpc.aio.InternalError):
+        except asyncio.CancelledError, grpc.aio.InternalError:
             # gRPC raises InternalError from a write to a client that has left.
             code = grpc.StatusCode.CANCELLED.name
             raise

@@ -137,7 +137,7 @@ async def _probe(address: str, key: bytes, context: ssl.SSLContext) -> bytes | N
                 status_line = await reader.readline()
             finally:
                 writer.transport.abort()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     if not status_line or key_in(certificate) != key:
         return None

@@ -8,7 +8,7 @@ import asyncio
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from urllib.parse import urlencode, urlsplit
 from urllib.request import getproxies, proxy_bypass
 
@@ -28,8 +28,6 @@ ALGORITHMS: Final = (
     *("ES256", "ES384", "ES512", "EdDSA"),
 )
 """Only asymmetric algorithms, since the keys of the provider are public."""
-
-_T = TypeVar("_T")
 
 
 class ProviderUnavailable(Exception):
@@ -104,7 +102,7 @@ class _Error(msgspec.Struct):
 
 
 @asynccontextmanager
-async def connect(provider: Provider) -> AsyncIterator["ProviderClient"]:
+async def connect(provider: Provider) -> AsyncIterator[ProviderClient]:
     """Discover the provider's endpoints. Raises ProviderUnavailable, also from within the block."""
     try:
         async with asyncio.timeout(TIMEOUT_S), aiohttp.ClientSession() as session:
@@ -209,13 +207,13 @@ def verify_id_token(
         )
         if claims.get("azp", provider.client_id) != provider.client_id:
             raise jwt.InvalidAudienceError
-    except (jwt.ExpiredSignatureError, jwt.ImmatureSignatureError):
+    except jwt.ExpiredSignatureError, jwt.ImmatureSignatureError:
         problem = "has expired, or is not valid yet; check the clocks of masters and provider"
     except jwt.InvalidAudienceError:
         problem = f"is for another client than {provider.client_id}"
     except jwt.InvalidIssuerError:
         problem = f"is from another issuer than {provider.issuer}"
-    except (KeyError, jwt.InvalidSignatureError):
+    except KeyError, jwt.InvalidSignatureError:
         problem = f"is not signed with a key of {provider.issuer}"
     except jwt.PyJWTError as error:
         problem = f"is invalid: {error}"
@@ -236,14 +234,14 @@ def _require_secure(url: str) -> None:
         raise ProviderUnavailable(f"{url!r:.200} must begin with https://")
 
 
-async def _request(
+async def _request[T](
     session: aiohttp.ClientSession,
     url: str,
-    kind: type[_T],
+    kind: type[T],
     *,
     form: Mapping[str, str] | None = None,
     headers: Mapping[str, str] | None = None,
-) -> _T:
+) -> T:
     """Return the JSON response to a GET request, or to a POST request with this form."""
     _require_secure(url)
     parts = urlsplit(url)

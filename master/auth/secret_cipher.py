@@ -33,7 +33,7 @@ class SecretCipher:
     """
 
     def __init__(
-        self, find_seal: Callable[[], "Seal | None"], key_file: Path | None, local_dir: Path | None
+        self, find_seal: Callable[[], Seal | None], key_file: Path | None, local_dir: Path | None
     ) -> None:
         self._find_seal = find_seal
         self._key: bytes | None = None
@@ -74,7 +74,7 @@ class SecretCipher:
             reason = "it was encrypted with another key; give all masters that key, or set it again"
         return replace(secret, value=b"", error=f"{secret.name} cannot be decrypted: {reason}")
 
-    def _seal(self, *, create: bool) -> "Seal":
+    def _seal(self, *, create: bool) -> Seal:
         if seal := self._find_seal():
             return seal
         key = self._load_key(create=create)

@@ -49,7 +49,7 @@ class MasterCensus:
         try:
             async with session.get(peer.url("/health"), **peer.options) as response:
                 health = await response.json()
-        except (aiohttp.ClientError, OSError, ValueError):
+        except aiohttp.ClientError, OSError, ValueError:
             return None
         if health.get("id") != master.name:
             return None

@@ -55,7 +55,7 @@ class Surveyor(Struct, frozen=True):
 
     async def ask(
         self, masters: Masters, survey: Survey
-    ) -> AsyncGenerator[tuple[MasterId, Holdings], None]:
+    ) -> AsyncGenerator[tuple[MasterId, Holdings]]:
         """Yield the responses as they arrive. Masters that fail or time out are left out."""
         calls = {
             asyncio.create_task(self._ask_one(master_id, address, survey)): master_id
@@ -85,7 +85,7 @@ class Surveyor(Struct, frozen=True):
                 return await _ask_peer(channel, survey)
             finally:
                 await channel.close()
-        except (grpc.aio.AioRpcError, OSError):
+        except grpc.aio.AioRpcError, OSError:
             return None
 
 

@@ -327,7 +327,7 @@ class QueryHandler:
                 await self._add_records(response, is_tcp=is_tcp)
             elif self._forwarder is not None:
                 return await self._forwarder.forward(request, is_tcp=is_tcp)
-        except (StaleRegistry, CannotForward):
+        except StaleRegistry, CannotForward:
             response.set_rcode(SERVFAIL)
         return response
 

@@ -134,7 +134,7 @@ class DnsServer:
                 if response is None:
                     break
                 writer.write(len(response).to_bytes(2) + response)
-        except (TimeoutError, ConnectionError, asyncio.IncompleteReadError):
+        except TimeoutError, ConnectionError, asyncio.IncompleteReadError:
             pass  # The client has disconnected or is idle.
         finally:
             writer.close()

@@ -279,7 +279,7 @@ class RequestRefused(Struct, frozen=True):
         reason: The error message for the client.
     """
 
-    request: "LeaderEvent"
+    request: LeaderEvent
     reason: str
 
 

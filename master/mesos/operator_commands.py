@@ -277,9 +277,7 @@ def _quantities(amounts: Mapping[str, mesos_pb2.Value.Scalar]) -> Quantities:
     return Quantities(tuple(Quantity(name, milli) for name, milli in sorted(found.items())))
 
 
-ROLE_COMMANDS: Final[
-    Mapping["_Call.Type.ValueType", Callable[[RegistryState, _Call], SetRoles]]
-] = {
+ROLE_COMMANDS: Final[Mapping[_Call.Type.ValueType, Callable[[RegistryState, _Call], SetRoles]]] = {
     _Call.UPDATE_QUOTA: _update_quota,
     _Call.SET_QUOTA: _set_quota,
     _Call.REMOVE_QUOTA: _remove_quota,

@@ -89,7 +89,7 @@ def _call(name: str, agent_id: str, listed: str, resources: str) -> master_pb2.C
         body = {"agent_id": {"value": agent_id}, listed: json.loads(resources)}
         text = json.dumps({"type": name, name.lower(): body}).encode()
         return message_from_json(text, _Call)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise Refusal(400, f"Error in parsing '{listed}' query parameter") from None
     except BadMessage as error:
         raise Refusal(400, f"Error in parsing '{listed}' query parameter: {error}") from None

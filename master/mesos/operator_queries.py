@@ -163,7 +163,7 @@ def _state(response: _Response, view: RegistryView) -> Steps:
 
 Fill = Callable[[_Response, RegistryView], Steps]
 
-CLUSTER_QUERIES: Final[Mapping["_Call.Type.ValueType", Fill]] = {
+CLUSTER_QUERIES: Final[Mapping[_Call.Type.ValueType, Fill]] = {
     _Call.GET_STATE: _state,
     _Call.GET_AGENTS: _agents,
     _Call.GET_FRAMEWORKS: _frameworks,
@@ -212,7 +212,7 @@ def _fill_status(response: _Response, leader: LeaderState) -> Steps:
 
 
 MAINTENANCE_QUERIES: Final[
-    Mapping["_Call.Type.ValueType", Callable[[_Response, LeaderState], Steps]]
+    Mapping[_Call.Type.ValueType, Callable[[_Response, LeaderState], Steps]]
 ] = {
     _Call.GET_MAINTENANCE_SCHEDULE: _fill_schedule,
     _Call.GET_MAINTENANCE_STATUS: _fill_status,
@@ -277,7 +277,7 @@ def _scalars(amounts: Quantities) -> Mapping[str, mesos_pb2.Value.Scalar]:
     }
 
 
-ROLE_QUERIES: Final[Mapping["_Call.Type.ValueType", Callable[[_Response, LeaderState], Steps]]] = {
+ROLE_QUERIES: Final[Mapping[_Call.Type.ValueType, Callable[[_Response, LeaderState], Steps]]] = {
     _Call.GET_ROLES: _fill_roles,
     _Call.GET_QUOTA: _fill_quota,
     _Call.GET_WEIGHTS: _fill_weights,

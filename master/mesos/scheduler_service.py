@@ -71,7 +71,7 @@ class SchedulerService(scheduler_link_pb2_grpc.SchedulerLinkServicer):
         self,
         requests: AsyncIterator[_Request],
         context: _Context,
-    ) -> AsyncGenerator["_Output", None]:
+    ) -> AsyncGenerator[_Output]:
         leader = await self._leader_check.leader_or_redirect(context)
         stream_id = StreamId(self._streams.new_number())
         receiver = _Receiver(leader, stream_id, self._count)

@@ -4,7 +4,7 @@ import math
 from collections import Counter as Tally
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from enum import StrEnum
-from typing import Final, TypeVar
+from typing import Final
 
 from prometheus_client.core import GaugeMetricFamily, InfoMetricFamily, Metric
 
@@ -434,9 +434,6 @@ def _count_waiting_frameworks(leader: LeaderState) -> int:
     return sum(1 for framework_id in wanting - {JOBS} if held_by(framework_id) == NOTHING)
 
 
-_StateT = TypeVar("_StateT", bound=StrEnum)
-
-
 def _gauge(name: str, description: str, value: float) -> Metric:
     return GaugeMetricFamily(name, description, value=float(value))
 
@@ -483,8 +480,8 @@ def _by_label(name: str, description: str, label: str, counts: Mapping[str, int]
     return family
 
 
-def _by_state(
-    name: str, description: str, states: Iterable[_StateT], tally: Mapping[_StateT, int]
+def _by_state[StateT: StrEnum](
+    name: str, description: str, states: Iterable[StateT], tally: Mapping[StateT, int]
 ) -> Metric:
     counts = {state.value: tally.get(state, 0) for state in states}
     return _by_label(name, description, "state", counts)

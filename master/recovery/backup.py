@@ -80,7 +80,7 @@ class VerifiedBackup(Struct, frozen=True):
     seal_key: bytes
     size_bytes: int
 
-    def read_files(self) -> Generator[FilePiece, None, None]:
+    def read_files(self) -> Generator[FilePiece]:
         """Yield the pieces of the files of jobs. Close the generator, since it may own a thread."""
         for chunk in islice(self.file.chunks(), self.registry_chunks, None):
             piece = decode_attachment(chunk)

@@ -87,7 +87,7 @@ def is_encrypted(path: Path) -> bool:
         return file.read(len(_MAGIC)) == _MAGIC
 
 
-def decrypt_parts(path: Path, *, keys: list[object], name: str) -> Generator[bytes, None, None]:
+def decrypt_parts(path: Path, *, keys: list[object], name: str) -> Generator[bytes]:
     """Yield the plaintext of a backup, whose own checksums show whether it is complete.
 
     Args:

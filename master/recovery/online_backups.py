@@ -160,7 +160,7 @@ class BackupSender:
         async with self._replies.one_reply(stream):
             try:
                 await self._send(stream, leading=leading)
-            except (TimeoutError, ConnectionError):
+            except TimeoutError, ConnectionError:
                 raise  # The client reads too slowly, or has disconnected.
             except (BackupRefused, OSError) as error:
                 raise BackupRefused(f"cannot make a backup: {error}") from error

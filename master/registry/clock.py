@@ -50,7 +50,7 @@ class ClockAnchor(Value):
         elapsed_ms = max(0, now_ms - self.applied_ms)
         return ClusterMs(self.reading.clock_ms + elapsed_ms - elapsed_ms // DRIFT_DIVISOR)
 
-    def follow(self, reading: ClockReading, now_ms: int) -> "ClockAnchor":
+    def follow(self, reading: ClockReading, now_ms: int) -> ClockAnchor:
         """Return the better one of this anchor and a reading that has just been applied."""
         # A new leader may have lost time. Adding that later would shorten what has begun since.
         is_same_clock = reading.epoch == self.reading.epoch

@@ -10,7 +10,6 @@ from typing import Any, Final, TypeVar
 
 KeyT = TypeVar("KeyT")
 ValueT = TypeVar("ValueT")
-_OwnerT = TypeVar("_OwnerT")
 
 _ABSENT: Final = object()
 
@@ -103,7 +102,7 @@ class UndoableCounter(UndoableDict[KeyT, int]):
         return 0
 
 
-def add(counts: Counter[KeyT], key: KeyT, number: int) -> None:
+def add[KeyT](counts: Counter[KeyT], key: KeyT, number: int) -> None:
     """Change one count. Counts of 0 are removed."""
     total = counts[key] + number
     if total:
@@ -112,7 +111,9 @@ def add(counts: Counter[KeyT], key: KeyT, number: int) -> None:
         del counts[key]
 
 
-def add_to(counters: dict[_OwnerT, Counter[KeyT]], owner: _OwnerT, key: KeyT, number: int) -> None:
+def add_to[OwnerT, KeyT](
+    counters: dict[OwnerT, Counter[KeyT]], owner: OwnerT, key: KeyT, number: int
+) -> None:
     """Change one count of an owner. Counts of 0 are removed, and so are owners without counts."""
     counts = counters.get(owner)
     if counts is None:
@@ -139,19 +140,16 @@ def undoable(value: Any, changes: UndoLog) -> Any:
     return copy
 
 
-_Owner = TypeVar("_Owner")
-_Key = TypeVar("_Key")
-_Value = TypeVar("_Value")
-
-
-def add_key(index: dict[_Owner, dict[_Key, None]], owner: _Owner, key: _Key) -> None:
+def add_key[Owner, Key](index: dict[Owner, dict[Key, None]], owner: Owner, key: Key) -> None:
     keys = index.get(owner)
     if keys is None:
         keys = index.setdefault(owner, {})
     keys[key] = None
 
 
-def drop_key(index: dict[_Owner, dict[_Key, _Value]], owner: _Owner, key: _Key) -> None:
+def drop_key[Owner, Key, Value](
+    index: dict[Owner, dict[Key, Value]], owner: Owner, key: Key
+) -> None:
     """Remove a key if it is present, and remove its owner if no keys remain."""
     keys = index.get(owner)
     if keys is not None and key in keys:
@@ -160,6 +158,6 @@ def drop_key(index: dict[_Owner, dict[_Key, _Value]], owner: _Owner, key: _Key) 
             del index[owner]
 
 
-def keep_newest(records: dict[_Key, _Value], limit: int) -> None:
+def keep_newest[Key, Value](records: dict[Key, Value], limit: int) -> None:
     while len(records) > limit:
         del records[next(iter(records))]

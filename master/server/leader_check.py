@@ -74,7 +74,7 @@ class LeaderCheck(Struct, frozen=True):
         requests: AsyncIterator[InT],
         on_request: Callable[[InT], Awaitable[None]],
         context: _Context,
-    ) -> AsyncGenerator[list[OutT], None]:
+    ) -> AsyncGenerator[list[OutT]]:
         """Run `Streams.exchange`, and abort the call with a matching gRPC status on errors."""
         try:
             async with aclosing(streams.exchange(number, requests, on_request)) as batches:
@@ -118,10 +118,7 @@ async def transfer_before_shutdown(replicated_log: ReplicatedLog, *, within_s: f
         return TransferOutcome.TIMED_OUT
 
 
-ResultT = TypeVar("ResultT")
-
-
-async def await_callback(start: Callable[[Callable[[ResultT], None]], None]) -> ResultT:
+async def await_callback[ResultT](start: Callable[[Callable[[ResultT], None]], None]) -> ResultT:
     """Call `start` with a callback, and return the value that is passed to the callback."""
     future: asyncio.Future[ResultT] = asyncio.get_running_loop().create_future()
 

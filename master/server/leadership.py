@@ -16,7 +16,7 @@ from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from time import perf_counter
-from typing import Final, Generic, Protocol, TypeVar
+from typing import Final, Protocol
 from uuid import uuid4
 
 import msgspec
@@ -62,8 +62,6 @@ from trimast.replication.replicated_log import (
 log = structlog.get_logger()
 
 
-ItemT = TypeVar("ItemT")
-
 DELAY_BASE_S: Final = 0.0005
 DELAY_MAX_S: Final = 0.012
 """The maximum delay.
@@ -76,7 +74,7 @@ PER_ITERATION_MAX: Final = 100
 """The limit for one event loop iteration, so that the leader's heartbeats are not delayed."""
 
 
-class ProposalBatcher(Generic[ItemT]):
+class ProposalBatcher[ItemT]:
     """Briefly delays bursts of proposals, so that they share a log entry (group commit).
 
     An entry costs the masters more than the commands in it do. A single proposal is forwarded

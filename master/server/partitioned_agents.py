@@ -138,7 +138,7 @@ async def _find_better_connected(leader_check: LeaderCheck, reached: int) -> str
 
 
 async def _query_master(
-    address: str, identity: "OwnIdentity | None"
+    address: str, identity: OwnIdentity | None
 ) -> cluster_pb2.GetLeaderReply | None:
     async with open_channel(address, identity) as channel:
         try:

@@ -44,7 +44,7 @@ class PeerDirectory:
         own_id: MasterId,
         named: Mapping[MasterId, MasterAddress],
         configuration: Callable[[], Configuration],
-        identity: "OwnIdentity | None" = None,
+        identity: OwnIdentity | None = None,
     ) -> None:
         self.identity: Final = identity
         self.own_id: Final = own_id

@@ -78,7 +78,7 @@ class QuorumSignal(Struct):
         try:
             async with session.get(peer.url(COMPLETE_READY_PATH), **peer.options) as response:
                 document = await response.json()
-        except (aiohttp.ClientError, OSError, ValueError):
+        except aiohttp.ClientError, OSError, ValueError:
             return f"it does not respond at {address.http}"
         if "error" in document:
             return str(document["error"])

@@ -107,7 +107,7 @@ class _StoredJob(Value):
     provenance_from: JobName | None = None
 
     @classmethod
-    def from_record(cls, job: JobRecord, first_jobs: dict[bytes, JobName]) -> "_StoredJob":
+    def from_record(cls, job: JobRecord, first_jobs: dict[bytes, JobName]) -> _StoredJob:
         """Convert a job, and add it to `first_jobs` if it is the first with its provenance."""
         provenance_from = first_jobs.get(job.info.provenance)
         if provenance_from is not None:

@@ -138,10 +138,10 @@ class RegistryLog:
             self.all_changed()
             self.epoch_begun()
 
-    def capture(self) -> "CapturedRegistry":
+    def capture(self) -> CapturedRegistry:
         return CapturedRegistry(capture(self.state), self.before_snapshot())
 
-    def restore(self, index: int) -> "RestoredRegistry":
+    def restore(self, index: int) -> RestoredRegistry:
         def on_installed() -> None:
             if self.state.rules_version < OLDEST_VERSION:
                 self.met_old_data()

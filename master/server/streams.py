@@ -4,13 +4,11 @@ import asyncio
 import itertools
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine
 from contextlib import aclosing
-from typing import Final, Generic, TypeVar
+from typing import Final, TypeVar
 
 import grpc
 
 from trimast.process.event_loop import Throttle
-
-MessageT = TypeVar("MessageT")
 
 MESSAGES_MAX: Final = 100_000
 BATCH_MAX: Final = 100
@@ -19,7 +17,7 @@ SILENT_BATCH_REST_S: Final = 0.02
 """The pause after a part of a long response that sent nothing, and so is paced by no reader."""
 
 
-class Outbox(Generic[MessageT]):
+class Outbox[MessageT]:
     """A bounded queue. `put` never blocks, and a single `batches` loop drains the queue.
 
     Attributes:
@@ -94,7 +92,6 @@ class Outbox(Generic[MessageT]):
             self._changed.set_result(None)
 
 
-OutT = TypeVar("OutT")
 InT = TypeVar("InT")
 
 
@@ -102,7 +99,7 @@ class SlowReader(Exception):
     """The client left too many messages unread, so its stream was closed."""
 
 
-class Streams(Generic[OutT]):
+class Streams[OutT]:
     """A set of numbered streams. Numbers are never reused.
 
     Args:
@@ -144,7 +141,7 @@ class Streams(Generic[OutT]):
         for outbox in self._outboxes.values():
             outbox.close()
 
-    def listen(self, number: int) -> AsyncGenerator[list[OutT], None]:
+    def listen(self, number: int) -> AsyncGenerator[list[OutT]]:
         """Yield outgoing messages in batches until the stream is closed.
 
         Raises:
@@ -154,7 +151,7 @@ class Streams(Generic[OutT]):
         self._outboxes[number] = outbox
         return self._drain(number, outbox)
 
-    async def _drain(self, number: int, outbox: Outbox[OutT]) -> AsyncGenerator[list[OutT], None]:
+    async def _drain(self, number: int, outbox: Outbox[OutT]) -> AsyncGenerator[list[OutT]]:
         try:
             async for batch in outbox.batches():
                 await self._throttle.acquire()
@@ -169,7 +166,7 @@ class Streams(Generic[OutT]):
         number: int,
         requests: AsyncIterator[InT],
         on_request: Callable[[InT], Awaitable[None]],
-    ) -> AsyncGenerator[list[OutT], None]:
+    ) -> AsyncGenerator[list[OutT]]:
         """Handle incoming messages, and yield outgoing ones, until either side closes the stream.
 
         Args:

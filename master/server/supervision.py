@@ -96,5 +96,5 @@ def _show_own_unit() -> str:
         return subprocess.run(
             command, capture_output=True, text=True, timeout=TIMEOUT_S, check=False, close_fds=False
         ).stdout
-    except (OSError, subprocess.TimeoutExpired):
+    except OSError, subprocess.TimeoutExpired:
         return ""

@@ -64,7 +64,7 @@ class RaftLog:
         *,
         on_fatal: Callable[[Fatal], None],
         observer: LogObserver,
-        tls: "LinkTls | None",
+        tls: LinkTls | None,
     ) -> None:
         self._config = config
         self._tls = tls
@@ -124,7 +124,7 @@ class RaftLog:
         *,
         on_fatal: Callable[[Fatal], None],
         observer: LogObserver | None = None,
-    ) -> "RaftLog":
+    ) -> RaftLog:
         """Lock the data directory, recover the log from it, and connect to the cluster.
 
         On return, the state machine holds only the newest snapshot. Entries that this replica knows
@@ -396,7 +396,7 @@ def _restore(store: SnapshotStore, restoration: Restoration) -> None:
         restoration.take(chunk)
 
 
-def _link_tls(config: ReplicationConfig) -> "LinkTls | None":
+def _link_tls(config: ReplicationConfig) -> LinkTls | None:
     if config.tls is None:
         return None
     # The import takes 50 ms, and only TLS needs it.

@@ -205,7 +205,7 @@ class JobThread:
             time.sleep(pause_after(time.perf_counter() - began_s))
             began_s = time.perf_counter()
 
-    def _on_job_done(self, job: Job, done: "asyncio.Future[None]") -> None:
+    def _on_job_done(self, job: Job, done: asyncio.Future[None]) -> None:
         self._job = None
         error = done.exception()
         assert error is None or isinstance(error, Exception)

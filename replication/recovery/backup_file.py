@@ -96,7 +96,7 @@ def backup_parts(header: BackupHeader, chunks: Iterator[bytes]) -> Iterator[byte
     yield buffer.take()
 
 
-def read_parts(path: Path) -> Generator[bytes, None, None]:
+def read_parts(path: Path) -> Generator[bytes]:
     """Yield the bytes of a file. Raises OSError."""
     with path.open("rb") as file:
         while part := file.read(_READ_BYTES):
@@ -138,7 +138,7 @@ class BackupFile:
         self,
         path: Path,
         name: str = "",
-        read: Callable[[Path], Generator[bytes, None, None]] = read_parts,
+        read: Callable[[Path], Generator[bytes]] = read_parts,
     ) -> None:
         self._path = path
         self._name = name or str(path)

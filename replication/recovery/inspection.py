@@ -2,7 +2,7 @@
 
 import struct
 from collections.abc import Callable, Iterator
-from typing import Final, TypeVar
+from typing import Final
 
 from msgspec import Struct, field
 
@@ -263,8 +263,6 @@ READ_ERRORS: Final = (
 )
 """All exceptions that a damaged directory can cause."""
 
-_FoundT = TypeVar("_FoundT")
-
 
 class SnapshotSummary(Struct, frozen=True):
     """A snapshot file. `info` is None if the file is damaged."""
@@ -449,7 +447,7 @@ def _copy_damage(name: str) -> Damage:
     return Damage(name, None, "damaged; the other copy is used, if it is intact", was_synced=False)
 
 
-def _try_read(findings: Findings, file: str, read: Callable[[], _FoundT]) -> _FoundT | None:
+def _try_read[FoundT](findings: Findings, file: str, read: Callable[[], FoundT]) -> FoundT | None:
     try:
         return read()
     except READ_ERRORS as error:

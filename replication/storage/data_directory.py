@@ -73,7 +73,7 @@ class DataDirectory:
         self._lock_descriptor = lock_descriptor
 
     @classmethod
-    def claim(cls, path: Path) -> "DataDirectory":
+    def claim(cls, path: Path) -> DataDirectory:
         """Create the directory if it does not exist, and lock it.
 
         Raises:

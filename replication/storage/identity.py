@@ -65,7 +65,7 @@ class IdentityFile:
         replica_id: str,
         *,
         new_disk_id: Callable[[], str] = lambda: uuid.uuid4().hex,
-    ) -> "IdentityFile":
+    ) -> IdentityFile:
         """Write the identity of a new directory, or check that of an old one, and count the start.
 
         Raises:

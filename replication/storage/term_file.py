@@ -37,13 +37,13 @@ class TermFile:
         self.ballot = ballot
 
     @classmethod
-    def create(cls, directory: Directory) -> "TermFile":
+    def create(cls, directory: Directory) -> TermFile:
         created = cls(directory, 0, Ballot(0, None))
         created.store(Ballot(0, None))
         return created
 
     @classmethod
-    def open(cls, directory: Directory) -> "TermFile":
+    def open(cls, directory: Directory) -> TermFile:
         present = set(directory.names())
         copies = [_decode(directory.read(name)) for name in COPIES if name in present]
         intact = [copy for copy in copies if copy is not None]

@@ -79,7 +79,7 @@ class Segments:
 
 
 class Appender(Protocol):
-    def write_chunk(self, chunk: "Chunk") -> None: ...
+    def write_chunk(self, chunk: Chunk) -> None: ...
 
     def sync_file(self) -> None: ...
 
@@ -98,7 +98,7 @@ class Flush:
     def __init__(
         self,
         file: Appender,
-        chunks: "list[Chunk]",
+        chunks: list[Chunk],
         *,
         small_writes: Sequence[Callable[[], None]] = (),
         is_marker: bool = False,
@@ -147,7 +147,7 @@ def flush_now(log: Flushable) -> None:
         log.marker_written()
 
 
-def chunks_of(records: Sequence[bytes], new_segments: Mapping[int, str]) -> "list[Chunk]":
+def chunks_of(records: Sequence[bytes], new_segments: Mapping[int, str]) -> list[Chunk]:
     """Group records into one chunk per segment.
 
     Args:

@@ -74,7 +74,7 @@ class Network:
         *,
         random: Random,
         observer: LogObserver,
-        tls: "LinkTls | None" = None,
+        tls: LinkTls | None = None,
     ) -> None:
         self._config = config
         self._contacts: dict[str, PeerAddress] = dict(config.peers)
@@ -646,7 +646,7 @@ class Listener:
         loop = asyncio.get_running_loop()
         try:
             connection, _ = self._listener.accept()
-        except (BlockingIOError, InterruptedError, ConnectionAbortedError):
+        except BlockingIOError, InterruptedError, ConnectionAbortedError:
             return
         except OSError as error:
             # The process is most likely out of file descriptors. Connections wait in the backlog.

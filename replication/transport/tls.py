@@ -102,7 +102,7 @@ class LinkTls:
         return tuple(_stamp_of(path) for path in (files.ca, files.certificate, files.key))
 
 
-def _context(protocol: "ssl._SSLMethod", files: TlsFiles) -> ssl.SSLContext:
+def _context(protocol: ssl._SSLMethod, files: TlsFiles) -> ssl.SSLContext:
     try:
         context = context_trusting(files.ca.read_bytes(), protocol)
         context.load_cert_chain(files.certificate, files.key)

@@ -78,7 +78,7 @@ def test_after_a_crash_the_agent_manages_its_tasks_again(tmp_path: Path) -> None
 def is_dead(pid: int) -> bool:
     try:
         return b") Z " in Path(f"/proc/{pid}/stat").read_bytes()
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return True
 
 

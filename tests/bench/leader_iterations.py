@@ -11,16 +11,15 @@ import gc
 import sys
 from collections.abc import Callable
 from time import thread_time_ns
-from typing import Final, TypeVar
+from typing import Final
 
 from tests.harness.leader.load_scenarios import FULL_SIZES, Scenario
 
 ITERATION_MAX_MS: Final = 20
 SHOWN_KINDS: Final = 5
-_Result = TypeVar("_Result")
 
 
-def measure_ns(function: Callable[[], _Result]) -> tuple[_Result, int]:
+def measure_ns[Result](function: Callable[[], Result]) -> tuple[Result, int]:
     began_ns = thread_time_ns()
     result = function()
     return result, thread_time_ns() - began_ns

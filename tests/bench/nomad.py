@@ -150,13 +150,13 @@ class Nomad:
                 continue
         return None
 
-    def _start_server(self, number: int) -> "subprocess.Popen[bytes]":
+    def _start_server(self, number: int) -> subprocess.Popen[bytes]:
         others = [f"{HOST}:{each.serf}" for each in self._servers]
         join = {"retry_join": others, "retry_interval": "1s"}
         server = {"enabled": True, "bootstrap_expect": MEMBERS, "server_join": join}
         return self._start(f"s{number}", self._servers[number], {"server": server})
 
-    def _start_client(self, number: int) -> "subprocess.Popen[bytes]":
+    def _start_client(self, number: int) -> subprocess.Popen[bytes]:
         servers = [f"{HOST}:{each.rpc}" for each in self._servers]
         no_cloud = {"fingerprint.denylist": "env_aws,env_azure,env_digitalocean,env_gce"}
         client = {"enabled": True, "servers": servers, "network_interface": "lo"}
@@ -165,7 +165,7 @@ class Nomad:
         settings = {"client": client, "plugin": plugin}
         return self._start(f"c{number}", self._clients[number], settings)
 
-    def _start(self, name: str, ports: _Ports, settings: Any) -> "subprocess.Popen[bytes]":
+    def _start(self, name: str, ports: _Ports, settings: Any) -> subprocess.Popen[bytes]:
         everywhere = {
             "name": name,
             "data_dir": str(self._directory / name),

@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 class Shape(NamedTuple):
     must: frozenset[str]
     may: frozenset[str] = frozenset()
-    parts: Mapping[str, "Shape"] = {}
+    parts: Mapping[str, Shape] = {}
     """Shapes of the items in fields that are lists."""
 
 

@@ -44,7 +44,7 @@ async def subscribe_through(client: Client, address: str, **info: object) -> Fra
         try:
             stream = await client.open(target)
             status, headers = await stream.begin(f"/{path}", as_json(call), Content_Type=JSON)
-        except (ConnectionError, asyncio.IncompleteReadError):
+        except ConnectionError, asyncio.IncompleteReadError:
             continue  # The old leader, until the followers have elected another one.
         if status == 200:
             break

@@ -35,7 +35,7 @@ class Framework:
         self.framework_id = ""
 
     @classmethod
-    async def subscribe(cls, client: Client, address: str) -> "Framework":
+    async def subscribe(cls, client: Client, address: str) -> Framework:
         call = Call(type=Call.SUBSCRIBE)
         call.subscribe.framework_info.user = getpass.getuser()
         call.subscribe.framework_info.name = "protobuf"
@@ -52,7 +52,7 @@ class Framework:
         framework.framework_id = subscribed.subscribed.framework_id.value
         return framework
 
-    async def event(self, kind: "Event.Type.ValueType") -> scheduler_pb2.Event:
+    async def event(self, kind: Event.Type.ValueType) -> scheduler_pb2.Event:
         """The next event of this kind. All events are checked."""
         while True:
             event = Event.FromString(await self._stream.record())
@@ -61,7 +61,7 @@ class Framework:
                 return event
 
     async def say(
-        self, kind: "Call.Type.ValueType", fill: Callable[[scheduler_pb2.Call], None]
+        self, kind: Call.Type.ValueType, fill: Callable[[scheduler_pb2.Call], None]
     ) -> Response:
         call = Call(type=kind)
         call.framework_id.value = self.framework_id

@@ -108,7 +108,7 @@ class Master:
         self._is_killed = False
 
     @contextmanager
-    def drop_packets_from(self, sender: "Master") -> Iterator[None]:
+    def drop_packets_from(self, sender: Master) -> Iterator[None]:
         rule = ("INPUT", "--source", sender.host, "--jump", "DROP")
         output_of(*self._enter, "iptables", "--append", *rule)
         try:

@@ -84,7 +84,7 @@ def agent_message(data: bytes) -> None:
     """All that a master accepts from an agent can be passed on to frameworks."""
     try:
         event = event_from_message(LinkId(1), AgentMessage.FromString(data))
-    except (BadMessage, DecodeError):
+    except BadMessage, DecodeError:
         return
     if isinstance(event, Hello):
         resources_from_proto(agent_info_to_proto(event.info).resources)

@@ -24,7 +24,7 @@ class Ca:
     def __init__(
         self,
         name: str,
-        issuer: "Ca | None" = None,
+        issuer: Ca | None = None,
         *extensions: x509.ExtensionType,
         days: float = 100,
         is_ca: bool = True,

@@ -9,18 +9,16 @@ import sys
 from collections import Counter
 from collections.abc import Callable
 from types import FrameType
-from typing import Any, TypeVar
-
-_Result = TypeVar("_Result")
+from typing import Any
 
 
 class OverBudget(BaseException):
     """The code has done more work than it may. No `except Exception` in it can hide that."""
 
 
-def count_lines(
-    function: Callable[[], _Result], *, lines_max: int = sys.maxsize
-) -> tuple[_Result, int]:
+def count_lines[Result](
+    function: Callable[[], Result], *, lines_max: int = sys.maxsize
+) -> tuple[Result, int]:
     """Call the function, and return its result and the number of lines that it has executed.
 
     Raises:

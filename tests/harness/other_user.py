@@ -47,7 +47,7 @@ def skip_unless_root() -> None:
         pytest.skip("only root can act as another user")
 
 
-def start_as_nobody(*arguments: str) -> "subprocess.Popen[str]":
+def start_as_nobody(*arguments: str) -> subprocess.Popen[str]:
     """Start Python as the user nobody, or skip the test without root.
 
     Leaving the context of the process closes its stdin and waits for it.
@@ -63,7 +63,7 @@ def start_as_nobody(*arguments: str) -> "subprocess.Popen[str]":
     )
 
 
-def run_as_nobody(*arguments: str) -> "subprocess.CompletedProcess[str]":
+def run_as_nobody(*arguments: str) -> subprocess.CompletedProcess[str]:
     with start_as_nobody(*arguments) as process:
         try:
             output, errors = process.communicate(timeout=TIMEOUT_S)
@@ -73,7 +73,7 @@ def run_as_nobody(*arguments: str) -> "subprocess.CompletedProcess[str]":
     return subprocess.CompletedProcess(arguments, process.returncode, output, errors)
 
 
-def connected_as_nobody(host: str, port: int) -> "subprocess.Popen[str]":
+def connected_as_nobody(host: str, port: int) -> subprocess.Popen[str]:
     """Return a process of the user nobody that stays connected until its context exits."""
     process = start_as_nobody("-c", HOLD_CONNECTION, host, str(port))
     assert process.stdout is not None

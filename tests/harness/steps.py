@@ -1,12 +1,9 @@
 """Runs a computation that yields between its steps."""
 
 from collections.abc import Generator
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
-def finish_steps(steps: Generator[None, None, T]) -> T:
+def finish_steps[T](steps: Generator[None, None, T]) -> T:
     while True:
         try:
             next(steps)

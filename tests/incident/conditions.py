@@ -2,15 +2,13 @@
 
 import time
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 TIMEOUT_S: Final = 120.0
 POLL_S: Final = 0.5
 
-T = TypeVar("T")
 
-
-def wait_until(check: Callable[[], T], what: str, details: Callable[[], object] = str) -> T:
+def wait_until[T](check: Callable[[], T], what: str, details: Callable[[], object] = str) -> T:
     """Return the first true result of `check`, or fail with the description and the details."""
     deadline_s = time.monotonic() + TIMEOUT_S
     while not (result := check()):

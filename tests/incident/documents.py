@@ -34,7 +34,7 @@ class Section:
         assert lines, f"{self.title} has no command with {words!r}"
         return fill_in(lines[0], **values)
 
-    def item(self, label: str) -> "Section":
+    def item(self, label: str) -> Section:
         """Return the item of a list that begins with this label in bold."""
         found = re.search(rf"\*\*{label}\b.*?(?=^(?:-|\d\.) \*\*|\Z)", self.text, re.M | re.S)
         assert found, f"{self.title} has no item {label!r}"

@@ -88,7 +88,7 @@ class Network:
         self._namespaces = _Namespaces(["unshare", "--net", "--mount"], _SWITCH)
         self.enter = ["nsenter", "--target", str(self._namespaces.pid), "--net", "--mount"]
 
-    def add_machine(self, name: str, *, clock_ahead_s: int = 0) -> "Machine":
+    def add_machine(self, name: str, *, clock_ahead_s: int = 0) -> Machine:
         machine = Machine(self, f"{name}-{len(self.machines) + 1}")
         self.machines.append(machine)
         self.clocks.set(machine.name, clock_ahead_s)

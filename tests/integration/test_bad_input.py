@@ -23,7 +23,7 @@ from trimast.protos.mesos.v1.scheduler import scheduler_pb2
 from trimast.protos.trimast.v1 import agent_link_pb2, agent_link_pb2_grpc, scheduler_link_pb2_grpc
 
 
-def trimast(*arguments: str) -> "subprocess.CompletedProcess[str]":
+def trimast(*arguments: str) -> subprocess.CompletedProcess[str]:
     command = [sys.executable, "-m", "trimast.cli", *arguments]
     return subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
 
@@ -125,7 +125,7 @@ async def response_to(cluster: ClusterFile, *calls: scheduler_pb2.Call) -> tuple
                 await stream.write(call)
             async for _ in stream:
                 pass
-        except (grpc.aio.AioRpcError, asyncio.InvalidStateError):
+        except grpc.aio.AioRpcError, asyncio.InvalidStateError:
             pass
         return await stream.code(), await stream.details() or ""
 
@@ -175,7 +175,7 @@ def test_an_oversized_message_closes_its_own_stream_only(shared_cluster: Cluster
                 await stream.write(huge)
                 async for _ in stream:
                     pass
-            except (grpc.aio.AioRpcError, asyncio.InvalidStateError):
+            except grpc.aio.AioRpcError, asyncio.InvalidStateError:
                 pass
             return await stream.code()
 
@@ -193,7 +193,7 @@ def test_an_invalid_hello_on_the_port_for_agents_is_refused_with_the_reason(
                 await stream.write(message)
                 async for _ in stream:
                     pass
-            except (grpc.aio.AioRpcError, asyncio.InvalidStateError):
+            except grpc.aio.AioRpcError, asyncio.InvalidStateError:
                 pass
             return await stream.code(), await stream.details() or ""
 

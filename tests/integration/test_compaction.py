@@ -24,7 +24,7 @@ WRITES = 700
 
 
 @contextmanager
-def a_master(directory: Path, ports: list[int]) -> Iterator["tuple[ClusterFile, Master]"]:
+def a_master(directory: Path, ports: list[int]) -> Iterator[tuple[ClusterFile, Master]]:
     """A master that compacts its log as often as possible."""
     http, grpc, raft = ports
     ready = directory / "ready"

@@ -41,7 +41,7 @@ def find_roles(cluster: ClusterFile) -> tuple[Master, list[Master]]:
     return leader, [master for master in cluster.masters if master.id != leader.id]
 
 
-def connect(master: Master) -> "closing[HTTPConnection]":
+def connect(master: Master) -> closing[HTTPConnection]:
     return closing(HTTPConnection(master.http, timeout=30))
 
 

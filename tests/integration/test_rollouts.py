@@ -22,19 +22,19 @@ from trimast.local.lifecycle import cluster_in, kill_member, start_one
 pytestmark = pytest.mark.timeout(600)
 
 
-def begin(cluster: ClusterFile, *arguments: str) -> "subprocess.Popen[str]":
+def begin(cluster: ClusterFile, *arguments: str) -> subprocess.Popen[str]:
     command = [sys.executable, "-m", "trimast.cli", *arguments, "--dir", str(cluster.directory)]
     return subprocess.Popen(command, stderr=subprocess.PIPE, text=True)
 
 
-def finish(process: "subprocess.Popen[str]") -> tuple[int, str]:
+def finish(process: subprocess.Popen[str]) -> tuple[int, str]:
     errors = process.communicate(timeout=60)[1]
     return process.returncode, errors
 
 
 def deploy(
     cluster: ClusterFile, directory: Path, command: str, *more: str
-) -> "subprocess.Popen[str]":
+) -> subprocess.Popen[str]:
     (directory / "web.toml").write_text(
         f'name = "web"\nservice = true\nports = 1\ncommand = "{command}"\n'
         'health = {http = "/", interval = "200ms", delay = "0s", grace = "10s"}\n'

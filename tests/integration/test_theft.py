@@ -87,7 +87,7 @@ class Client:
             try:
                 connection.request(method, path, data, headers)
                 response = connection.getresponse()
-            except (ssl.SSLError, ConnectionResetError, BrokenPipeError):
+            except ssl.SSLError, ConnectionResetError, BrokenPipeError:
                 return DISCONNECTED, b""
             return response.status, response.read()
 

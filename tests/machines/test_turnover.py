@@ -128,7 +128,7 @@ def is_serving(address: str) -> bool:
     try:
         with urllib.request.urlopen(f"http://{address}/", timeout=5):
             return True
-    except (OSError, HTTPException):
+    except OSError, HTTPException:
         return False
 
 

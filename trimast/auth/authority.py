@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from datetime import datetime, timedelta
 from ipaddress import ip_address
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from cryptography import x509
 from cryptography.exceptions import InvalidTag
@@ -36,7 +36,6 @@ AUTHORITY_DAYS: Final = 3650
 _DNS_NAME: Final = re.compile(r"[a-z0-9-]+(\.[a-z0-9-]+)*")
 
 SigningKey = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
-ExtensionT = TypeVar("ExtensionT", bound=x509.ExtensionType)
 
 
 def lifetime_days(kind: IdentityKind, grant: Grant | None) -> int:
@@ -89,7 +88,7 @@ class Authority:
     @classmethod
     def create(
         cls, cluster: str, *, now: datetime, days: int, key: SigningKey | None = None
-    ) -> "Authority":
+    ) -> Authority:
         assert is_name(cluster)
         key = key or new_key()
         name = _subject("Trimast authority", cluster)
@@ -104,7 +103,7 @@ class Authority:
         return cls(certificate, key)
 
     @classmethod
-    def load(cls, certificate_pem: bytes, key_pem: bytes) -> "Authority":
+    def load(cls, certificate_pem: bytes, key_pem: bytes) -> Authority:
         """Load an authority from its `certificate_pem` and `key_pem`, or raise NoAuthority."""
         try:
             certificate = x509.load_pem_x509_certificate(certificate_pem)
@@ -126,13 +125,13 @@ class Authority:
             raise NoAuthority("the certificate is not that of a CA")
         return cls(certificate, key, tuple(issuers), extract_proof(key_pem))
 
-    def appoint(self, replacement: "Authority") -> "Authority":
+    def appoint(self, replacement: Authority) -> Authority:
         """Return the replacement with a replacement proof. This authority may have expired."""
         certificate, *issuers = replacement._chain
         proof_pem = sign_proof(self._key, certificate)
         return Authority(certificate, replacement._key, tuple(issuers), proof_pem)
 
-    def replaces(self, former: "Authority") -> bool:
+    def replaces(self, former: Authority) -> bool:
         """Return whether `former` has appointed this authority."""
         return is_successor_of(self.certificate_pem + self.proof_pem, former._certificate)
 
@@ -234,7 +233,9 @@ _BOTH_SIDES: Final = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIEN
 """Masters need both: the one with the lower id is the TLS client."""
 
 
-def extension_of(certificate: x509.Certificate, kind: type[ExtensionT]) -> ExtensionT | None:
+def extension_of[ExtensionT: x509.ExtensionType](
+    certificate: x509.Certificate, kind: type[ExtensionT]
+) -> ExtensionT | None:
     try:
         return certificate.extensions.get_extension_for_class(kind).value
     except x509.ExtensionNotFound:
@@ -345,7 +346,7 @@ class Seal:
         self._cipher = AESGCM(key)
 
     @classmethod
-    def in_directory(cls, directory: Path) -> "Seal":
+    def in_directory(cls, directory: Path) -> Seal:
         """Load the seal from an identity directory, or raise TlsFilesRefused."""
         path = directory / SEAL_FILE
         try:
@@ -388,5 +389,5 @@ def read_authority(directory: Path, name: str = AUTHORITY_FILE) -> tuple[bytes, 
     try:
         document = json.loads((directory / name).read_bytes())
         return document["certificate"].encode("ascii"), bytes.fromhex(document["sealed_key"])
-    except (OSError, ValueError, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         return None

@@ -51,5 +51,5 @@ def parse_charter(text: str) -> Charter:
     """Parse the `charter` of a `JoinToken`, or raise BadToken."""
     try:
         return msgspec.msgpack.decode(urlsafe_b64decode(text), type=Charter)
-    except (ValueError, msgspec.DecodeError):
+    except ValueError, msgspec.DecodeError:
         raise BadToken("the template is incomplete; copy the whole file") from None

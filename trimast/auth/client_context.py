@@ -13,7 +13,7 @@ from trimast.auth.pinned_keys import pin_keys
 
 
 def context_trusting(
-    authorities_pem: bytes, protocol: "ssl._SSLMethod" = ssl.PROTOCOL_TLS_CLIENT
+    authorities_pem: bytes, protocol: ssl._SSLMethod = ssl.PROTOCOL_TLS_CLIENT
 ) -> ssl.SSLContext:
     """Return a context that trusts exactly these CAs and has no certificate of its own."""
     context = ssl.SSLContext(protocol)

@@ -13,7 +13,7 @@ def resolve_address(address: str, family: int = socket.AF_UNSPEC) -> list[str]:
     host, port = split_host_port(address)
     try:
         found = socket.getaddrinfo(host, port, family, socket.SOCK_STREAM)
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return []
     return [join_host_port(str(socket_address[0]), port) for *_, socket_address in found]
 

@@ -12,9 +12,9 @@ import sys
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
-SocketAddress: TypeAlias = tuple[str, int]
+type SocketAddress = tuple[str, int]
 """An IP address and a port."""
 
 _ESTABLISHED: Final = 1
@@ -147,7 +147,7 @@ class _Netlink:
         os.close(self._descriptor)
 
     @classmethod
-    def open(cls) -> "_Netlink | None":
+    def open(cls) -> _Netlink | None:
         """Open a netlink socket, or return None if the kernel cannot find a test connection.
 
         Without tcp_diag, the kernel replies to every request that there is no such socket.

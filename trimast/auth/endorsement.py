@@ -40,7 +40,7 @@ def is_endorsed(endorsement: str, key_id: bytes, authorities_pem: bytes, nonce: 
         public_key, signature = map(bytes.fromhex, endorsement.split())
         verifier = Ed25519PublicKey.from_public_bytes(public_key)
         verifier.verify(signature, _statement(authorities_pem, nonce))
-    except (ValueError, InvalidSignature):
+    except ValueError, InvalidSignature:
         return False
     return _digest(public_key) == key_id
 

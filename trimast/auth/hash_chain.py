@@ -318,7 +318,7 @@ def _link(record: bytes, previous: str) -> bytes:
 def _by(line: bytes) -> str:
     try:
         return str(json.loads(line)["by"])
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return ""  # Cut short by a power failure.
 
 

@@ -78,7 +78,7 @@ def _read_addresses(directory: Path, name: str) -> list[str]:
             descriptor = os.open(name, os.O_RDONLY | os.O_NOFOLLOW, dir_fd=parent)
         with open(descriptor, encoding="utf-8") as file:
             return file.read().split()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return []
 
 
@@ -171,7 +171,7 @@ def masters_in(directory: Path) -> dict[str, dict[str, str]]:
     """Return the stored addresses of the masters, or {} if there are none."""
     try:
         masters: dict[str, dict[str, str]] = json.loads((directory / MASTERS_FILE).read_bytes())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return {}
     is_valid = isinstance(masters, dict) and all(isinstance(m, dict) for m in masters.values())
     if not is_valid:

@@ -51,7 +51,7 @@ def _parse_key(key_pem: bytes) -> SigningKey:
         raise NoAuthority(
             "the key is encrypted; decrypt it with: openssl pkey -in KEY -out DECRYPTED_KEY"
         ) from None
-    except (ValueError, UnsupportedAlgorithm):
+    except ValueError, UnsupportedAlgorithm:
         raise NoAuthority("the key file contains no private key in PEM format") from None
     if isinstance(key, rsa.RSAPrivateKey) and key.key_size >= RSA_BITS_MIN:
         return key

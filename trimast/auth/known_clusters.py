@@ -150,7 +150,7 @@ def master_in(directory: Path) -> KnownCluster | None:
             local_master=advertised,
             local_http=local_http,
         )
-    except (OSError, ValueError, KeyError):
+    except OSError, ValueError, KeyError:
         return None
 
 
@@ -218,7 +218,7 @@ def _is_superseded(cluster: KnownCluster, *, by: KnownCluster) -> bool:
     return received_at_s < other_received_at_s
 
 
-def identity_for(address: str) -> "OwnIdentity | None":
+def identity_for(address: str) -> OwnIdentity | None:
     """Return the user's identity for the master with this gRPC or HTTP address.
 
     Return None if the address belongs to no known cluster; the connection is then unencrypted.
@@ -243,7 +243,7 @@ def directory_for(address: str) -> Path | None:
 
 
 @lru_cache(maxsize=64)
-def load_identity(directory: Path) -> "OwnIdentity | None":
+def load_identity(directory: Path) -> OwnIdentity | None:
     """Load an identity once per directory, so that all connections see a renewed certificate."""
     from trimast.auth.own_identity import OwnIdentity
     from trimast.process.logs import set_up_client_logs

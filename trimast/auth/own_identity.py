@@ -174,7 +174,7 @@ class OwnIdentity:
         http2_context.set_alpn_protocols(["h2"])
         self._http2_context = http2_context
 
-    def _new_context(self, protocol: "ssl._SSLMethod") -> ssl.SSLContext:
+    def _new_context(self, protocol: ssl._SSLMethod) -> ssl.SSLContext:
         try:
             context = context_trusting(self._authorities, protocol)
             context.load_cert_chain(self.directory / CERTIFICATE_FILE, self.directory / KEY_FILE)

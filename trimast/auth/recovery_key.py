@@ -40,6 +40,6 @@ def is_recipient(text: str) -> bool:
 
     try:
         x25519.Recipient.from_str(text)
-    except (RecipientError, ValueError):
+    except RecipientError, ValueError:
         return False
     return True

@@ -97,7 +97,7 @@ def has_successor_of(directory: Path, trusted_pem: bytes) -> bool:
         authority = open_authority(AuthorityRecord(*stored), Seal.in_directory(directory))
         offered_pem = authority.certificate_pem + authority.proof_pem
         return find_replacement(offered_pem, trusted_pem, datetime.now(UTC)) is not None
-    except (TlsFilesRefused, ValueError):
+    except TlsFilesRefused, ValueError:
         return False
 
 

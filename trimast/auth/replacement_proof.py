@@ -68,7 +68,7 @@ def is_successor_of(offered_pem: bytes, authority: x509.Certificate) -> bool:
             key.verify(signature, statement, ec.ECDSA(hashes.SHA256()))
         else:
             return False
-    except (ValueError, x509.InvalidVersion, InvalidSignature):
+    except ValueError, x509.InvalidVersion, InvalidSignature:
         return False
     return True
 

@@ -88,7 +88,7 @@ def _run_command() -> int | None:
     except click.ClickException as error:
         error.show()
         sys.exit(error.exit_code)
-    except (click.Abort, KeyboardInterrupt):
+    except click.Abort, KeyboardInterrupt:
         sys.exit(INTERRUPTED)
     finally:
         sys.stdout.flush()  # At its exit, the interpreter would print the error of a closed pipe.

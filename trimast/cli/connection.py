@@ -3,14 +3,12 @@
 Every command imports this module first, so it imports neither gRPC nor `cryptography`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import wraps
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
@@ -36,8 +34,6 @@ if TYPE_CHECKING:  # See `trimast/net/client/http_peer.py`.
 TIMEOUT_DEFAULT_S: Final = 10.0
 UNCONFIGURED_TIMEOUT_S: Final = 1.0
 """The leader search timeout on a machine that has no configured cluster and no local master."""
-
-CommandT = TypeVar("CommandT", bound=Callable[..., Any])
 
 
 @dataclass(frozen=True, slots=True)

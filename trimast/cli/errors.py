@@ -3,7 +3,7 @@
 import signal
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import click
 
@@ -16,8 +16,6 @@ from trimast.net.client.coroutine_thread import run_on_new_loop
 INTERRUPTED: Final = 130
 TERMINATED: Final = 143
 """The exit codes of shells for SIGINT (128 + 2) and SIGTERM (128 + 15)."""
-
-ResultT = TypeVar("ResultT")
 
 
 class Failed(click.ClickException):
@@ -67,7 +65,7 @@ def interrupt_on_signals() -> Iterator[None]:
             signal.signal(number, before[number])
 
 
-def run_async(work: Callable[[], Coroutine[Any, Any, ResultT]]) -> ResultT:
+def run_async[ResultT](work: Callable[[], Coroutine[Any, Any, ResultT]]) -> ResultT:
     """Run a command's coroutine. Ctrl-C cancels it, and the exit code is 130."""
     with cli_errors():
         return run_on_new_loop(work())

@@ -98,7 +98,7 @@ def _format_json(rows: Sequence[Row], columns: Sequence[str]) -> str:
         item = msgspec.defstruct("Item", columns, gc=False)
         values = [map(itemgetter(name), rows) for name in columns]
         with suppress(UnicodeError):  # Only `json` escapes the characters outside ASCII.
-            encoded = msgspec.json.encode(list(map(item, *values)))
+            encoded = msgspec.json.encode(list(map(item, *values, strict=True)))
             return msgspec.json.format(encoded, indent=2).decode("ascii")
     return json.dumps([{name: row[name] for name in columns} for row in rows], indent=2)
 

@@ -209,7 +209,7 @@ async def refresh_addresses(masters: Masters, known: list[str]) -> NoReturn:
 
 
 def _server(
-    forwarder: "Forwarder", host: str, port: int, local_addresses: Mapping[str, str]
+    forwarder: Forwarder, host: str, port: int, local_addresses: Mapping[str, str]
 ) -> HttpServer:
     app = new_application()
     if is_loopback(host):

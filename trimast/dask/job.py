@@ -133,6 +133,6 @@ def find_error(job: jobs.Job) -> str:
     except jobs.JobFailed as error:
         lines = [attempt.last_error_line for attempt in job.attempts[-1:] if attempt.exit_code]
         return "; ".join([str(error), *(line for line in lines if line not in str(error))])
-    except (TimeoutError, jobs.NotFound):
+    except TimeoutError, jobs.NotFound:
         pass
     return ""

@@ -72,7 +72,7 @@ class RestoringScheduler(JobScheduler):
         workers = set(self.workers)
         try:
             keys = await super().scatter(data, *args, **options)
-        except (OSError, KeyError):
+        except OSError, KeyError:
             await asyncio.sleep(0.5)
             if workers <= set(self.workers):  # The cause is not the loss of a worker.
                 raise

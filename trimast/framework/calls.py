@@ -152,5 +152,5 @@ def require_utf8(text: str) -> str:
     return text
 
 
-def _call(framework_id: FrameworkId, kind: "Call.Type.ValueType") -> Call:
+def _call(framework_id: FrameworkId, kind: Call.Type.ValueType) -> Call:
     return Call(framework_id=mesos_pb2.FrameworkID(value=framework_id), type=kind)

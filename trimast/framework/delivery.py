@@ -3,7 +3,7 @@
 import asyncio
 from collections import deque
 from dataclasses import dataclass
-from typing import Generic, TypeVar, assert_never
+from typing import assert_never
 
 from trimast.framework import calls
 from trimast.framework.callbacks import Callbacks, maybe_await
@@ -197,10 +197,7 @@ def _executor_address(message: Event.Failure | Event.Message) -> tuple[AgentId, 
     return AgentId(message.agent_id.value), ExecutorId(message.executor_id.value)
 
 
-ItemT = TypeVar("ItemT")
-
-
-class Inbox(Generic[ItemT]):
+class Inbox[ItemT]:
     def __init__(self, items_max: int) -> None:
         self._items_max = items_max
         self._items: deque[ItemT] = deque()

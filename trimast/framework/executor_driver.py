@@ -51,7 +51,7 @@ class ExecutorEnvironment:
     is_checkpointed: bool
 
     @classmethod
-    def of(cls, environment: Mapping[str, str]) -> "ExecutorEnvironment":
+    def of(cls, environment: Mapping[str, str]) -> ExecutorEnvironment:
         """Parse the environment. Raises NoAgent if no agent started this process."""
         try:
             return cls(
@@ -74,11 +74,11 @@ class Executor:
     exception in a callback propagates out of `ExecutorDriver.run`.
     """
 
-    def launch(self, driver: "ExecutorDriver", task: TaskInfo) -> Done:
+    def launch(self, driver: ExecutorDriver, task: TaskInfo) -> Done:
         """Run the task, and report its state with `driver.update`."""
         return None
 
-    def kill(self, driver: "ExecutorDriver", task_id: TaskId, grace_ms: int | None) -> Done:
+    def kill(self, driver: ExecutorDriver, task_id: TaskId, grace_ms: int | None) -> Done:
         """Stop the task and report it KILLED. May be called repeatedly, even after it has exited.
 
         Args:
@@ -86,11 +86,11 @@ class Executor:
         """
         return None
 
-    def message(self, driver: "ExecutorDriver", data: bytes) -> Done:
+    def message(self, driver: ExecutorDriver, data: bytes) -> Done:
         """Handle a message from the framework."""
         return None
 
-    def shutdown(self, driver: "ExecutorDriver") -> Done:
+    def shutdown(self, driver: ExecutorDriver) -> Done:
         """Stop all tasks. `run` then returns, and the agent kills a process that does not exit."""
         return None
 
@@ -335,14 +335,14 @@ class ExecutorDriver:
 
     def _post(
         self, session: aiohttp.ClientSession, call: Call, timeout: aiohttp.ClientTimeout
-    ) -> "aiohttp.client._RequestContextManager":
+    ) -> aiohttp.client._RequestContextManager:
         headers = {"Content-Type": "application/json", "Accept": "application/json"}
         if self._environment.token:
             headers["Authorization"] = f"Bearer {self._environment.token}"
         body = message_to_json(call)
         return session.post(self._environment.url, data=body, headers=headers, timeout=timeout)
 
-    def _call(self, kind: "Call.Type.ValueType") -> Call:
+    def _call(self, kind: Call.Type.ValueType) -> Call:
         return Call(
             type=kind,
             framework_id=mesos_pb2.FrameworkID(value=self.framework_id),

@@ -6,7 +6,7 @@ Pure state without I/O or a clock; the driver acts on the results.
 from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import Enum, auto
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from trimast.framework.launch import Launch
 from trimast.model.ids import TaskId
@@ -49,11 +49,7 @@ class _OpenTask:
     state: TaskState = TaskState.STAGING
 
 
-KeyT = TypeVar("KeyT")
-ValueT = TypeVar("ValueT")
-
-
-class _Recent(Generic[KeyT, ValueT]):
+class _Recent[KeyT, ValueT]:
     """A dict that drops its oldest entries."""
 
     def __init__(self, entries_max: int) -> None:

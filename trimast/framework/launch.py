@@ -25,7 +25,7 @@ class Launch:
     group: ExecutorInfo | None = None
     operations: tuple[Operation, ...] = ()
 
-    def parts(self) -> Iterator["Launch"]:
+    def parts(self) -> Iterator[Launch]:
         """Yield the units that a leader commits or drops atomically: single tasks, or a group."""
         if self.group is not None or len(self.tasks) == 1:
             yield self

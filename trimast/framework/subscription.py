@@ -113,7 +113,7 @@ class Subscription:
     async def ended(self) -> None:
         await self._has_ended.wait()
 
-    async def events(self) -> AsyncGenerator[Event | ChecksConfirmed, None]:
+    async def events(self) -> AsyncGenerator[Event | ChecksConfirmed]:
         """Yield all events except heartbeats, until the stream closes."""
         writer = asyncio.create_task(self._write())
         idle_timeout_s = self._settings.first_event_timeout_ms / 1000
@@ -179,7 +179,7 @@ class Subscription:
                         self._unsent.popleft()
                 self._has_unsent.clear()
                 self._is_all_sent.set()
-        except (grpc.aio.AioRpcError, asyncio.InvalidStateError):
+        except grpc.aio.AioRpcError, asyncio.InvalidStateError:
             return  # The reader reports the reason.
 
     def _finish(self, end: StreamEnd) -> None:

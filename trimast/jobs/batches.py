@@ -105,7 +105,7 @@ class _Submitter:
         if len(bodies) > 1 and self._outage is None:
             try:
                 return _post_batch(self._client.api, bodies)
-            except (NotFound, MasterOutdated, InvalidRequest):
+            except NotFound, MasterOutdated, InvalidRequest:
                 pass  # No job was submitted: a master has release 1.2, or one job is not JSON.
             except ClusterError as error:
                 self._note_outage(error)

@@ -30,7 +30,7 @@ class IgnoreRules(NamedTuple):
 
     rules: tuple[_Rule, ...] = ()
 
-    def extended(self, directory: str, name: str = ".gitignore") -> "IgnoreRules":
+    def extended(self, directory: str, name: str = ".gitignore") -> IgnoreRules:
         """Return these rules and those of a directory's ignore file, if any. Raises OSError."""
         path = Path(directory, name)
         if not path.is_file():
@@ -75,7 +75,7 @@ class TrackedFiles:
             listing = subprocess.check_output(
                 command, stdin=subprocess.DEVNULL, stderr=subprocess.DEVNULL, timeout=GIT_TIMEOUT_S
             )
-        except (OSError, subprocess.SubprocessError):
+        except OSError, subprocess.SubprocessError:
             return set()
         names = set[str]()
         for file in os.fsdecode(listing).split("\0"):
@@ -121,7 +121,7 @@ def _parse_rule(line: str, directory: str) -> _Rule | None:
         segments.append("?*")
     try:
         pattern = GitIgnoreSpecPattern("/" + "/".join(segments)).regex
-    except (ValueError, re.error):
+    except ValueError, re.error:
         return None
     if pattern is None:
         return None

@@ -249,7 +249,7 @@ class Job:
         rows = (f"<tr>{cell('th', topic)}{cell('td', escape(text))}</tr>" for topic, text in lines)
         return f"<table><caption>Job {escape(self.name)}</caption>{''.join(rows)}</table>"
 
-    def __getitem__(self, number: int) -> "Instance":
+    def __getitem__(self, number: int) -> Instance:
         count = self.progress.count
         if not 0 <= number < count:
             raise IndexError(f"{self.name} has {count} instances, from 0 to {count - 1}")

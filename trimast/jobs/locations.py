@@ -66,7 +66,7 @@ class JobLocations:
     locations: Sequence[Location]
     items: JobItems = field(default_factory=JobItems)
 
-    def with_items(self, client: JobApi) -> "JobLocations":
+    def with_items(self, client: JobApi) -> JobLocations:
         return replace(self, items=client.items(self.job["name"]))
 
     @property
@@ -74,7 +74,7 @@ class JobLocations:
         """Whether these are all instances of the job."""
         return bool(sum(len(location.numbers) for location in self.locations) >= self.job["count"])
 
-    def in_states(self, *states: str) -> "JobLocations":
+    def in_states(self, *states: str) -> JobLocations:
         return replace(
             self, locations=[location for location in self.locations if location.state in states]
         )
@@ -83,7 +83,7 @@ class JobLocations:
         locations = self.in_states(state).locations
         return [number for location in locations for number in location.numbers]
 
-    def only(self, numbers: Collection[int]) -> "JobLocations":
+    def only(self, numbers: Collection[int]) -> JobLocations:
         locations: list[Location] = []
         for location in self.locations:
             kept = [number for number in location.numbers if number in numbers]
@@ -92,7 +92,7 @@ class JobLocations:
         return replace(self, locations=locations)
 
     @property
-    def undecided(self) -> "Gaps":
+    def undecided(self) -> Gaps:
         """The instances that have no deciding attempt."""
         gaps = Gaps()
         for location in self.locations:
@@ -182,7 +182,7 @@ class Gaps:
         self.add([number], TRUNCATED)
         self.truncated.add(number)
 
-    def merge(self, other: "Gaps") -> None:
+    def merge(self, other: Gaps) -> None:
         for reason, numbers in other.by_reason.items():
             self.add(numbers, reason)
         self.lost |= other.lost

@@ -135,7 +135,7 @@ def _identify_server(address: str, login: Path) -> IdentityKind | None:
             HttpPeer(address, ClientCertificate(login), kind).connect(QUERY_TIMEOUT_S).close()
         except SSLCertVerificationError:
             continue
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return None
         return kind
     return None

@@ -56,7 +56,7 @@ class Entry(NamedTuple):
     content: bytes = b""
 
     @classmethod
-    def from_stat(cls, name: str, path: str, info: os.stat_result) -> "Entry":
+    def from_stat(cls, name: str, path: str, info: os.stat_result) -> Entry:
         return cls(
             name=name,
             path=path,
@@ -71,7 +71,7 @@ class Entry(NamedTuple):
     def is_directory(self) -> bool:
         return stat.S_ISDIR(self.mode)
 
-    def refreshed(self) -> "Entry":
+    def refreshed(self) -> Entry:
         """Return a regular file as it is now, and any other entry unchanged. Raises OSError."""
         if self.content or not stat.S_ISREG(self.mode):
             return self
@@ -181,7 +181,7 @@ def _read_file(entry: Entry) -> Iterator[bytes]:
             yield data
 
 
-def _header_of(entry: Entry) -> "tarfile.TarInfo":
+def _header_of(entry: Entry) -> tarfile.TarInfo:
     import tarfile
 
     header = tarfile.TarInfo(entry.name)
@@ -221,7 +221,7 @@ def _recall(entries: Sequence[Entry]) -> Upload | None:
     try:
         sha256, size = os.readlink(_locate_note(entries)).split()
         return Upload(sha256, int(size), partial(_read_again, entries))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
 
 

@@ -51,7 +51,7 @@ class Plan(NamedTuple):
 
     job: JobRequest
     sources: Sources
-    archive: "Archive | None" = None
+    archive: Archive | None = None
     shims: Mapping[str, str] = {}
     is_engine: bool = False
     selection: Selection = Selection()
@@ -73,7 +73,7 @@ class Plan(NamedTuple):
             self.job, self.sources.project, is_engine=self.is_engine, declarations=declarations
         )
 
-    def with_files(self) -> "Plan":
+    def with_files(self) -> Plan:
         """Return the plan with its `selection`. Raises BadDescription."""
         selection = run_once(("select", self.key), self.select_files)
         if self.sends_files and not self.job.inherits_environment:
@@ -186,7 +186,7 @@ def _names_data(path: str) -> bool:
     return os.path.isfile(path) or os.path.isdir(path)
 
 
-def _obtain_environment(job: JobRequest, sources: Sources) -> "Archive | None":
+def _obtain_environment(job: JobRequest, sources: Sources) -> Archive | None:
     if sources.requirements is None:
         return None
     from trimast.jobs.environments.archives import obtain_archive

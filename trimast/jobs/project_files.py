@@ -68,7 +68,7 @@ class _Scope(NamedTuple):
     is_ignored: bool = False
     fetched: Mapping[str, Copy] = {}
 
-    def with_receipt(self, directory: str) -> "_Scope":
+    def with_receipt(self, directory: str) -> _Scope:
         copies = read_receipt(Path(directory))
         if not copies:
             return self

@@ -104,7 +104,7 @@ def _run_git(directory: Path, *arguments: str) -> list[str]:
             stderr=subprocess.DEVNULL,
             timeout=GIT_TIMEOUT_S,
         )
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return []
     return output.decode(errors="replace").splitlines()
 

@@ -31,5 +31,5 @@ def read_receipt(directory: Path) -> dict[str, Copy]:
     try:
         entries = dict(json.loads((directory / RECEIPT).read_bytes()))
         return {path: Copy(*entry) for path, entry in entries.items()}
-    except (OSError, ValueError, TypeError):
+    except OSError, ValueError, TypeError:
         return {}

@@ -55,7 +55,7 @@ class Recipe(NamedTuple):
         return json.dumps(self._asdict())
 
     @classmethod
-    def decode(cls, text: str) -> "Recipe":
+    def decode(cls, text: str) -> Recipe:
         """Return the recipe, or raise ValueError."""
         import msgspec
 

@@ -120,7 +120,7 @@ class JobRequest(NamedTuple):
         """The patterns of `exclude`, as they are matched against paths in the sandbox."""
         return tuple(os.path.normpath(pattern).strip("/") for pattern in self.exclude)
 
-    def list_uris(self) -> list["Uri"]:
+    def list_uris(self) -> list[Uri]:
         """Return its `uris` as far as they decide the names in its sandbox."""
         uris = []
         for entry in self.uris:
@@ -165,7 +165,7 @@ class JobRequest(NamedTuple):
         }
         return {**inherited, **self.env}
 
-    def with_fields(self, **fields: object) -> "JobRequest":
+    def with_fields(self, **fields: object) -> JobRequest:
         """Return the job with further fields on which no attribute depends."""
         return self._replace(verbatim={**self.verbatim, **fields})
 

@@ -42,5 +42,5 @@ class Selection(NamedTuple):
         omissions: They include neither caches nor what the user has excluded.
     """
 
-    entries: Sequence["Entry"] = ()
+    entries: Sequence[Entry] = ()
     omissions: Sequence[Omission] = ()

@@ -3,9 +3,7 @@
 from collections.abc import Callable, Hashable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import Any, Final, TypeVar
-
-ResultT = TypeVar("ResultT")
+from typing import Any, Final
 
 _results: Final = ContextVar[dict[Hashable, Any] | None]("shared_steps", default=None)
 
@@ -20,7 +18,7 @@ def sharing_steps(results: dict[Hashable, Any]) -> Iterator[None]:
         _results.reset(token)
 
 
-def run_once(key: Hashable, step: Callable[[], ResultT]) -> ResultT:
+def run_once[ResultT](key: Hashable, step: Callable[[], ResultT]) -> ResultT:
     """Run a step, unless it has succeeded for an earlier job of the same submission.
 
     Args:

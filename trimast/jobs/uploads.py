@@ -58,7 +58,7 @@ def attach_files(api: ApiClient, plan: Plan) -> Plan:
 
 
 def attach_environment(
-    api: ApiClient, job: JobRequest, archive: "Archive", **options: str
+    api: ApiClient, job: JobRequest, archive: Archive, **options: str
 ) -> JobRequest:
     """Upload an archive, and return the job with its `environment`, which also gets `options`."""
     from trimast.jobs.environments.archives import discard_archive

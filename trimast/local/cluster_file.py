@@ -105,7 +105,7 @@ class ClusterFile:
     def member(self, member_id: str) -> Member | None:
         return next((member for member in self.members if member.id == member_id), None)
 
-    def replaced(self, new: Member) -> "ClusterFile":
+    def replaced(self, new: Member) -> ClusterFile:
         """Return a copy in which `new` replaces the member with the same id."""
         if isinstance(new, Master):
             masters = tuple(new if old.id == new.id else old for old in self.masters)

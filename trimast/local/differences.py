@@ -36,7 +36,7 @@ def _find_missing_limits(agent: Agent) -> str:
     try:
         with HttpPeer(agent.http).connect(TIMEOUT_S) as connection:
             isolation = json.loads(connection.ask("GET", "/isolation", timeout_s=TIMEOUT_S).body)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return ""
     if isolation.get("kind") != "process":
         return ""

@@ -200,7 +200,7 @@ def _is_ready(address: str) -> bool:
     try:
         with HttpPeer(address).connect(1) as connection:
             return connection.ask("GET", "/ready", timeout_s=1).status == 200
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
 
 

@@ -1,7 +1,7 @@
 """Reads calls of the Mesos v1 API from HTTP requests, and encodes responses."""
 
 from collections.abc import Iterator
-from typing import Final, TypeVar
+from typing import Final
 
 from aiohttp import web
 from google.protobuf.message import DecodeError, Message
@@ -19,7 +19,6 @@ from trimast.net.server.large_input import read_input
 JSON: Final = "application/json"
 PROTOBUF: Final = "application/x-protobuf"
 
-_M = TypeVar("_M", bound=Message)
 
 Steps = Iterator[None]
 """Fills a message step by step, so that other work may run in between."""
@@ -62,7 +61,7 @@ def check_method(request: web.Request, *methods: str) -> None:
         raise Refusal(405, text, ", ".join(methods))
 
 
-async def read_call(request: web.Request, kind: type[_M]) -> _M:
+async def read_call[M: Message](request: web.Request, kind: type[M]) -> M:
     """Read a call. Raise Refusal unless it is a POST request with a valid message."""
     check_method(request, "POST")
     content_type = request.headers.get("Content-Type")
@@ -72,7 +71,7 @@ async def read_call(request: web.Request, kind: type[_M]) -> _M:
     return await read_input(len(body), parse_call, body, content_type, kind)
 
 
-def parse_call(body: bytes, content_type: str, kind: type[_M]) -> _M:
+def parse_call[M: Message](body: bytes, content_type: str, kind: type[M]) -> M:
     """Parse a call, or raise Refusal."""
     if content_type == JSON:
         try:

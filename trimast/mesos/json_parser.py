@@ -12,7 +12,7 @@ import math
 import re
 from collections.abc import Callable
 from functools import cache
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from google.protobuf.descriptor import Descriptor, EnumDescriptor, FieldDescriptor
 from google.protobuf.message import Message
@@ -26,7 +26,6 @@ VALUES_MAX: Final = 100_000
 """The maximum number of values, because parsing many small values blocks the event loop."""
 _BEFORE_VALUES: Final = (b",", b"[", b"{")
 
-_M = TypeVar("_M", bound=Message)
 _Put = Callable[[Any, Any, int], None]
 
 
@@ -35,7 +34,7 @@ class _Field(NamedTuple):
     put: _Put
 
 
-def message_from_json(data: bytes, kind: type[_M], *, bytes_max: int = BYTES_MAX) -> _M:
+def message_from_json[M: Message](data: bytes, kind: type[M], *, bytes_max: int = BYTES_MAX) -> M:
     """Parse a message, or raise a BadMessage that names the invalid field."""
     if len(data) > bytes_max:
         raise BadMessage(f"Failed to parse body into JSON: more than {bytes_max} bytes")
@@ -219,13 +218,13 @@ class FieldError(Exception):
         self._path = path
 
     @classmethod
-    def expecting(cls, what: str, found: Any) -> "FieldError":
+    def expecting(cls, what: str, found: Any) -> FieldError:
         shown = json.dumps(found)
         if len(shown) > _SHOWN_CHARS_MAX:
             shown = shown[:_SHOWN_CHARS_MAX] + "..."
         return cls(f"expecting {what}, not {shown}")
 
-    def within(self, step: str | int) -> "FieldError":
+    def within(self, step: str | int) -> FieldError:
         """Return the same error with one more path component."""
         if isinstance(step, int):
             outer = f"[{step}]"
@@ -316,5 +315,5 @@ def _read_bytes(item: Any) -> bytes:
     text = "".join(item.split())
     try:
         return base64.b64decode(text + "=" * (-len(text) % 4), validate=True)
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         raise FieldError.expecting("a string in base64", item) from None

@@ -1,7 +1,7 @@
 """Validates calls of the v1 operator API, and handles those that masters and agents share."""
 
 from collections.abc import Callable, Mapping
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from google.protobuf.message import Message
 
@@ -11,7 +11,6 @@ from trimast.mesos.logging_level import LOGGING_LEVEL
 from trimast.net.grpc.messages import missing_fields
 
 _OPTIONAL_BODIES: Final = frozenset({"GET_METRICS", "GET_CONTAINERS"})
-_ResponseT = TypeVar("_ResponseT", bound=Message)
 
 
 def name_of(call: Any) -> str:
@@ -30,7 +29,7 @@ def check_call(call: Any, process: str) -> None:
         raise _invalid(process, f"Not initialized: {missing_fields(call)}")
 
 
-def empty_response(kind: type[_ResponseT], name: str) -> _ResponseT:
+def empty_response[ResponseT: Message](kind: type[ResponseT], name: str) -> ResponseT:
     """Return the response to the call with this name. Their type numbers differ.
 
     Raises:

@@ -30,18 +30,18 @@ class AgentTraits(Value):
     resources: Resources = NOTHING
     attributes: tuple[Attribute, ...] = ()
 
-    def completed(self, first: "AgentTraits") -> "AgentTraits":
+    def completed(self, first: AgentTraits) -> AgentTraits:
         """Return these traits with the missing ones taken from the agent's first registration."""
         if self.hostname:
             return self
         resources = first.resources if self.resources.is_empty else self.resources
         return AgentTraits(first.hostname, resources, self.attributes or first.attributes)
 
-    def beyond(self, trusted: "AgentTraits") -> str:
+    def beyond(self, trusted: AgentTraits) -> str:
         """Describe the claims that exceed the trusted traits; return "" if none is significant."""
         return ", ".join(self._beyond(trusted))
 
-    def _beyond(self, trusted: "AgentTraits") -> Iterator[str]:
+    def _beyond(self, trusted: AgentTraits) -> Iterator[str]:
         if self.hostname != trusted.hostname:
             yield f"hostname {self.hostname}"
         for name, milli in self.resources.scalars:
@@ -91,7 +91,7 @@ class AgentInfo(Value):
     def traits(self) -> AgentTraits:
         return AgentTraits(self.hostname, self.resources, self.attributes)
 
-    def with_traits(self, traits: AgentTraits) -> "AgentInfo":
+    def with_traits(self, traits: AgentTraits) -> AgentInfo:
         return replace(
             self,
             hostname=traits.hostname,
@@ -99,7 +99,7 @@ class AgentInfo(Value):
             attributes=traits.attributes,
         )
 
-    def within(self, trusted: AgentTraits) -> "AgentInfo":
+    def within(self, trusted: AgentTraits) -> AgentInfo:
         """Return this description restricted to the trusted traits.
 
         Resources are capped, and the other traits must match exactly: an agent that omits an

@@ -100,7 +100,7 @@ class Uri(Value):
         assert self.checksum is not None
         return content_name(self.checksum[1], self.uploader)
 
-    def uploaded_by(self, user: str) -> "Uri":
+    def uploaded_by(self, user: str) -> Uri:
         """Return the URI of this user's stored file with the same checksum."""
         checksum = self.value.partition("#")[2]
         return replace(self, value=f"{STORED_FILE_URI}{quote(user, safe='')}#{checksum}")

@@ -7,7 +7,7 @@ The registry stores it. Each field of `ClusterPolicy` is also a flag of masters,
 import re
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass
-from typing import Annotated, Final, Self, TypeAlias
+from typing import Annotated, Final, Self
 
 from trimast.model.bounds import AtLeast, OneOf, check_bounds
 from trimast.model.jobs.results import NO_STORE, normalize_store
@@ -17,9 +17,9 @@ from trimast.model.store_credentials import parse_credentials
 from trimast.model.strings import correct_typo, pluralize
 from trimast.model.units import DAY_MS, MIB, duration_ms, duration_text, parse_size_mib
 
-PlainValue: TypeAlias = bool | int | str
-SettingValue: TypeAlias = bool | int | str | Passwords
-SettingValues: TypeAlias = tuple[tuple[str, SettingValue], ...]
+type PlainValue = bool | int | str
+type SettingValue = bool | int | str | Passwords
+type SettingValues = tuple[tuple[str, SettingValue], ...]
 """The stored form of the settings that somebody has set. All others have their defaults."""
 
 CREDENTIALS: Final = "credentials"

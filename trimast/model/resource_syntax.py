@@ -88,7 +88,7 @@ def scalar_milli_from_text(name: str, text: str) -> int:
         factor = 1024 ** _UNITS.index(found[2])
     try:
         milli = (Decimal(number) * 1000 * factor).to_integral_value()
-    except (ArithmeticError, ValueError):
+    except ArithmeticError, ValueError:
         units = " with or without MB, GB or TB" if name in _IN_MIB else ""
         raise ValueError(f"{name} is not a number{units}: {text!r}") from None
     if not milli.is_finite() or not 0 <= milli <= SCALAR_MILLI_MAX:

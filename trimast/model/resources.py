@@ -3,7 +3,7 @@
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Mapping
 from operator import itemgetter
-from typing import Final, Self, TypeVar
+from typing import Final, Self
 
 from trimast.model.value import Value
 
@@ -57,7 +57,7 @@ class Resources(Value):
         return 0
 
     @property
-    def amounts(self) -> "Resources":
+    def amounts(self) -> Resources:
         """Scalars by name, reserved or not, for sums over agents."""
         for name, _ in self.scalars:
             if "(" in name:  # Reserved: see resource_kind.py.
@@ -66,7 +66,7 @@ class Resources(Value):
             return Resources(self.scalars)
         return self
 
-    def _amounts_of_all_kinds(self) -> "Resources":
+    def _amounts_of_all_kinds(self) -> Resources:
         sums: dict[str, int] = {}
         for name, milli in self.scalars:
             name = name.partition("(")[0]
@@ -77,7 +77,7 @@ class Resources(Value):
     def is_empty(self) -> bool:
         return not (self.scalars or self.ranges or self.sets)
 
-    def __add__(self, other: "Resources") -> "Resources":
+    def __add__(self, other: Resources) -> Resources:
         if self.is_empty:
             return other
         if other.is_empty:
@@ -95,7 +95,7 @@ class Resources(Value):
         merged = Resources.of(ranges=ranges, sets=_joined(self.sets, other.sets))
         return Resources(tuple(sorted(scalars.items())), merged.ranges, merged.sets)
 
-    def __sub__(self, other: "Resources") -> "Resources":
+    def __sub__(self, other: Resources) -> Resources:
         if self == other:  # An offer usually takes all that is free.
             return NOTHING
         assert self.covers(other), f"{self} does not cover {other}"
@@ -112,7 +112,7 @@ class Resources(Value):
         sets = {n: set(items) - set(taken_items.get(n, ())) for n, items in self.sets}
         return Resources.of(scalars, ranges, sets)
 
-    def covers(self, wanted: "Resources") -> bool:
+    def covers(self, wanted: Resources) -> bool:
         if self is wanted:
             return True
         scalars = dict(self.scalars)
@@ -127,7 +127,7 @@ class Resources(Value):
             _spans_cover(ranges.get(name, ()), spans) for name, spans in wanted.ranges
         ) and all(set(items) <= set(sets.get(name, ())) for name, items in wanted.sets)
 
-    def common(self, other: "Resources") -> "Resources":
+    def common(self, other: Resources) -> Resources:
         """Return the intersection: the smaller of the two amounts of each resource."""
         if other.covers(self):
             return self
@@ -147,7 +147,7 @@ class Resources(Value):
             {name: set(items) & set(sets.get(name, ())) for name, items in self.sets},
         )
 
-    def times(self, count: int) -> "Resources":
+    def times(self, count: int) -> Resources:
         """Return the resources multiplied by `count`. Ranges and sets cannot be multiplied."""
         if count == 1:
             return self
@@ -155,7 +155,7 @@ class Resources(Value):
         assert not self.sets
         return Resources(tuple((name, milli * count) for name, milli in self.scalars))
 
-    def times_covered(self, wanted: "Resources", most: int) -> int:
+    def times_covered(self, wanted: Resources, most: int) -> int:
         """Return how many times `wanted` fits, up to `most`."""
         if wanted.ranges or wanted.sets:
             return min(most, int(self.covers(wanted)))
@@ -211,12 +211,9 @@ def total_scalars(amounts: Iterable[Resources]) -> Resources:
     return Resources(tuple(sorted(sums.items())))
 
 
-_T = TypeVar("_T")
-
-
-def _joined(
-    left: tuple[tuple[str, tuple[_T, ...]], ...], right: tuple[tuple[str, tuple[_T, ...]], ...]
-) -> dict[str, tuple[_T, ...]]:
+def _joined[T](
+    left: tuple[tuple[str, tuple[T, ...]], ...], right: tuple[tuple[str, tuple[T, ...]], ...]
+) -> dict[str, tuple[T, ...]]:
     joined = dict(left)
     for name, given in right:
         joined[name] = joined.get(name, ()) + given

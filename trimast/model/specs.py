@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 from enum import Enum
 from functools import cache
 from types import NoneType, UnionType
-from typing import Annotated, Any, Final, Literal, NamedTuple, TypeVar, Union, get_args, get_origin
+from typing import Annotated, Any, Final, Literal, NamedTuple, Union, get_args, get_origin
 
 import msgspec
 from msgspec import Meta
@@ -110,9 +110,6 @@ class Field(NamedTuple):
         return "; ".join((usual, *others))
 
 
-_SpecT = TypeVar("_SpecT", bound=Spec)
-
-
 @cache
 def fields_of(spec: type[Spec]) -> Mapping[str, Field]:
     """Return the fields of a spec by name, in the order of their definition."""
@@ -138,7 +135,7 @@ def fields_of(spec: type[Spec]) -> Mapping[str, Field]:
     return found
 
 
-def load_spec(spec: type[_SpecT], given: Mapping[str, Any], prefix: str = "") -> _SpecT:
+def load_spec[SpecT: Spec](spec: type[SpecT], given: Mapping[str, Any], prefix: str = "") -> SpecT:
     """Validate the given fields, and apply the defaults. A field that is None counts as absent.
 
     Args:

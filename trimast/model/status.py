@@ -118,7 +118,7 @@ class FailingJob(Struct, frozen=True):
     failed_job: str
     skipped_runs: int = 0
 
-    def without_message(self) -> "FailingJob":
+    def without_message(self) -> FailingJob:
         """Return the failure without the message of a task, which may quote its input."""
         if self.skipped_runs:
             return self  # It quotes no task.

@@ -80,7 +80,7 @@ class ExecutorInfo(Value):
     source: str = ""
     discovery: DiscoveryInfo | None = None
 
-    def is_same_as(self, other: "ExecutorInfo") -> bool:
+    def is_same_as(self, other: ExecutorInfo) -> bool:
         """Return whether both describe the same executor, ignoring the descriptive fields."""
         ignored = {"framework_id": None, "source": "", "discovery": None}
         return replace(self, **ignored) == replace(other, **ignored)

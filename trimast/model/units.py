@@ -87,7 +87,7 @@ def format_timestamp(wall_ms: int) -> str:
     """Format a Unix time as `2026-01-31 12:00:00 UTC`, or as a number if it is out of range."""
     try:
         return datetime.fromtimestamp(wall_ms / 1000, UTC).strftime("%Y-%m-%d %H:%M:%S UTC")
-    except (ValueError, OverflowError, OSError):
+    except ValueError, OverflowError, OSError:
         return f"{wall_ms} ms"
 
 

@@ -81,7 +81,7 @@ class ErrorCode(StrEnum):
     PRECONDITION_FAILED = "precondition_failed"
 
     @classmethod
-    def for_status(cls, status: int) -> "ErrorCode":
+    def for_status(cls, status: int) -> ErrorCode:
         """Return the usual code for an HTTP status."""
         usual = {
             401: cls.UNAUTHENTICATED,
@@ -172,7 +172,7 @@ def error_from_response(status: int, body: bytes) -> ClusterError:
         message = str(document["error"])
         code = ErrorCode(document["code"])
         reason = document.get("reason")
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         message = body.decode(errors="replace").strip()[:1_000] or f"HTTP status {status}"
         code = ErrorCode.for_status(status)
         reason = None

@@ -45,7 +45,7 @@ class Tunnel:
         try:
             self._configure_sockets()
             await self._receive()
-        except (OSError, ClientError):
+        except OSError, ClientError:
             # A server may respond and close before it has read the whole request.
             await asyncio.wait([sending], timeout=CLOSE_MAX_S)
         finally:
@@ -69,7 +69,7 @@ class Tunnel:
         try:
             while data := await self._reader.read(CHUNK_BYTES):
                 await self._peer.send_bytes(data)
-        except (OSError, ClientError):
+        except OSError, ClientError:
             last_message = _RESET
         with suppress(OSError, ClientError):
             await self._peer.send_str(last_message)

@@ -135,7 +135,7 @@ class AgentClient:
         sandboxes: Attempts | Launch,
         query: FileQuery,
         on_deleted: Callable[[str], object] = lambda _reason: None,
-    ) -> Generator[File, None, None]:
+    ) -> Generator[File]:
         """Yield the matching files, and an end mark for each sandbox.
 
         Args:

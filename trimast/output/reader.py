@@ -77,7 +77,7 @@ class Reader:
     agent_state: str = "active"
     attempts: Attempts = _NO_JOB
     launch: Launch | None = None
-    store: "StoredJob | None" = None
+    store: StoredJob | None = None
     has_output: bool = False
     is_retryable: bool = False
     refusal: str = ""
@@ -110,7 +110,7 @@ class Reader:
                     errors |= dict.fromkeys(pending, self._classify(error))
             return errors
 
-        def from_store(store: "StoredJob", numbers: Sequence[int]) -> Errors:
+        def from_store(store: StoredJob, numbers: Sequence[int]) -> Errors:
             return store.read_files(numbers, self._attempt, query, consume)
 
         return self._fall_back(from_agent, from_store)
@@ -155,7 +155,7 @@ class Reader:
             omitted = int(response.headers.get(OMITTED_HEADER.lower(), 0))
             return Listing(json.loads(response.body), omitted, is_stored=False)
 
-        def from_store(store: "StoredJob") -> Listing:
+        def from_store(store: StoredJob) -> Listing:
             entries = store.list_directory(self._number, self._attempt, path)
             listed = entries[:limit]
             return Listing(listed, len(entries) - len(listed), is_stored=True)
@@ -174,7 +174,7 @@ class Reader:
     def _fall_back(
         self,
         from_agent: Callable[[], Errors],
-        from_store: Callable[["StoredJob", Sequence[int]], Errors],
+        from_store: Callable[[StoredJob, Sequence[int]], Errors],
     ) -> Errors:
         """Read from the agent while it is active, and from the store what it does not deliver."""
         agent_errors = Errors()
@@ -193,7 +193,7 @@ class Reader:
         }
 
     def _read_single(
-        self, from_agent: Callable[[], ResultT], from_store: Callable[["StoredJob"], ResultT]
+        self, from_agent: Callable[[], ResultT], from_store: Callable[[StoredJob], ResultT]
     ) -> ResultT:
         """Apply `_fall_back` to a single task, and return the result or raise the error."""
         results = list[ResultT]()
@@ -241,7 +241,7 @@ class Reader:
             timeout_s = min(timeout_s, STORED_TIMEOUT_S)
         return replace(self.agent, timeout_s=timeout_s)
 
-    def _read_agent(self, query: FileQuery) -> Generator[File, None, None]:
+    def _read_agent(self, query: FileQuery) -> Generator[File]:
         """Yield verified files and end marks. Finally, raise NoSandbox if a sandbox is missing."""
         agent = self._require_agent()
         query = query._replace(may_be_partial=self.may_be_partial)
@@ -300,7 +300,7 @@ class Reader:
         return entry, self._read_to_end_mark(contents, files)
 
     def _read_to_end_mark(
-        self, contents: Iterator[bytes], rest: Generator[File, None, None]
+        self, contents: Iterator[bytes], rest: Generator[File]
     ) -> Iterator[bytes]:
         """Yield the contents of a file. The last chunk comes only after a good end mark."""
         with closing(rest):

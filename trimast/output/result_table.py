@@ -135,7 +135,7 @@ def _parse(data: bytes) -> Row:
     """Return the values of a file by their dotted names. Raises ValueError with a predicate."""
     try:
         document = json.loads(data)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise ValueError("is not valid JSON") from None
     if not isinstance(document, dict):
         raise ValueError('must contain an object, such as {"loss": 0.25}')

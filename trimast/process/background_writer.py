@@ -14,7 +14,7 @@ BATCH_INTERVAL_S: Final = 0.05
 BURST_BATCHES: Final = 100
 """How many batches are written without a pause after a quiet time."""
 
-_writers: Final[list["BackgroundWriter"]] = []
+_writers: Final[list[BackgroundWriter]] = []
 
 
 class BackgroundWriter:

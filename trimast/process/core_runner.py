@@ -3,11 +3,10 @@
 import asyncio
 from collections import deque
 from collections.abc import Callable
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol, TypeVar
 
 from trimast.process.fatal import abort_after_failure
 
-EventT = TypeVar("EventT")
 EffectT = TypeVar("EffectT")
 _EventContra = TypeVar("_EventContra", contravariant=True)
 
@@ -19,7 +18,7 @@ class Core(Protocol[_EventContra, EffectT]):
         """Return the next deadline, which must be after the last `now_ms` to avoid a busy loop."""
 
 
-class CoreRunner(Generic[EventT, EffectT]):
+class CoreRunner[EventT, EffectT]:
     """Passes events to one core, one at a time, and performs its effects in order.
 
     There is no queue: `submit` returns after the core has handled the event. A sender therefore

@@ -7,14 +7,14 @@ from typing import Final
 DISK_FULL_ERRNOS: Final = frozenset({errno.ENOSPC, errno.EDQUOT})
 
 
-def write_all(file: int, data: "bytes | memoryview") -> None:
+def write_all(file: int, data: bytes | memoryview) -> None:
     """Write all of `data`, continuing after partial writes. Raises OSError."""
     left = memoryview(data)
     while left:
         left = left[os.write(file, left) :]
 
 
-def sync_directory(path: "str | os.PathLike[str]") -> None:
+def sync_directory(path: str | os.PathLike[str]) -> None:
     """Fsync a directory, so that changes to its entries survive a power failure."""
     directory = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
@@ -24,10 +24,10 @@ def sync_directory(path: "str | os.PathLike[str]") -> None:
 
 
 def replace_file(
-    path: "str | os.PathLike[str]",
+    path: str | os.PathLike[str],
     data: bytes,
     *,
-    draft: "str | os.PathLike[str]",
+    draft: str | os.PathLike[str],
     sync: bool,
     mode: int = 0o666,
 ) -> None:

@@ -9,7 +9,7 @@ import asyncio
 from collections import deque
 from collections.abc import Generator
 from time import perf_counter
-from typing import Final, TypeVar, cast
+from typing import Final, cast
 
 from prometheus_client import CollectorRegistry, Histogram
 
@@ -80,17 +80,14 @@ async def rest(rest_s: float = REST_S) -> None:
     await asyncio.sleep(rest_s)
 
 
-_Result = TypeVar("_Result")
-
-
-async def run_in_slices(steps: Generator[None, None, _Result]) -> _Result:
+async def run_in_slices[Result](steps: Generator[None, None, Result]) -> Result:
     """Run a generator to its end, with a pause after each slice, and return its result."""
     part = Slice()
     while True:
         try:
             next(steps)
         except StopIteration as end:
-            return cast(_Result, end.value)
+            return cast(Result, end.value)
         if part.is_over:
             await rest()
             part = Slice()

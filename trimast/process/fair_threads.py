@@ -78,7 +78,7 @@ def share_default_threads(current_user: Callable[[], str]) -> None:
     asyncio.get_running_loop().set_default_executor(threads)
 
 
-def _complete(result: Future[T], function: Callable[[], T]) -> None:
+def _complete[T](result: Future[T], function: Callable[[], T]) -> None:
     if not result.set_running_or_notify_cancel():
         return
     try:

@@ -4,7 +4,7 @@ import asyncio
 import os
 import sys
 from collections.abc import Coroutine
-from typing import Any, Final, NoReturn, TypeVar
+from typing import Any, Final, NoReturn
 
 import structlog
 
@@ -52,13 +52,10 @@ def make_failed_asserts_fatal(loop: asyncio.AbstractEventLoop) -> None:
     loop.set_exception_handler(on_exception)
 
 
-ResultT = TypeVar("ResultT")
-
-
-def start_critical_task(work: Coroutine[Any, Any, ResultT]) -> "asyncio.Task[ResultT]":
+def start_critical_task[ResultT](work: Coroutine[Any, Any, ResultT]) -> asyncio.Task[ResultT]:
     """Start a background task whose failure exits the process, since no caller awaits it."""
 
-    def on_done(task: "asyncio.Task[ResultT]") -> None:
+    def on_done(task: asyncio.Task[ResultT]) -> None:
         if not task.cancelled() and (error := task.exception()) is not None:
             abort_process("task_failed", what=str(task.get_coro()), exc_info=error)
 

@@ -19,7 +19,7 @@ _FREEZE_COUNT_MIN: Final = 2_000_000
 """Number of objects below which it is cheaper to keep garbage than to visit everything."""
 _COUNTED_EVERY: Final = 4_096
 _NEW_OBJECTS_MAX: Final = 700
-"""New objects before a collection of the young generation, as in Python 3.11. The command line,
+"""New objects before a collection of the young generation. The command line,
 which may have started this process, allows many more."""
 _BATCH: Final = 3
 """Collections of the middle generation before a full one, which then takes milliseconds for some

@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from functools import cache
 from itertools import pairwise
 from pathlib import Path
-from typing import Any, Final, NoReturn, TypeVar
+from typing import Any, Final, NoReturn
 
 import click
 
@@ -23,10 +23,10 @@ LOG_LEVELS: Final = ("debug", "info", "warning", "error")
 TABLES: Final = ("master", "agent")
 """Tables of the settings file. Each process reads its own, so that all can share one file."""
 
-ConfigT = TypeVar("ConfigT")
 
-
-def derive_settings(settings_type: type[ConfigT], config: object, **computed: object) -> ConfigT:
+def derive_settings[ConfigT](
+    settings_type: type[ConfigT], config: object, **computed: object
+) -> ConfigT:
     """Return the settings of a core, filled from the fields of `config` with the same names.
 
     Args:
@@ -58,7 +58,7 @@ class StringList(click.ParamType[tuple[str, ...]]):
         return tuple(filter(None, (part.strip() for part in parts)))
 
 
-def settings_command(
+def settings_command[ConfigT](
     config_type: type[ConfigT],
     run: Callable[[ConfigT], None],
     *,
@@ -120,7 +120,7 @@ class _SettingOption(click.Option):
         return super().get_help_record(ctx)
 
 
-def _option(field: "dataclasses.Field[Any]", hint: Any, config_type: type) -> click.Option:
+def _option(field: dataclasses.Field[Any], hint: Any, config_type: type) -> click.Option:
     flag = "--" + field.name.replace("_", "-")
     default = field.default
     if field.default_factory is not dataclasses.MISSING:

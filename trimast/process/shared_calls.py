@@ -2,19 +2,17 @@
 
 import asyncio
 from collections.abc import Callable, Coroutine, Hashable
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from msgspec import Struct
 
-T = TypeVar("T")
 
-
-class _Call(Struct, Generic[T]):
+class _Call[T](Struct):
     task: asyncio.Task[T]
     waiters: int = 0
 
 
-class SharedCalls(Generic[T]):
+class SharedCalls[T]:
     """The calls in progress. A call is shared until its last caller has the outcome.
 
     Args:

@@ -90,7 +90,7 @@ def walk_tree(
     Raises OSError, which is a `TreeTooLarge` if a limit is the cause.
     """
 
-    def visit(directory: int, prefix: str, names_max: int) -> Generator[TreeEntry, None, None]:
+    def visit(directory: int, prefix: str, names_max: int) -> Generator[TreeEntry]:
         if is_sorted:
             batches = _read_sorted(directory, max(BATCH_NAMES_MIN, names_max // 2))
         else:

@@ -1,11 +1,6 @@
 """Finds uv, which resolves and builds the Python environments of jobs."""
 
 import shutil
-import threading
-from typing import Final
-
-_SEARCH_LOCK: Final = threading.Lock()
-"""The search uses `sysconfig`. Before Python 3.12, a second thread may see it half initialized."""
 
 
 def find_uv() -> str:
@@ -17,9 +12,8 @@ def find_uv() -> str:
     try:
         from uv import find_uv_bin
 
-        with _SEARCH_LOCK:
-            return find_uv_bin()
-    except (ImportError, FileNotFoundError):
+        return find_uv_bin()
+    except ImportError, FileNotFoundError:
         program = shutil.which("uv")
     if program is None:
         raise FileNotFoundError("uv is not installed; add it to Trimast's Python: pip install uv")

@@ -328,7 +328,7 @@ def describe_array(fields: Mapping[str, Any]) -> dict[str, str]:
     return variables | {f"SLURM_ARRAY_TASK_{key}": str(value) for key, value in numbers.items()}
 
 
-def _build_grid(fields: Mapping[str, Any]) -> "Grid":
+def _build_grid(fields: Mapping[str, Any]) -> Grid:
     from trimast.model.jobs.grid import Grid  # It is slow to import.
 
     return Grid(fields.get("items", ()), fields.get("grid", {}))

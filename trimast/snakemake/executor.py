@@ -178,7 +178,7 @@ class Executor(RemoteExecutor):  # type: ignore[misc]
             try:
                 described.append({"name": step.external_jobid, **self._add_environment(step.aux)})
                 ready.append(step)
-            except (jobs.NoLeader, jobs.OutcomeUnknown):
+            except jobs.NoLeader, jobs.OutcomeUnknown:
                 raise
             except (jobs.ClusterError, ValueError) as error:
                 yield step.external_jobid, error

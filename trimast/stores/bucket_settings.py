@@ -253,7 +253,7 @@ def _add_google_credentials(settings: BucketSettings) -> None:
         description = json.loads(_read_file(path, variable))
         if description["type"] in _GOOGLE_TYPES_OF_OBSTORE:
             return
-    except (ValueError, TypeError, KeyError):
+    except ValueError, TypeError, KeyError:
         raise InvalidSettings(f"{path} has no Google credentials; correct {variable}") from None
     _check_trusted(path)
     from trimast.stores.google_account import GoogleAccount

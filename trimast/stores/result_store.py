@@ -49,7 +49,7 @@ CHUNK_BYTES: Final = 1024 * 1024
 _BLOCK_BYTES: Final = 64 * 1024
 _PART_BYTES: Final = 5 * 1024 * 1024
 _PARTS_MAX: Final = 9_000
-_RETRIES: "Final[RetryConfig]" = {
+_RETRIES: Final[RetryConfig] = {
     "max_retries": 10,
     "retry_timeout": timedelta(seconds=10),
     "backoff": {
@@ -234,7 +234,7 @@ def stream_manifest(
         try:
             for _ in _decode_entries(copy, prefix):
                 pass  # The digest is at the end.
-        except (ValueError, TypeError, KeyError, RecursionError):
+        except ValueError, TypeError, KeyError, RecursionError:
             raise ObjectLost("its manifest is corrupt") from None
         yield from _decode_entries(copy, prefix)
 
@@ -281,7 +281,7 @@ def _decode_manifest(data: bytes, prefix: str) -> Manifest:
         if is_intact and manifest["prefix"] == prefix and all(map(_is_valid, files)):
             is_checked = manifest.get("is_result_file_checked") is True
             return Manifest(files, [*map(str, manifest["outputs"])], is_checked)
-    except (ValueError, TypeError, KeyError, RecursionError):
+    except ValueError, TypeError, KeyError, RecursionError:
         pass
     raise ObjectLost("its manifest is corrupt")
 
@@ -317,7 +317,7 @@ def read_verified(store: StoreReader, prefix: str, file: StoredFile) -> Iterator
     yield held
 
 
-def open_store(url: str) -> "DirectoryReader | Bucket":
+def open_store(url: str) -> DirectoryReader | Bucket:
     """Return a store for reading with the rights of this process. Raises StoreError."""
     if url.startswith(FILE_SCHEME):
         return DirectoryReader(url.removeprefix(FILE_SCHEME))
@@ -340,7 +340,7 @@ class DirectoryReader:
                     yield chunk
             finally:
                 os.close(file)
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             if os.path.isdir(self._root):
                 raise ObjectLost(f"{_name_of(key)} is missing") from None
             raise Missing("its directory does not exist on this machine; mount it") from None
@@ -368,7 +368,7 @@ class DirectoryReader:
 
 
 @lru_cache(64)
-def open_bucket(url: str) -> "Bucket":
+def open_bucket(url: str) -> Bucket:
     """Return a bucket, which keeps its connections for later calls."""
     return Bucket(url)
 
@@ -440,7 +440,7 @@ class Bucket:
         return self._path + escaped
 
     @property
-    def _store(self) -> "ObjectStore":
+    def _store(self) -> ObjectStore:
         """The client, with current settings and credentials. Raises StoreError."""
         with self._lock:
             if self._client is None or self._settings.is_outdated():
@@ -451,7 +451,7 @@ class Bucket:
             credential_provider()  # Inside of obstore, its error would lose its classification.
         return client
 
-    def _create_client(self) -> "ObjectStore":
+    def _create_client(self) -> ObjectStore:
         try:
             from obstore.store import from_url
 

@@ -117,7 +117,7 @@ def _clean_up_hierarchies(hierarchies: list[str], root: str) -> None:
         log("abandoned_cgroups_not_removed", error=str(error))
 
 
-def _lacking(available: "dict[str, str] | list[str]", needed: tuple[str, ...]) -> str:
+def _lacking(available: dict[str, str] | list[str], needed: tuple[str, ...]) -> str:
     return ", ".join(name for name in needed if name not in available)
 
 

@@ -100,8 +100,8 @@ class _Container(Struct):
     writable: tuple[Path, ...] | None = None
     exited_s: float = 0.0
     unreported: ProcessStarted | None = None
-    events: "asyncio.Queue[ContainerEvent]" = field(default_factory=asyncio.Queue)
-    event_handler: "asyncio.Task[None] | None" = None
+    events: asyncio.Queue[ContainerEvent] = field(default_factory=asyncio.Queue)
+    event_handler: asyncio.Task[None] | None = None
 
 
 class Containers:
@@ -368,7 +368,7 @@ class Containers:
                 create_marker(self._records.marker_file(wanted.record.name))
             if wanted.volumes.sources:
                 await asyncio.to_thread(pin_volumes, wanted.volumes)
-        except (CannotStart, OSError, ValueError):
+        except CannotStart, OSError, ValueError:
             with contextlib.suppress(OSError):  # The first error explains more.
                 self._records.drop(wanted.record.name)
             raise
@@ -601,7 +601,7 @@ class Containers:
             return ""
         return container.record.name
 
-    def _spawn(self, work: Coroutine[Any, Any, None]) -> "asyncio.Task[None]":
+    def _spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         task = start_critical_task(work)
         self._background_tasks.add(task)
         task.add_done_callback(self._background_tasks.discard)

@@ -38,7 +38,7 @@ class ProvidedImage(Value):
     digest: str = ""
 
     @classmethod
-    def local(cls, image_id: str) -> "ProvidedImage":
+    def local(cls, image_id: str) -> ProvidedImage:
         """Return an image from no registry, whose id is reported in place of a digest."""
         return cls(image_id, digest=image_id)
 

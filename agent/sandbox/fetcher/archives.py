@@ -147,7 +147,7 @@ def unpack(
                     while tar.read(CHUNK_BYTES):
                         pass  # The checksum is at the end.
         budget.check_entries(tree)
-    except (FetchFailed, Stopped, NotSmall, MemoryError):
+    except FetchFailed, Stopped, NotSmall, MemoryError:
         raise
     except OSError as error:
         if error.errno is not None:

@@ -51,7 +51,7 @@ class FetchRules(Struct, frozen=True, kw_only=True):
     stores: tuple[str, ...] = ()
 
 
-def fetch_rules(config: "AgentConfig") -> FetchRules:
+def fetch_rules(config: AgentConfig) -> FetchRules:
     return FetchRules(
         bytes_max=config.fetcher_bytes_max,
         unpacked_bytes_max=config.fetcher_unpacked_bytes_max,

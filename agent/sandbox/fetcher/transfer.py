@@ -7,12 +7,10 @@ import os
 import threading
 from collections.abc import Callable
 from concurrent.futures import Executor
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from trimast.agent.sandbox.fetcher.settings import FetchFailed
 from trimast.process.durable_files import write_all
-
-T = TypeVar("T")
 
 
 class Stopped(Exception):
@@ -34,7 +32,7 @@ class StopFlag:
             raise Stopped
 
 
-async def run_stoppable(pool: Executor | None, stop: StopFlag, work: Callable[[], T]) -> T:
+async def run_stoppable[T](pool: Executor | None, stop: StopFlag, work: Callable[[], T]) -> T:
     """Run `work` in a thread. If the caller is cancelled, wait until `work` has stopped.
 
     Otherwise the caller could close a file that `work` still writes to, and the descriptor could

@@ -467,7 +467,7 @@ def _require_no_lockout(access: AccessState) -> None:
         raise ApiError(409, LOCKOUT_IN_PROGRESS.detail)
 
 
-def require_signer(master: MasterAccess, access: AccessState) -> "Signer":
+def require_signer(master: MasterAccess, access: AccessState) -> Signer:
     """Return the signer of this master, or raise ApiError."""
     if master.signer is None or not access.has_authority:
         raise ApiError(409, "this master has no key for the authority of the cluster")

@@ -170,7 +170,7 @@ class LockoutRoutes:
         masters = self._leader_check.directory.masters
         return {name: address.http for name, address in masters.items()}
 
-    async def _fetch_key(self, access: AccessState, name: str) -> "EllipticCurvePublicKey":
+    async def _fetch_key(self, access: AccessState, name: str) -> EllipticCurvePublicKey:
         from trimast.master.auth.lockout import fetch_public_key
 
         identity = self._access.identity
@@ -275,7 +275,7 @@ class LockoutRoutes:
         lagging = await filter_in_batches(registry.agents, is_lagging)
         return lagging, absent
 
-    async def _load_probe(self, access: AccessState) -> "RotationProbe":
+    async def _load_probe(self, access: AccessState) -> RotationProbe:
         from trimast.master.auth.lockout import RotationProbe
 
         if self._probe is None or self._probe.authorities != access.authorities:

@@ -4,7 +4,6 @@ The message of a task is free text. It may quote an item, a path, a URL or a lin
 """
 
 from functools import partial
-from typing import TypeVar
 
 from msgspec import structs
 from msgspec.structs import replace
@@ -28,22 +27,22 @@ from trimast.master.views.rows import TaskRow
 from trimast.model.access import Verb
 from trimast.model.status import JobSummary
 
-_Row = TypeVar("_Row", AttemptRow, FailureGroup, InstanceRow)
-
 
 def may_read_output(owner: str) -> bool:
     """Return whether the caller may read the output of this user's work."""
     return current_principal().validate_permission(Verb.LOGS, owner) is None
 
 
-def without_output(job: JobRecord, rows: list[_Row]) -> list[_Row]:
+def without_output[Row: (AttemptRow, FailureGroup, InstanceRow)](
+    job: JobRecord, rows: list[Row]
+) -> list[Row]:
     """Return the rows without items, messages and stderr, unless the caller may read those."""
     if may_read_output(job.owner):
         return rows
     return [_redact_row(row) for row in rows]
 
 
-def _redact_row(row: _Row) -> _Row:
+def _redact_row[Row: (AttemptRow, FailureGroup, InstanceRow)](row: Row) -> Row:
     if isinstance(row, InstanceRow):
         return replace(
             row, message="", restart_reason="", last_error_line="", item="", parameters={}

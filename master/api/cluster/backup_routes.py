@@ -83,7 +83,7 @@ class _JsonLines:
             async with asyncio.timeout(ERROR_TIMEOUT_S):
                 await self._write_line({"error": message, "code": ErrorCode.INTERNAL})
                 await self.response.write_eof()
-        except (TimeoutError, ConnectionError):
+        except TimeoutError, ConnectionError:
             self.disconnect()
 
     def disconnect(self) -> None:

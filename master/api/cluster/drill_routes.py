@@ -302,5 +302,5 @@ async def _probe(session: aiohttp.ClientSession, master: HttpPeer) -> str | None
             if response.status == 200:
                 return None
             return detail_in(await response.read())
-    except (aiohttp.ClientError, TimeoutError):
+    except aiohttp.ClientError, TimeoutError:
         return f"it does not respond at {master}"

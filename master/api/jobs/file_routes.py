@@ -225,7 +225,7 @@ async def _post(
     try:
         async with limit, session.post(master.url(path), data=data, **master.options) as response:
             body = await response.read()
-    except (aiohttp.ClientError, OSError):
+    except aiohttp.ClientError, OSError:
         raise ApiError(503, f"{master} does not respond") from None
     if response.status != 200:
         raise ApiError(503, f"{master}: {detail_in(body)}")
@@ -239,7 +239,7 @@ async def _read_chunks(request: web.Request) -> AsyncIterator[bytes]:
                 chunk = await request.content.read(PIECE_BYTES)
         except TimeoutError:
             raise ApiError(408, f"no data has arrived for {IDLE_MAX_S:g} s; try again") from None
-        except (ConnectionError, web.RequestPayloadError):
+        except ConnectionError, web.RequestPayloadError:
             raise ApiError(400, "the body is incomplete; send it again") from None
         if not chunk:
             return

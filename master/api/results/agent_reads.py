@@ -51,7 +51,7 @@ class AgentReads:
         identity: This master's identity, or None to connect without TLS.
     """
 
-    def __init__(self, identity: "OwnIdentity | None") -> None:
+    def __init__(self, identity: OwnIdentity | None) -> None:
         self._identity = identity
         self._pool = ConnectionPool()
         self._agent_threads = FairThreads("agent-read", THREADS_PER_USER, current_user=current_user)
@@ -131,7 +131,7 @@ def _is_revoked(call: Call, agent_id: str) -> bool:
     return call.registry.access.key_of_agent(agent_id) == ""
 
 
-async def _run(threads: FairThreads, step: Callable[[], ResultT], remedy: str) -> ResultT:
+async def _run[ResultT](threads: FairThreads, step: Callable[[], ResultT], remedy: str) -> ResultT:
     try:
         async with asyncio.timeout(TIMEOUT_S):
             return await threads.run(step)

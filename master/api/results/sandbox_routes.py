@@ -173,7 +173,7 @@ class SandboxRoutes:
             master names the user, and the agent checks who owns the launch.
     """
 
-    def __init__(self, identity: "OwnIdentity | None" = None) -> None:
+    def __init__(self, identity: OwnIdentity | None = None) -> None:
         self._identity = identity
         self.reads = AgentReads(identity)
         self._downloads = 0
@@ -429,7 +429,7 @@ class SandboxRoutes:
                 async with asyncio.timeout(READER_TIMEOUT_S):
                     await response.write(data)
                 data = await self.reads.run(reader, lambda: next(chunks, b""))
-        except (ApiError, ConnectionError, TimeoutError):
+        except ApiError, ConnectionError, TimeoutError:
             # The headers are already sent. Abort, so that the client notices the truncation.
             abort_connection(request)
         return response

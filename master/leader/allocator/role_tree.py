@@ -42,7 +42,7 @@ class RoleNode(Struct, eq=False):
         place: Its entry in the parent's `waiting`, or None if the subtree wants no resources.
     """
 
-    parent: "RoleNode | None"
+    parent: RoleNode | None
     key: str | Participant
     weight_milli: int = WEIGHT_MILLI
     limit: Mapping[str, int] = field(default_factory=dict)
@@ -52,7 +52,7 @@ class RoleNode(Struct, eq=False):
     past: Amounts = field(default_factory=dict)
     kept: Amounts = field(default_factory=dict)
     kept_below: Amounts = field(default_factory=dict)
-    children: dict[str | Participant, "RoleNode"] = field(default_factory=dict)
+    children: dict[str | Participant, RoleNode] = field(default_factory=dict)
     waiting: list[Place] = field(default_factory=list)
     place: Place | None = None
 

@@ -10,7 +10,7 @@ from collections import Counter, deque
 from collections.abc import Callable, Generator, Iterable, Iterator
 from itertools import chain, islice, takewhile
 from operator import attrgetter
-from typing import Final, TypeVar
+from typing import Final
 
 from trimast.master.leader.effects import LeaderEffect, propose
 from trimast.master.leader.periodic import PeriodicTask
@@ -39,8 +39,6 @@ QUIET_PAUSE_MS: Final = 3_600_000
 JOBS_PER_PAUSE_MS: Final = 2
 """The pause between rounds grows with their length, so they take a fixed share of the CPU."""
 
-_Key = TypeVar("_Key")
-_Record = TypeVar("_Record")
 _Split = Generator[None, None, tuple[list[JobRecord], list[JobRecord]]]
 
 
@@ -114,9 +112,9 @@ def _expire_tombstones(registry: RegistryState, before_ms: int) -> Iterator[Evic
         yield EvictTombstones(frameworks=framework_ids)
 
 
-def _batch_while(
-    records: dict[_Key, _Record], matches: Callable[[_Record], bool]
-) -> Iterator[tuple[_Key, ...]]:
+def _batch_while[Key, Record](
+    records: dict[Key, Record], matches: Callable[[Record], bool]
+) -> Iterator[tuple[Key, ...]]:
     """Yield batches of the keys before the first record that does not match."""
     keys = takewhile(lambda key: matches(records[key]), records)
     while batch := tuple(islice(keys, EVICTED_MAX)):

@@ -225,7 +225,7 @@ class Snapshot:
             return limit
         return min(limit, self.pins.count_left(agent_id, placed))
 
-    def copy(self, agent_id: AgentId) -> "Snapshot":
+    def copy(self, agent_id: AgentId) -> Snapshot:
         """Return a snapshot in which the tasks of one agent can be released on trial."""
         other = copy.copy(self)
         other.released = dict(self.released)

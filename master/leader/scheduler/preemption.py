@@ -179,7 +179,7 @@ class _Losses:
         self._jobs: set[JobName] = set()
         self._leaving: dict[str, Resources] = {}
 
-    def copy(self) -> "_Losses":
+    def copy(self) -> _Losses:
         other = _Losses(self._state)
         other._by_role = dict(self._by_role)
         other._jobs = set(self._jobs)

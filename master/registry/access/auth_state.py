@@ -329,7 +329,7 @@ class AccessState(Struct):
             self.revoked_masters = (*self.revoked_masters, *keys)[-REVOKED_MAX:]
             self.retired_masters = (*self.retired_masters, name[1])[-REVOKED_MAX:]
 
-    def without_agent(self, agent_id: str) -> "AccessState":
+    def without_agent(self, agent_id: str) -> AccessState:
         """Return this state if it has no key of the agent, and otherwise a copy without the key."""
         if (IdentityKind.AGENT, agent_id) not in self.identities:
             return self
@@ -479,7 +479,7 @@ class AccessState(Struct):
             digest: known for digest, known in self.tokens.items() if known.kept_until_ms > at_ms
         }
 
-    def copy(self) -> "AccessState":
+    def copy(self) -> AccessState:
         """Return a copy, which is cheap because records are immutable."""
         return AccessState(
             authorities=self.authorities,

@@ -88,7 +88,7 @@ class HandOverJobs(JobCommand):
         _update_access(state, named, commit.index)  # It has no undo log, so it comes last.
         return APPLIED
 
-    def _divide(self, state: RegistryState) -> list["HandOverJobs"]:
+    def _divide(self, state: RegistryState) -> list[HandOverJobs]:
         """Return a handover for each owner that changes. Shared jobs change it with their role."""
         names: dict[tuple[str, str], list[JobName]] = {}
         for job in map(state.jobs.records.__getitem__, self.jobs):

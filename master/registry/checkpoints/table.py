@@ -78,11 +78,11 @@ class Lineage(Value):
         """Return the checkpoint that this attempt has left, if it is still kept."""
         return next((kept for kept in self.checkpoints if kept.attempt == attempt), None)
 
-    def after_restore(self) -> "Lineage":
+    def after_restore(self) -> Lineage:
         """Return this lineage with a gap for the attempts that a lost cluster may have run."""
         return self.with_gap(_RESTORED)
 
-    def with_gap(self, reason: str) -> "Lineage":
+    def with_gap(self, reason: str) -> Lineage:
         """Return this lineage with a further reason why work is missing."""
         if reason in self.gaps:
             return self
@@ -91,7 +91,7 @@ class Lineage(Value):
     def describe_gaps(self) -> str:
         return "; ".join(self.gaps)
 
-    def with_note(self, attempt: int, note: str) -> "Lineage":
+    def with_note(self, attempt: int, note: str) -> Lineage:
         """Return this lineage with a further note on how its newest attempt has resumed."""
         resumption = self.resumption_of(attempt)
         notes = "; ".join(filter(None, (resumption.note, note)))

@@ -145,7 +145,7 @@ class Instance(Value):
         """Whether its surge only serves to spread the service, and so may be given up."""
         return self.outgoing is not None and self.outgoing.reason is StopReason.SPREAD
 
-    def without_outgoing(self) -> "Instance":
+    def without_outgoing(self) -> Instance:
         """Return the instance after its surge. It gives up a version that has not started yet."""
         if self.is_running:
             return replace(self, outgoing=None)
@@ -281,7 +281,7 @@ class InputChange(Value):
     index: int
     done_after: bytes = b""
 
-    def with_success(self, number: int, fence: int) -> "InputChange":
+    def with_success(self, number: int, fence: int) -> InputChange:
         position, bit = divmod(number, 8)
         bits = bytearray(self.done_after.ljust(position + 1, b"\0"))
         if fence > self.index:
@@ -432,7 +432,7 @@ class JobRecord(Value):
     def is_rollout_paused(self) -> bool:
         return bool(self.held or self.cancelled or self.ended_at_ms) or not self.info.count
 
-    def at_version(self, version: int) -> "JobRecord":
+    def at_version(self, version: int) -> JobRecord:
         """Return the job as the instances of an earlier version see it, or else the job itself.
 
         The result is for planning and starting these instances, and must never be stored.
@@ -443,7 +443,7 @@ class JobRecord(Value):
         return self
 
     @property
-    def result(self) -> "JobRecord":
+    def result(self) -> JobRecord:
         """The record of a finished job, without its large fields."""
         program = CommandInfo(self.info.run.template.command.value[:_SHOWN_CHARS])
         template = replace(
@@ -468,7 +468,7 @@ class JobRecord(Value):
         sums = map(sum, zip(*CALLS.iter_unpack(self.call_counts), strict=True))
         return CallCounts(*(min(total, self.info.run.calls) for total in sums))
 
-    def counting_calls(self, number: int, calls: CallCounts) -> "JobRecord":
+    def counting_calls(self, number: int, calls: CallCounts) -> JobRecord:
         """Return the job with the counts of an instance's last attempt."""
         if not self.info.run.calls:
             return self
@@ -478,7 +478,7 @@ class JobRecord(Value):
         counts = before[:begin].ljust(begin, b"\0") + row + before[begin + CALLS.size :]
         return replace(self, call_counts=counts)
 
-    def without_repeated_calls(self) -> "JobRecord":
+    def without_repeated_calls(self) -> JobRecord:
         """Return the job without the counts of the instances that start `again`."""
         rows: list[bytes] = []
         for number, counts in enumerate(CALLS.iter_unpack(self.call_counts)):
@@ -535,7 +535,7 @@ class JobRecord(Value):
             return HoldCause.RESTORE
         return HoldCause.USER  # Earlier releases treat all other holds alike.
 
-    def with_hold(self, cause: HoldCause, reason: str) -> "JobRecord":
+    def with_hold(self, cause: HoldCause, reason: str) -> JobRecord:
         return replace(self, held=reason, stored_hold_cause=cause)
 
     @property
@@ -578,13 +578,13 @@ class JobRecord(Value):
         """Whether there may be open instances beyond `count`, since it was lowered."""
         return self.next > self.info.count
 
-    def starting_at(self, attempt: int) -> "JobRecord":
+    def starting_at(self, attempt: int) -> JobRecord:
         """Return the job with no attempt number below this one left, also after a retry."""
         if attempt <= self.highest_attempt:
             return self
         return replace(self, first_attempt=attempt, highest_attempt=attempt - 1)
 
-    def with_success(self, number: int, fence: int) -> "JobRecord":
+    def with_success(self, number: int, fence: int) -> JobRecord:
         """Return the job with this instance done, by the task with this fence."""
         changes = self.input_changes
         if changes:
@@ -601,11 +601,11 @@ class JobRecord(Value):
         have_no_success = self.again | self.failed | self.withdrawn
         return (int.from_bytes(bits, "little") & ~have_no_success).bit_count()
 
-    def without_result(self, number: int) -> "JobRecord":
+    def without_result(self, number: int) -> JobRecord:
         """Return the job with this instance marked as closed without a result."""
         return replace(self, again=self.again | 1 << number)
 
-    def withdrawing(self, number: int) -> "JobRecord":
+    def withdrawing(self, number: int) -> JobRecord:
         """Return the job with this instance, which has no result and is not open, withdrawn."""
         bit = 1 << number
         return replace(self, again=self.again & ~bit, withdrawn=self.withdrawn | bit)

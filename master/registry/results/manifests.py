@@ -53,7 +53,7 @@ class PendingManifest(Value):
     parameters: tuple[str, ...] = ()
     items: tuple[str, ...] = ()
 
-    def with_definition(self, job: JobRecord) -> "PendingManifest":
+    def with_definition(self, job: JobRecord) -> PendingManifest:
         """Return a manifest that also says what the job ran."""
         info = job.info
         return replace(

@@ -5,7 +5,7 @@ import warnings
 
 from trimast.protos.trimast.v1 import agent_link_pb2 as trimast_dot_protos_dot_trimast_dot_v1_dot_agent__link__pb2
 
-GRPC_GENERATED_VERSION = '1.80.1'
+GRPC_GENERATED_VERSION = '1.86.1'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class AgentLinkStub(object):
+class AgentLinkStub:
     """Missing associated documentation comment in .proto file."""
 
     def __init__(self, channel):
@@ -41,7 +41,7 @@ class AgentLinkStub(object):
                 _registered_method=True)
 
 
-class AgentLinkServicer(object):
+class AgentLinkServicer:
     """Missing associated documentation comment in .proto file."""
 
     def Connect(self, request_iterator, context):
@@ -67,7 +67,7 @@ def add_AgentLinkServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class AgentLink(object):
+class AgentLink:
     """Missing associated documentation comment in .proto file."""
 
     @staticmethod
@@ -98,7 +98,7 @@ class AgentLink(object):
             _registered_method=True)
 
 
-class RunningJobsStub(object):
+class RunningJobsStub:
     """Missing associated documentation comment in .proto file."""
 
     def __init__(self, channel):
@@ -124,7 +124,7 @@ class RunningJobsStub(object):
                 _registered_method=True)
 
 
-class RunningJobsServicer(object):
+class RunningJobsServicer:
     """Missing associated documentation comment in .proto file."""
 
     def FindRunning(self, request, context):
@@ -174,7 +174,7 @@ def add_RunningJobsServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class RunningJobs(object):
+class RunningJobs:
     """Missing associated documentation comment in .proto file."""
 
     @staticmethod

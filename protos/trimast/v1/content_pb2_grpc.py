@@ -5,7 +5,7 @@ import warnings
 
 from trimast.protos.trimast.v1 import content_pb2 as trimast_dot_protos_dot_trimast_dot_v1_dot_content__pb2
 
-GRPC_GENERATED_VERSION = '1.80.1'
+GRPC_GENERATED_VERSION = '1.86.1'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class ContentStub(object):
+class ContentStub:
     """Missing associated documentation comment in .proto file."""
 
     def __init__(self, channel):
@@ -46,7 +46,7 @@ class ContentStub(object):
                 _registered_method=True)
 
 
-class ContentServicer(object):
+class ContentServicer:
     """Missing associated documentation comment in .proto file."""
 
     def Get(self, request, context):
@@ -84,7 +84,7 @@ def add_ContentServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class Content(object):
+class Content:
     """Missing associated documentation comment in .proto file."""
 
     @staticmethod

@@ -6,7 +6,7 @@ import warnings
 from trimast.protos.mesos.v1.scheduler import scheduler_pb2 as trimast_dot_protos_dot_mesos_dot_v1_dot_scheduler_dot_scheduler__pb2
 from trimast.protos.trimast.v1 import scheduler_link_pb2 as trimast_dot_protos_dot_trimast_dot_v1_dot_scheduler__link__pb2
 
-GRPC_GENERATED_VERSION = '1.80.1'
+GRPC_GENERATED_VERSION = '1.86.1'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -26,7 +26,7 @@ if _version_not_supported:
     )
 
 
-class SchedulerLinkStub(object):
+class SchedulerLinkStub:
     """Missing associated documentation comment in .proto file."""
 
     def __init__(self, channel):
@@ -47,7 +47,7 @@ class SchedulerLinkStub(object):
                 _registered_method=True)
 
 
-class SchedulerLinkServicer(object):
+class SchedulerLinkServicer:
     """Missing associated documentation comment in .proto file."""
 
     def Subscribe(self, request_iterator, context):
@@ -88,7 +88,7 @@ def add_SchedulerLinkServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class SchedulerLink(object):
+class SchedulerLink:
     """Missing associated documentation comment in .proto file."""
 
     @staticmethod

@@ -114,7 +114,7 @@ def is_gone(pid: int) -> bool:
     """Also true for a zombie."""
     try:
         return b") Z " in Path(f"/proc/{pid}/stat").read_bytes()
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return True
 
 

@@ -38,7 +38,7 @@ class Subscribed:
     framework_id: str = ""
     heard: Callable[[_Event], None] = lambda event: None
 
-    def call(self, kind: "_Call.Type.ValueType") -> _Call:
+    def call(self, kind: _Call.Type.ValueType) -> _Call:
         call = _Call(type=kind)
         call.framework_id.value = self.framework_id
         return call
@@ -133,7 +133,7 @@ def _take(event: _Event, subscribed: Subscribed, begun: asyncio.Event) -> None:
 
 
 class GrpcFramework:
-    def __init__(self, subscribed: Subscribed, calls: "asyncio.Queue[_Call]") -> None:
+    def __init__(self, subscribed: Subscribed, calls: asyncio.Queue[_Call]) -> None:
         self.subscribed = subscribed
         self._calls = calls
 

@@ -114,7 +114,7 @@ def main() -> None:
     if not options.no_etcd and not etcd.is_there():
         parser.error("etcd is not installed; run: make bench-setup")
     with checkouts(options.against) as builds:
-        quorums: list[Quorum] = [*map(Masters, ["trimast", options.against], builds)]
+        quorums: list[Quorum] = [*map(Masters, ["trimast", options.against], builds, strict=False)]
         if not options.no_etcd:
             quorums.append(Etcd())
         for name, size, quorum in product(options.faults or FAULTS, options.sizes, quorums):

@@ -52,9 +52,7 @@ async def call(address: str, method: str, request: bytes, *, timeout_s: float) -
         return await unary(channel, method)(request, timeout=timeout_s)
 
 
-def unary(
-    channel: grpc.aio.Channel, method: str
-) -> "grpc.aio.UnaryUnaryMultiCallable[bytes, bytes]":
+def unary(channel: grpc.aio.Channel, method: str) -> grpc.aio.UnaryUnaryMultiCallable[bytes, bytes]:
     """A unary call with bytes as request and response."""
     return channel.unary_unary(method, None, None)
 

@@ -13,10 +13,10 @@ class CommandCounter:
         self.count += 1
         return None
 
-    def capture(self) -> "CapturedCount":
+    def capture(self) -> CapturedCount:
         return CapturedCount(self.count)
 
-    def restore(self, index: int) -> "RestoredCount":
+    def restore(self, index: int) -> RestoredCount:
         return RestoredCount(self)
 
 

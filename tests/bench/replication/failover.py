@@ -86,7 +86,7 @@ class Writes:
             for task in pending:
                 task.cancel()
 
-    async def _write(self, put: "grpc.aio.UnaryUnaryMultiCallable[bytes, bytes]") -> None:
+    async def _write(self, put: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes]) -> None:
         began_s = time.monotonic()
         try:
             response = await put(self._cluster.put_request(b"x" * 256), timeout=_TIMEOUT_S)

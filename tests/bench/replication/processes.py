@@ -9,7 +9,7 @@ from typing import Final
 _WAIT_S: Final = 20
 
 
-def start(command: Sequence[str], log_file: Path) -> "subprocess.Popen[bytes]":
+def start(command: Sequence[str], log_file: Path) -> subprocess.Popen[bytes]:
     """Start a process that the kernel kills when the benchmark exits."""
     with log_file.open("ab") as output:
         return subprocess.Popen(
@@ -20,7 +20,7 @@ def start(command: Sequence[str], log_file: Path) -> "subprocess.Popen[bytes]":
         )
 
 
-def kill(process: "subprocess.Popen[bytes]") -> None:
+def kill(process: subprocess.Popen[bytes]) -> None:
     """Kill a process, even a stopped one, and wait until it has exited."""
     if process.poll() is None:
         process.send_signal(signal.SIGKILL)

@@ -61,7 +61,7 @@ def _unavailable(reason: str) -> grpc.aio.AioRpcError:
     return grpc.aio.AioRpcError(grpc.StatusCode.UNAVAILABLE, none, none, reason)
 
 
-_closed_ports: Final[dict[tuple[str, int], "asyncio.Task[None]"]] = {}
+_closed_ports: Final[dict[tuple[str, int], asyncio.Task[None]]] = {}
 """The attempts to reach a dead master fail only when it is back. They would cost it nothing, but
 they would take half of a core from the others."""
 
@@ -78,9 +78,7 @@ async def _wait_for_port(address: tuple[str, int]) -> None:
 class LightCall:
     """One HTTP/2 stream, as an asynchronous iterator of messages."""
 
-    def __init__(
-        self, channel: "LightChannel", number: int, decode: Callable[[bytes], Any]
-    ) -> None:
+    def __init__(self, channel: LightChannel, number: int, decode: Callable[[bytes], Any]) -> None:
         self.number = number
         self.sent_bytes = 0
         """What has been sent beyond the server's updates of the window."""
@@ -132,7 +130,7 @@ class LightCall:
 
 _handshakes: Final = asyncio.Semaphore(32)
 """Real agents have a CPU each. Thousands of handshakes in one process would all time out."""
-_connected: Final[set["LightChannel"]] = set()
+_connected: Final[set[LightChannel]] = set()
 
 
 async def until_handshakes_begun() -> None:

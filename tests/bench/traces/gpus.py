@@ -31,7 +31,7 @@ class Size(NamedTuple):
     gpus: int
     gpu_milli: int = 0
 
-    def minus(self, pod: "Size") -> "Size":
+    def minus(self, pod: Size) -> Size:
         return Size(
             self.cpu_milli - pod.cpu_milli, self.memory_mib - pod.memory_mib, self.gpus - pod.gpus
         )

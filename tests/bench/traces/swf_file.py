@@ -62,7 +62,7 @@ def read_trace(path: Path, processors: int | None = None) -> Trace:
             continue
         try:
             job = _parse_job(number, content.split(), notes)
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             problem = f"expected the {_FIELD_COUNT} numbers of a job, but found {content[:80]!r}"
             raise TraceError(f"{path}:{number}: {problem}; correct or remove the line") from None
         if job is not None:

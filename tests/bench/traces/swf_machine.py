@@ -15,7 +15,7 @@ class Machine(NamedTuple):
     cores: int
 
     @classmethod
-    def of(cls, processors: int, cores: int | None = None) -> "Machine":
+    def of(cls, processors: int, cores: int | None = None) -> Machine:
         """Return enough agents. The default cores are a power of 2, and let a gang span all."""
         if cores is None:
             cores = CORES_MIN

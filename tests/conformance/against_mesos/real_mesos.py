@@ -129,7 +129,7 @@ def _environment(directory: Path, resources: str, port: int) -> Mapping[str, str
     }
 
 
-def _wait_until_it_serves(process: "subprocess.Popen[bytes]", address: str, log: Path) -> None:
+def _wait_until_it_serves(process: subprocess.Popen[bytes], address: str, log: Path) -> None:
     deadline_s = time.monotonic() + START_WITHIN_S
     while time.monotonic() < deadline_s and process.poll() is None:
         if _has_an_agent(address):

@@ -31,7 +31,7 @@ LEADER_WITHIN_S = 20.0
 DONE_WITHIN_S = 100
 
 
-def events(scheduler: "subprocess.Popen[str]") -> Iterator[dict[str, Any]]:
+def events(scheduler: subprocess.Popen[str]) -> Iterator[dict[str, Any]]:
     assert scheduler.stdout is not None
     for line in scheduler.stdout:
         yield json.loads(line)

@@ -41,7 +41,7 @@ def create_controller(
     *,
     registry: CollectorRegistry | None = None,
     state: AgentState | None = None,
-    cached: "Cache | None" = None,
+    cached: Cache | None = None,
     caches: UserCaches | None = None,
     volumes: Volumes | None = None,
     shrink_cache: Callable[[UserCache, int, bool], Awaitable[bool]] = lambda *_: asyncio.sleep(

@@ -51,7 +51,7 @@ class FakeClusterService(cluster_pb2_grpc.ClusterServicer):
     async def GetLeader(  # noqa: N802 (named in the .proto)
         self,
         request: cluster_pb2.GetLeaderRequest,
-        context: "grpc.aio.ServicerContext[Any, Any]",
+        context: grpc.aio.ServicerContext[Any, Any],
     ) -> cluster_pb2.GetLeaderReply:
         self.asked += 1
         if self.asked == self.serves_from:

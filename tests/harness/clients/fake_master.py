@@ -41,7 +41,7 @@ class FakeStream:
         self._events: asyncio.Queue[Events | None] = asyncio.Queue()
         self.closed = asyncio.Event()
 
-    async def next(self, kind: "Call.Type.ValueType") -> Call:
+    async def next(self, kind: Call.Type.ValueType) -> Call:
         """Return the next call of this kind; earlier ones are skipped."""
         async with asyncio.timeout(WAIT_S):
             while True:

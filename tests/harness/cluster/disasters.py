@@ -11,7 +11,7 @@ from trimast.local.cluster_file import ClusterFile
 from trimast.local.lifecycle import cluster_in, kill_member
 
 
-def trimast(*arguments: str) -> "subprocess.CompletedProcess[str]":
+def trimast(*arguments: str) -> subprocess.CompletedProcess[str]:
     command = [sys.executable, "-m", "trimast.cli", *arguments]
     done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
     assert done.returncode == 0, done.stderr

@@ -116,7 +116,7 @@ RESOURCES = f"cpus:4;mem:2048;disk:1024;ports:[{TASK_PORTS}]"
 
 def trimast(
     cluster: ClusterFile, *arguments: str, cwd: Path | None = None
-) -> "subprocess.CompletedProcess[str]":
+) -> subprocess.CompletedProcess[str]:
     command, *rest = arguments
     return subprocess.run(
         [sys.executable, "-m", "trimast.cli", command, *rest],

@@ -38,7 +38,7 @@ class RegistryClient:
             await stream.write(subscription(framework_id))
             event = await stream.read()
             stream.cancel()
-        except (NoLeader, grpc.aio.AioRpcError, asyncio.InvalidStateError):
+        except NoLeader, grpc.aio.AioRpcError, asyncio.InvalidStateError:
             return False
         if not isinstance(event, scheduler_pb2.Event):
             return False

@@ -16,7 +16,7 @@ _CPU_PERIOD_US: Final = 100_000
 
 
 @contextmanager
-def _running(*command: str, stderr: int | None = None) -> Iterator["subprocess.Popen[bytes]"]:
+def _running(*command: str, stderr: int | None = None) -> Iterator[subprocess.Popen[bytes]]:
     """Run a process until the context exits, or until this process dies."""
     with subprocess.Popen(["setpriv", "--pdeathsig", "KILL", *command], stderr=stderr) as process:
         try:

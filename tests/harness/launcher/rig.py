@@ -105,7 +105,7 @@ class Rig:
         self.run()
 
     @property
-    def process(self) -> "subprocess.Popen[bytes]":
+    def process(self) -> subprocess.Popen[bytes]:
         return self.processes[-1]
 
     def run(self, *options: str) -> int:

@@ -2,7 +2,6 @@
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -46,7 +45,6 @@ FRAMEWORK_INFO = FrameworkInfo(
     "test", user="nobody", failover_timeout_ms=10_000, capabilities=frozenset({"PARTITION_AWARE"})
 )
 SETTINGS = LeaderSettings()
-OrderT = TypeVar("OrderT")
 WALL_OFFSET_MS = 1_000_000
 
 
@@ -82,7 +80,7 @@ def a_welcome(agent_id: AgentId, send_inventory: bool, ping_ms: int) -> Welcome:
     return Welcome(agent_id, MasterId("m1"), SETTINGS.agent_timeout_ms, send_inventory, ping_ms)
 
 
-def orders_in(effects: Iterable[fx.LeaderEffect], kind: type[OrderT]) -> list[OrderT]:
+def orders_in[OrderT](effects: Iterable[fx.LeaderEffect], kind: type[OrderT]) -> list[OrderT]:
     """Return the orders of this kind that the effects send to agents."""
     sent = (effect.order for effect in effects if isinstance(effect, fx.SendOrder))
     return [order for order in sent if isinstance(order, kind)]

@@ -46,7 +46,7 @@ class Window:
     earliest_ms: int
     latest_ms: int
 
-    def __or__(self, other: "Window") -> "Window":
+    def __or__(self, other: Window) -> Window:
         earliest_ms = min(self.earliest_ms, other.earliest_ms)
         return Window(earliest_ms, max(self.latest_ms, other.latest_ms))
 

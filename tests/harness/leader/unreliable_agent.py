@@ -99,7 +99,7 @@ class UnreliableAgent:
         self.unconfirmed.clear()
         self.incarnation = self._derive_incarnation(self.incarnation.machine)
 
-    def clone(self) -> "UnreliableAgent":
+    def clone(self) -> UnreliableAgent:
         incarnation = self._derive_incarnation(f"machine-{next(self.link_ids)}")
         return UnreliableAgent(self.agent_id, incarnation, self.send, self.link_ids)
 

@@ -24,7 +24,7 @@ class Cgroup:
         self._directories = [hierarchy / name for hierarchy in hierarchies()]
         self.path = self._directories[0]
 
-    def child(self, name: str) -> "Cgroup":
+    def child(self, name: str) -> Cgroup:
         return Cgroup(f"{self.name}/{name}")
 
     def create(self) -> None:

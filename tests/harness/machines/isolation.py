@@ -56,6 +56,6 @@ def _claim_cgroup() -> Cgroup:
 def _try_lock(directory: Path) -> bool:
     try:
         fcntl.flock(os.open(directory, os.O_RDONLY), fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except (BlockingIOError, FileNotFoundError):
+    except BlockingIOError, FileNotFoundError:
         return False
     return True

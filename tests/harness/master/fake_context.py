@@ -1,19 +1,16 @@
 """A gRPC context for methods that write their replies themselves."""
 
 import asyncio
-from typing import Generic, TypeVar
 
 import grpc
 from google.protobuf.message import Message
-
-MessageT = TypeVar("MessageT", bound=Message)
 
 
 class Aborted(Exception):
     """Raised when a call is aborted, as in gRPC."""
 
 
-class FakeContext(Generic[MessageT]):
+class FakeContext[MessageT: Message]:
     """The context of one gRPC call, whose client can stop reading.
 
     Attributes:

@@ -18,7 +18,7 @@ class Log:
     leader_id: str | None
     answer: ReadOutcome | None = None
 
-    def status(self) -> "Log":
+    def status(self) -> Log:
         return self
 
     def read(self, on_outcome: ReadListener) -> None:

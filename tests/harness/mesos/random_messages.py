@@ -1,7 +1,7 @@
 """Generates random messages of any type."""
 
 from functools import cache
-from typing import Any, TypeVar
+from typing import Any
 
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
@@ -9,7 +9,6 @@ from hypothesis import strategies as st
 
 from tests.harness.random_strings import strings
 
-_M = TypeVar("_M", bound=Message)
 _DEPTH_MAX = 3
 _ONE_OF_FOUR = st.integers(0, 3)
 
@@ -25,7 +24,7 @@ _SCALARS: dict[int, st.SearchStrategy[Any]] = {
 
 
 @st.composite
-def messages(draw: st.DrawFn, kind: type[_M]) -> _M:
+def messages[M: Message](draw: st.DrawFn, kind: type[M]) -> M:
     message = kind()
     _fill(draw, message, 0)
     return message

@@ -38,7 +38,7 @@ class Report:
     """
 
     number: int
-    show: Callable[["User"], Seen]
+    show: Callable[[User], Seen]
     agents: int
     is_slow: bool
 
@@ -48,8 +48,8 @@ REPORTS: Final[dict[int, Report]] = {}
 
 def report(
     number: int, *, agents: int = 1, is_slow: bool = False
-) -> Callable[[Callable[["User"], Seen]], Callable[["User"], Seen]]:
-    def add(show: Callable[["User"], Seen]) -> Callable[["User"], Seen]:
+) -> Callable[[Callable[[User], Seen]], Callable[[User], Seen]]:
+    def add(show: Callable[[User], Seen]) -> Callable[[User], Seen]:
         REPORTS[number] = Report(number, show, agents, is_slow)
         return show
 

@@ -5,7 +5,7 @@ from collections.abc import AsyncIterable, AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any, TypeVar
+from typing import Any
 
 import grpc
 import grpc.aio
@@ -36,7 +36,6 @@ from trimast.protos.trimast.v1 import (
 )
 
 _Context = grpc.aio.ServicerContext[Any, Any]
-ReplyT = TypeVar("ReplyT")
 _HELLO = agent_link_pb2.AgentMessage(hello=agent_link_pb2.Hello(agent_id="a1"))
 
 
@@ -384,7 +383,7 @@ async def _greet(client: _Client) -> None:
     await agent.read()
 
 
-async def _first(stream: AsyncIterable[ReplyT]) -> ReplyT:
+async def _first[ReplyT](stream: AsyncIterable[ReplyT]) -> ReplyT:
     return await anext(aiter(stream))
 
 

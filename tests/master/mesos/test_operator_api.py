@@ -15,21 +15,21 @@ BODIES = {
 
 
 @pytest.mark.parametrize("kind", sorted(BODIES))
-def test_a_call_without_its_body_is_refused(kind: "_Call.Type.ValueType") -> None:
+def test_a_call_without_its_body_is_refused(kind: _Call.Type.ValueType) -> None:
     with pytest.raises(Refusal, match=f"Expecting '{BODIES[kind]}' to be present") as refusal:
         check(_Call(type=kind))
     assert refusal.value.status == 400
 
 
 @pytest.mark.parametrize("kind", sorted(set(_Call.Type.values()) - SUPPORTED - set(BODIES)))
-def test_unsupported_calls_are_refused_by_name(kind: "_Call.Type.ValueType") -> None:
+def test_unsupported_calls_are_refused_by_name(kind: _Call.Type.ValueType) -> None:
     with pytest.raises(Refusal, match=f"{_Call.Type.Name(kind)} calls are not supported") as no:
         check(_Call(type=kind))
     assert no.value.status == 501
 
 
 @pytest.mark.parametrize("kind", sorted(SUPPORTED - set(BODIES)))
-def test_supported_calls_without_a_body_are_accepted(kind: "_Call.Type.ValueType") -> None:
+def test_supported_calls_without_a_body_are_accepted(kind: _Call.Type.ValueType) -> None:
     check(_Call(type=kind))
 
 

@@ -134,7 +134,7 @@ def test_agents_are_drained_and_activated() -> None:
 
 
 @pytest.mark.parametrize("kind", sorted(AGENT_COMMANDS))
-def test_unknown_agents_are_refused_as_in_mesos(kind: "_Call.Type.ValueType") -> None:
+def test_unknown_agents_are_refused_as_in_mesos(kind: _Call.Type.ValueType) -> None:
     expected = {
         "MARK_AGENT_GONE": (404, "Agent 'nobody' not found"),
         "REACTIVATE_AGENT": (400, "Agent is not deactivated"),

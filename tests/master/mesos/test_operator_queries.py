@@ -35,7 +35,7 @@ _Call = master_pb2.Call
 HALF_A_CORE = Resources.of({"cpus": 500})
 
 
-def response_to(view: RegistryView, kind: "_Call.Type.ValueType") -> master_pb2.Response:
+def response_to(view: RegistryView, kind: _Call.Type.ValueType) -> master_pb2.Response:
     response = empty_response(master_pb2.Response, _Call.Type.Name(kind))
     steps = CLUSTER_QUERIES[kind](response, view)
     whole = b"".join(in_slices(response, steps, PROTOBUF))
@@ -163,7 +163,7 @@ def test_the_state_contains_all_other_listings() -> None:
 
 
 @pytest.mark.parametrize("kind", CLUSTER_QUERIES)
-def test_json_and_protobuf_are_equivalent(kind: "_Call.Type.ValueType") -> None:
+def test_json_and_protobuf_are_equivalent(kind: _Call.Type.ValueType) -> None:
     response = empty_response(master_pb2.Response, _Call.Type.Name(kind))
     steps = CLUSTER_QUERIES[kind](response, viewed())
     text: dict[str, Any] = json.loads(b"".join(in_slices(response, steps, JSON)))

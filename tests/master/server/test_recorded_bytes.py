@@ -253,7 +253,7 @@ def test_the_commands_of_release_1_0_have_only_gained_trailing_fields() -> None:
 
 def extends(current: object, released: object) -> bool:
     if isinstance(current, list) and isinstance(released, list):
-        return len(current) >= len(released) and all(map(extends, current, released))
+        return len(current) >= len(released) and all(map(extends, current, released, strict=False))
     return current == released
 
 
@@ -428,7 +428,7 @@ def without_later_fields(written: Any, read: Any) -> Any:
     """Return a decoded record without the empty fields that were appended to its classes."""
     if not isinstance(written, list) or not isinstance(read, list) or any(written[len(read) :]):
         return written
-    return list(map(without_later_fields, written, read))
+    return list(map(without_later_fields, written, read, strict=False))
 
 
 def records_in(chunks: list[bytes]) -> Iterator[tuple[str, bytes]]:

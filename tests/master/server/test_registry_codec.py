@@ -68,7 +68,7 @@ def test_logged_reports_equal_those_of_the_agent(
         at_the_door = report_from_proto(message.FromString(bytes(said)))
         entry = Entry(3, 1, UpdateTaskStatus(at_the_door))
         in_the_log = command_to_bytes(entry)
-    except (DecodeError, ValueError, KeyError, OverflowError, TypeError):
+    except DecodeError, ValueError, KeyError, OverflowError, TypeError:
         return  # It never reaches the log.
     assert command_from_bytes(in_the_log) == entry
 
@@ -105,7 +105,7 @@ def check_logged_task(data: bytes) -> None:
         message = mesos_pb2.TaskInfo.FromString(data)
         check_text(message)
         at_the_door = task_info_from_proto(message)
-    except (DecodeError, ValueError, KeyError, OverflowError, TypeError):
+    except DecodeError, ValueError, KeyError, OverflowError, TypeError:
         return  # It never reaches the log.
     entry = Entry(3, 1, LaunchTask(FrameworkId("f"), at_the_door))
     assert command_from_bytes(command_to_bytes(entry)) == entry

@@ -68,7 +68,7 @@ def accepted(message: Message) -> Iterator[Command]:
         else:
             assert isinstance(received, agent_link_pb2.AgentMessage)
             event = event_from_message(LinkId(1), received)
-    except (BadMessage, DecodeError):
+    except BadMessage, DecodeError:
         return
     match event:
         case OffersAccepted():

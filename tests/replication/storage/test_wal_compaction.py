@@ -180,7 +180,7 @@ def test_every_flipped_bit_in_snapshot_or_log_is_survived_or_refused_by_name() -
             try:
                 newest = SnapshotStore(disk).newest
                 again = reopened(disk, newest)
-            except (SnapshotDamaged, WalDamaged):
+            except SnapshotDamaged, WalDamaged:
                 disk.overwrite(name, whole)
                 continue
             assert newest is not None

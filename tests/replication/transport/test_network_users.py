@@ -50,7 +50,7 @@ def test_a_replica_of_another_user_is_refused_with_the_reason() -> None:
     asyncio.run(main())
 
 
-def _start(*arguments: str) -> "subprocess.Popen[str]":
+def _start(*arguments: str) -> subprocess.Popen[str]:
     return subprocess.Popen([sys.executable, *arguments], stdout=subprocess.PIPE, text=True)
 
 
@@ -64,7 +64,7 @@ def _start(*arguments: str) -> "subprocess.Popen[str]":
     ids=["nobody", "nobody, who is allowed", "root"],
 )
 def test_no_session_opens_with_another_user_who_took_the_port_of_a_dead_replica(
-    start: "Callable[..., subprocess.Popen[str]]", settings: dict[str, tuple[str]], event: str
+    start: Callable[..., subprocess.Popen[str]], settings: dict[str, tuple[str]], event: str
 ) -> None:
     info = info_to_proto(ReplicaInfo(1, "disk", starts=1, incarnation=1))
     welcome = pb.RaftFrame(welcome=pb.RaftWelcome(replica_id="b", info=info))

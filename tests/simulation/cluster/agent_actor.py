@@ -67,7 +67,7 @@ class AgentActor:
     world: World
     name: str
     total: Resources
-    dial: Callable[["AgentActor", int], None]
+    dial: Callable[[AgentActor, int], None]
     attributes: tuple[Attribute, ...] = ()
     rules: AgentRules = RULES
     processes: Processes = field(init=False)

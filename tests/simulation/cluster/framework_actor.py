@@ -42,7 +42,7 @@ class FrameworkActor:
     world: World
     framework_id: FrameworkId
     wanted: int
-    dial: Callable[["FrameworkActor"], None]
+    dial: Callable[[FrameworkActor], None]
     up: Pipe | None = None
     launched: int = 0
     open: set[TaskId] = field(default_factory=set)

@@ -62,7 +62,7 @@ class Story:
     _numbers: int = 0
     _checked: dict[Hashable, tuple[object, ...]] = field(default_factory=dict)
 
-    def tell(self) -> "Story":
+    def tell(self) -> Story:
         self.begin()
         end_ms = self.world.now_ms + TROUBLE_MS
         self._trouble_until(end_ms)

@@ -40,7 +40,7 @@ class OverloadStory(Story):
     masters: OverloadedMasters = field(init=False)
     dead: AgentActor | None = None
 
-    def tell(self) -> "OverloadStory":
+    def tell(self) -> OverloadStory:
         self.begin()
         world, random = self.world, self.world.random
         self.masters.settings = dataclasses.replace(

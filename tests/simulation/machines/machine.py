@@ -50,7 +50,7 @@ class Machine(AgentActor):
         image: DiskImage,
         *,
         dial: Callable[[AgentActor, int], None],
-        on_exit: Callable[["Machine"], None],
+        on_exit: Callable[[Machine], None],
     ) -> None:
         self.on_exit = on_exit
         self.is_refused = False

@@ -27,11 +27,11 @@ class _Content:
     durable_size_bytes: int = 0
     is_name_durable: bool = False
     old_name: str | None = None
-    replaced: "_Content | None" = None
+    replaced: _Content | None = None
 
 
 class SimFile:
-    def __init__(self, disk: "SimDisk", content: _Content, *, ahead_bytes: int) -> None:
+    def __init__(self, disk: SimDisk, content: _Content, *, ahead_bytes: int) -> None:
         self._disk = disk
         self._content = content
         self._end = len(content.data)
@@ -158,11 +158,11 @@ class SimDisk:
         data = self._files[before].data
         data[self._random.randrange(position)] ^= 1 << self._random.randrange(8)
 
-    def copy(self) -> "dict[str, bytes]":
+    def copy(self) -> dict[str, bytes]:
         """A copy of all files."""
         return {name: bytes(content.data) for name, content in self._files.items()}
 
-    def become(self, files: "dict[str, bytes]") -> None:
+    def become(self, files: dict[str, bytes]) -> None:
         """Replace all files by those of an old copy, or by none."""
         self.fault = None
         self._removed.clear()

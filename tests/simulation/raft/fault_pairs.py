@@ -38,7 +38,7 @@ class Fault(NamedTuple):
     kind: str
     victims: str
 
-    def rename(self, names: Mapping[str, str]) -> "Fault":
+    def rename(self, names: Mapping[str, str]) -> Fault:
         victims = [names[victim] for victim in self.victims]
         if self.kind == "cut_link":
             victims.sort()

@@ -138,7 +138,7 @@ class PlainJournal(Journal):  # type: ignore[misc]
 
 
 class _PlainTransport(Transport):  # type: ignore[misc]
-    def __init__(self, replica: "PlainReplica", voters: dict[str, Voter]) -> None:
+    def __init__(self, replica: PlainReplica, voters: dict[str, Voter]) -> None:
         super().__init__(None, None, [])
         self.voters = voters
         self._replica = replica
@@ -159,7 +159,7 @@ class _PlainTransport(Transport):  # type: ignore[misc]
 
 
 class _Commands(pysyncobj.SyncObj):  # type: ignore[misc]
-    def __init__(self, replica: "PlainReplica", *args: Any, **words: Any) -> None:
+    def __init__(self, replica: PlainReplica, *args: Any, **words: Any) -> None:
         super().__init__(*args, **words)
         self.replica = replica
 
@@ -188,7 +188,7 @@ class _Seen:
     def membership(self) -> _FixedMembership:
         return _FixedMembership()
 
-    def __init__(self, replica: "PlainReplica") -> None:
+    def __init__(self, replica: PlainReplica) -> None:
         self._replica = replica
         self._is_stopped = False
 

@@ -17,7 +17,7 @@ class RecordedState:
         starts: counts starts and crashes of the replica.
     """
 
-    def __init__(self, world: "World", name: str) -> None:
+    def __init__(self, world: World, name: str) -> None:
         self.world = world
         self.name = name
         self.is_astray = False

@@ -38,7 +38,7 @@ THAW_POLL_S = 0.1
 class Replica(RecordedState):
     """One process, which loses its memory in a crash and restarts from its disk."""
 
-    def __init__(self, world: "World", config: ReplicationConfig) -> None:
+    def __init__(self, world: World, config: ReplicationConfig) -> None:
         super().__init__(world, config.replica_id)
         self.config = config
         self.disk = SimDisk(world.random)

@@ -8,7 +8,7 @@ import os
 from collections.abc import Callable, Sequence
 from functools import partial
 from random import Random
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import pytest
 
@@ -26,8 +26,6 @@ SHARDS: Final = 157
 SEEDS: Final = int(os.environ.get("SEEDS", SHARDS))
 SEED: Final = os.environ.get("SEED")
 
-CaseT = TypeVar("CaseT")
-
 
 def seeds(*, short: int) -> list[Any]:
     if SEED is not None:
@@ -35,7 +33,7 @@ def seeds(*, short: int) -> list[Any]:
     return with_long(range(SEEDS), short=short)
 
 
-def check_shard(cases: Sequence[CaseT], seed: int, check: Callable[[CaseT], None]) -> None:
+def check_shard[CaseT](cases: Sequence[CaseT], seed: int, check: Callable[[CaseT], None]) -> None:
     for case in cases[seed % SHARDS :: SHARDS]:
         try:
             check(case)

@@ -21,7 +21,7 @@ NOT_TRUSTED = "belongs to nobody; if it is a master of yours, add --allow-users 
 
 
 @contextmanager
-def port_of_nobody(host: str = "127.0.0.1") -> "Iterator[tuple[int, subprocess.Popen[str]]]":
+def port_of_nobody(host: str = "127.0.0.1") -> Iterator[tuple[int, subprocess.Popen[str]]]:
     with start_as_nobody("-c", LISTEN, host) as process:
         assert process.stdout is not None
         try:

@@ -53,7 +53,7 @@ def made(one: Served) -> list[TaskState]:
     return [update.state for update in one.agent.state.tasks[KEY].stream.unacknowledged]
 
 
-def tell(story: Callable[[Served, Recorder, "asyncio.Task[None]"], Awaitable[None]]) -> None:
+def tell(story: Callable[[Served, Recorder, asyncio.Task[None]], Awaitable[None]]) -> None:
     async def main() -> None:
         async with served(needs_token=True) as (one, _):
             recorder = Recorder()
@@ -69,7 +69,7 @@ def tell(story: Callable[[Served, Recorder, "asyncio.Task[None]"], Awaitable[Non
 
 
 def test_tasks_are_run_and_reported() -> None:
-    async def story(one: Served, recorder: Recorder, running: "asyncio.Task[None]") -> None:
+    async def story(one: Served, recorder: Recorder, running: asyncio.Task[None]) -> None:
         await until(lambda: made(one) == [TaskState.RUNNING])
         [report] = one.agent.state.tasks[KEY].stream.unacknowledged
         assert (report.data, report.healthy) == (b"d", True)
@@ -83,7 +83,7 @@ def test_tasks_are_run_and_reported() -> None:
 
 
 def test_unacknowledged_updates_are_repeated_after_a_reconnect() -> None:
-    async def story(one: Served, recorder: Recorder, running: "asyncio.Task[None]") -> None:
+    async def story(one: Served, recorder: Recorder, running: asyncio.Task[None]) -> None:
         await until(lambda: made(one) == [TaskState.RUNNING])
         executor = one.agent.state.executors[EXECUTOR]
         first = executor.stream_id
@@ -96,7 +96,7 @@ def test_unacknowledged_updates_are_repeated_after_a_reconnect() -> None:
 
 
 def test_a_shutdown_waits_for_the_last_acknowledgements() -> None:
-    async def story(one: Served, recorder: Recorder, running: "asyncio.Task[None]") -> None:
+    async def story(one: Served, recorder: Recorder, running: asyncio.Task[None]) -> None:
         await until(lambda: made(one) == [TaskState.RUNNING])
         order(one, ShutDownExecutor(*EXECUTOR))
         await until(lambda: "shutdown" in recorder.heard)

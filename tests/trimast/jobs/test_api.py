@@ -97,7 +97,7 @@ def test_requests_work_while_an_event_loop_runs(monkeypatch: pytest.MonkeyPatch)
     ],
 )
 def test_python_gets_a_value_error_before_anything_is_sent(
-    command: "str | list[str]", fields: dict[str, Any], fault: str
+    command: str | list[str], fields: dict[str, Any], fault: str
 ) -> None:
     with pytest.raises(ValueError, match=fault):
         jobs.submit(command, masters="127.0.0.1:1", **fields)

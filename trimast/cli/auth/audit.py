@@ -5,7 +5,7 @@ import sys
 from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
-from typing import Final, Generic, TypeVar
+from typing import Final
 from urllib.parse import urlencode
 
 import click
@@ -111,11 +111,10 @@ def _format_entry(entry: Row) -> str:
 
 THREADS: Final = 32
 """The number of concurrent requests. Each agent that is down costs a timeout."""
-ReplyT = TypeVar("ReplyT")
 
 
 @dataclass(frozen=True, slots=True)
-class AgentReplies(Generic[ReplyT]):
+class AgentReplies[ReplyT]:
     """The results of querying all agents.
 
     Attributes:
@@ -142,7 +141,7 @@ def check_agents(masters: Masters) -> AgentReplies[tuple[int, tuple[str, ...]]]:
     return _query_agents(masters, "/audit/check", read)
 
 
-def _query_agents(
+def _query_agents[ReplyT](
     masters: Masters, path: str, read: Callable[[bytes], ReplyT], **query: str | int
 ) -> AgentReplies[ReplyT]:
     replies = dict[str, ReplyT]()
@@ -162,7 +161,7 @@ def _query_agents(
     return AgentReplies(replies, dict(sorted(errors.items())))
 
 
-def query_masters(
+def query_masters[ReplyT](
     masters: Masters, path: str, decode: Callable[[bytes], ReplyT], **query: str | int
 ) -> dict[str, ReplyT | None]:
     """Return the reply of each master by id, or None for a master that does not respond."""
@@ -177,7 +176,7 @@ def query_masters(
         try:
             with masters.master_at(member["http"]).connect(timeout_s) as connection:
                 response = connection.ask("GET", f"{path}?{urlencode(query)}", timeout_s=timeout_s)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return None
         if response.status == 503:  # Its disk hangs.
             return None

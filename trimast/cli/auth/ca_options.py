@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -12,11 +12,10 @@ from trimast.auth.intermediate import import_authority
 from trimast.cli.errors import InvalidUsage
 from trimast.model.identity import IdentityKind
 
-CommandT = TypeVar("CommandT", bound=Callable[..., Any])
 _FILE = click.Path(path_type=Path, dir_okay=False)
 
 
-def ca_options(command: CommandT) -> CommandT:
+def ca_options[CommandT: Callable[..., Any]](command: CommandT) -> CommandT:
     """Add `--ca-cert` and `--ca-key` to a command."""
     certificate = click.option(
         "--ca-cert",

@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 from ipaddress import ip_network
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import click
 from msgspec import structs
@@ -30,7 +30,6 @@ from trimast.model.token_limits import SPARES_MAX, TEMPLATE_USES, TEMPLATE_VALID
 from trimast.model.units import DAY_MS
 from trimast.process.clock import wall_ms
 
-CommandT = TypeVar("CommandT", bound=Callable[..., Any])
 FIRST_LOGIN_WITHIN_MS: Final = 7 * DAY_MS
 
 found_within_option = click.option(
@@ -58,7 +57,7 @@ def _parse_networks(
         raise click.BadParameter(f"{error} (example: 10.0.0.0/24,10.0.1.7)") from error
 
 
-def _template_options(command: CommandT) -> CommandT:
+def _template_options[CommandT: Callable[..., Any]](command: CommandT) -> CommandT:
     for option in (
         attributes_option,
         resources_option,

@@ -46,7 +46,7 @@ attributes_option = click.option(
 )
 
 
-def token_options(command: CommandT) -> CommandT:
+def token_options[CommandT: Callable[..., Any]](command: CommandT) -> CommandT:
     for option in (
         click.option(
             "--secret-file",

@@ -158,7 +158,7 @@ def _parse_at_ms(text: str) -> int:
     now = datetime.now()  # noqa: DTZ005 (The offset of the local zone may change until then.)
     try:
         return max(0, round(1000 * parse_planned_time(text, now).timestamp()))
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         message = f"{text!r} is not a valid time (examples: 18:00, 'Fri 18:00', 2027-01-08T18:00)"
         raise click.BadParameter(message, param_hint="--at") from None
 

@@ -187,7 +187,7 @@ def _choose_master(masters: Masters, *, any_master: bool) -> str:
 
 async def _download(
     masters: Masters, address: str, *, any_master: bool
-) -> AsyncGenerator[cluster_pb2.BackupReply, None]:
+) -> AsyncGenerator[cluster_pb2.BackupReply]:
     """Yield the parts of a backup of the master at this address. The caller sets a timeout."""
     master = masters.master_at(address)
     path = "/v1/backups/local" if any_master else "/v1/backups"
@@ -218,7 +218,7 @@ def _parse_line(line: bytes) -> cluster_pb2.BackupReply:
         if "error" in document:
             raise Failed(document["error"])
         return ParseDict(document, cluster_pb2.BackupReply(), ignore_unknown_fields=True)
-    except (ValueError, ParseError):
+    except ValueError, ParseError:
         raise Failed(_CORRUPTED) from None
 
 

@@ -82,7 +82,7 @@ async def _events(masters: Masters, after: int | None, *, follow: bool) -> Async
                         with masters.api() as api:  # This raises with the reason.
                             await asyncio.to_thread(api.get, "/v1/permissions")
                     raise Failed(f"{address} returned {error.status}: {error.message}") from error
-                except (aiohttp.ClientError, TimeoutError):
+                except aiohttp.ClientError, TimeoutError:
                     continue
             if time.monotonic() - last_received_s > masters.timeout_s:
                 await asyncio.to_thread(masters.api().find_leader)  # Its error is more specific.
@@ -92,7 +92,7 @@ async def _events(masters: Masters, after: int | None, *, follow: bool) -> Async
 
 def _connection(
     session: aiohttp.ClientSession, master: HttpPeer, cursor: int | None
-) -> "aiohttp.client._WSRequestContextManager":
+) -> aiohttp.client._WSRequestContextManager:
     if cursor is None:
         url = master.url(f"/watch?last={EVENTS_MAX}")
     else:
@@ -103,7 +103,7 @@ def _connection(
 
 
 async def _batches(
-    socket: "aiohttp.ClientWebSocketResponse[bool]", *, follow: bool
+    socket: aiohttp.ClientWebSocketResponse[bool], *, follow: bool
 ) -> AsyncIterator[tuple[int, list[Event]]]:
     """Yield each batch of events with the cursor that follows it."""
     end = 0

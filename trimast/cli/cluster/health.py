@@ -159,7 +159,7 @@ def _fetch_verdict(find_url: Callable[[], str], timeout_s: float) -> QuorumVerdi
     try:
         document = json.loads(response.body)
         return QuorumVerdict(**{name: document[name] for name in QuorumVerdict.__match_args__})
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return QuorumVerdict(f"{url} does not respond like a master: {_reason(response)}")
 
 
@@ -172,7 +172,7 @@ def _request(url: str, default_path: str, timeout_s: float) -> HttpResponse:
         except (ConnectionRefusedError, TimeoutError) as error:
             # The addresses differ only in their scheme, so none helps if the port is unreachable.
             raise Failed(f"no response from {address}: {error}") from None
-        except (OSError, ValueError):
+        except OSError, ValueError:
             continue
     try:
         return _get(last, timeout_s)

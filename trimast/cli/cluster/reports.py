@@ -84,7 +84,7 @@ def _ask(masters: Masters, address: str, master_id: str) -> MasterStatus | None:
     try:
         body = fetch(masters.master_at(address), MASTER_STATUS_PATH, timeout_s, master_id)
         status: MasterStatus = json.loads(body)
-    except (ClusterError, ValueError):
+    except ClusterError, ValueError:
         return None
     return status
 

@@ -82,7 +82,7 @@ def examine(masters: Masters, *, with_messages: bool = True) -> Diagnosis:
     try:
         body = fetch(peer, CLUSTER_STATUS_PATH, masters.response_timeout_s, best.id)
         summary = msgspec.json.decode(body, type=ClusterSummary)
-    except (ClusterError, msgspec.DecodeError):
+    except ClusterError, msgspec.DecodeError:
         summary = None
     if summary is not None and not with_messages:
         failing = [job.without_message() for job in summary.jobs.failing]

@@ -57,7 +57,7 @@ class Damage:
     duplicated: int = 0
     restarted: int = 0
 
-    def __add__(self, other: "Damage") -> "Damage":
+    def __add__(self, other: Damage) -> Damage:
         return Damage(
             self.lost + other.lost,
             self.duplicated + other.duplicated,

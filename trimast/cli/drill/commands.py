@@ -16,7 +16,7 @@ from typing import Any, Final
 
 import click
 
-from trimast.cli.connection import CommandT, Masters, Target, masters_options, resolve_masters
+from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
 from trimast.cli.drill.canary import START_TIMEOUT_S, Canary, Damage
 from trimast.cli.drill.faults import AgentFault, Fault, LeaderFault, Recovery
 from trimast.cli.errors import Failed, InvalidUsage, SignalReceived, run_async
@@ -77,7 +77,9 @@ def _drill_options(command: Callable[..., Any]) -> Callable[..., Any]:
     return command
 
 
-def _seconds_option(fault: TimedFault, *, default: int) -> Callable[[CommandT], CommandT]:
+def _seconds_option[CommandT: Callable[..., object]](
+    fault: TimedFault, *, default: int
+) -> Callable[[CommandT], CommandT]:
     return click.option(
         "--seconds",
         type=click.IntRange(*DURATION_BOUNDS_S[fault]),

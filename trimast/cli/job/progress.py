@@ -74,7 +74,7 @@ class JobWatch:
         """Wait for the job to finish, and return its exit code."""
         try:
             self.ended = self._wait()
-        except (KeyboardInterrupt, BrokenPipeError):
+        except KeyboardInterrupt, BrokenPipeError:
             # The reader has closed the pipe, as after `| head -1`.
             if self._cancels:
                 self._client.cancel(self._name, "interrupted")

@@ -64,15 +64,12 @@ def results(
 
 
 def _print_csv(table: ResultTable) -> None:
-    # Before Python 3.13, `csv` quotes a carriage return only if the line terminator has one.
-    plain_writer = csv.writer(sys.stdout, lineterminator="\n")
-    quoting_writer = csv.writer(sys.stdout, lineterminator="\n", quoting=csv.QUOTE_ALL)
+    writer = csv.writer(sys.stdout, lineterminator="\n")
     is_terminal = sys.stdout.isatty()
     for values in (table.columns, *(row.values() for row in table.list_full_rows())):
         cells = [_format_exactly(value) for value in values]
         if is_terminal:
             cells = [printable(cell) for cell in cells]
-        writer = quoting_writer if "\r" in "".join(cells) else plain_writer
         writer.writerow(cells)
 
 

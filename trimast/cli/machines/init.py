@@ -299,7 +299,7 @@ def own_name() -> str:
     """Return the Unix user's name, or one based on the uid, as containers often have no names."""
     try:
         return getpass.getuser()
-    except (KeyError, OSError):  # OSError since Python 3.13.
+    except OSError:
         return f"uid-{os.geteuid()}"
 
 

@@ -230,7 +230,7 @@ def _find_unchanged(
     try:
         credentials = OwnIdentity(here.identity)
         cluster = run_async(lambda: renew_with_token(token, credentials.private_key))
-    except (TlsFilesRefused, CannotEnroll):
+    except TlsFilesRefused, CannotEnroll:
         return None
     stored = {master["http"] for master in masters_in(here.identity).values()}
     knows_masters = stored >= {master["http"] for master in cluster.masters.values()}
@@ -376,7 +376,7 @@ def _read_identity(here: Machine) -> Identity | None:
     """Return the identity in this machine's certificate, or None if it has no readable one."""
     try:
         return identity_in((here.identity / CERTIFICATE_FILE).read_bytes())
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         return None
 
 

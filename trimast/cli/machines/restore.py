@@ -6,7 +6,7 @@ import subprocess
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -18,10 +18,8 @@ from trimast.cli.machines.token_input import STANDARD_INPUT, format_token_comman
 from trimast.model.identity import IdentityKind
 from trimast.process.modules import child_environment, module_command
 
-CommandT = TypeVar("CommandT", bound=Callable[..., Any])
 
-
-def restore_options(command: CommandT) -> CommandT:
+def restore_options[CommandT: Callable[..., Any]](command: CommandT) -> CommandT:
     """Add `--restore`, `--key-file` and `--generate` to a command."""
     backup = click.option(
         "--restore",

@@ -190,7 +190,7 @@ def _find_process(machine: Machine) -> processes.ProcessIdentity | None:
         paths = (Path(os.path.realpath(file)) for file in files)
         if all(directories.isdisjoint([path, *path.parents]) for path in paths):
             return None
-    except (KeyError, OSError):
+    except KeyError, OSError:
         return None
     return process
 
@@ -248,7 +248,7 @@ def _chown_to_unit_user(unit: str, machine: Machine) -> None:
 def _ready(machine: Machine) -> dict[str, Any]:
     try:
         ready: dict[str, Any] = json.loads(machine.ready_file.read_text(encoding="utf-8"))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return {}
     return ready
 

@@ -89,7 +89,7 @@ def boot_from_template(
             join(run_async(partial(pin_authority, template)))
         except CannotEnroll as error:
             notices.report(_explain_absence(template, error))
-        except (InvalidUsage, Interrupted, Terminated, QuorumNotReady):
+        except InvalidUsage, Interrupted, Terminated, QuorumNotReady:
             raise
         except Failed as error:
             notices.report(_explain_failure(error))

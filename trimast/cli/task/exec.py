@@ -119,7 +119,7 @@ async def _detail(response: aiohttp.ClientResponse) -> str:
     text = await response.text(errors="replace")
     try:
         return str(json.loads(text)["error"])
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return text[:200]
 
 

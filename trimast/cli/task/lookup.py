@@ -99,7 +99,7 @@ def _check_not_a_job(masters: Masters, text: str) -> None:
     with cli_errors(), masters.jobs() as client:
         try:
             name = client.show(text, 0)["job"]["name"]
-        except (NotFound, Conflict):
+        except NotFound, Conflict:
             return
     raise Failed(f"{name} is a job, not a task; name one of its instances, such as {name}.0")
 
@@ -138,7 +138,7 @@ def _find_attempt(masters: Masters, text: str) -> tuple[JobRow, Location] | None
         try:
             name = _name_by_key(client, parsed[1]) if parsed[3] else parsed[1]
             found = locate(client, name, number)
-        except (NotFound, Conflict):
+        except NotFound, Conflict:
             return None
         name = found.job["name"]
         latest = next(iter(found.locations), None)

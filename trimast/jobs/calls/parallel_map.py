@@ -175,7 +175,7 @@ def _call_all(
     progress: bool,
     name: str,
     **options: Any,
-) -> Generator[tuple[int, Any], None, None]:
+) -> Generator[tuple[int, Any]]:
     """Yield the index of each item with its result, in order of completion."""
     if not items or os.environ.get(INSIDE_CALL):
         yield from _call_here(function, items, return_exceptions=return_exceptions)

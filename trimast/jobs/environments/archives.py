@@ -169,7 +169,7 @@ def _load(path: Path) -> Archive | None:
             digest, size_bytes = header.pop("tar")
             rest = _RestOfFile(file)
             archive = Archive(tar=Upload(digest, size_bytes, rest.read), **header)
-    except (OSError, ValueError, TypeError, KeyError):
+    except OSError, ValueError, TypeError, KeyError:
         return None
     if rest.size_bytes != size_bytes:
         return None

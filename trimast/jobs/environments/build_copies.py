@@ -50,7 +50,7 @@ def list_history_files(directory: Path) -> list[Path]:
     """Return the paths that change with the commit or the tags of a directory's repository."""
     try:
         private, common = _find_git_directories(directory)
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return []
     references = [common / name for name in ("refs/heads", "refs/tags", "packed-refs", "reftable")]
     return [private / "HEAD", *references]

@@ -81,7 +81,7 @@ def read_text(path: Path) -> str:
         if not path.is_file():
             return ""
         return path.read_text(encoding="utf-8-sig", errors="replace")
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return ""
 
 

@@ -189,7 +189,7 @@ def satisfies_script(python: str, script: Path) -> bool:
     try:
         requirements = [Requirement(text) for text in declared.get("dependencies", ())]
         allowed = SpecifierSet(declared.get("requires-python", ""))
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return False  # The resolution explains why the metadata is invalid.
     installed = _index_distributions(interpreter.paths)
     return allowed.contains(interpreter.version) and all(

@@ -71,7 +71,7 @@ def inspect_python(program: str) -> Interpreter | None:
             timeout=INSPECTION_TIMEOUT_S,
         )
         _, executable, version, prefix, *paths = os.fsdecode(output).split("\0")
-    except (OSError, subprocess.SubprocessError, ValueError):
+    except OSError, subprocess.SubprocessError, ValueError:
         return None
     return Interpreter(
         executable, version, Path(prefix), tuple(os.path.abspath(path) for path in paths if path)

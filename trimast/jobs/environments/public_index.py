@@ -84,7 +84,7 @@ class PublicIndex:
             body = bytearray()
             response = self._get(page, {"Accept": "text/html"}, body.extend)
             return _parse_page(body.decode(), response.url, Version(version))
-        except (_NotOffered, ValueError):
+        except _NotOffered, ValueError:
             return {}
         except _ERRORS:
             if page.startswith("file:") and os.path.isdir(unquote(urlsplit(self.url).path)):

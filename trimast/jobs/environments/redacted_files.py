@@ -150,7 +150,7 @@ def _format_package_settings(pyproject: str) -> str:
         tools = tomllib.loads(pyproject).get("tool", {})
         poetry = tools.get("poetry", {})
         return repr([*map(tools.get, _PACKAGE_TOOLS), *map(poetry.get, _POETRY_TABLES)])
-    except (tomllib.TOMLDecodeError, AttributeError):
+    except tomllib.TOMLDecodeError, AttributeError:
         return pyproject
 
 

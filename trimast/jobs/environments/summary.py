@@ -35,18 +35,18 @@ class Summary(NamedTuple):
     """
 
     project: Path | None = None
-    files: Sequence["Entry"] = ()
+    files: Sequence[Entry] = ()
     omissions: Sequence[Omission] = ()
     requirements: Sequence[str] | None = None
     packages: Sequence[str] = ()
     python: str = ""
     is_locked: bool = True
     is_conda: bool = False
-    comparison: "Comparison | None" = None
+    comparison: Comparison | None = None
     unsent: Sequence[str] = ()
     lacks_declaration: bool = False
 
-    def compared_with(self, environments: Iterable[Path]) -> "Summary":
+    def compared_with(self, environments: Iterable[Path]) -> Summary:
         """Return the summary with a comparison to the first of these environments that exists."""
         from trimast.jobs.environments.own_environment import compare_environment
 
@@ -60,7 +60,7 @@ class Summary(NamedTuple):
             return self
 
 
-def summarize(sources: Sources, selection: Selection, archive: "Archive | None") -> Summary:
+def summarize(sources: Sources, selection: Selection, archive: Archive | None) -> Summary:
     """Return the summary of a job for which these files and this environment were uploaded."""
     files = sorted(entry for entry in selection.entries if not entry.is_directory)
     summary = Summary(sources.project, files, selection.omissions)

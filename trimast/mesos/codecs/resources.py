@@ -130,7 +130,7 @@ def _refuse_unsupported(message: mesos_pb2.Resource) -> None:
             raise BadMessage(f"resource {message.name!r}: {field.name} is not supported yet")
 
 
-def _new_resource(text: str, shape: "mesos_pb2.Value.Type.ValueType") -> mesos_pb2.Resource:
+def _new_resource(text: str, shape: mesos_pb2.Value.Type.ValueType) -> mesos_pb2.Resource:
     message = mesos_pb2.Resource(type=shape)
     put_kind(message, text)
     return message

@@ -31,7 +31,7 @@ _REASON_TO_PROTO = {r: mesos_pb2.TaskStatus.Reason.Value(f"REASON_{r.name}") for
 _REASON_FROM_PROTO = {number: reason for reason, number in _REASON_TO_PROTO.items()}
 
 
-def task_state_to_proto(state: TaskState) -> "mesos_pb2.TaskState.ValueType":
+def task_state_to_proto(state: TaskState) -> mesos_pb2.TaskState.ValueType:
     return _STATE_TO_PROTO[state]
 
 

@@ -42,7 +42,7 @@ class DriverAddress(Struct, frozen=True):
     http: str
 
     @classmethod
-    def parse(cls, text: str) -> "DriverAddress":
+    def parse(cls, text: str) -> DriverAddress:
         """Parse the header. Raises ValueError if it is malformed."""
         name, at, http = text.rpartition("@")
         host, colon, port = http.rpartition(":")

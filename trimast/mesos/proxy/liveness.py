@@ -6,7 +6,7 @@ health endpoint is probed while a request is pending.
 
 import asyncio
 from collections.abc import Awaitable
-from typing import Final, TypeVar
+from typing import Final
 
 import aiohttp
 
@@ -16,16 +16,14 @@ PROBE_INTERVAL_S: Final = 1.0
 PROBE_TIMEOUT_S: Final = 2.0
 """A leader that is unresponsive for this long has been replaced."""
 
-_Response = TypeVar("_Response")
-
 
 class MasterUnresponsive(TimeoutError):
     """The master does not respond. It may or may not have received the request."""
 
 
-async def await_while_responsive(
-    session: aiohttp.ClientSession, master: HttpPeer, request: Awaitable[_Response]
-) -> _Response:
+async def await_while_responsive[Response](
+    session: aiohttp.ClientSession, master: HttpPeer, request: Awaitable[Response]
+) -> Response:
     """Await a request, raising MasterUnresponsive if the master stops responding."""
     pending = asyncio.ensure_future(request)
     probe = asyncio.create_task(_wait_until_unresponsive(session, master))

@@ -118,7 +118,7 @@ class ZooKeeperServer:
                 await self._serve(reader, writer)
         except BadRequest as error:
             self._refuse("request", peer, str(error))
-        except (TimeoutError, ConnectionError, asyncio.IncompleteReadError):
+        except TimeoutError, ConnectionError, asyncio.IncompleteReadError:
             pass  # The client has disconnected, or tries another master.
         finally:
             self._sessions.pop(writer, None)

@@ -18,7 +18,7 @@ def substitute(text: str, values: Mapping[str, str]) -> str:
     if opening not in text:
         return text
 
-    def expand(found: "re.Match[str]") -> str:
+    def expand(found: re.Match[str]) -> str:
         escaped, name = found.groups()
         if escaped in values:
             return f"{{{escaped}}}"
@@ -30,7 +30,7 @@ def substitute(text: str, values: Mapping[str, str]) -> str:
 def escape(text: str, names: Container[str]) -> str:
     """Return the string that `substitute` turns into this one, given values with these names."""
 
-    def double(found: "re.Match[str]") -> str:
+    def double(found: re.Match[str]) -> str:
         if found[1] in names:
             return f"{{{found[0]}}}"
         return found[0]

@@ -115,6 +115,6 @@ def _zone(name: str) -> tzinfo:
         return UTC
     try:
         return ZoneInfo(name)
-    except (ZoneInfoNotFoundError, ValueError, OSError, TypeError, RecursionError):
+    except ZoneInfoNotFoundError, ValueError, OSError, TypeError, RecursionError:
         # If the package tzdata is installed, the errors of its lookup are passed on too.
         raise ValueError(f"unknown time zone {name!r} (example: Europe/Berlin)") from None

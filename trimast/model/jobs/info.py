@@ -278,11 +278,11 @@ class JobInfo(Value):
         change = self.policy.time_limit_change
         return change is not None and change.is_exempt
 
-    def runs_like(self, other: "JobInfo") -> bool:
+    def runs_like(self, other: JobInfo) -> bool:
         """Return whether both jobs have the same tasks, so that none has to be replaced."""
         return self.run == other.run
 
-    def with_version_of(self, other: "JobInfo") -> "JobInfo":
+    def with_version_of(self, other: JobInfo) -> JobInfo:
         """Return a copy with what belongs to a version: the tasks, and where they may run.
 
         Whether a service may surge depends on its volumes, so that setting goes with them.
@@ -301,7 +301,7 @@ class JobInfo(Value):
             )
         return replace(placed, run=other.run, provenance=other.provenance)
 
-    def inherit_provenance(self, earlier: "JobInfo") -> "JobInfo":
+    def inherit_provenance(self, earlier: JobInfo) -> JobInfo:
         """Return the job with the provenance of an earlier one, if both have the same tasks.
 
         A submission that differs only in its commit is then equal to the earlier one.
@@ -310,15 +310,15 @@ class JobInfo(Value):
             return self
         return replace(self, provenance=earlier.provenance)
 
-    def inherit_time_limit(self, earlier: "JobInfo") -> "JobInfo":
+    def inherit_time_limit(self, earlier: JobInfo) -> JobInfo:
         """Return the job with the changed time limit of an earlier submission."""
         return self.with_policy(time_limit_change=earlier.policy.time_limit_change)
 
-    def with_run(self, **changes: Any) -> "JobInfo":
+    def with_run(self, **changes: Any) -> JobInfo:
         """Return a copy in which these fields of `run` are changed."""
         return replace(self, run=replace(self.run, **changes))
 
-    def with_policy(self, **changes: Any) -> "JobInfo":
+    def with_policy(self, **changes: Any) -> JobInfo:
         """Return a copy in which these fields of `policy` are changed."""
         return replace(self, policy=replace(self.policy, **changes))
 
@@ -331,7 +331,7 @@ class InstanceId(Value):
     attempt: int
 
     @classmethod
-    def parse(cls, task_id: TaskId) -> "InstanceId":
+    def parse(cls, task_id: TaskId) -> InstanceId:
         """Return the instance of a task of a job, or raise ValueError for another task id."""
         job, number, attempt = task_id.rsplit(".", 2)
         return cls(JobName(job), int(number), int(attempt))

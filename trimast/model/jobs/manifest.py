@@ -128,7 +128,7 @@ def decode_manifest(data: bytes, prefix: str) -> JobManifest:
     decompressor = zlib.decompressobj(_GZIP)
     try:
         manifest = json.decode(decompressor.decompress(data, JSON_BYTES_MAX), type=JobManifest)
-    except (zlib.error, ValueError, RecursionError):
+    except zlib.error, ValueError, RecursionError:
         raise ValueError("its manifest is corrupt") from None
     if manifest.version != _VERSION:
         raise ValueError(f"its manifest has version {manifest.version}; upgrade Trimast")

@@ -2,7 +2,7 @@
 
 from collections.abc import Coroutine
 from threading import Thread
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from trimast.net.errors import NoLeader
 
@@ -12,10 +12,8 @@ if TYPE_CHECKING:  # Most commands do without the slow import of asyncio.
 OVERRUN_MAX_S: Final = 2.0
 """The grace period after a timeout, in which a coroutine can report a specific error."""
 
-ResultT = TypeVar("ResultT")
 
-
-def run_on_new_loop(work: Coroutine[Any, Any, ResultT]) -> ResultT:
+def run_on_new_loop[ResultT](work: Coroutine[Any, Any, ResultT]) -> ResultT:
     """Run a coroutine like `asyncio.run`, in a process whose earlier loops may have used gRPC."""
     import asyncio
 
@@ -24,7 +22,7 @@ def run_on_new_loop(work: Coroutine[Any, Any, ResultT]) -> ResultT:
         return runner.run(_run_and_disconnect(work))
 
 
-async def _run_and_disconnect(work: Coroutine[Any, Any, ResultT]) -> ResultT:
+async def _run_and_disconnect[ResultT](work: Coroutine[Any, Any, ResultT]) -> ResultT:
     """Run a coroutine, and then abort the connections that are still open.
 
     After a cancelled request, aiohttp forgets a connection that waits for the peer to end TLS.
@@ -42,7 +40,7 @@ async def _run_and_disconnect(work: Coroutine[Any, Any, ResultT]) -> ResultT:
                 transport.abort()
 
 
-def _report_loop_error(loop: "AbstractEventLoop", context: dict[str, Any]) -> None:
+def _report_loop_error(loop: AbstractEventLoop, context: dict[str, Any]) -> None:
     # A cancelled call may complete after its loop was closed, and gRPC has no way to wait for that.
     # The next loop then fails to deliver a result that nobody awaits. No other call is affected.
     is_from_grpc = "PollerCompletionQueue" in context["message"]
@@ -51,7 +49,7 @@ def _report_loop_error(loop: "AbstractEventLoop", context: dict[str, Any]) -> No
         loop.default_exception_handler(context)
 
 
-def run_in_thread(work: Coroutine[Any, Any, ResultT], timeout_s: float) -> ResultT:
+def run_in_thread[ResultT](work: Coroutine[Any, Any, ResultT], timeout_s: float) -> ResultT:
     """Run a coroutine on its own event loop, since the caller may run one, as notebooks do.
 
     Args:

@@ -110,7 +110,7 @@ def load_or_create_key(directory: Path) -> ec.EllipticCurvePrivateKey:
     path = directory / KEY_FILE
     try:
         key = serialization.load_pem_private_key(path.read_bytes(), password=None)
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         key = None
     if isinstance(key, ec.EllipticCurvePrivateKey):
         return key
@@ -299,7 +299,7 @@ async def _is_certified_by(address: str, offered_pem: bytes) -> bool:
         await _get_authorities(address, context_trusting(offered_pem))
     except aiohttp.ClientConnectorCertificateError as error:
         return not _is_untrusted(error)
-    except (ValueError, ssl.SSLError):
+    except ValueError, ssl.SSLError:
         return False
     return True
 
@@ -382,7 +382,7 @@ async def _is_ready(address: str) -> bool:
             session.get(url, ssl=unverified_context(), allow_redirects=False) as response,
         ):
             return response.status == 200
-    except (aiohttp.ClientError, OSError):
+    except aiohttp.ClientError, OSError:
         return False
 
 
@@ -420,7 +420,7 @@ async def _request_document(
         if status != 200:
             kind = _ERRORS.get(status, EnrollmentRefused)
             raise kind(str(document.get("error", text[:200])))
-    except (ValueError, AttributeError):
+    except ValueError, AttributeError:
         raise CannotEnroll(f"answered {status}: {text[:200]}") from None
     return document
 

@@ -20,7 +20,7 @@ PASSWORD_VARIABLE: Final = "TRIMAST_PASSWORD"
 class HasContext(Protocol):
     """A source of a TLS client context: `OwnIdentity` or `ClientCertificate`."""
 
-    def client_context(self, *, pins_keys: bool = False) -> "ssl.SSLContext": ...
+    def client_context(self, *, pins_keys: bool = False) -> ssl.SSLContext: ...
 
 
 class HttpPeer(NamedTuple):
@@ -42,7 +42,7 @@ class HttpPeer(NamedTuple):
     def __str__(self) -> str:
         return self.address
 
-    def url(self, path: str) -> "URL":
+    def url(self, path: str) -> URL:
         """Return the URL for a path that is already quoted."""
         from yarl import URL
 
@@ -80,7 +80,7 @@ class HttpPeer(NamedTuple):
 
         return server_name_for(self.key)
 
-    def _context(self) -> "ssl.SSLContext | None":
+    def _context(self) -> ssl.SSLContext | None:
         if self.identity is None:
             return None
         return self.identity.client_context(pins_keys=self.key is not None)

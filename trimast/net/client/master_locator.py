@@ -154,7 +154,7 @@ class MasterLocator:
         # If this master hangs during the first request, only the others can name its successor.
         try:
             response = master.connection.ask("GET", MASTER_STATUS_PATH, timeout_s=QUERY_TIMEOUT_S)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             master.connection.close()
             return None
         if report := _parse_report(response):
@@ -489,7 +489,7 @@ def _describe_response(response: HttpResponse) -> str:
     return _opinion_in(report).describe()
 
 
-def _close_late(results: "SimpleQueue[MasterConnection | None]", pending: int) -> None:
+def _close_late(results: SimpleQueue[MasterConnection | None], pending: int) -> None:
     """Close the connections of the probes that have lost the race."""
     for _ in range(pending):
         if master := results.get():

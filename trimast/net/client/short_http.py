@@ -32,7 +32,7 @@ class HttpResponse(NamedTuple):
 
 
 def open_socket(
-    address: str, context: "ssl.SSLContext | None", server_name: str, timeout_s: float | None
+    address: str, context: ssl.SSLContext | None, server_name: str, timeout_s: float | None
 ) -> socket.socket:
     """Connect to the first reachable IP address of a host. See `ShortConnection` for the arguments.
 
@@ -59,9 +59,7 @@ def open_socket(
     raise failure
 
 
-def _create_socket(
-    family: int, context: "ssl.SSLContext | None", server_name: str
-) -> socket.socket:
+def _create_socket(family: int, context: ssl.SSLContext | None, server_name: str) -> socket.socket:
     """Return a socket that is not connected yet, since `wrap_socket` leaks one after a reset."""
     if context is None:
         return socket.socket(family)
@@ -85,7 +83,7 @@ class ShortConnection:
     """
 
     def __init__(
-        self, address: str, context: "ssl.SSLContext | None", server_name: str, timeout_s: float
+        self, address: str, context: ssl.SSLContext | None, server_name: str, timeout_s: float
     ) -> None:
         self._address = address
         self.authorization = ""

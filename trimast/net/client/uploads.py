@@ -44,7 +44,7 @@ class Upload(NamedTuple):
     read: Callable[[], Iterable[bytes]]
 
     @classmethod
-    def from_bytes(cls, data: bytes) -> "Upload":
+    def from_bytes(cls, data: bytes) -> Upload:
         import hashlib  # Most commands upload nothing.
 
         def read() -> Iterator[bytes]:

@@ -43,7 +43,7 @@ AGENT_OPTIONS: Final = {
 
 
 def open_channel(
-    address: str, identity: "OwnIdentity | None", overrides: Mapping[str, int] | None = None
+    address: str, identity: OwnIdentity | None, overrides: Mapping[str, int] | None = None
 ) -> grpc.aio.Channel:
     """Open a channel to `host:port`. It connects on first use, and reconnects automatically.
 

@@ -72,7 +72,7 @@ class LeadersFailed(NoResponse):
         self.leaders = leaders
 
 
-async def submit_to_leader(
+async def submit_to_leader[ReplyT](
     finder: LeaderFinder, request: Request[ReplyT], *, timeout_s: float
 ) -> ReplyT:
     """Send an idempotent request, and repeat it once if the leader fails before it responds.
@@ -100,7 +100,9 @@ async def submit_to_leader(
     raise LeadersFailed(failed)
 
 
-async def _send_once(finder: LeaderFinder, ask: Request[ReplyT], timeout_s: float) -> ReplyT:
+async def _send_once[ReplyT](
+    finder: LeaderFinder, ask: Request[ReplyT], timeout_s: float
+) -> ReplyT:
     """Send the request to the leader. Raise LeadersFailed if the response is lost."""
     now_s = asyncio.get_running_loop().time
     deadline_s = now_s() + timeout_s
@@ -167,7 +169,7 @@ async def next_leader(
         reported.cancel()
 
 
-async def _either(reported: "asyncio.Task[None]", heartbeats: Heartbeats) -> None:
+async def _either(reported: asyncio.Task[None], heartbeats: Heartbeats) -> None:
     overdue = asyncio.create_task(heartbeats.overdue())
     try:
         await asyncio.wait([reported, overdue], return_when=asyncio.FIRST_COMPLETED)

@@ -135,7 +135,7 @@ class LeaderFinder:
         *,
         random: Random,
         allow_users: Iterable[str] | None = None,
-        identity: "OwnIdentity | None" = None,
+        identity: OwnIdentity | None = None,
         is_revoked: Callable[[bytes], bool] = lambda _key: False,
     ) -> None:
         named = list(dict.fromkeys(addresses))
@@ -202,7 +202,7 @@ class LeaderFinder:
         self._learn(reply)
 
     async def _sync_identity(
-        self, credentials: "OwnIdentity", reply: cluster_pb2.GetLeaderReply
+        self, credentials: OwnIdentity, reply: cluster_pb2.GetLeaderReply
     ) -> None:
         """Remember the masters, and trust the same authorities as they do."""
         masters = {
@@ -230,7 +230,7 @@ class LeaderFinder:
             await self._renew(credentials)
         self._switch_channels(credentials)
 
-    async def _renew(self, credentials: "OwnIdentity") -> None:
+    async def _renew(self, credentials: OwnIdentity) -> None:
         """Renew the certificate. A failure is remembered if it explains why no master responds."""
         from trimast.net.client.renewal import renew_rejected
 
@@ -251,7 +251,7 @@ class LeaderFinder:
         kinds = {response.kind for response in self._responses.values()}
         return ResponseKind.FAILS in kinds and ResponseKind.SERVES not in kinds
 
-    def _switch_channels(self, credentials: "OwnIdentity") -> None:
+    def _switch_channels(self, credentials: OwnIdentity) -> None:
         if credentials.version != self._version:
             self._version = credentials.version
             self._replaced += self._channels.values()
@@ -317,7 +317,7 @@ class LeaderFinder:
             if lookup is not None:
                 lookup.cancel()
 
-    async def _look_up_names(self, credentials: "OwnIdentity") -> None:
+    async def _look_up_names(self, credentials: OwnIdentity) -> None:
         """Add the masters behind the cluster's DNS names, as all known ones may be replaced."""
         found = await asyncio.to_thread(look_up_masters, credentials.directory, "grpc")
         self._known = list(dict.fromkeys([*self._known, *found]))[-ADDRESSES_MAX:]

@@ -9,15 +9,12 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from enum import Enum
 from functools import cache, cached_property
 from textwrap import indent
-from typing import Any, Final, Generic, TypeVar, Union, cast, get_args, get_origin, get_type_hints
+from typing import Any, Final, Union, cast, get_args, get_origin, get_type_hints
 
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 from msgspec import NODEFAULT, Struct, structs
-
-ValueT = TypeVar("ValueT", bound=Struct)
-MessageT = TypeVar("MessageT", bound=Message)
 
 
 class Converter(Struct, frozen=True):
@@ -37,7 +34,7 @@ Converters = Mapping[Any, "Converter | MessageMap[Any, Any]"]
 NO_CONVERTERS: Final[Converters] = types.MappingProxyType({})
 
 
-class MessageMap(Generic[ValueT, MessageT]):
+class MessageMap[ValueT: Struct, MessageT: Message]:
     """Converts between one value type and its protobuf message.
 
     Args:
@@ -197,7 +194,7 @@ class MessageMap(Generic[ValueT, MessageT]):
             return self._named(cache(kind))  # Calling an enum is slow.
         return None
 
-    def _nested(self, kind: Any, target: FieldDescriptor) -> "MessageMap[Any, Any] | None":
+    def _nested(self, kind: Any, target: FieldDescriptor) -> MessageMap[Any, Any] | None:
         known = self._converters.get(kind)
         if isinstance(known, MessageMap):
             return known

@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sized
 from contextlib import suppress
 from functools import cache, wraps
 from itertools import count
-from typing import Any, Final, ParamSpec, TypeVar
+from typing import Any, Final
 
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
@@ -20,9 +20,6 @@ RESOURCE_NAMES_CHARS_MAX: Final = 256 * 1024
 """The limit for one call. It is about twice the longest `Kind.text` of a valid volume."""
 _SHORT_NAME_CHARS_MAX: Final = 256
 
-_Arguments = ParamSpec("_Arguments")
-_Value = TypeVar("_Value")
-
 
 class BadMessage(ValueError):
     """An invalid message. The text names the problem and, if useful, the expected value."""
@@ -31,14 +28,16 @@ class BadMessage(ValueError):
         super().__init__(truncate_error(text))
 
 
-def reads_a_message(read: Callable[_Arguments, _Value]) -> Callable[_Arguments, _Value]:
+def reads_a_message[**Arguments, Value](
+    read: Callable[Arguments, Value],
+) -> Callable[Arguments, Value]:
     """Wrap a function that converts a client's message, so that it raises only `BadMessage`.
 
     A conversion has no side effects, so any exception means that the message is invalid.
     """
 
     @wraps(read)
-    def reading(*arguments: _Arguments.args, **named: _Arguments.kwargs) -> _Value:
+    def reading(*arguments: Arguments.args, **named: Arguments.kwargs) -> Value:
         try:
             return read(*arguments, **named)
         except BadMessage:
@@ -185,12 +184,10 @@ def _parts_of(field: FieldDescriptor) -> _Parts:
     return parts_of_map
 
 
-MessageT = TypeVar("MessageT", bound=Message)
-
 BATCH_BYTES_MAX: Final = 512 * 1024
 
 
-def in_batches(
+def in_batches[MessageT: Message](
     messages: Iterable[MessageT], *, bytes_max: int = BATCH_BYTES_MAX
 ) -> Iterator[list[MessageT]]:
     """Yield non-empty batches in order. A message above `bytes_max` gets its own batch."""

@@ -114,7 +114,7 @@ class HttpAccess:
 
     def __init__(
         self,
-        identifier: "Identifier",
+        identifier: Identifier,
         routes: Routes,
         *,
         find_credential: Callable[[web.Request], Credential | None] = lambda _request: None,

@@ -5,15 +5,12 @@ leadership. Python switches threads every 5 ms.
 """
 
 from collections.abc import Callable
-from typing import Final, ParamSpec, TypeVar
+from typing import Final
 
 from google.protobuf.message import Message
 
 from trimast.auth.principal import current_user
 from trimast.process.fair_threads import FairThreads
-
-_Arguments = ParamSpec("_Arguments")
-_Value = TypeVar("_Value")
 
 LARGE_BYTES: Final = 64 * 1024
 _THREADS: Final = FairThreads("parse", 2, current_user=current_user)
@@ -24,12 +21,12 @@ def size_of(message: Message) -> int:
     return len(message.SerializePartialToString())
 
 
-async def read_input(
+async def read_input[**Arguments, Value](
     size_bytes: int,
-    read: Callable[_Arguments, _Value],
-    *arguments: _Arguments.args,
-    **named: _Arguments.kwargs,
-) -> _Value:
+    read: Callable[Arguments, Value],
+    *arguments: Arguments.args,
+    **named: Arguments.kwargs,
+) -> Value:
     """Call `read`, in a thread if the input is large.
 
     `read` must not use anything that the event loop changes.

@@ -32,7 +32,7 @@ def request(group: str, path: str, body: object = None) -> Any:
         {"Authorization": f"Bearer {token}", "Content-Type": "application/json"},
     )
     context = ssl.create_default_context(cafile=ACCOUNT / "ca.crt")
-    # Since Python 3.13, the default refuses the authorities of some Kubernetes distributions.
+    # Python's default refuses the authorities of some Kubernetes distributions.
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     try:
         with urlopen(call, timeout=30, context=context) as response:

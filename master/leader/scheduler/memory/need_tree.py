@@ -45,14 +45,14 @@ class Node(Struct, eq=False):
 
     key: Key = END
     bounds: tuple[Need, ...] = ()
-    children: list["Node"] = field(default_factory=list)
+    children: list[Node] = field(default_factory=list)
     prefix: Key = ()
     height: int = 0
     revision: int = 0
     is_loose: bool = False
     user: str = ""
 
-    def insert(self, item: "Node") -> int:
+    def insert(self, item: Node) -> int:
         """Add an item with a unique key below this root. Return about how many needs were read."""
         work = self._insert(item)
         if len(self.children) > CHILDREN_MAX:
@@ -60,7 +60,7 @@ class Node(Struct, eq=False):
             self.height += 1
         return work
 
-    def move(self, item: "Node", prefix: Key) -> int:
+    def move(self, item: Node, prefix: Key) -> int:
         """Give an item another prefix. Return the same as `insert`."""
         if self._move_among_siblings(item, prefix, prefix + item.children[0].key):
             return 1
@@ -69,7 +69,7 @@ class Node(Struct, eq=False):
         item.update_key()
         return self.insert(item)
 
-    def remove(self, item: "Node") -> None:
+    def remove(self, item: Node) -> None:
         at = bisect_right(self.children, item.key, key=_KEY) - 1
         child = self.children[at]
         if child is not item:
@@ -93,7 +93,7 @@ class Node(Struct, eq=False):
         self.bounds = find_bounds(chain.from_iterable(map(_BOUNDS, self.children)))
         self.is_loose = False
 
-    def _move_among_siblings(self, item: "Node", prefix: Key, key: Key) -> bool:
+    def _move_among_siblings(self, item: Node, prefix: Key, key: Key) -> bool:
         """Move an item if it can keep its parent, which changes no bounds. Return False if not."""
         children = self.children
         if self.height:
@@ -117,7 +117,7 @@ class Node(Struct, eq=False):
         last = self.children[-1]
         return last._last_key() if self.height else last.key
 
-    def _insert(self, item: "Node") -> int:
+    def _insert(self, item: Node) -> int:
         work = len(item.bounds)
         at = bisect_right(self.children, item.key, key=_KEY)
         if self.height:
@@ -140,7 +140,7 @@ class Node(Struct, eq=False):
     def _is_bounded(self, need: Need) -> bool:
         return need in self.bounds or any(bound.is_within(need) for bound in self.bounds)
 
-    def _split(self) -> list["Node"]:
+    def _split(self) -> list[Node]:
         middle = len(self.children) // 2
         parts = self.children[:middle], self.children[middle:]
         halves = [Node(part[0].key, children=part, height=self.height) for part in parts]

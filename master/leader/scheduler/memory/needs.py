@@ -39,7 +39,7 @@ class Need(Value, cache_hash=True):
     is_service: bool = True
 
     @classmethod
-    def of(cls, job: JobInfo) -> "Need":
+    def of(cls, job: JobInfo) -> Need:
         stay_ms = None if job.policy.is_at_most_once else longest_stay_ms(job)
         return cls(
             resources=job.run.template.resources,
@@ -52,7 +52,7 @@ class Need(Value, cache_hash=True):
             is_service=job.policy.is_service,
         )
 
-    def is_within(self, other: "Need") -> bool:
+    def is_within(self, other: Need) -> bool:
         """Return whether this need is met wherever the other one is."""
         return (
             self.stay_ms <= other.stay_ms
@@ -65,7 +65,7 @@ class Need(Value, cache_hash=True):
             and self.is_service >= other.is_service
         )
 
-    def common(self, other: "Need") -> "Need":
+    def common(self, other: Need) -> Need:
         """Return the greatest need that is within both."""
         return Need(
             resources=self.resources.common(other.resources),

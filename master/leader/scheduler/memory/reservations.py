@@ -78,7 +78,7 @@ class Reservation(Struct):
     @classmethod
     def of(
         cls, job: JobRecord, purpose: Purpose, agents: Counter[AgentId], now_ms: int
-    ) -> "Reservation":
+    ) -> Reservation:
         """Return a reservation for instances of `job.version` on these agents."""
         return cls(
             purpose=purpose,

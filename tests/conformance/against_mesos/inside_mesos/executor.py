@@ -17,7 +17,7 @@ ids = {
     "executor_id": {"value": os.environ["MESOS_EXECUTOR_ID"]},
 }
 headers = {"Content-Type": "application/json", "Accept": "application/json"}
-processes: list["subprocess.Popen[bytes]"] = []
+processes: list[subprocess.Popen[bytes]] = []
 killed = threading.Event()
 ends: set[str] = set()
 """The uuid of the last status, once there is one."""

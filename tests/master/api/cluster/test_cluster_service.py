@@ -17,7 +17,7 @@ class Registry:
         self.epoch = epoch
         self.watch.epoch_begun()
 
-    async def watching(self, count: int, *, epoch: int = 3) -> list["asyncio.Task[int]"]:
+    async def watching(self, count: int, *, epoch: int = 3) -> list[asyncio.Task[int]]:
         tasks = [asyncio.create_task(self.watch.wait_for_epoch_after(epoch)) for _ in range(count)]
         await asyncio.sleep(0)
         return tasks

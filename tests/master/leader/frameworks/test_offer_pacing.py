@@ -29,7 +29,7 @@ FIRST: Final = framework_id_of(0)
 class Market(LedCluster):
     """Frameworks that decline every offer, except that the first launches where it `wants` to."""
 
-    def open(self, agents: int, frameworks: int, refuse_ms: int = 5_000) -> "Market":
+    def open(self, agents: int, frameworks: int, refuse_ms: int = 5_000) -> Market:
         self.refuse_ms = refuse_ms
         self.wants: Callable[[AgentId], bool] = lambda _: False
         self.streams = {framework_id_of(n): StreamId(n) for n in range(frameworks)}

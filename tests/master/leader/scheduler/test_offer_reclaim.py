@@ -34,7 +34,7 @@ class Crowd(JobCluster):
     def subscribe(self, number: int) -> None:
         self.framework_subscribes(FrameworkId(f"f{number}"), stream_id=StreamId(number))
 
-    def pass_time(self, ms: int, react: Callable[["Crowd", Offer | None], None]) -> None:
+    def pass_time(self, ms: int, react: Callable[[Crowd, Offer | None], None]) -> None:
         """React to each open offer, and every 100 ms."""
         for _ in range(0, ms, 100):
             self.wait(100)

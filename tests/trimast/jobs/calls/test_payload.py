@@ -32,7 +32,7 @@ NO_PROJECT = WorkerSetup([sys.executable], {}, (), "")
 @dataclass
 class Run:
     results: list[Any]
-    process: "subprocess.CompletedProcess[str]"
+    process: subprocess.CompletedProcess[str]
 
 
 def run_archive(sandbox: Path, number: int = 0, **variables: str) -> Run:

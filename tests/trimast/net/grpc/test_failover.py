@@ -75,7 +75,7 @@ FAILED = grpc.aio.AioRpcError(
 REFUSED = error(grpc.StatusCode.ABORTED, "m2 is not connected")
 
 
-def request_with(*responses: "str | Exception") -> tuple[Request[Any], list[str]]:
+def request_with(*responses: str | Exception) -> tuple[Request[Any], list[str]]:
     """Return a request that has these responses in order, and a list that grows with each call."""
     left: Iterator[str | Exception] = iter(responses)
     sent: list[str] = []

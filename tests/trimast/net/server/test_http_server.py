@@ -226,7 +226,7 @@ async def responds(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -
     try:
         writer.write(REQUEST)
         head = await asyncio.wait_for(reader.readuntil(b"\r\n\r\n"), 5)
-    except (OSError, EOFError):
+    except OSError, EOFError:
         return False
     await reader.readexactly(5)
     return head.startswith(b"HTTP/1.1 200")

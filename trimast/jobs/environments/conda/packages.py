@@ -9,7 +9,7 @@ from collections.abc import Coroutine, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from urllib.parse import unquote, urlsplit
 
 from trimast.jobs.environments.credentials import redact
@@ -27,8 +27,6 @@ _METADATA_PATH: Final = re.compile(
     r"(?:lib/python[^/]+/)?site-packages/([^/-]+)(?:-([^/-]+))?[^/]*\.(?:dist|egg)-info(?:/|$)"
 )
 _PARALLEL_QUERIES: Final = 16
-
-T = TypeVar("T")
 
 
 @dataclass
@@ -144,7 +142,7 @@ def _fetch_file_lists(records: list[dict[str, Any]]) -> None:
         raise CannotDescribe(f"cannot read a conda package: {redact(str(error))}") from None
 
 
-def run_coroutine(coroutine: Coroutine[Any, Any, T]) -> T:
+def run_coroutine[T](coroutine: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine in another thread, since that of a notebook has a running event loop."""
     with ThreadPoolExecutor(1) as pool:
         return pool.submit(asyncio.run, coroutine).result()

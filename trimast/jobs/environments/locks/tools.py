@@ -55,5 +55,5 @@ def _run_installed(tool: str, arguments: list[str], directory: Path) -> str | No
             encoding="utf-8",
             timeout=OPTIONAL_TIMEOUT_S,
         )
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return None
