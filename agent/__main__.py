@@ -1,6 +1,6 @@
 """`python -m trimast.agent`: runs an agent until it is asked to stop."""
 
-import trimast.process.lean_imports  # noqa: F401
+import trimast.process.server_start  # noqa: F401
 
 # isort: split
 import asyncio

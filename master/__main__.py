@@ -1,6 +1,6 @@
 """Command line of a master: `python -m trimast.master`, or `trimast master`."""
 
-import trimast.process.lean_imports  # noqa: F401
+import trimast.process.server_start  # noqa: F401
 
 # isort: split
 import asyncio

@@ -3,7 +3,6 @@
 `docs/pysyncobj-defects.md` lists its defects and our workarounds. All access to pysyncobj goes
 through this module and `replication/raft/core.py`, which use these names:
 
-* the module `encryptor`, which is replaced;
 * the module globals `createJournal` and `PIPE_NOTIFIER_ENABLED`;
 * the methods `doTick`, `_applyCommand`, `_isLeader` and `_getLeader`;
 * the properties `raftCommitIndex`, `raftLastApplied` and `raftCurrentTerm`;
@@ -13,21 +12,12 @@ through this module and `replication/raft/core.py`, which use these names:
 * the base classes `Journal`, `Node` and `Transport`.
 """
 
-# ruff: noqa: E402 - A module of pysyncobj is replaced before the import.
-
 import _socket
 import hashlib
 import socket
-import sys
 from functools import cache
 from pathlib import Path
-from types import ModuleType
 from typing import Any, Final
-
-# pysyncobj imports cryptography (4 MiB) for passwords between masters, which we do not use.
-_encryptor = ModuleType("pysyncobj.encryptor")
-vars(_encryptor).update(HAS_CRYPTO=False, getEncryptor=None)
-sys.modules.setdefault(_encryptor.__name__, _encryptor)
 
 from pysyncobj import SyncObj, SyncObjConf, syncobj
 from pysyncobj.journal import Journal

@@ -381,7 +381,10 @@ def test_a_class_is_a_dataclass_only_if_it_cannot_be_a_struct() -> None:
 
 def test_no_file_uses_a_third_http_client() -> None:
     def problems_of(path: Path) -> Iterator[str]:
-        if "\nfrom urllib.request import getproxies, proxy_bypass\n" in path.read_text():
+        source = path.read_text()
+        if "ClientSession(" in source and path.name not in ("sessions.py", "openid.py"):
+            yield "use `create_session` instead of `ClientSession`"
+        if re.search(r"\nfrom urllib.request import getproxies(, proxy_bypass)?\n", source):
             return  # These two only read the environment.
         # "urllib" stands for `from urllib import request`.
         for module in {"urllib", "urllib.error", "urllib.request"} & set(imported_modules(path)):

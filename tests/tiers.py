@@ -50,7 +50,7 @@ REST_PATHS: Final = (
     "tests/trimast/jobs/calls/test_payload.py",
     "tests/trimast/jobs/environments",
     "tests/trimast/process/test_fatal.py",
-    "tests/trimast/process/test_lean_imports.py",
+    "tests/trimast/process/test_server_start.py",
     "tests/with_quotas.py",
     # These are the largest of the simulations and of the tests with generated loads.
     "tests/master/api/test_changes.py",

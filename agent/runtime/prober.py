@@ -32,6 +32,7 @@ from trimast.model.ids import JOBS, LaunchId
 from trimast.model.jobs import secrets
 from trimast.model.resources import NOTHING
 from trimast.model.task import TaskInfo
+from trimast.net.client.sessions import create_session
 from trimast.net.user_sockets import create_socket_as
 from trimast.process.fair_slots import FairSlots
 from trimast.process.fatal import start_critical_task
@@ -163,9 +164,9 @@ def _describe_failure(result: CheckResult, probe: Probe) -> str | None:
 async def _get_http_status(probe: Probe, host: str, uid: int) -> int:
     """Return the status code of an HTTP check, without following redirects."""
     url = f"{probe.scheme}://{join_host_port(host, probe.port)}/{probe.path.removeprefix('/')}"
-    connector = aiohttp.TCPConnector(socket_factory=partial(create_socket_as, uid))
+    as_user = {"socket_factory": partial(create_socket_as, uid)}
     async with (
-        aiohttp.ClientSession(connector=connector) as session,
+        create_session(connector_options=as_user) as session,
         session.get(url, allow_redirects=False, ssl=False) as response,
     ):
         return response.status

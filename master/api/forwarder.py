@@ -14,6 +14,7 @@ from trimast.auth.principal import current_principal, current_user
 from trimast.master.server.leader_check import LeaderCheck
 from trimast.model.addresses import host_in, is_loopback
 from trimast.net.client.http_peer import HttpPeer
+from trimast.net.client.sessions import create_session
 from trimast.net.errors import DO_NOT_FORWARD, FORWARD_HEADER, REQUEST_HEADERS, ErrorCode
 from trimast.net.server.http_guard import identity_headers
 from trimast.net.server.http_server import abort_connection, is_client_connected, json_error
@@ -153,7 +154,7 @@ async def _relay(
     options = {name: request.headers[name] for name in REQUEST_HEADERS if name in request.headers}
     # Connections are not reused: the leader closes them when their user's permissions change, and
     # only the failure to open a new one proves that a request has not arrived.
-    session = aiohttp.ClientSession(
+    session = create_session(
         headers={**identity_headers(request), **options, **DO_NOT_FORWARD},
         timeout=aiohttp.ClientTimeout(total=None, connect=CONNECT_TIMEOUT_S),
         auto_decompress=False,

@@ -16,6 +16,7 @@ from trimast.master.auth.audit import AuditLog
 from trimast.master.auth.guard import MasterAccess
 from trimast.master.server.peers import MasterAddress, PeerDirectory
 from trimast.model.ids import MasterId
+from trimast.net.client.sessions import create_session
 from trimast.process.fair_threads import FairThreads
 from trimast.replication.replicated_log import PeerStatus
 
@@ -132,7 +133,7 @@ class _LogCopier:
         """Return the lines of another master, or None if it needs a password."""
         peer = self._directory.master_at(master.http)
         query = f"?launches={str(self._is_launches).lower()}"
-        async with aiohttp.ClientSession(timeout=_TIMEOUT) as session:
+        async with create_session(timeout=_TIMEOUT) as session:
             url = peer.url(f"{COPY_PATH}{query}&last_index={last_index}")
             response = await session.get(url, **peer.options)
             if response.status == HTTPStatus.NOT_FOUND:

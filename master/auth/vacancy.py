@@ -9,6 +9,7 @@ from trimast.master.registry.state import RegistryState
 from trimast.master.server.peers import PeerDirectory
 from trimast.model.access import IdentityRecord
 from trimast.model.identity import IdentityKind
+from trimast.net.client.sessions import create_session
 
 STARTUP_MS: Final = 60_000
 """A new master holds its place for this long, or until it has run."""
@@ -27,7 +28,7 @@ class MasterCensus:
         access = registry.access
         masters = [access.identities[IdentityKind.MASTER, name] for name in access.master_ids]
         timeout = aiohttp.ClientTimeout(PROBE_TIMEOUT_S)
-        async with aiohttp.ClientSession(timeout=timeout) as session:
+        async with create_session(timeout=timeout) as session:
             probes = (self._probe(session, master) for master in masters)
             responding = set(filter(None, await asyncio.gather(*probes)))
         self._started.update(responding, self._directory.masters)

@@ -24,6 +24,7 @@ from trimast.master.server.streams import SlowReader
 from trimast.mesos.calls import Refusal, parse_call, read_body
 from trimast.mesos.facts import STREAM_ID
 from trimast.mesos.protocol_messages import is_stale_stream
+from trimast.net.client.sessions import create_session
 from trimast.net.relay import whole_chunks
 from trimast.net.server.http_guard import on_behalf_of
 from trimast.net.server.http_server import abort_connection, is_client_connected
@@ -304,9 +305,7 @@ class CallForwarder:
 
     def _client(self) -> aiohttp.ClientSession:
         if self._session is None:
-            self._session = aiohttp.ClientSession(
-                # Calls and streams have limits of their own.
-                connector=aiohttp.TCPConnector(limit=0),
+            self._session = create_session(
                 timeout=aiohttp.ClientTimeout(total=None),
                 cookie_jar=aiohttp.DummyCookieJar(),
                 auto_decompress=False,

@@ -20,6 +20,7 @@ from trimast.master.server.health import MasterHealth
 from trimast.model.quorum import COMPLETE_READY_PATH, QUORUM_READY_PATH, QuorumNeeds, QuorumVerdict
 from trimast.model.status import failure_tolerance
 from trimast.model.strings import pluralize
+from trimast.net.client.sessions import create_session
 
 PROBE_TIMEOUT_S: Final = 2.0
 
@@ -62,7 +63,7 @@ class QuorumSignal(Struct):
         needs = self.find_needs()
         voters = sorted(self.health.leader_check.replicated_log.membership().configuration.members)
         timeout = aiohttp.ClientTimeout(PROBE_TIMEOUT_S)
-        async with aiohttp.ClientSession(timeout=timeout) as session:
+        async with create_session(timeout=timeout) as session:
             errors = await asyncio.gather(*(self._probe(session, voter) for voter in voters))
         return judge_quorum(dict(zip(voters, errors, strict=True)), needs)
 

@@ -13,8 +13,10 @@ import threading
 import time
 from collections.abc import Iterator
 from dataclasses import asdict, dataclass
+from functools import partial
 from pathlib import Path
 from typing import Final
+from unittest.mock import patch
 
 from trimast.master.__main__ import main
 
@@ -68,11 +70,10 @@ class TimedSelector(selectors.EpollSelector):
         return int(os.pread(self._account, 100, 0).split()[1])
 
 
-class _Policy(asyncio.DefaultEventLoopPolicy):
-    def new_event_loop(self) -> asyncio.AbstractEventLoop:
-        return asyncio.SelectorEventLoop(TimedSelector(Path(os.environ[DIRECTORY_VARIABLE])))
+def _create_loop() -> asyncio.AbstractEventLoop:
+    return asyncio.SelectorEventLoop(TimedSelector(Path(os.environ[DIRECTORY_VARIABLE])))
 
 
 if __name__ == "__main__":
-    asyncio.set_event_loop_policy(_Policy())
-    main()
+    with patch("asyncio.run", partial(asyncio.run, loop_factory=_create_loop)):
+        main()

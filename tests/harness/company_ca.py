@@ -1,6 +1,9 @@
 """Certificate authorities of a company, below which a cluster's authority can be."""
 
+import ssl
 from datetime import UTC, datetime, timedelta
+from ipaddress import ip_address
+from pathlib import Path
 from typing import Any
 
 from cryptography import x509
@@ -52,6 +55,30 @@ class Ca:
 
 
 ROOT = Ca("root")
+
+
+def create_private_tls(directory: Path, *, is_strict: bool = True) -> ssl.SSLContext:
+    """Return the context of a server on localhost, and write its authority to ca.pem.
+
+    Args:
+        is_strict: Whether the certificates have the extensions that Python demands by default.
+    """
+    key = new_key()
+    of_authority: list[x509.ExtensionType] = []
+    addresses = [x509.DNSName("localhost"), x509.IPAddress(ip_address("127.0.0.1"))]
+    of_host: list[x509.ExtensionType] = [x509.SubjectAlternativeName(addresses)]
+    if is_strict:
+        signs_certificates = [False] * 5 + [True, True, False, False]
+        of_authority.append(x509.KeyUsage(*signs_certificates))
+        of_authority.append(x509.SubjectKeyIdentifier.from_public_key(key.public_key()))
+        of_host.append(x509.AuthorityKeyIdentifier.from_issuer_public_key(key.public_key()))
+    authority = Ca("private", None, *of_authority, key=key)
+    host = Ca("host", authority, *of_host, is_ca=False)
+    (directory / "ca.pem").write_bytes(authority.pem)
+    (directory / "host.pem").write_bytes(host.pem + key_to_pem(host.key))
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(directory / "host.pem")
+    return tls
 
 
 def new_authority(cluster: str, seal: Seal) -> AuthorityRecord:

@@ -29,6 +29,7 @@ from trimast.model.addresses import address_in, is_loopback, is_wildcard, join_h
 from trimast.model.units import format_duration
 from trimast.net.client.http_peer import HttpPeer
 from trimast.net.client.responses import Link
+from trimast.net.client.sessions import create_session
 from trimast.net.errors import DO_NOT_FORWARD, REQUEST_ID_HEADER, CannotListen, NoLeader
 from trimast.net.relay import run_until_first_done, whole_chunks
 from trimast.net.server.http_guard import restrict_to_local_users
@@ -257,8 +258,7 @@ class Forwarder:
         timeout = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT_S)
         tracing = aiohttp.TraceConfig()
         tracing.on_request_headers_sent.append(_record_sent)
-        self._session = aiohttp.ClientSession(
-            connector=aiohttp.TCPConnector(limit=0),  # Each open stream holds a connection.
+        self._session = create_session(
             timeout=timeout,
             auto_decompress=False,
             skip_auto_headers=["Accept-Encoding"],  # Only the client knows what it can decode.

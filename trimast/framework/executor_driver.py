@@ -21,6 +21,7 @@ from trimast.model.ids import ExecutorId, FrameworkId, TaskId
 from trimast.model.task import TaskInfo
 from trimast.model.task_lifecycle import TaskState
 from trimast.model.units import NS_PER_MS
+from trimast.net.client.sessions import create_session
 from trimast.process.clock import monotonic_ms, wall_ms
 from trimast.protos.mesos.v1 import mesos_pb2
 from trimast.protos.mesos.v1.executor.executor_pb2 import Call, Event
@@ -174,7 +175,7 @@ class ExecutorDriver:
             NoAgent: The agent rejected this executor, or did not return in time.
         """
         try:
-            async with aiohttp.ClientSession() as session, asyncio.TaskGroup() as group:
+            async with create_session() as session, asyncio.TaskGroup() as group:
                 following = group.create_task(self._stay_subscribed(session))
                 sending = group.create_task(self._keep_sending(session))
                 await self._is_stopping.wait()

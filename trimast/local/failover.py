@@ -4,12 +4,11 @@ import json
 from dataclasses import dataclass
 from random import Random
 
-import aiohttp
-
 from trimast.local.cluster_file import ClusterFile, Master
 from trimast.local.lifecycle import kill_member
 from trimast.local.startup import StartFailed
 from trimast.net import errors
+from trimast.net.client.sessions import create_session
 from trimast.net.grpc.leader_finder import LeaderFinder, NoLeader
 from trimast.process.clock import wall_ms
 
@@ -35,7 +34,7 @@ async def fail_over(cluster: ClusterFile, leader: Master) -> Failover:
     """Kill the leader and measure the failover. Raises StartFailed if the observer exits."""
     witness = next(master for master in cluster.masters if master != leader)
     url = f"http://{witness.http}/watch?only=status"
-    async with aiohttp.ClientSession() as session, session.ws_connect(url) as socket:
+    async with create_session() as session, session.ws_connect(url) as socket:
         await socket.receive()  # Skip earlier failovers.
         killed_ms = wall_ms()
         kill_member(cluster, leader.id)

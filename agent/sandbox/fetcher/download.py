@@ -2,14 +2,12 @@
 
 import asyncio
 import socket
-import ssl
 from collections.abc import Callable, Container
 from concurrent.futures import Executor
-from contextlib import suppress
 from functools import partial
 from ipaddress import IPv4Address, IPv6Address, IPv6Network, ip_address, ip_network
 from typing import Final
-from urllib.request import getproxies, proxy_bypass
+from urllib.request import getproxies
 
 from aiohttp import (
     ClientConnectionError,
@@ -22,7 +20,6 @@ from aiohttp import (
     ClientSession,
     ClientSSLError,
     ClientTimeout,
-    TCPConnector,
 )
 from aiohttp.abc import AbstractResolver, ResolveResult
 from aiohttp.resolver import ThreadedResolver
@@ -37,6 +34,7 @@ from trimast.agent.sandbox.fetcher.transfer import (
     run_stoppable,
 )
 from trimast.model.command import redact_uri
+from trimast.net.client.sessions import InvalidProxy, create_session, find_proxy, parse_proxy
 from trimast.net.user_sockets import create_socket_as
 
 REDIRECTS_MAX: Final = 10
@@ -50,8 +48,6 @@ class Downloader:
     def __init__(self, rules: FetchRules, pool: Executor) -> None:
         self._rules = rules
         self._pool = pool
-        self._proxies = getproxies()
-        self._tls: ssl.SSLContext | None = None
 
     async def download(self, source: str, writer: CheckedWriter, uid: int) -> None:
         """Download a URL for a Unix user, following redirects. Raises FetchFailed, OSError."""
@@ -64,6 +60,8 @@ class Downloader:
                     if redirect is None:
                         return
                     url = redirect
+        except InvalidProxy as error:
+            raise FetchFailed(f"the agent's {error}") from None
         except TimeoutError:
             host = url.host if url is not None else ""
             raise Unavailable(f"{host} sent nothing for {self._rules.stall_ms} ms") from None
@@ -76,11 +74,9 @@ class Downloader:
     async def _get(self, session: ClientSession, url: URL, writer: CheckedWriter) -> URL | None:
         """Download a URL and return None, or return the target if the server redirects."""
         self._check(url)
-        tls = await self._get_tls_context() if url.scheme == "https" else True
-        proxy = self._choose_proxy(url)
-        if proxy is not None or url.raw_host in self._proxy_hosts():
+        if find_proxy(url) is not None or url.raw_host in _list_proxy_hosts():
             await self._check_name(url.raw_host or "")
-        async with session.get(url, allow_redirects=False, ssl=tls, proxy=proxy) as response:
+        async with session.get(url, allow_redirects=False) as response:
             if response.status in _REDIRECTS:
                 return _redirect_target(url, response)
             if response.status != 200:
@@ -91,16 +87,6 @@ class Downloader:
             check_length(response.content_length or 0, self._rules.bytes_max)
             await self._receive(response, writer)
         return None
-
-    def _choose_proxy(self, url: URL) -> URL | None:
-        proxy = self._proxies.get(url.scheme)
-        if proxy is None or proxy_bypass(f"{url.raw_host}:{url.port}"):
-            return None
-        return _parse_proxy(proxy)
-
-    def _proxy_hosts(self) -> set[str | None]:
-        schemes = self._proxies.keys() & {"http", "https"}
-        return {_parse_proxy(self._proxies[scheme]).raw_host for scheme in schemes}
 
     async def _check_name(self, host: str) -> None:
         """Check a name that the resolver of the session does not check."""
@@ -141,41 +127,29 @@ class Downloader:
         await run_stoppable(self._pool, stop, write(bytes(buffer)))
         writer.check()
 
-    async def _get_tls_context(self) -> ssl.SSLContext:
-        """Return a TLS context with this machine's certificate authorities, which load in 0.1 s."""
-        if self._tls is None:
-            self._tls = await asyncio.to_thread(ssl.create_default_context)
-        return self._tls
-
     def _create_session(self, uid: int) -> ClientSession:
         """Return a session for one download, so that its cookies reach no other download."""
         stall_s = self._rules.stall_ms / 1000
-        connector = TCPConnector(
-            resolver=GuardedResolver(
-                allow_loopback=self._rules.allow_loopback, proxy_hosts=self._proxy_hosts()
-            ),
-            use_dns_cache=False,
-            force_close=True,
-            socket_factory=partial(create_socket_as, uid),
+        resolver = GuardedResolver(
+            allow_loopback=self._rules.allow_loopback, proxy_hosts=_list_proxy_hosts()
         )
-        return ClientSession(
-            connector=connector,
+        return create_session(
+            outside=True,
+            connector_options={
+                "resolver": resolver,
+                "use_dns_cache": False,
+                "force_close": True,
+                "socket_factory": partial(create_socket_as, uid),
+            },
             timeout=ClientTimeout(total=None, sock_connect=stall_s, sock_read=stall_s),
             auto_decompress=False,
             headers=_HEADERS,
-            trust_env=False,  # It would lend the passwords in the agent's .netrc to tasks.
         )
 
 
-def _parse_proxy(text: str) -> URL:
-    """Parse the address of a proxy. Errors omit it, since it may have a password."""
-    if "://" not in text:
-        text = f"http://{text}"
-    with suppress(ValueError):
-        proxy = URL(text)
-        if proxy.host and proxy.scheme in {"http", "https"}:
-            return proxy
-    raise FetchFailed("the agent's http_proxy and https_proxy must be like http://HOST:PORT")
+def _list_proxy_hosts() -> set[str | None]:
+    proxies = getproxies()
+    return {parse_proxy(proxies[scheme]).raw_host for scheme in proxies.keys() & {"http", "https"}}
 
 
 def _redirect_target(url: URL, response: ClientResponse) -> URL:

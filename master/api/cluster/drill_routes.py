@@ -34,6 +34,7 @@ from trimast.model.access import Verb
 from trimast.model.identity import is_name
 from trimast.model.ids import JobName, MasterId
 from trimast.net.client.http_peer import HttpPeer, detail_in
+from trimast.net.client.sessions import create_session
 from trimast.net.drill import DRILL_PATH, DURATION_BOUNDS_S, RECOVERY_MAX_S, TimedFault
 from trimast.replication.node.raft_log import RaftLog
 
@@ -257,7 +258,7 @@ class DrillRoutes(Struct):
         replicated_log = self.leader_check.replicated_log
         followers = [member for member in self.health.members() if member.id != directory.own_id]
         # Only a follower itself knows whether it has the files of jobs.
-        async with aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(PROBE_TIMEOUT_S)) as session:
+        async with create_session(timeout=aiohttp.ClientTimeout(PROBE_TIMEOUT_S)) as session:
             peers = [directory.master_at(follower.http) for follower in followers]
             results = await asyncio.gather(*(_probe(session, peer) for peer in peers))
         errors = {

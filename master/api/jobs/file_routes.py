@@ -22,6 +22,7 @@ from trimast.master.server.peers import PeerDirectory
 from trimast.model.access import Verb
 from trimast.model.command import URIS_MAX, content_name
 from trimast.net.client.http_peer import HttpPeer, detail_in
+from trimast.net.client.sessions import create_session
 from trimast.net.client.uploads import FILES_PATH, MISSING_PATH
 from trimast.net.grpc.content import PIECE_BYTES
 from trimast.net.server.http_guard import identity_headers
@@ -161,7 +162,7 @@ class FileRoutes(Struct, frozen=True):
         needed = len(masters) // 2
         results: list[T] = []
         errors = []
-        async with aiohttp.ClientSession(
+        async with create_session(
             headers=identity_headers(request), timeout=aiohttp.ClientTimeout(total=None)
         ) as session:
             pending = {

@@ -1,6 +1,8 @@
 import asyncio
 import os
 import subprocess
+import threading
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -83,8 +85,15 @@ def test_a_sandbox_is_measured_again_when_it_is_due(
 def test_others_get_the_former_size_while_it_is_measured(tmp_path: Path) -> None:
     async def story() -> None:
         sizes = SandboxSizes()
-        first, second = await asyncio.gather(sizes.of(tmp_path), sizes.of(tmp_path))
-        assert first is not None
+        pool = ThreadPoolExecutor(1)
+        asyncio.get_running_loop().set_default_executor(pool)
+        may_measure = threading.Event()
+        pool.submit(may_measure.wait)
+        first = asyncio.create_task(sizes.of(tmp_path))
+        await asyncio.sleep(0)
+        second = await sizes.of(tmp_path)
+        may_measure.set()
+        assert await first is not None
         assert second is None
 
     asyncio.run(story())

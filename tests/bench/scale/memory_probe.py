@@ -40,7 +40,7 @@ def install(directory: str, grpc_options: dict[str, int], traces: bool, trim_s: 
         trim_s: The interval of `malloc_trim`, or 0 for never.
     """
     # Importing first keeps the code out of the traces.
-    importlib.import_module("trimast.process.lean_imports")
+    importlib.import_module("trimast.process.server_start")
     importlib.import_module("trimast.master.assembly")
     server = vars(importlib.import_module("trimast.net.grpc.server"))
     server["_OPTIONS"] = tuple((dict(server["_OPTIONS"]) | grpc_options).items())

@@ -44,12 +44,14 @@ async def ask_follower(
     body: str = "call",
     *,
     is_electing: bool = False,
+    elects: bool = True,
     hangs_up: bool = False,
 ) -> tuple[int, Any, CollectorRegistry]:
     """Ask a follower of the master at `leader`, or of a running one.
 
     Args:
-        is_electing: the leader is elected when the request has arrived.
+        is_electing: there is no leader when the request arrives.
+        elects: the leader is then elected.
         hangs_up: the client disconnects before that.
     """
     leading = new_application()
@@ -73,7 +75,8 @@ async def ask_follower(
         forwarding.leader_changed()
 
     async def forward(request: web.Request) -> web.StreamResponse:
-        asyncio.get_running_loop().call_soon(elect)
+        if elects:
+            asyncio.get_running_loop().call_soon(elect)
         if hangs_up and request.transport is not None:
             request.transport.abort()
         with acting_for(principal):
@@ -155,8 +158,13 @@ def test_a_subscription_waits_for_the_next_leader() -> None:
 @pytest.mark.parametrize(
     ("headers", "body"), [(STREAM, "call"), ({}, "x" * (subject.HELD_BYTES_MAX + 1))]
 )
-def test_other_requests_do_not_wait(headers: dict[str, str], body: str) -> None:
-    status, text, _ = asyncio.run(ask_follower(headers=headers, body=body, is_electing=True))
+def test_other_requests_do_not_wait(
+    monkeypatch: pytest.MonkeyPatch, headers: dict[str, str], body: str
+) -> None:
+    monkeypatch.setattr(subject, "ELECTION_MAX_S", 3600)
+    status, text, _ = asyncio.run(
+        ask_follower(headers=headers, body=body, is_electing=True, elects=False)
+    )
     assert (status, text) == (503, "No leader elected")
 
 

@@ -7,11 +7,9 @@ import ssl
 from pathlib import Path
 
 import pytest
-from cryptography import x509
 
-from tests.harness.company_ca import Ca
+from tests.harness.company_ca import create_private_tls
 from tests.harness.programs.scripted_bucket import ScriptedBucket, scripted_bucket
-from trimast.auth.authority import key_to_pem
 from trimast.stores.bucket_settings import load_settings
 from trimast.stores.errors import ObjectLost, StoreError
 from trimast.stores.google_account import GoogleAccount
@@ -109,18 +107,6 @@ def test_a_panic_is_a_permanent_error(monkeypatch: pytest.MonkeyPatch, function:
 
     monkeypatch.setattr(f"obstore.store.{function}", panic)
     assert fail(r"a setting is invalid \(marker\)").is_permanent
-
-
-def create_private_tls(directory: Path) -> ssl.SSLContext:
-    """Return the context of a server, and write its authority to ca.pem."""
-    authority = Ca("private")
-    names = x509.SubjectAlternativeName([x509.DNSName("localhost")])
-    host = Ca("host", authority, names, is_ca=False)
-    (directory / "ca.pem").write_bytes(authority.pem)
-    (directory / "host.pem").write_bytes(host.pem + key_to_pem(host.key))
-    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    tls.load_cert_chain(directory / "host.pem")
-    return tls
 
 
 @pytest.mark.parametrize("variable", ["AWS_CA_BUNDLE", "SSL_CERT_FILE", ""])

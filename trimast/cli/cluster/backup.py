@@ -20,6 +20,7 @@ from trimast.cli.connection import Masters, Target, masters_options, resolve_mas
 from trimast.cli.errors import Failed, InvalidUsage, LeaderMissing, cli_errors, run_async
 from trimast.cli.servers import exec_module
 from trimast.model.units import MIB, format_mib
+from trimast.net.client.sessions import create_session
 from trimast.net.errors import NoLeader, OutcomeUnknown, error_from_response
 from trimast.process.durable_files import sync_directory
 from trimast.protos.trimast.v1 import cluster_pb2
@@ -191,7 +192,7 @@ async def _download(
     """Yield the parts of a backup of the master at this address. The caller sets a timeout."""
     master = masters.master_at(address)
     path = "/v1/backups/local" if any_master else "/v1/backups"
-    session = aiohttp.ClientSession(
+    session = create_session(
         headers=master.headers, timeout=aiohttp.ClientTimeout(), read_bufsize=LINE_BYTES_MAX
     )
     try:

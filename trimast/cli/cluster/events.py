@@ -13,6 +13,7 @@ from trimast.cli.connection import Masters, Target, masters_options, resolve_mas
 from trimast.cli.errors import Failed, LeaderMissing, run_async
 from trimast.model.strings import printable
 from trimast.net.client.http_peer import HttpPeer
+from trimast.net.client.sessions import create_session
 
 RESPONSE_TIMEOUT_S: Final = 5.0
 """After this time without a response to a handshake or a ping, the next master is asked."""
@@ -63,7 +64,7 @@ async def _events(masters: Masters, after: int | None, *, follow: bool) -> Async
     cursor = after
     last_received_s = time.monotonic()
     timeout_s = min(masters.response_timeout_s, RESPONSE_TIMEOUT_S)  # For the handshake only.
-    async with aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(timeout_s)) as session:
+    async with create_session(timeout=aiohttp.ClientTimeout(timeout_s)) as session:
         while True:
             for address in await _addresses(masters):
                 try:

@@ -21,6 +21,7 @@ from trimast.local.processes import launchers_under, send
 from trimast.local.startup import wait_until_serving
 from trimast.net.client.http_peer import detail_in
 from trimast.net.client.responses import DrillState
+from trimast.net.client.sessions import create_session
 from trimast.net.drill import DRILL_PATH, RECOVERY_MAX_S, TimedFault
 from trimast.net.errors import UNKNOWN_EFFECT, NoLeader
 
@@ -146,7 +147,7 @@ class LeaderFault:
         timeout = aiohttp.ClientTimeout(masters.response_timeout_s)
         try:
             async with (
-                aiohttp.ClientSession(timeout=timeout) as session,
+                create_session(timeout=timeout) as session,
                 session.request(method, url, allow_redirects=False, **leader.options) as response,
             ):
                 body = await response.read()

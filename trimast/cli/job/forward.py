@@ -23,6 +23,7 @@ from trimast.model.identity import IdentityKind
 from trimast.model.jobs.info import JOBS
 from trimast.net.client.http_peer import HttpPeer, detail_in
 from trimast.net.client.responses import JobDetails
+from trimast.net.client.sessions import create_session
 from trimast.net.errors import reason_of
 from trimast.net.tunnel import MESSAGE_BYTES_MAX, Streams, Tunnel
 from trimast.process.logs import set_up_logs
@@ -128,8 +129,7 @@ class ServicePort:
                 )
         set_up_logs("warning", as_json=False)  # For warnings about other Unix users.
         timeout = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_MAX_S)
-        connector = aiohttp.TCPConnector(limit=0)
-        async with aiohttp.ClientSession(connector=connector, timeout=timeout) as session:
+        async with create_session(timeout=timeout) as session:
             await self._check_permission(session)
             await self._listen(session, port)
 

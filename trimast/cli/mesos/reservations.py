@@ -17,6 +17,7 @@ from trimast.model.resource_kind import only_volumes, selected, without_volumes
 from trimast.model.resources import Resources
 from trimast.net.client.api_client import RESPONSE_MIN_S
 from trimast.net.client.http_peer import HttpPeer
+from trimast.net.client.sessions import create_session
 from trimast.protos.mesos.v1 import mesos_pb2
 from trimast.protos.mesos.v1.master import master_pb2
 
@@ -52,7 +53,7 @@ async def leading_master(masters: Masters) -> HttpPeer:
 
 
 def _open_session(timeout_s: float) -> aiohttp.ClientSession:
-    return aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(max(timeout_s, RESPONSE_MIN_S)))
+    return create_session(timeout=aiohttp.ClientTimeout(max(timeout_s, RESPONSE_MIN_S)))
 
 
 async def release_reservations(

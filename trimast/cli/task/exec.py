@@ -22,6 +22,7 @@ from trimast.cli.errors import Failed, InvalidUsage, cli_errors, run_async
 from trimast.cli.task.lookup import framework_option, locate_task
 from trimast.jobs.description import check_description
 from trimast.net.client.http_peer import HttpPeer
+from trimast.net.client.sessions import create_session
 
 PIECE_BYTES: Final = 32 * 1024
 LINE_BYTES_MAX: Final = 256 * 1024
@@ -70,7 +71,7 @@ async def _run(agent: HttpPeer, path: str, command: tuple[str, ...], has_stdin: 
     body = _body(command, has_stdin)
     try:
         async with (
-            aiohttp.ClientSession(timeout=timeout, read_bufsize=LINE_BYTES_MAX) as session,
+            create_session(timeout=timeout, read_bufsize=LINE_BYTES_MAX) as session,
             session.post(agent.url(path), data=body, **agent.options) as response,
         ):
             if response.status != 200:
@@ -163,7 +164,7 @@ async def use_terminal(
     timeout = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT_S)
     try:
         async with (
-            aiohttp.ClientSession(timeout=timeout) as session,
+            create_session(timeout=timeout) as session,
             _open_socket(session, server, path) as agent,
         ):
             first = {} if command is None else {"command": command}

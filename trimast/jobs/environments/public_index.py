@@ -7,12 +7,10 @@ import io
 import json
 import os
 import re
-import ssl
 import zlib
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from functools import cached_property
 from hashlib import sha256
 from importlib.metadata import Distribution
 from pathlib import Path
@@ -164,7 +162,10 @@ class PublicIndex:
     ) -> _Response:
         import aiohttp  # It is slow to import, and packages from PyPI need no request.
 
-        # With `trust_env`, aiohttp would find the proxy, but also send the logins in ~/.netrc.
+        from trimast.net.client.sessions import create_session, load_authorities
+
+        # The settings of pip may name a proxy and an authority, too.
+        tls = load_authorities(self._variables.get("SSL_CERT_FILE"))
         target = urlsplit(url)
         proxy = getproxies().get(target.scheme, self._variables.get("ALL_PROXY"))
         if proxy_bypass(target.netloc):
@@ -172,8 +173,8 @@ class PublicIndex:
         timeout = aiohttp.ClientTimeout(connect=TIMEOUT_S, sock_read=TIMEOUT_S)
         try:
             async with (
-                aiohttp.ClientSession(timeout=timeout) as session,
-                session.get(url, headers=headers, proxy=proxy, ssl=self._tls) as response,
+                create_session(timeout=timeout) as session,
+                session.get(url, headers=headers, proxy=proxy, ssl=tls) as response,
             ):
                 if not response.ok:
                     raise _NotOffered(response.reason)
@@ -183,10 +184,6 @@ class PublicIndex:
                 return _Response(str(response.url), response.content_type, content_range)
         except aiohttp.ClientError as error:
             raise OSError(str(error)) from None
-
-    @cached_property
-    def _tls(self) -> ssl.SSLContext:
-        return ssl.create_default_context(cafile=self._variables.get("SSL_CERT_FILE"))
 
 
 def match_wheels(urls: list[str], distribution: Distribution) -> list[str]:

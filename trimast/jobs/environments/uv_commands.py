@@ -70,9 +70,10 @@ class Uv:
             preferred: Names and versions, which are chosen wherever the requirements allow it.
         """
         # uv keeps the versions that it finds in its output file.
-        lines = ['lock-version = "1.0"', 'created-by = "trimast"']
+        lines = ['lock-version = "1.0"', 'created-by = "trimast"', "packages = ["]
         for name, version in preferred:
-            lines += ["[[packages]]", f"name = {json.dumps(name)}", f'version = "{version}"']
+            lines.append(f'{{name = {json.dumps(name)}, version = "{version}"}},')
+        lines.append("]")
         lock = output / "pylock.toml"
         lock.write_text("\n".join(lines), encoding="utf-8")
         command = ["pip", "compile", *self._select_target(python), f"--output-file={lock}"]

@@ -21,6 +21,7 @@ from trimast.mesos.zookeeper.nodes import Nodes, nodes_for
 from trimast.mesos.zookeeper.server import ZooKeeperServer
 from trimast.model.addresses import join_host_port
 from trimast.net.client.http_peer import HttpPeer
+from trimast.net.client.sessions import create_session
 from trimast.process.clock import wall_ms
 from trimast.process.event_loop import Throttle
 from trimast.process.fatal import start_critical_task
@@ -115,9 +116,8 @@ class DriverApi:
         app.on_cleanup.append(self._close)
 
     async def _open(self, _app: web.Application) -> None:
-        self._session = aiohttp.ClientSession(
+        self._session = create_session(
             timeout=aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_MAX_S),
-            connector=aiohttp.TCPConnector(limit=0),
             cookie_jar=aiohttp.DummyCookieJar(),
         )
 

@@ -16,6 +16,7 @@ from trimast.mesos.proxy.framework import ClientGone, Framework
 from trimast.mesos.proxy.leader_stream import CallRefused, LeaderStream, StreamLost, subscribe
 from trimast.mesos.recordio import to_record
 from trimast.net.client.http_peer import HttpPeer
+from trimast.net.client.sessions import create_session
 from trimast.protos.mesos.v1.scheduler.scheduler_pb2 import Call, Event
 
 CONNECT_MAX_S: Final = 2.0
@@ -98,9 +99,8 @@ class V1Api:
 
     def _http(self) -> aiohttp.ClientSession:
         if self._session is None:
-            self._session = aiohttp.ClientSession(
+            self._session = create_session(
                 timeout=aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_MAX_S),
-                connector=aiohttp.TCPConnector(limit=0),
                 cookie_jar=aiohttp.DummyCookieJar(),
             )
         return self._session

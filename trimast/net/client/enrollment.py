@@ -33,6 +33,7 @@ from trimast.model.addresses import address_in, is_loopback
 from trimast.model.identity import MASTER_HOST, is_name
 from trimast.model.join_token import DIGEST_BYTES, JoinToken
 from trimast.net.client.responses import Enrollment
+from trimast.net.client.sessions import create_session
 from trimast.net.errors import DO_NOT_FORWARD
 from trimast.net.server.listener import is_foreign_address
 
@@ -367,7 +368,7 @@ async def _get_authorities(
     """Return a master's authorities in PEM format, and their endorsement or ""."""
     url = f"https://{address}{AUTHORITY_PATH}{query}"
     async with (
-        aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(TIMEOUT_S)) as session,
+        create_session(timeout=aiohttp.ClientTimeout(TIMEOUT_S)) as session,
         session.get(url, ssl=context, server_hostname=MASTER_HOST) as response,
     ):
         return await response.read(), response.headers.get(ENDORSEMENT_HEADER, "")
@@ -378,7 +379,7 @@ async def _is_ready(address: str) -> bool:
     url = f"https://{address}/ready"
     try:
         async with (
-            aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(UNREADY_DELAY_S)) as session,
+            create_session(timeout=aiohttp.ClientTimeout(UNREADY_DELAY_S)) as session,
             session.get(url, ssl=unverified_context(), allow_redirects=False) as response,
         ):
             return response.status == 200
@@ -472,7 +473,7 @@ async def _post(
     """Return the status, the body, and the leader's address if the response is a redirect."""
     timeout = aiohttp.ClientTimeout(TIMEOUT_S, connect=connect_s)
     async with (
-        aiohttp.ClientSession(timeout=timeout) as session,
+        create_session(timeout=timeout) as session,
         session.post(
             f"https://{address}{path}",
             json=body,

@@ -1,4 +1,4 @@
-"""Servers do not load what only terminals and browsers need."""
+"""Servers start quickly, but change nothing in what their libraries do."""
 
 import os
 import subprocess
@@ -22,13 +22,13 @@ def printed_by(program: str, **variables: str) -> str:
 @pytest.mark.parametrize("process", ["agent", "master"])
 def test_servers_import_little(process: str) -> None:
     loaded = check_import_budget(process, f"import trimast.{process}.__main__")
-    assert not loaded & {"cryptography", "psutil", "rich.console"}
+    assert "psutil" not in loaded
 
 
 @pytest.mark.parametrize("process", ["agent", "master"])
 def test_servers_collect_no_garbage_during_their_imports(process: str) -> None:
     program = (
-        "import gc, trimast.process.lean_imports\n"
+        "import gc, trimast.process.server_start\n"
         "gc.callbacks.append(print)\n"
         f"import trimast.{process}.__main__\n"
         "gc.callbacks.clear()"
@@ -36,12 +36,22 @@ def test_servers_collect_no_garbage_during_their_imports(process: str) -> None:
     assert printed_by(program) == ""
 
 
-def test_certificate_authorities_are_loaded_only_on_demand(tmp_path: Path) -> None:
+@pytest.mark.parametrize("process", ["agent", "master"])
+def test_a_server_trusts_the_authorities_of_its_machine(tmp_path: Path, process: str) -> None:
     file = tmp_path / "authority"
     file.write_bytes(Authority.create("c", now=datetime.now(UTC), days=1).certificate_pem)
     program = (
-        "import trimast.process.lean_imports, os, ssl, aiohttp.connector\n"
-        "for context in aiohttp.connector._SSL_CONTEXT_VERIFIED, ssl.create_default_context():\n"
-        "    print(context.cert_store_stats()['x509_ca'])\n"
+        f"import trimast.{process}.__main__, aiohttp.connector\n"
+        "print(aiohttp.connector._SSL_CONTEXT_VERIFIED.cert_store_stats()['x509_ca'])"
     )
-    assert printed_by(program, SSL_CERT_FILE=str(file)) == "0\n1\n"
+    assert printed_by(program, SSL_CERT_FILE=str(file)) == "1\n"
+
+
+@pytest.mark.parametrize("process", ["agent", "master"])
+def test_a_server_replaces_no_module(process: str) -> None:
+    program = (
+        f"import sys, trimast.{process}.__main__\n"
+        "print([name for name in ('rich', 'pysyncobj.encryptor')"
+        " if name in sys.modules and not hasattr(sys.modules[name], '__file__')])"
+    )
+    assert printed_by(program) == "[]\n"
