@@ -1,7 +1,7 @@
 # `make demo` and `make test` are all a newcomer needs: each sets up what it wants by itself.
 
 # Ray, onnxruntime and atheris have no builds for a later Python. The real path also works for other users.
-PYTHON := $(shell python$(file <.python-version) -c "import os, sys; print(os.path.realpath(sys.executable))")
+PYTHON := $(shell $$(command -v python$(file <.python-version) || echo python3) -c "import os, sys; print(os.path.realpath(sys.executable))")
 BIN := .venv/bin
 PIP := $(BIN)/python -m pip
 # Installs $(1). uv needs a third of pip's time, but knows no settings of pip: whoever has an index of their own set

@@ -261,6 +261,7 @@ class RunningAgent:
             self._performer.perform(effect)
         self._execution.containerizer.end_unknown()
         self._background_tasks = [
+            start_critical_task(self._execution.containerizer.upgrade.run()),
             start_critical_task(self._health_check.keep_checking()),
             start_critical_task(self._storage.disk_space.run_checks()),
             start_critical_task(self._stall_monitor.run()),
@@ -362,6 +363,7 @@ class RunningAgent:
             no_limits_reason=self._execution.containerizer.no_isolation_reason,
             starved_jobs=self._starvation.jobs,
             disk=self._execution.disk.report,
+            old_launcher_reason=self._execution.containerizer.upgrade.obstacle,
         )
 
     def _on_core_failed(self, event: ev.AgentEvent, error: Exception) -> None:

@@ -1,7 +1,7 @@
-"""`python -m trimast.agent.launcher DIRECTORY IDLE_SECONDS [ROOT]`: the launcher of an agent.
+"""`python -m trimast.agent.launcher DIRECTORY IDLE_SECONDS [ROOT [BUILD]]`: runs a launcher.
 
-ROOT is the path of its cgroups below each cgroup mount; without it, tasks get no cgroups. It writes
-one byte to standard output once agents can connect.
+ROOT is the path of its cgroups below each cgroup mount; without it, tasks get no cgroups. BUILD is
+reported to agents. The launcher writes one byte to standard output once agents can connect.
 """
 
 import os
@@ -22,10 +22,10 @@ ALREADY_RUNNING = 75
 _IGNORED_BY_PYTHON = {signal.SIGPIPE, signal.SIGXFSZ}
 
 
-def main(directory: str, idle_s: str, root: str = "") -> int:
+def main(directory: str, idle_s: str, root: str = "", build: str = "") -> int:
     """Run a launcher without a keeper."""
     close_inherited_files()
-    return run_launcher(directory, idle_s, root)
+    return run_launcher(directory, idle_s, root, build)
 
 
 def close_inherited_files() -> None:
@@ -33,7 +33,7 @@ def close_inherited_files() -> None:
     os.closerange(3, resource.getrlimit(resource.RLIMIT_NOFILE)[1])
 
 
-def run_launcher(directory: str, idle_s: str, root: str) -> int:
+def run_launcher(directory: str, idle_s: str, root: str, build: str) -> int:
     """Serve agents, and return the exit code."""
     # A shell ignores signals for background jobs, and children inherit that. Tasks must not.
     for number in signal.valid_signals():
@@ -61,7 +61,7 @@ def run_launcher(directory: str, idle_s: str, root: str) -> int:
             log("record_damaged", where=damage)
         _report_ready()
         cgroups = TaskCgroups(groups)
-        launcher = Launcher(listener, journal, cgroups, idle_s=float(idle_s))
+        launcher = Launcher(listener, journal, cgroups, idle_s=float(idle_s), build=build)
         launcher.serve()
     except AnotherLauncher:
         return ALREADY_RUNNING

@@ -81,11 +81,24 @@ def context_of_task(launch: Launch) -> ProcessContext:
 def _check_unchanged(found: ProcessContext, sandbox: str) -> None:
     """Raise OSError if a task no longer runs as the user that owns its sandbox."""
     assert found.user is not None
-    if os.stat(sandbox).st_uid not in {0, found.user[0]}:
+    if not _is_user_of(sandbox, found.user[0]):
         reason = (
             "the task has changed its user, and the launcher that knew its privileges has exited"
         )
         raise OSError(errno.EPERM, reason)
+
+
+def _is_user_of(sandbox: str, uid: int) -> bool:
+    return os.stat(sandbox).st_uid in {0, uid}
+
+
+def has_changed_user(pid: int, sandbox: str) -> bool:
+    """Return whether a task is seen to run as another user than the one that owns its sandbox."""
+    try:
+        uid = int(_status_of(_find_task_pid(pid))["Uid"].split()[0])
+        return not _is_user_of(sandbox, uid)
+    except OSError:
+        return False
 
 
 def context_of(pid: int) -> ProcessContext:

@@ -45,7 +45,7 @@ _CLEAN_EXITS: Final = (0, 75)
 """The exit codes of a launcher that left no tasks behind; see `__main__.py`."""
 
 
-def main(directory: str, idle_s: str, cgroup_root: str = "") -> None:
+def main(directory: str, idle_s: str, cgroup_root: str = "", build: str = "") -> None:
     """Run until the last task has exited. See `__main__.py` for the arguments."""
     for number in _IGNORED:
         signal.signal(number, signal.SIG_IGN)
@@ -61,7 +61,7 @@ def main(directory: str, idle_s: str, cgroup_root: str = "") -> None:
         os.setsid()
         with open("/proc/self/comm", "w", encoding="ascii") as name:
             name.write(LAUNCHER_NAME)
-        sys.exit(run_launcher(directory, idle_s, cgroup_root))
+        sys.exit(run_launcher(directory, idle_s, cgroup_root, build))
     # The agent reads from this pipe until the launcher is ready or has exited.
     devnull = os.open(os.devnull, os.O_WRONLY)
     os.dup2(devnull, 1)

@@ -2,8 +2,8 @@
 
 A launcher outlives its agent, so after an upgrade the two may be of different releases. Class names
 and the order of fields are the format. A new field goes at the end and needs a default; the other
-side ignores it. Any other change needs a new `VERSION`. `Hello` and the first two fields of
-`Greeting` never change, so that every release can detect a mismatch.
+side ignores it. A position is never reused. Any other change needs a new `VERSION`. `Hello` and the
+first two fields of `Greeting` never change, so that every release can detect a mismatch.
 """
 
 import signal
@@ -342,7 +342,9 @@ class Greeting(Value, tag=True):
         can_close_devices: True if the launcher can deny tasks access to devices.
         can_mount: True if the launcher obeys `StartTask.read_only`.
         shortages: The marks of all launches, or None if the launcher is older than 1.2.
-        can_mount_sandbox: True if the launcher obeys `StartTask.mounts_sandbox`.
+        can_mount_sandbox: True if the launcher obeys `StartTask.mounts_sandbox`. Without `build`,
+            this position may hold another flag, and means nothing.
+        build: The build of the agent that has started the launcher, or "" if that is unknown.
     """
 
     version: int
@@ -354,6 +356,7 @@ class Greeting(Value, tag=True):
     can_mount: bool = False
     shortages: tuple[ShortageReport, ...] | None = None
     can_mount_sandbox: bool = False
+    build: str = ""
 
 
 class TaskReport(Value, tag=True):

@@ -38,6 +38,7 @@ class Launcher:
     Args:
         listener: The socket for agents. Only the most recent connection is served.
         idle_s: The launcher exits after this long without an agent or a running task.
+        build: See `Greeting`.
     """
 
     def __init__(
@@ -47,6 +48,7 @@ class Launcher:
         cgroups: TaskCgroups,
         *,
         idle_s: float,
+        build: str,
     ) -> None:
         self._listener = listener
         self._journal = journal
@@ -55,6 +57,7 @@ class Launcher:
             log("devices_stay_open", reason=reason)
         self._can_close_devices = not reason
         self._idle_s = idle_s
+        self._build = build
         self._selector = selectors.DefaultSelector()
         self._supervisor = Supervisor(journal, cgroups, self._selector, self._send)
         self._execs = ExecProcesses(cgroups.enter, self._selector, self._send)
@@ -257,6 +260,7 @@ class Launcher:
                 can_mount=self._supervisor.can_mount,
                 shortages=self._disk.subscribe(hello),
                 can_mount_sandbox=self._supervisor.can_mount_sandbox,
+                build=self._build,
             )
         )
 

@@ -6,7 +6,7 @@ Where there are no cgroups, tasks have only process groups, and no limits.
 import asyncio
 import math
 import signal
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 
 import structlog
@@ -41,6 +41,7 @@ from trimast.agent.runtime.launch_pipeline import (
     termination_event,
 )
 from trimast.agent.runtime.launcher_link import IDLE_S, LauncherLink, LauncherUnusable
+from trimast.agent.runtime.launcher_upgrade import LauncherUpgrade, LiveTask
 from trimast.agent.runtime.podman.client import Podman
 from trimast.agent.runtime.podman.containers import RECORDS, Containers
 from trimast.agent.runtime.podman.images import Images
@@ -67,6 +68,7 @@ class HeldTask(Struct):
         resize: The last order to change its limits.
         is_reported: The core knows that the task is running.
         has_ended: The core knows that the task has terminated, but has not recorded that yet.
+        is_marked: The launcher has reported that an agent has begun to stop the task.
     """
 
     order: StartTask | WatchTask
@@ -75,6 +77,7 @@ class HeldTask(Struct):
     is_reported: bool = False
     is_paused: bool = False
     has_ended: bool = False
+    is_marked: bool = False
 
 
 log = structlog.get_logger()
@@ -93,6 +96,7 @@ class LauncherContainerizer:
 
     Attributes:
         link: The connection to the launcher.
+        upgrade: Replaces a launcher of another build.
         podman: The client for podman.
         images: The images of tasks.
         preparer_pool: The threads that create sandboxes.
@@ -190,7 +194,25 @@ class LauncherContainerizer:
             idle_s=idle_s,
             cgroups_root=isolation.root_for(directory),
         )
+        self.upgrade = LauncherUpgrade(self.link, self._list_live_tasks)
         self.exec_processes = ExecProcesses(self.link.send, directory)
+
+    def _list_live_tasks(self) -> Iterator[LiveTask]:
+        if self._environments is not None:
+            for step in self._environments.steps.running:
+                yield LiveTask(step.key.task_id, pid=0)  # A new launcher would interrupt it.
+        for run, held in self._held.items():
+            if held.has_ended:
+                continue
+            pid = 0
+            if held.is_reported and isinstance(held.order, WatchTask):
+                pid = held.order.pid
+            yield LiveTask(
+                run.key.task_id,
+                pid=pid,
+                sandbox="" if self._containers.has(run) else held.order.directory,
+                is_stopping=held.is_marked or held.last_signal is not None,
+            )
 
     def _has_cgroups(self) -> bool:
         return self.link.isolation != PROCESS and self._isolation.mode is not Isolation.PROCESS
@@ -473,6 +495,7 @@ class LauncherContainerizer:
             self.end_unknown()  # An unknown task on the bridge may have terminated.
         if held is None or held.has_ended:
             return
+        held.is_marked = bool(report.mark)
         is_running = report.phase is msg.LaunchPhase.RUNNING
         if not held.is_reported and (is_running or report.phase is msg.LaunchPhase.ENDED):
             held.is_reported = True

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import os
+import signal
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final
@@ -15,6 +16,7 @@ from trimast.agent.launcher.server import peer_pid
 from trimast.agent.launcher.unix_sockets import shorten_socket_path
 from trimast.agent.launcher.wire import REPORTS, SOCKET_NAME, FrameReader, to_frame
 from trimast.model.ids import FrameworkId, LaunchId, TaskId, TaskKey
+from trimast.process.build import build_version
 from trimast.process.fatal import start_critical_task
 from trimast.process.modules import isolated_module_command
 from trimast.process.system_calls import pidfd_open, spawn_session
@@ -67,6 +69,7 @@ class LauncherLink:
         can_close_devices: Whether the launcher can deny tasks access to devices.
         can_mount: Whether the launcher can make directories read-only for a task.
         can_mount_sandbox: Whether the launcher can show a task its sandbox at a fixed path.
+        is_outdated: Whether the launcher is of another build than this agent.
     """
 
     def __init__(
@@ -83,6 +86,8 @@ class LauncherLink:
         self.can_close_devices = False
         self.can_mount = False
         self.can_mount_sandbox = False
+        self.is_outdated = False
+        self._is_replacing = False
         self._hello = msg.Hello()
         self._cgroups_root = cgroups_root
         self.pid = 0
@@ -122,6 +127,14 @@ class LauncherLink:
         self.send(_PING)
         await self._has_responded.wait()
 
+    def kill_launcher(self) -> None:
+        """Send SIGKILL to the launcher alone, and start another one."""
+        assert self.pid
+        self._is_replacing = True
+        self.is_outdated = False
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(self.pid, signal.SIGKILL)
+
     def _flush(self) -> None:
         frames = self._unsent
         self._unsent = []
@@ -157,15 +170,20 @@ class LauncherLink:
             start_s = loop.time()
             reason = await self._listen(reader, messages)
             self.pid = 0
+            self.is_outdated = False
             self._disconnect()
             if self._running is None:
                 return  # The launcher has exited at our request.
-            log.warning("launcher_lost", reason=reason)
-            # If an order kills the launcher, repeating it kills the next one, too.
-            was_short = loop.time() - start_s < SHORT_CONNECTION_S
-            delay_s = SHORT_CONNECTION_S if was_short else 0.0
-            reader, messages = await self._reconnect(delay_s)
-            log.warning("launcher_reconnected", pid=self.pid)
+            if self._is_replacing:
+                self._is_replacing = False
+                reader, messages = await self._reconnect(0.0)
+            else:
+                log.warning("launcher_lost", reason=reason)
+                # If an order kills the launcher, repeating it kills the next one, too.
+                was_short = loop.time() - start_s < SHORT_CONNECTION_S
+                delay_s = SHORT_CONNECTION_S if was_short else 0.0
+                reader, messages = await self._reconnect(delay_s)
+                log.warning("launcher_reconnected", pid=self.pid)
             self._on_open(True)
 
     async def _listen(self, reader: asyncio.StreamReader, messages: FrameReader[msg.Report]) -> str:
@@ -231,7 +249,8 @@ class LauncherLink:
         self.isolation_reason = greeting.isolation_reason
         self.can_close_devices = greeting.can_close_devices
         self.can_mount = greeting.can_mount
-        self.can_mount_sandbox = greeting.can_mount_sandbox
+        self.can_mount_sandbox = greeting.can_mount_sandbox and bool(greeting.build)
+        self.is_outdated = greeting.build != build_version()
         for damage in greeting.damage:
             log.error("launcher_record_damaged", kept=damage)
 
@@ -247,7 +266,12 @@ class LauncherLink:
         ready, ready_out = os.pipe2(os.O_CLOEXEC)
         try:
             command = isolated_module_command("trimast.agent.launcher.keeper")
-            command += [str(self._directory), str(self._idle_s), self._cgroups_root]
+            command += [
+                str(self._directory),
+                str(self._idle_s),
+                self._cgroups_root,
+                build_version(),
+            ]
             keeper = spawn_session(command[0], command, {}, files=(devnull, ready_out, log_file))
         finally:
             for file in (log_file, devnull, ready_out):

@@ -3,7 +3,7 @@
 import asyncio
 import os
 import signal
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Final
 
 from trimast.agent.launcher import messages as msg
@@ -46,6 +46,10 @@ class StepRunner:
     def __init__(self, send: Callable[[msg.Order], None]) -> None:
         self._send = send
         self._exits: dict[LaunchId, asyncio.Future[msg.TaskReport | None]] = {}
+
+    @property
+    def running(self) -> Iterable[LaunchId]:
+        return self._exits.keys()
 
     def has(self, launch: LaunchId) -> bool:
         return launch in self._exits

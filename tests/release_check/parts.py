@@ -50,6 +50,7 @@ def split(suite: Part, *, keywords: Sequence[str], shards: int) -> list[Part]:
 def list_parts() -> list[Part]:
     """Return the parts. Together, they should take at most four hours on two cores."""
     began_with_1_0 = {"FROM": RELEASES["1.2.0"], "BEGAN_WITH": FIRST_RELEASE_COMMIT}
+    began_with_1_2 = {"FROM": RELEASES["2.0.0"], "BEGAN_WITH": RELEASES["1.2.0"]}
     long_tests = Part("long", "test-long", {"ONLY": f"not {ENUMERATIONS}"})
     machines = Part("machines", "test-machines", {"EXACT": "1", "FAULTS": "20"})
     return [
@@ -61,6 +62,7 @@ def list_parts() -> list[Part]:
             for release, commit in RELEASES.items()
         ),
         Part("upgrade-1.0-1.2", "test-upgrade", began_with_1_0),
+        Part("upgrade-1.2-2.0", "test-upgrade", began_with_1_2),
         Part("parsers", "fuzz", {"FUZZ_SECONDS": "5"}),
         Part("fuzz-api", "fuzz-api"),
         Part("mesos", "test-mesos"),

@@ -8,8 +8,8 @@ masters differ, if new rules apply before all masters know them, or if a log has
 If both builds have the same command version, the copy of this one gets the next, so that the
 masters always adopt new rules.
 
-`python -m tests.upgrade COMMIT FIRST_COMMIT` upgrades a cluster that began with a release before
-1.2, as in docs/deploying.md, "Upgrade to 2.0".
+`python -m tests.upgrade COMMIT FIRST_COMMIT` upgrades a cluster that began with an even earlier
+release. If that is release 1.2, the cluster still has its launchers.
 """
 
 import itertools
@@ -30,6 +30,7 @@ from urllib.request import urlopen
 from tests.harness.cluster.adopted_rules import READ_TRIES, read_rules_version
 from tests.harness.cluster.long_task import TASK_SCRIPT, read_ledger
 from tests.harness.conditions import eventually
+from tests.harness.releases import RELEASES
 from tests.incident.documents import section
 from tests.upgrade.builds import (
     ROOT,
@@ -41,6 +42,7 @@ from tests.upgrade.builds import (
     this_build,
 )
 from tests.upgrade.logs import ClusterLogs
+from trimast.agent.launcher.namespaces import FIXED_SANDBOX
 from trimast.local.cluster_file import ClusterFile, Master
 from trimast.local.lifecycle import bring_down, cluster_in, free_ports
 from trimast.local.processes import ProcessIdentity, is_alive, launchers_under, stop
@@ -95,7 +97,7 @@ class Update:
     def submits_endless_work(self) -> None:
         """A service and a schedule."""
         script = f"TASK_NAME=$TRIMAST_TASK_NUMBER TASK_LEDGER={self.service_ledger}; {TASK_SCRIPT}"
-        service = ("--name", "web", "--service", "--count", "3")
+        service = ("--name", "web", "--service", "--count", "3", "--max-per-agent", "1")
         self.runs("submit", *service, "--", "sh", "-c", script)
         schedule = ("--name", "tick", "--cron", "* * * * *")
         self.runs("submit", *schedule, "--", "sh", "-c", f"echo tick >> {self.directory}/ticks")
@@ -201,6 +203,28 @@ class Update:
             output = self.runs("job", "logs", name).split()
             assert output == [f"out-{number}" for number in range(COUNT)], (name, output)
 
+    def has_launchers_of(self, build: Build) -> bool:
+        commands = [
+            Path(f"/proc/{launcher.pid}/cmdline").read_bytes()
+            for launcher in launchers_under(self.directory)
+        ]
+        return len(commands) == len(AGENTS) and all(
+            bytes(build.directory) in command for command in commands
+        )
+
+    def checks_checkpoint(self) -> None:
+        """Check that a job with a checkpoint starts, moves and resumes."""
+        script = (
+            'cd "$TRIMAST_CHECKPOINT"; if test -e saved; then cat saved; exit; fi; '
+            f"pwd > saved; touch {self.directory}/saved; sleep 600"
+        )
+        self.runs("submit", "--name", "train", "--checkpoint", "state", "--", "sh", "-c", script)
+        assert eventually((self.directory / "saved").exists), self.runs("job", "show", "train")
+        self.runs("job", "move", "train")
+        self.runs("job", "wait", "train")
+        assert self.runs("job", "logs", "train").split()[-1] == f"{FIXED_SANDBOX}/state"
+        say("a job has resumed from its checkpoint")
+
     def checks_forwarding(self, follower_id: str) -> None:
         """Check that this follower returns the leader's response, and not a redirect."""
         [follower] = (master for master in self.cluster.masters if master.id == follower_id)
@@ -269,13 +293,15 @@ def update_while_it_works(update: Update, old: Build, new: Build) -> None:
             batch = update.begins_batch()
             update.replaces(agent, new)
             update.runs("job", "wait", batch)
-            update.works(f"{agent} is new, and its launcher old")
+            update.works(f"{agent} is new")
+        assert update.has_launchers_of(new)
         for order in ("pause", "resume"):
             update.runs("task", order, "web.0.0")
         assert update.runs("task", "exec", "web.0.0", "--", "echo", "inside") == "inside\n"
     assert update.serving() == service, "the service was restarted"
     update.client = new
     update.works("all processes are new")
+    update.checks_checkpoint()
     update.checks_jobs()
     update.checks_schedule()
     restart(update, new)
@@ -294,6 +320,26 @@ def restart(update: Update, new: Build) -> None:
     update.works("all data was started again")
     assert jobs.keys() <= update.jobs().keys()
     assert eventually(lambda: len(update.serving()) == 3)
+    update.checks_jobs()
+
+
+def update_with_older_launchers(update: Update, first: Build, old: Build, new: Build) -> None:
+    """Upgrade twice, while a service keeps the launchers of `first` alive under `old`."""
+    update.submits_endless_work()
+    service = update.serving()
+    update.outlives_first_rules()
+    for build, launchers in ((old, first), (new, new)):
+        rules = update.rules_version()
+        update.upgraded.clear()
+        for member_id in (*MASTERS, *AGENTS):
+            update.replaces(member_id, build)
+        update.client = build
+        assert eventually(lambda: update.rules_version() > rules)  # noqa: B023
+        update.works("all masters and agents are replaced")
+        assert update.has_launchers_of(launchers)
+    update.checks_checkpoint()
+    assert update.serving() == service, "the service was restarted"
+    assert update.runs("task", "exec", "web.0.0", "--", "echo", "inside") == "inside\n"
     update.checks_jobs()
 
 
@@ -383,8 +429,15 @@ def main(commit: str, first_commit: str = "") -> None:
         say("both builds are installed")
         if first_commit:
             first = earlier_build(first_commit, Path(scratch, "first"))
+            has_old_launchers = RELEASES["1.2.0"].startswith(first_commit)
+            if has_old_launchers:
+                for build in (first, old, new):
+                    make_snapshots_frequent(build)
             with cluster_of(first, Path(scratch, "aged")) as update:
-                update_old_cluster(update, old, new)
+                if has_old_launchers:
+                    update_with_older_launchers(update, first, old, new)
+                else:
+                    update_old_cluster(update, old, new)
             return
         make_snapshots_frequent(old)
         make_snapshots_frequent(new)

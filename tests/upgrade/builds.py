@@ -21,6 +21,8 @@ PATIENT: Final = {"election_timeout_min_ms": 2000, "election_timeout_max_ms": 24
 """Defaults of the master that are changed in both copies. A transfer of leadership fails after one
 election timeout, and a busy machine can exceed the usual one."""
 
+OLD_PYTHON: Final = "/usr/bin/python3"
+"""The Python of Debian 12, with which the earlier releases have run."""
 TIMEOUT_S: Final = 300
 _VERSIONS: Final = Path("master", "registry", "versions.py")
 _VERSION: Final = re.compile(r"(?m)^(COMMAND_VERSION: Final = )(\d+)$")
@@ -63,7 +65,7 @@ def earlier_build(commit: str, directory: Path) -> Build:
     output_of("tar", "-x", "-C", directory, "-f", archive)
     if not (directory / _VERSIONS).exists():
         raise CommandFailed(f"{commit} is older than format 1 and cannot be upgraded")
-    output_of(sys.executable, "-m", "venv", directory / ".venv")
+    output_of(OLD_PYTHON, "-m", "venv", directory / ".venv")
     python = directory / ".venv" / "bin" / "python"
     output_of(python, "-m", "pip", "install", "-q", "--no-compile", "-e", directory)
     return _adjust_for_test(Build(directory, python))

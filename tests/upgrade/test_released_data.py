@@ -32,7 +32,7 @@ from trimast.model.task_lifecycle import TaskState
 
 RECORDED: Final = Path(__file__).parent / "recorded"
 WEB_TASK: Final = TaskKey(JOBS, TaskId("web.0.0"))
-LAST_INDEX: Final = {"1.2.0": 13}
+LAST_INDEX: Final = {"1.2.0": 13, "2.0.0": 15}
 TOO_OLD: Final = ("1.0.0", "1.1.0")
 """The logs of these releases are refused, but a cluster of release 1.2 may hold their records."""
 
@@ -88,8 +88,14 @@ def test_a_task_in_a_journal_keeps_its_options(cluster: Path) -> None:
     assert metadata.kill_signal == SIGINT
     assert metadata.is_service
     assert metadata.merges_stderr
-    assert metadata.watch is not None
-    assert metadata.watch.secret_variables == ("PASSWORD",)
+
+
+@pytest.mark.parametrize("version", ["1.2.0"])
+def test_a_task_in_a_journal_keeps_its_checks(cluster: Path) -> None:
+    state, _ = recover(read_journal(cluster / "a1/meta/journal"), RULES, INFO)
+    watch = state.tasks[WEB_TASK].metadata.watch
+    assert watch is not None
+    assert watch.secret_variables == ("PASSWORD",)
 
 
 @pytest.mark.parametrize("version", TOO_OLD)

@@ -97,6 +97,7 @@ _CHECKED: Final[Converters] = {
     "stall": Converter(str, _displayable),
     "health_error": Converter(str, _displayable),
     "machine_name": Converter(str, _displayable),
+    "old_launcher_reason": Converter(str, _displayable),
     "no_limits_reason": Converter(str, _displayable),
     float: Converter(float, _read_figure),
     tuple[BrokenGpu, ...]: Converter(_write_broken_gpus, _read_broken_gpus),

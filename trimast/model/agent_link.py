@@ -468,12 +468,14 @@ class MachineReport(Value):
         no_limits_reason: Why the agent enforces no limits on its tasks, or "".
         starved_jobs: The jobs that were most recently starved there, including finished ones.
         disk: Who uses its disk, or None if that is not known.
+        old_launcher_reason: Why the agent has not yet replaced a launcher of another build, or "".
     """
 
     usage: MachineUsage | None = None
     no_limits_reason: str = ""
     starved_jobs: tuple[StarvedJob, ...] = ()
     disk: DiskUse | None = None
+    old_launcher_reason: str = ""
 
 
 NO_MACHINE_REPORT: Final = MachineReport()

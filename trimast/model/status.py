@@ -237,6 +237,7 @@ class AgentSummary(Struct, frozen=True):
         without_disk_quotas: The number of agents whose disk users share without kernel quotas.
         failed_starts: Up to 20 agents that have lately failed to start an instance which another
             agent could start, each with the job and the error.
+        old_launchers: Up to 20 agents whose launcher is of another build, each with the reason.
         without_burst_detection: Always 0. It remains for the clients of release 1.2.
         omitted: The number of entries that each shortened attribute lacks, by its name.
     """
@@ -255,6 +256,7 @@ class AgentSummary(Struct, frozen=True):
     over_disk_share: dict[str, list[UserDiskUse]] = field(default_factory=dict)
     without_disk_quotas: int = 0
     failed_starts: dict[str, str] = field(default_factory=dict)
+    old_launchers: dict[str, str] = field(default_factory=dict)
     without_burst_detection: int = 0
     omitted: dict[str, int] = field(default_factory=dict)
 

@@ -242,6 +242,7 @@ class StatusRoutes:
         distrusted: dict[str, str] = {}
         over_disk_share: dict[str, list[UserDiskUse]] = {}
         failed_starts: dict[str, str] = {}
+        old_launchers: dict[str, str] = {}
         without_limits = 0
         without_disk_quotas = 0
         addresses = AgentAddresses()
@@ -257,8 +258,11 @@ class StatusRoutes:
             is_serving = state in (AgentPhase.ACTIVE, AgentPhase.DRAINING)
             addresses.add(agent, is_connected=is_serving)
             states[state] += 1
-            if machine_report_of(leader_state, agent.agent_id).no_limits_reason:
+            machine = machine_report_of(leader_state, agent.agent_id)
+            if machine.no_limits_reason:
                 without_limits += 1
+            if machine.old_launcher_reason:
+                old_launchers[agent.agent_id] = machine.old_launcher_reason
             disk = disk_use_of(leader_state, agent.agent_id)
             if disk.needs_quotas:
                 without_disk_quotas += 1
@@ -294,6 +298,7 @@ class StatusRoutes:
             copies=copies,
             over_disk_share=over_disk_share,
             failed_starts=failed_starts,
+            old_launchers=old_launchers,
         )
         missing = missing[:AGENTS_NAMED_MAX]
         return AgentSummary(
@@ -311,6 +316,7 @@ class StatusRoutes:
             over_disk_share=dict(islice(over_disk_share.items(), AGENTS_NAMED_MAX)),
             without_disk_quotas=without_disk_quotas,
             failed_starts=dict(islice(failed_starts.items(), AGENTS_NAMED_MAX)),
+            old_launchers=dict(islice(old_launchers.items(), AGENTS_NAMED_MAX)),
             omitted=omitted,
         )
 

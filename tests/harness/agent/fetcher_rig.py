@@ -117,6 +117,7 @@ class Rig:
 
     async def _read(self, sha256: str, _tried: set[str]) -> AsyncIterator[bytes]:
         """Yield the content as a master would."""
+        await asyncio.sleep(0.001)  # A request lasts longer than a timer without a delay.
         if sha256 not in self.content:
             raise ContentMissing("no master has it")
         yield self.content[sha256]

@@ -559,6 +559,12 @@ def _agent_problems(summary: ClusterSummary, *, is_local: bool) -> Iterator[Prob
             f"repair that on its machine; until then: trimast agent drain {agent_id}",
         )
     yield from mention_more(agents.failed_starts, "agents cannot start some work")
+    for agent_id, reason in list(agents.old_launchers.items())[:NAMED_MAX]:
+        yield Problem(
+            f"agent {agent_id} still has the launcher of another version: {reason}",
+            f"the agent replaces it as soon as that is over; or: trimast agent drain {agent_id}",
+        )
+    yield from mention_more(agents.old_launchers, "agents have the launcher of another version")
     for copied in agents.copies[:NAMED_MAX]:
         yield Problem(
             f"agent {copied.id} at {copied.address} has a copy at {copied.copy_address}, which was "

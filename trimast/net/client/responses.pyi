@@ -88,6 +88,7 @@ class AgentSummary(TypedDict):
     over_disk_share: dict[str, list[UserDiskUse]]
     without_disk_quotas: int
     failed_starts: NotRequired[dict[str, str]]
+    old_launchers: NotRequired[dict[str, str]]
     without_burst_detection: int
     omitted: dict[str, int]
 
