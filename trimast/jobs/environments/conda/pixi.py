@@ -53,6 +53,7 @@ class PixiLock:
             omitted += activation.get("scripts", ())
             for name, value in activation.get("env", {}).items():
                 if "$" in value:
+                    variables.pop(name, None)
                     omitted.append(name)
                 else:
                     variables[name] = value
@@ -108,9 +109,16 @@ class PixiLock:
 
 def _read_lock(path: Path) -> tuple[list[rattler.RepoDataRecord], list[rattler.PypiLockedPackage]]:
     try:
-        environment = rattler.LockFile.from_path(path).default_environment()
+        lock = rattler.LockFile.from_path(path)
     except ParseCondaLockError as error:
         raise CannotDescribe(redact(f"cannot read {path}: {error}; run: pixi lock")) from None
+    environment = lock.default_environment()
+    names = sorted(name for name, locked in lock.environments() if locked.platforms())
+    if names and "default" not in names:
+        raise CannotDescribe(
+            f"jobs get the default environment, but {path} has only {', '.join(names)}; list the"
+            " same features as `default` under [environments], and run: pixi lock"
+        )
     if environment is None:
         raise CannotDescribe(f"{path} has no default environment; run: pixi lock")
     for platform in environment.platforms():
@@ -126,11 +134,15 @@ def _list_tables(manifest: Mapping[str, Any]) -> list[Mapping[str, Any]]:
     if isinstance(default, list):
         default = {"features": default}
     features = [] if default.get("no-default-feature") else [manifest]
-    features += [manifest.get("feature", {}).get(name, {}) for name in default.get("features", ())]
+    # In pixi, the first feature wins, and within a feature the last target.
+    names = reversed(default.get("features", ()))
+    features += [manifest.get("feature", {}).get(name, {}) for name in names]
     tables = []
     for feature in features:
-        targets = feature.get("target", {})
-        tables += [feature, *(targets.get(name, {}) for name in ("unix", "linux", PLATFORM))]
+        tables.append(feature)
+        for name, target in feature.get("target", {}).items():
+            if name in ("unix", "linux", PLATFORM):
+                tables.append(target)
     return tables
 
 
