@@ -8,6 +8,7 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Final, Literal, NamedTuple, Self
 
+from trimast.jobs.environments.conda.settings import list_settings_files, list_settings_variables
 from trimast.jobs.environments.declarations import (
     PYPROJECT,
     DependencySelection,
@@ -33,6 +34,7 @@ Aspect = Literal[
     "installed packages",
     "installed files",
     "index settings",
+    "conda settings",
 ]
 """The property of a path on which a resolution depends."""
 
@@ -113,6 +115,8 @@ def take_fingerprint(aspect: Aspect, path: Path) -> Fingerprint:
             state = _describe_installed_files(path)
         case "index settings":
             state = _read_index_settings(path)
+        case "conda settings":
+            state = [list_settings_files(), list_settings_variables()]
     return Fingerprint(aspect, str(path), sha256(ascii(state).encode()).hexdigest())
 
 

@@ -34,7 +34,9 @@ Records = dict[str, dict[str, Any]]
 def records(project: Path, monkeypatch: pytest.MonkeyPatch) -> Records:
     """Make `conda-forge` a local channel, in which `py-beta` provides the `beta` of PyPI."""
     channels = project.parent / "channels"
-    settings = f"channel_alias: {channels.as_uri()}\ndefault_channels: [blocked]\n"
+    settings = f"channel_alias: {channels.as_uri()}\n"
+    blocked = ((channels / "blocked").as_uri(),)
+    monkeypatch.setattr("trimast.jobs.environments.conda.channels.ANACONDA_CHANNELS", blocked)
     write_files(channels, {"condarc": settings})
     monkeypatch.setenv("CONDARC", str(channels / "condarc"))
     forge = channels / "conda-forge"
@@ -55,6 +57,15 @@ def declare(*dependencies: object, channels: tuple[str, ...] = ()) -> str:
     document = {"name": "lab", "channels": channels, "dependencies": dependencies, "prefix": "/x"}
     Path("conda.yaml").write_text(json.dumps(document))
     return "conda.yaml"
+
+
+def format_lock(records: Records, environment: str, *empty_environments: str) -> str:
+    """Return a pixi.lock in which one environment has r-base."""
+    location = {"conda": records["r-base"]["url"]}
+    environments = {name: {"channels": [], "packages": {}} for name in empty_environments}
+    environments[environment] = {"channels": [], "packages": {PLATFORM: [location]}}
+    packages = [location | records["r-base"]]
+    return json.dumps({"version": 6, "environments": environments, "packages": packages})
 
 
 def test_pip_adds_only_what_conda_lacks(project: Path) -> None:
@@ -119,17 +130,40 @@ def test_an_agent_of_release_1_2_fails_and_names_the_reason(tmp_path: Path) -> N
 def test_a_pixi_lock_is_obeyed_unless_it_is_stale(
     project: Path, records: Records, manifest: str, problem: str | None
 ) -> None:
-    location = {"conda": records["r-base"]["url"]}
-    lock = {
-        "version": 6,
-        "environments": {"default": {"channels": [], "packages": {PLATFORM: [location]}}},
-        "packages": [location | records["r-base"]],
-    }
-    write_files(project, {"pixi.lock": json.dumps(lock), "pixi.toml": manifest})
+    write_files(project, {"pixi.lock": format_lock(records, "default"), "pixi.toml": manifest})
     if problem is None:
         assert list_packages("pixi.lock") == ["r-base==4.5"]
         return
     with pytest.raises(BadDescription, match=f"{problem}.*run: pixi lock"):
+        list_packages("pixi.lock")
+
+
+def test_the_first_feature_and_its_last_target_set_a_variable_of_pixi(
+    project: Path, records: Records
+) -> None:
+    manifest = """
+        dependencies = {r-base = "*"}
+        environments = {default = ["first", "second"]}
+        activation.env = {A = "default", B = "default", C = "default"}
+        [feature.first]
+        activation.env = {A = "first", D = "first"}
+        target.linux.activation.env = {D = "linux"}
+        target.unix.activation.env = {D = "unix"}
+        [feature.second]
+        activation.env = {A = "second", B = "second"}
+    """
+    write_files(project, {"pixi.lock": format_lock(records, "default"), "pixi.toml": manifest})
+    files = unpack(read_tar(obtain_archive(Request(("pixi.lock",)))))
+    variables = json.loads(files["conda/packages.json"])["variables"]
+    assert variables == {"A": "first", "B": "second", "C": "default", "D": "unix"}
+
+
+@pytest.mark.parametrize("empty", [(), ("default",)])
+def test_a_pixi_lock_with_only_a_named_environment_is_refused_with_the_remedy(
+    project: Path, records: Records, empty: tuple[str, ...]
+) -> None:
+    write_files(project, {"pixi.lock": format_lock(records, "gpu", *empty), "pixi.toml": ""})
+    with pytest.raises(BadDescription, match="has only gpu; list the same features as `default`"):
         list_packages("pixi.lock")
 
 

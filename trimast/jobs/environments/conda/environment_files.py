@@ -1,34 +1,29 @@
 """Reads an environment.yml, and lets rattler choose the versions of its conda packages."""
 
 import os
+import re
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 import rattler
-import yaml
 from rattler.exceptions import GatewayError, InvalidMatchSpecError, SolverError
 
+from trimast.jobs.environments.conda import channels
 from trimast.jobs.environments.conda.packages import (
     PLATFORM,
     CondaPackages,
-    check_public,
     from_rattler,
     run_coroutine,
 )
+from trimast.jobs.environments.conda.settings import list_settings_files
 from trimast.jobs.environments.contents import Contents
 from trimast.jobs.environments.credentials import redact
-from trimast.jobs.environments.declarations import CannotDescribe, Unsatisfiable, read_text
+from trimast.jobs.environments.declarations import CannotDescribe, Unsatisfiable
 from trimast.jobs.environments.interpreters import is_isolated
 
-_DEFAULTS: Final = "defaults"
 _NO_DEFAULTS: Final = "nodefaults"
-_DEFAULT_CHANNELS: Final = (
-    "https://repo.anaconda.com/pkgs/main",
-    "https://repo.anaconda.com/pkgs/r",
-)
-_CHANNEL_ALIAS: Final = "https://conda.anaconda.org"
 _ASSUMED_SYSTEM: Final = {"__unix": "0", "__linux": "4.18", "__glibc": "2.28"}
 """The virtual packages of agents if this machine does not run Linux. pixi assumes the same."""
 _CHARS_SHOWN: Final = 3_000
@@ -42,13 +37,14 @@ class EnvironmentFile:
     """
 
     def __init__(self, path: Path, contents: Contents) -> None:
-        settings = Path(os.path.expanduser(os.environ.get("CONDARC") or "~/.condarc"))
-        contents.depend_on("text", path, settings)
+        contents.depend_on("conda settings", path)
+        contents.depend_on("text", path, *list_settings_files())
         self._path = path
         self._contents = contents
-        self._declared = _read_yaml(path)
-        self._settings = _read_yaml(settings)
-        self._specs: list[rattler.MatchSpec] = []
+        self._declared = channels.read_yaml(path)
+        self._settings = channels.read_channel_settings()
+        self._specs: list[tuple[rattler.MatchSpec, str]] = []
+        """Each dependency, and the channel that it names or ""."""
         self.pip_lines: list[str] = []
         dependencies = self._declared.get("dependencies")
         if not isinstance(dependencies, list):
@@ -84,9 +80,15 @@ class EnvironmentFile:
 
     def _add_spec(self, text: str) -> None:
         try:
-            self._specs.append(rattler.MatchSpec(text))
+            spec = rattler.MatchSpec(os.path.expandvars(text))
         except InvalidMatchSpecError as error:
             raise CannotDescribe(redact(f"{self._path}: {text!r} is invalid: {error}")) from None
+        channel = ""
+        if spec.channel is not None:
+            # rattler takes every name for a channel of anaconda.org.
+            is_url = "://" in os.path.expandvars(text)
+            channel = spec.channel.base_url if is_url else spec.channel.name or ""
+        self._specs.append((spec, channel))
 
     def _list_installed(self, prefix: Path) -> list[rattler.RepoDataRecord]:
         if not is_isolated(prefix):
@@ -98,24 +100,31 @@ class EnvironmentFile:
     async def _solve(self, installed: list[rattler.RepoDataRecord]) -> list[rattler.RepoDataRecord]:
         # This client has no logins, so it sees what agents will see.
         gateway = rattler.Gateway(client=rattler.Client([rattler.networking.RetryMiddleware()]))
+        specs = [await self._pin_channel(spec, channel, gateway) for spec, channel in self._specs]
+        urls = await self._list_channels(gateway)
+        urls += [spec.channel.base_url.rstrip("/") for spec in specs if spec.channel]
+        # Otherwise, a channel loses its priority for a package if no version there matches.
+        specs += [rattler.MatchSpec(spec.name.normalized) for spec in specs]
         solve = partial(
             rattler.solve,
-            await self._list_channels(gateway),
+            list(dict.fromkeys(urls)),
             gateway=gateway,
             locked_packages=installed,
-            platforms=[rattler.Subdir(PLATFORM), rattler.Subdir("noarch")],
+            platforms=_list_subdirs(),
             virtual_packages=_list_virtual_packages(),
+            channel_priority=rattler.ChannelPriority.Strict,
             add_pip_as_python_dependency=True,
         )
+        with suppress(SolverError):
+            return await solve(specs)
         # Like conda, prefer the first channel that has a package, but do not insist on it.
-        with suppress(SolverError):
-            return await solve(self._specs)
-        solve = partial(solve, channel_priority=rattler.ChannelPriority.Disabled)
-        with suppress(SolverError):
-            return await solve(self._specs)
+        if self._settings.channel_priority != "strict":
+            solve = partial(solve, channel_priority=rattler.ChannelPriority.Flexible)
+            with suppress(SolverError):
+                return await solve(specs)
         # The builds in an export are those of its author's platform and channels.
-        records = await solve([_remove_build(spec) for spec in self._specs])
-        replaced = [spec for spec in self._specs if not any(map(spec.matches, records))]
+        records = await solve([_replace_field(spec, "build", "*") for spec in specs])
+        replaced = [spec for spec in specs if not any(map(spec.matches, records))]
         self._contents.warnings.append(
             f"{self._path.name} names builds that cannot be installed on {PLATFORM}, such as"
             f" {replaced[0]}; the job gets other builds of the same versions"
@@ -126,52 +135,46 @@ class EnvironmentFile:
         """Return the URLs of the channels, in the order of their priority."""
         names = list(map(str, self._declared.get("channels") or ()))
         if _NO_DEFAULTS not in names:
-            names += self._settings.get("channels") or ["conda-forge"]
-        urls = []
-        for name in dict.fromkeys(names):
-            if name == _DEFAULTS:
-                urls += await self._list_default_channels(gateway)
-            elif name != _NO_DEFAULTS:
-                urls.append(self._locate(name))
-        urls += [self._locate(spec.channel.base_url) for spec in self._specs if spec.channel]
-        return list(dict.fromkeys(urls))
-
-    async def _list_default_channels(self, gateway: rattler.Gateway) -> list[str]:
-        """Return Anaconda's channels, or conda-forge where they are blocked, as is common."""
-        urls = list(map(self._locate, self._settings.get("default_channels") or _DEFAULT_CHANNELS))
+            names += self._settings.channels or ["conda-forge"]
+        urls = [url for name in names if name != _NO_DEFAULTS for url in self._locate(name)]
+        # Many networks block Anaconda's own channels. No other channel is ever replaced.
+        of_anaconda = [url for url in urls if url in channels.ANACONDA_CHANNELS]
         try:
-            await gateway.query(urls, [rattler.Subdir("noarch")], ["pip"], recursive=False)
+            await gateway.query(of_anaconda, [rattler.Subdir("noarch")], ["pip"], recursive=False)
         except GatewayError:
             self._contents.warnings.append(
                 "the channel `defaults` is unreachable, so its packages come from conda-forge"
             )
-            return [self._locate("conda-forge")]
+            # It comes last, so that it hides no package of a later channel.
+            return [url for url in urls if url not in of_anaconda] + self._locate("conda-forge")
         return urls
 
-    def _locate(self, channel: str) -> str:
-        url = os.path.expandvars(channel)
-        if url.startswith(("/", ".")):
-            url = (self._path.parent / url).resolve().as_uri()
-        elif "://" not in url:
-            alias = self._settings.get("channel_alias") or _CHANNEL_ALIAS
-            url = f"{alias.rstrip('/')}/{url}"
-        check_public(url)
-        return url.rstrip("/")
+    async def _pin_channel(
+        self, spec: rattler.MatchSpec, channel: str, gateway: rattler.Gateway
+    ) -> rattler.MatchSpec:
+        """Return a spec like `lab::tool` with the URL of its channel."""
+        if not channel:
+            return spec
+        # A spec has one channel: of a multichannel, the first member that has the package.
+        *earlier, last = self._locate(channel)
+        for url in earlier:
+            pinned = _replace_field(spec, "channel", url)
+            if any(await gateway.query([url], _list_subdirs(), [pinned], recursive=False)):
+                return pinned
+        return _replace_field(spec, "channel", last)
+
+    def _locate(self, channel: str) -> list[str]:
+        return self._settings.locate(channel, self._path.parent)
 
 
-def _read_yaml(path: Path) -> dict[str, Any]:
-    try:
-        # This loader leaves all values as strings, so 3.10 does not become 3.1.
-        document = yaml.load(read_text(path), yaml.BaseLoader)
-    except yaml.YAMLError as error:
-        raise CannotDescribe(redact(f"{path} has invalid YAML: {error}")) from None
-    return document if isinstance(document, dict) else {}
+def _list_subdirs() -> list[rattler.Subdir]:
+    return [rattler.Subdir(PLATFORM), rattler.Subdir("noarch")]
 
 
-def _remove_build(spec: rattler.MatchSpec) -> rattler.MatchSpec:
-    if spec.build is None:
-        return spec
-    return rattler.MatchSpec(f"{spec.name.normalized} {spec.version or '*'}")
+def _replace_field(spec: rattler.MatchSpec, name: str, value: str) -> rattler.MatchSpec:
+    """Return a spec with another value for a field, if it has that field."""
+    field = rf'(?<=[\[,]){name}="[^"]*"'
+    return rattler.MatchSpec(re.sub(field, f'{name}="{value}"', spec.to_canonical_string()))
 
 
 def _list_virtual_packages() -> list[rattler.GenericVirtualPackage]:
