@@ -23,7 +23,10 @@ contents:
     type: symlink
     file_info: {mode: 0777, mtime: 2026-01-01T00:00:00Z}
   - {src: /etc/ssl/certs/ca-certificates.crt, dst: /opt/trimast/ssl/cert.pem, type: symlink, packager: deb}
-  - {src: /etc/pki/tls/certs/ca-bundle.crt, dst: /opt/trimast/ssl/cert.pem, type: symlink, packager: rpm}
+  - src: /etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem
+    dst: /opt/trimast/ssl/cert.pem
+    type: symlink
+    packager: rpm
   - {src: docs, dst: /usr/share/doc/trimast/docs, type: tree}
   - {src: deploy, dst: /usr/share/doc/trimast/deploy, type: tree}
   - {src: LICENSE, dst: /usr/share/doc/trimast/LICENSE}
