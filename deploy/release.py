@@ -1,6 +1,6 @@
 """Builds the files of a release in dist/: `python -m deploy.release [ARTIFACT ...]`.
 
-The image and the packages contain the dependencies in `deploy/requirements.lock`. The packages also
+The image and the packages contain the dependencies in `deploy/requirements.lock`. Both also
 contain a Python from conda-forge, so they need none from their distribution. Nothing is published.
 """
 
@@ -25,22 +25,31 @@ PREFIX: Final = Path("/opt/trimast")
 PYTHON: Final = (ROOT / ".python-version").read_text().strip()
 GLIBC_MINOR: Final = 28
 """The packages run with glibc 2.28 or later, as `nfpm.yaml` declares."""
-BASE_IMAGE: Final = "localhost/trimast-base"
+BASE_IMAGE: Final = f"localhost/trimast-base:{PYTHON}"
 IMAGE: Final = f"trimast:{VERSION}"
 ARCHITECTURE: Final = {"x86_64": "amd64", "aarch64": "arm64"}.get(platform.machine())
-PROGRAMS: Final = {"wheel": (), "packages": ("micromamba",), "image": ("podman", "mmdebstrap")}
+PROGRAMS: Final = {
+    "wheel": (),
+    "packages": ("micromamba",),
+    "image": ("micromamba", "podman", "mmdebstrap"),
+}
 """The artifacts, and the programs that each one needs beside the extra `dist`."""
 
+_BASE_PYTHON: Final = Path("/opt/python")
 _PIP: Final = (sys.executable, "-m", "pip", "-q", "--disable-pip-version-check")
 _PACKAGING_TOOLS: Final = ("pip", "setuptools", "wheel")
 _UNUSED: Final = (
-    *("compiler_compat", "conda-meta", "etc", "include", "man", "share", "*-conda*-linux-gnu"),
+    *("compiler_compat", "conda-meta", "etc", "include", "man", "*-conda*-linux-gnu"),
     *("lib/*.a", "lib/libpython*", "lib/lib[tT]cl*", "lib/libtk*", "lib/*tcl*", "lib/tk*"),
     *("lib/terminfo", "lib/pkgconfig", "lib/sqlite3*", "lib/tdbc*", "lib/thread*"),
-    "lib/python*/site-packages/distutils-precedence.pth",
-    *("lib/python*/config-*", "lib/python*/ensurepip", "lib/python*/idlelib", "ssl/c*ert.pem"),
+    *("lib/python*/config-*", "lib/python*/idlelib", "ssl/c*ert.pem"),
 )
-"""Parts of the bundled Python for compilers and desktops, and its CAs and time zones."""
+"""Parts of the bundled Python for compilers and desktops, and its CAs."""
+_UNUSED_IN_PACKAGES: Final = (
+    *_UNUSED,
+    *("share", "lib/python*/ensurepip", "lib/python*/site-packages/distutils-precedence.pth"),
+)
+"""The packages also need neither time zones nor pip."""
 
 
 def build_wheel(output: Path) -> Path:
@@ -80,11 +89,24 @@ def pack(kind: str, directory: Path, output: Path) -> None:
 
 
 def build_base_image() -> None:
-    """Build `BASE_IMAGE`, a minimal Debian 12, which needs no image registry."""
-    packages = "--include=python3,python3-venv,ca-certificates"
-    with tempfile.NamedTemporaryFile(suffix=".tar") as archive:
-        _run("mmdebstrap", "--quiet", "--variant=minbase", packages, "bookworm", archive.name)
-        _run("podman", "import", "--quiet", archive.name, BASE_IMAGE)
+    """Build `BASE_IMAGE`, a minimal Debian 12 with Python, which needs no image registry."""
+    with tempfile.TemporaryDirectory(prefix="trimast-base-") as name:
+        python = Path(name, _BASE_PYTHON.name)
+        _install_python(python, _BASE_PYTHON)
+        _copy_licenses(python)
+        _remove_matches(python, _UNUSED)
+        # Python then trusts the authorities that an operator adds to the image.
+        (python / "ssl/cert.pem").symlink_to("/etc/ssl/certs/ca-certificates.crt")
+        # The user of the image could not store bytecode, and would compile at every start.
+        _compile_library(python, _BASE_PYTHON)
+        archive = Path(name, "base.tar")
+        _run(
+            *("mmdebstrap", "--quiet", "--variant=minbase", "--include=ca-certificates,netbase"),
+            f"--customize-hook=copy-in {python} {_BASE_PYTHON.parent}",
+            f'--customize-hook=ln -s {_BASE_PYTHON}/bin/python3 "$1/usr/local/bin"',
+            *("bookworm", archive),
+        )
+        _run("podman", "import", "--quiet", archive, BASE_IMAGE)
 
 
 def build_image(name: str, dependencies: Path, source: Path = ROOT) -> None:
@@ -110,13 +132,18 @@ def write_checksums(output: Path) -> None:
     (output / "SHA256SUMS").write_text("".join(lines))
 
 
-def _install_environment(environment: Path, wheel: Path, dependencies: Path) -> None:
-    """Install Python and Trimast into a directory that works once it is moved to `PREFIX`."""
+def _install_python(directory: Path, prefix: Path) -> None:
+    """Install Python with pip into a directory that works once it is moved to `prefix`."""
     _run(
         *("micromamba", "create", "--quiet", "--yes", "--always-copy", "--no-pyc"),
-        *("--prefix", environment, "--relocate-prefix", PREFIX),
+        *("--prefix", directory, "--relocate-prefix", prefix),
         *("--override-channels", "--channel=conda-forge", f"python={PYTHON}", "pip"),
     )
+
+
+def _install_environment(environment: Path, wheel: Path, dependencies: Path) -> None:
+    """Install Python and Trimast into a directory that works once it is moved to `PREFIX`."""
+    _install_python(environment, PREFIX)
     python = environment / "bin" / f"python{PYTHON}"
     pip = (python, "-I", "-m", "pip", "-q", "--disable-pip-version-check")
     install = (*pip, "install", "--no-compile", "--no-index", "--find-links", dependencies)
@@ -125,17 +152,22 @@ def _install_environment(environment: Path, wheel: Path, dependencies: Path) -> 
     _run(*install, "--find-links", wheel.parent, f"trimast[results]=={VERSION}")
     _run(*pip, "uninstall", "--yes", *_PACKAGING_TOOLS)
     _copy_licenses(environment)
-    for path in [path for pattern in _UNUSED for path in environment.glob(pattern)]:
-        _remove(path)
+    _remove_matches(environment, _UNUSED_IN_PACKAGES)
     for path in (environment / "bin").iterdir():
         if path.name not in ("trimast", "python", "python3", python.name, "uv"):
             _remove(path)
     script = environment / "bin" / "trimast"
     script.write_text(script.read_text().replace(str(environment), str(PREFIX)))
+    _compile_library(environment, PREFIX)
+
+
+def _compile_library(environment: Path, prefix: Path) -> None:
+    """Compile the modules of a Python that is going to be moved to `prefix`."""
+    python = environment / "bin" / f"python{PYTHON}"
     # Package managers need not preserve modification times, and only root could compile again.
     compile_all = ("-m", "compileall", "-q", "-f", "-j0", "--invalidation-mode=unchecked-hash")
     library = environment / "lib" / python.name
-    _run(python, "-I", *compile_all, "-x", "/tests?/", "-s", environment, "-p", PREFIX, library)
+    _run(python, "-I", *compile_all, "-x", "/tests?/", "-s", environment, "-p", prefix, library)
 
 
 def _copy_licenses(environment: Path) -> None:
@@ -145,6 +177,11 @@ def _copy_licenses(environment: Path) -> None:
         licenses = Path(record["link"]["source"], "info", "licenses")
         if record["name"] not in _PACKAGING_TOOLS and licenses.is_dir():
             shutil.copytree(licenses, environment / "licenses" / path.stem)
+
+
+def _remove_matches(directory: Path, patterns: Sequence[str]) -> None:
+    for path in [path for pattern in patterns for path in directory.glob(pattern)]:
+        _remove(path)
 
 
 def _remove(path: Path) -> None:

@@ -25,7 +25,7 @@ def save_images(archive: Path) -> None:
 def _build(source: Path, tag: str) -> str:
     lock = source / release.LOCK.relative_to(release.ROOT)
     wheels = cache.cached(
-        f"wheels-{cache.digest(lock.read_text())}",
+        f"wheels-{release.PYTHON}-{cache.digest(lock.read_text())}",
         lambda directory: release.download_dependencies(directory, lock),
     )
     name = f"{REPOSITORY}:{tag}"

@@ -22,6 +22,7 @@ _DEBIAN_PACKAGES: Final = (
     "systemd,systemd-sysv,dbus,iproute2,procps,kmod,ca-certificates,tzdata,libstdc++6,rpm"
 )
 _PACKAGING: Final = (
+    ".python-version",
     "deploy/release.py",
     "deploy/requirements.lock",
     "deploy/packages",

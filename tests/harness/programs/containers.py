@@ -12,7 +12,7 @@ from typing import Final
 
 ROOT: Final = Path(__file__).parents[3]
 IMAGE: Final = "localhost/trimast-test-image"
-PROGRAMS: Final = ("podman", "runc", "mmdebstrap", "iptables", "catatonit", "nsenter")
+PROGRAMS: Final = ("podman", "runc", "mmdebstrap", "micromamba", "iptables", "catatonit", "nsenter")
 # Without privileges, a container cannot have higher limits than the tests themselves.
 CONFIGURATION: Final = """
 [containers]
