@@ -97,6 +97,12 @@ CLIENTS := .venv/airflow/installed .venv/libmesos/installed .venv/toil/installed
 .venv/%/installed: .venv/ready tests/conformance/%/install.py
 	-$(BIN)/python -m tests.conformance.$*.install
 
+# The lowest versions that pyproject.toml allows.
+.venv/lowest/ready: .venv/ready
+	$(BIN)/uv venv -q --clear --python $(BIN)/python $(@D)
+	$(BIN)/uv pip install -q --system-certs --cache-dir .venv/cache --python $(@D) --resolution lowest-direct -e '.[results]'
+	@touch $@
+
 .venv/moto/ready: | .venv/ready
 	$(PYTHON) -m venv .venv/moto
 	.venv/moto/bin/python -m pip install -q --disable-pip-version-check 'moto[s3]>=5.1,<6' flask flask-cors
@@ -184,7 +190,7 @@ test-all: test
 check: lint types tidy test
 
 # Types and tests run beside each other: many tests wait for processes, and leave a core to others.
-test-rest: lint test-tools .venv/pymesos/ready
+test-rest: lint test-tools .venv/pymesos/ready .venv/lowest/ready
 	@$(call install_tools,npm,npm)
 	@if command -v npm >/dev/null; then $(MAKE) --no-print-directory web-lint .venv/openid/ready; fi
 	@$(MAKE) --no-print-directory --jobs=2 types rest-tier
@@ -270,7 +276,7 @@ test-pythons: setup test-tools
 test-mesos: setup
 	$(BIN)/pytest -q -s --tier=long $(MESOS_TESTS)
 
-# One process after the other, as an operator does it. BEGAN_WITH is a commit before release 1.2.
+# One process after the other, as an operator does it. BEGAN_WITH is a release before FROM.
 test-upgrade: setup
 	$(BIN)/python -m tests.upgrade $(FROM) $(BEGAN_WITH)
 
