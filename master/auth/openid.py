@@ -5,19 +5,22 @@ Nothing is cached, because sign-ons are rare, and so a provider may replace its 
 """
 
 import asyncio
+import base64
+import hashlib
+import secrets
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
-from dataclasses import dataclass, field
 from typing import Any, Final
-from urllib.parse import urlencode, urlsplit
-from urllib.request import getproxies, proxy_bypass
+from urllib.parse import quote, urlencode, urlsplit
 
 import aiohttp
 import jwt
 import msgspec
 
+from trimast.master.auth.claims import Claims, Person, read_person
 from trimast.master.registry.access.sign_on_records import Provider
 from trimast.model.addresses import is_loopback
+from trimast.net.client.sessions import create_session
 
 TIMEOUT_S: Final = 8.0
 """The limit for all requests of one sign-on. Clients wait only a little longer."""
@@ -28,6 +31,14 @@ ALGORITHMS: Final = (
     *("ES256", "ES384", "ES512", "EdDSA"),
 )
 """Only asymmetric algorithms, since the keys of the provider are public."""
+USERINFO_RETRY_S: Final = 0.5
+
+_DEVICE_GRANT: Final = "urn:ietf:params:oauth:grant-type:device_code"
+_VERIFIER_MARK: Final = "~pkce~"
+"""Joins a device code and its verifier. The client keeps both, so that any leader can go on."""
+_REFUSAL_STATUSES: Final = frozenset({400, 401, 403, 428})
+"""Google uses 428 for a code that is not confirmed yet."""
+_CLIENT_ERRORS: Final = frozenset({"invalid_client", "unauthorized_client", "invalid_request"})
 
 
 class ProviderUnavailable(Exception):
@@ -44,20 +55,6 @@ class SignOnRefused(Exception):
     def __init__(self, message: str, code: str = "") -> None:
         super().__init__(message)
         self.code = code
-
-
-@dataclass(frozen=True, slots=True)
-class Person:
-    """The verified statements of the provider about a user.
-
-    Attributes:
-        name, refresh_token: "" if the provider has sent none.
-    """
-
-    subject: str
-    name: str
-    groups: tuple[str, ...]
-    refresh_token: str = field(repr=False)
 
 
 class DeviceCode(msgspec.Struct, frozen=True):
@@ -87,12 +84,13 @@ class _Metadata(msgspec.Struct):
     jwks_uri: str
     userinfo_endpoint: str = ""
     device_authorization_endpoint: str = ""
-    scopes_supported: tuple[str, ...] = ("profile", "offline_access")
+    scopes_supported: tuple[str, ...] = ("profile", "email", "offline_access")
+    token_endpoint_auth_methods_supported: tuple[str, ...] = ()
 
 
 class _Tokens(msgspec.Struct):
     access_token: str
-    id_token: str
+    id_token: str = ""
     refresh_token: str = ""
 
 
@@ -102,15 +100,21 @@ class _Error(msgspec.Struct):
 
 
 @asynccontextmanager
-async def connect(provider: Provider) -> AsyncIterator[ProviderClient]:
-    """Discover the provider's endpoints. Raises ProviderUnavailable, also from within the block."""
+async def connect(provider: Provider, secret: str) -> AsyncIterator[ProviderClient]:
+    """Discover the provider's endpoints. Raises ProviderUnavailable, also from within the block.
+
+    Args:
+        secret: The client secret, or "" for a public client.
+    """
+    # Only a provider on this machine may use http, and a proxy must not read those requests.
+    is_outside = not provider.issuer.startswith("http:")
     try:
-        async with asyncio.timeout(TIMEOUT_S), aiohttp.ClientSession() as session:
+        async with asyncio.timeout(TIMEOUT_S), create_session(outside=is_outside) as session:
             url = f"{provider.issuer.removesuffix('/')}/.well-known/openid-configuration"
             metadata = await _request(session, url, _Metadata)
             if metadata.issuer != provider.issuer:
                 raise ProviderUnavailable(f"it calls itself {metadata.issuer!r:.200}")
-            yield ProviderClient(provider, session, metadata)
+            yield ProviderClient(provider, secret, session, metadata)
     except (ProviderUnavailable, aiohttp.ClientError, OSError) as error:
         reason = str(error) or f"it has not responded within {TIMEOUT_S:g} s"
         raise ProviderUnavailable(
@@ -122,65 +126,147 @@ class ProviderClient:
     """The requests to a provider. All of them may raise SignOnRefused."""
 
     def __init__(
-        self, provider: Provider, session: aiohttp.ClientSession, metadata: _Metadata
+        self, provider: Provider, secret: str, session: aiohttp.ClientSession, metadata: _Metadata
     ) -> None:
         self._provider = provider
+        self._secret = secret
         self._session = session
         self._metadata = metadata
 
-    def _choose_scope(self, *more: str) -> str:
+    def _choose_scopes(self, *, with_groups: bool = True) -> tuple[str, ...]:
+        provider = self._provider
+        if provider.scopes:
+            return tuple(dict.fromkeys(["openid", *provider.scopes]))
+        wanted = ["profile", provider.name_claim]
+        if provider.domain:
+            wanted.append("email")
+        if with_groups:
+            wanted += ["groups", provider.groups_claim]
+        wanted.append("offline_access")
         # Some providers refuse a scope that they do not know.
-        wanted = dict.fromkeys(["profile", "groups", self._provider.groups_claim, *more])
         known = [scope for scope in wanted if scope in self._metadata.scopes_supported]
-        return " ".join(["openid", *known])
+        return tuple(dict.fromkeys(["openid", *known]))
+
+    async def probe(self) -> tuple[str, ...]:
+        """Try the client out, and return the value for `Provider.scopes` with which it works."""
+        self.build_authorization_url()
+        scopes = self._provider.scopes
+        try:
+            code = await self.begin_device_flow()
+        except SignOnRefused as error:
+            if error.code != "invalid_scope" or scopes:
+                raise
+            # Keycloak lists the scopes of its whole realm, and this client may lack some.
+            scopes = self._choose_scopes(with_groups=False)
+            code = await self.begin_device_flow(scopes)
+        try:
+            # Google checks the secret only here.
+            await self._post(self._metadata.token_endpoint, build_device_grant(code.device_code))
+        except SignOnRefused as error:
+            if error.code in _CLIENT_ERRORS:
+                raise
+        except ProviderUnavailable:
+            pass  # A provider may throttle this early poll, which says nothing about the client.
+        return scopes
 
     def build_authorization_url(self) -> str:
         """Return the URL for a browser, which adds its redirect URI, state, nonce and challenge."""
         endpoint = self._metadata.authorization_endpoint
         _require_secure(endpoint)
+        scopes = [scope for scope in self._choose_scopes() if scope != "offline_access"]
         query = {
             "response_type": "code",
             "client_id": self._provider.client_id,
-            "scope": self._choose_scope(),
+            "scope": " ".join(scopes),
         }
         separator = "&" if "?" in endpoint else "?"
         return f"{endpoint}{separator}{urlencode(query)}"
 
-    async def begin_device_flow(self) -> DeviceCode:
+    async def begin_device_flow(self, scopes: tuple[str, ...] = ()) -> DeviceCode:
+        """Return a new code, for these scopes or by default for those of the provider."""
         endpoint = self._metadata.device_authorization_endpoint
         if not endpoint:
             raise ProviderUnavailable("it does not offer the device flow; enable that there")
-        scope = self._choose_scope("offline_access")
-        form = {"client_id": self._provider.client_id, "scope": scope}
-        return await _request(self._session, endpoint, DeviceCode, form=form)
+        form = {"scope": " ".join(scopes or self._choose_scopes())}
+        try:
+            return _parse_device_code(await self._post(endpoint, form))
+        except SignOnRefused as error:
+            if error.code != "invalid_request":
+                raise
+        # PKCE is no part of RFC 8628, so only a provider that insists on it gets it.
+        verifier = secrets.token_urlsafe(32)
+        challenge = base64.urlsafe_b64encode(hashlib.sha256(verifier.encode()).digest())
+        form |= {"code_challenge": challenge.decode().rstrip("="), "code_challenge_method": "S256"}
+        code = _parse_device_code(await self._post(endpoint, form))
+        return msgspec.structs.replace(
+            code, device_code=f"{code.device_code}{_VERIFIER_MARK}{verifier}"
+        )
 
     async def redeem(self, grant: Mapping[str, str], nonce: str | None = None) -> Person:
         """Exchange a device code, an authorization code or a refresh token for its person."""
         metadata = self._metadata
-        form = {"client_id": self._provider.client_id, **grant}
         # The token request may use a refresh token up, so as little as possible comes after it.
         keys = await _request(self._session, metadata.jwks_uri, dict[str, Any])
-        tokens = await _request(self._session, metadata.token_endpoint, _Tokens, form=form)
-        claims = verify_id_token(tokens.id_token, keys, self._provider, nonce)
+        tokens = _convert(await self._post(metadata.token_endpoint, grant), _Tokens)
+        sources: list[Claims] = []
+        if tokens.id_token:
+            sources.append(verify_id_token(tokens.id_token, keys, self._provider, nonce))
+        elif "refresh_token" not in grant or not metadata.userinfo_endpoint:
+            # A renewal needs none (Core, 12.2): `SignOn` refuses a subject that is not the login's.
+            raise ProviderUnavailable("it sends no ID token; allow the scope openid there")
         if metadata.userinfo_endpoint:  # Many providers name the groups only there.
-            userinfo = await _request(
-                self._session,
-                metadata.userinfo_endpoint,
-                dict[str, Any],
-                headers={"Authorization": f"Bearer {tokens.access_token}"},
-            )
-            if userinfo.get("sub") != claims["sub"]:
-                raise SignOnRefused("the provider's userinfo is about another user than its token")
-            claims |= userinfo
-        groups = claims.get(self._provider.groups_claim) or []
-        if not isinstance(groups, list):
-            groups = [groups]
-        return Person(
-            subject=claims["sub"],
-            name=str(claims.get(self._provider.name_claim) or ""),
-            groups=tuple(sorted(set(map(str, groups)))),
-            refresh_token=tokens.refresh_token,
+            sources.append(await self._fetch_userinfo(tokens.access_token))
+        subject = sources[0].get("sub")
+        if not isinstance(subject, str) or sources[-1].get("sub") != subject:
+            raise SignOnRefused("the provider's userinfo is about another user than its token")
+        return read_person(self._provider, sources, tokens.refresh_token)
+
+    async def _fetch_userinfo(self, access_token: str) -> Claims:
+        """Try twice, since the grant is used up and the client cannot repeat its request."""
+        url = self._metadata.userinfo_endpoint
+        headers = {"Authorization": f"Bearer {access_token}"}
+        try:
+            return await _request(self._session, url, dict[str, Any], headers=headers)
+        except ProviderUnavailable, aiohttp.ClientError:
+            await asyncio.sleep(USERINFO_RETRY_S)
+        return await _request(self._session, url, dict[str, Any], headers=headers)
+
+    async def _post(self, url: str, fields: Mapping[str, str]) -> dict[str, Any]:
+        """Send a form in the name of the client: RFC 6749, section 2.3.1."""
+        client_id = self._provider.client_id
+        form = {"client_id": client_id, **fields}
+        headers = {}
+        methods = self._metadata.token_endpoint_auth_methods_supported
+        if self._secret and "client_secret_post" in methods:
+            form["client_secret"] = self._secret
+        elif self._secret:
+            credentials = f"{quote(client_id, safe='')}:{quote(self._secret, safe='')}"
+            headers["Authorization"] = f"Basic {base64.b64encode(credentials.encode()).decode()}"
+        return await _request(
+            self._session, url, dict[str, Any], form=form, headers=headers, secret=self._secret
         )
+
+
+def build_device_grant(device_code: str) -> dict[str, str]:
+    """Return the grant that redeems a code from `begin_device_flow`."""
+    code, _, verifier = device_code.partition(_VERIFIER_MARK)
+    grant = {"grant_type": _DEVICE_GRANT, "device_code": code}
+    if verifier:
+        grant["code_verifier"] = verifier
+    return grant
+
+
+def _parse_device_code(response: dict[str, Any]) -> DeviceCode:
+    if "verification_url" in response:  # Google follows a draft of RFC 8628.
+        response.setdefault("verification_uri", response["verification_url"])
+    return _convert(response, DeviceCode)
+
+
+def _convert[T](response: dict[str, Any], kind: type[T]) -> T:
+    try:
+        return msgspec.convert(response, kind, strict=False)
+    except msgspec.ValidationError as error:
+        raise ProviderUnavailable(f"it sends an invalid response: {error}") from None
 
 
 def verify_id_token(
@@ -241,18 +327,18 @@ async def _request[T](
     *,
     form: Mapping[str, str] | None = None,
     headers: Mapping[str, str] | None = None,
+    secret: str = "",
 ) -> T:
-    """Return the JSON response to a GET request, or to a POST request with this form."""
+    """Return the JSON response to a GET request, or to a POST request with this form.
+
+    Args:
+        secret: A value that no error may show, even if the provider quotes it.
+    """
     _require_secure(url)
-    parts = urlsplit(url)
-    # With `trust_env`, aiohttp would find the proxy, but also send the logins in ~/.netrc.
-    proxy = None
-    if parts.scheme == "https" and not proxy_bypass(parts.netloc):
-        proxy = getproxies().get("https")
     method = "GET" if form is None else "POST"
     body = b""
     async with session.request(
-        method, url, data=form, headers=headers, proxy=proxy, allow_redirects=False
+        method, url, data=form, headers=headers, allow_redirects=False
     ) as response:
         async for chunk in response.content.iter_any():
             body += chunk
@@ -261,10 +347,20 @@ async def _request[T](
     try:
         if response.status == 200:
             return msgspec.json.decode(body, type=kind, strict=False)
-        if response.status not in {400, 401, 403}:
+        if response.status == 429:
+            raise ProviderUnavailable(
+                f"{url} limits the rate of requests (status 429), and those of all users come "
+                "from the leader; try again later, or ask the provider's administrator to raise "
+                "that limit"
+            )
+        if response.status not in _REFUSAL_STATUSES:
             raise ProviderUnavailable(f"{url} responds with status {response.status}")
         refusal = msgspec.json.decode(body, type=_Error)
     except msgspec.DecodeError as error:
-        raise ProviderUnavailable(f"{url} sends an invalid response: {error}") from None
+        raise ProviderUnavailable(
+            f"{url} sends an invalid response with status {response.status}: {error}"
+        ) from None
     reason = f"{refusal.error}: {refusal.error_description}".removesuffix(": ")
+    if secret:
+        reason = reason.replace(secret, "(secret)")
     raise SignOnRefused(f"the sign-on provider refuses with {reason!r:.300}", refusal.error)

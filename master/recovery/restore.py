@@ -279,6 +279,9 @@ def _reseal(backup: VerifiedBackup, seal: Seal) -> None:
             sealed_key = seal.close(old_seal.open(token.template.sealed_key))
             terms = replace(token.template, sealed_key=sealed_key)
             access.tokens[digest] = replace(token, template=terms)
+    if access.provider is not None and access.provider.sealed_secret:
+        sealed_secret = seal.close(old_seal.open(access.provider.sealed_secret))
+        access.provider = replace(access.provider, sealed_secret=sealed_secret)
     for login, renewal in list(access.renewals.items()):
         sealed_token = seal.close(old_seal.open(renewal.sealed_token))
         access.renewals[login] = replace(renewal, sealed_token=sealed_token)

@@ -19,7 +19,7 @@ from trimast.master.registry.records import ClusterIdentity
 from trimast.master.registry.state import RegistryState
 from trimast.model.refusal import RefusalReason
 
-COMMAND_VERSION: Final = 4
+COMMAND_VERSION: Final = 5
 """A release that adds a command or a stored field, or changes a rule, raises this by one."""
 
 

@@ -1,5 +1,6 @@
 """The routes of single sign-on: its settings, the device flow, and the flow of browsers."""
 
+import re
 from typing import Annotated, Final
 
 import msgspec
@@ -19,10 +20,11 @@ from trimast.master.registry.access.sign_on_records import GroupGrant, Provider
 from trimast.model.access import Grant, Verb, validate_granted_roles
 
 GROUP_CHARS_MAX: Final = 256
-_DEVICE_GRANT: Final = "urn:ietf:params:oauth:grant-type:device_code"
+_DOMAIN: Final = re.compile(r"[A-Za-z0-9-]+(\.[A-Za-z0-9-]+)*")
 
 _Text = Annotated[str, msgspec.Meta(min_length=1, max_length=4_096)]
 _Secret = Annotated[str, msgspec.Meta(min_length=32, max_length=128)]
+_OptionalText = Annotated[str, msgspec.Meta(max_length=4_096)]
 
 
 class ProviderSettings(Body, frozen=True):
@@ -30,15 +32,34 @@ class ProviderSettings(Body, frozen=True):
 
     Attributes:
         issuer: Its issuer URL.
-        client_id: The id of the cluster there, which is a public client.
-        groups_claim: The claim with the groups of a user, in the ID token or in userinfo.
+        client_id: The id of the cluster there.
+        groups_claim: The claim with the groups of a user, in the ID token or in userinfo. Dots
+            lead into a nested claim.
         name_claim: The claim with the name for a new user.
+        domain: Names are verified addresses in exactly this domain, which is removed from them.
+        groups_separator: What separates several groups in one string.
+        scopes: The scopes to request. By default, the masters choose them.
     """
 
     issuer: _Text
     client_id: _Text
     groups_claim: _Text = "groups"
     name_claim: _Text = "preferred_username"
+    domain: _OptionalText = ""
+    groups_separator: _OptionalText = ""
+    scopes: Annotated[tuple[_Text, ...], msgspec.Meta(max_length=32)] = ()
+
+
+class ProviderChange(ProviderSettings, frozen=True):
+    """An OpenID provider, with the credentials of the cluster there.
+
+    Attributes:
+        issuer, client_id, groups_claim, name_claim: As in `ProviderSettings`.
+        domain, groups_separator, scopes: As in `ProviderSettings`.
+        client_secret: The secret of a confidential client. No route returns it.
+    """
+
+    client_secret: _OptionalText = ""
 
 
 class SignOnSettings(Struct, frozen=True):
@@ -46,9 +67,11 @@ class SignOnSettings(Struct, frozen=True):
 
     Attributes:
         provider: The provider, or null if the cluster has none.
+        has_client_secret: Whether the cluster is a confidential client.
     """
 
     provider: ProviderSettings | None
+    has_client_secret: bool = False
 
 
 class SubjectLink(Body, frozen=True):
@@ -121,21 +144,34 @@ class SignOnRoutes(Struct, frozen=True):
         provider = call.registry.access.provider
         if provider is None:
             return SignOnSettings(None)
-        return SignOnSettings(ProviderSettings(**msgspec.structs.asdict(provider)))
+        settings = msgspec.convert(provider, ProviderSettings, from_attributes=True)
+        return SignOnSettings(settings, has_client_secret=bool(provider.sealed_secret))
 
-    @route("PUT", SIGN_ON_PATH, Verb.ADMIN)
-    async def set_provider(self, call: Call, body: ProviderSettings) -> None:
+    @route("PUT", SIGN_ON_PATH, Verb.ADMIN, has_secret=True)
+    async def set_provider(self, call: Call, body: ProviderChange) -> None:
         """Set the OpenID provider, which must respond, and know the client."""
-        provider = Provider(**msgspec.structs.asdict(body))
+        if body.domain and not _DOMAIN.fullmatch(body.domain):
+            raise ApiError(
+                400, f"domain: {body.domain!r:.80} is not a single domain (example: example.org)"
+            )
+        fields = msgspec.structs.asdict(body)
+        sealed_secret = self.sign_ons.seal_secret(call, fields.pop("client_secret"))
+        provider = Provider(**fields, sealed_secret=sealed_secret)
         try:
-            async with openid.connect(provider) as client:
-                client.build_authorization_url()
-                await client.begin_device_flow()
+            async with self.sign_ons.connect(call, provider) as client:
+                scopes = await client.probe()
         except openid.ProviderUnavailable as error:
             raise ApiError(400, f"issuer: {error}") from None
         except openid.SignOnRefused as error:
-            raise ApiError(400, f"client_id: {error}; it must allow the device flow") from None
-        await call.commit(SetProvider(provider))
+            if error.code == "invalid_scope":
+                message = f"scopes: {error}; name those that the client may request with --scope"
+            else:
+                message = (
+                    f"client_id: {error}; it must allow the device flow, and a confidential "
+                    "client needs its secret (--client-secret-file)"
+                )
+            raise ApiError(400, message) from None
+        await call.commit(SetProvider(msgspec.structs.replace(provider, scopes=scopes)))
 
     @route("DELETE", SIGN_ON_PATH, Verb.ADMIN)
     async def unset_provider(self, call: Call) -> None:
@@ -179,20 +215,20 @@ class SignOnRoutes(Struct, frozen=True):
         """Get a code that the user confirms at the provider, as `trimast login` does."""
         async with (
             self.sign_ons.admit(call, is_beginning=True) as provider,
-            openid.connect(provider) as client,
+            self.sign_ons.connect(call, provider) as client,
         ):
             return await client.begin_device_flow()
 
     @route("POST", DEVICE_LOGINS_PATH, None, is_repeatable=True)
     async def finish_device_flow(self, call: Call, body: DeviceLogin) -> DeviceOutcome:
-        """Exchange a confirmed code for a certificate. After a 429, ask less often."""
+        """Exchange a confirmed code for a certificate. After a 429 or a 502, poll less often."""
         async with self.sign_ons.admit(call) as provider:
             try:
                 signing = SigningRequest(body.request)
             except BadSigningRequest as error:
                 raise ApiError(400, str(error)) from None
             key = signing.key_digest
-            grant = {"grant_type": _DEVICE_GRANT, "device_code": body.device_code}
+            grant = openid.build_device_grant(body.device_code)
             try:
                 if key not in call.registry.access.names_of_keys:  # Otherwise, this is a retry.
                     await self.sign_ons.sign_on(call, provider, grant, key, host=signing.host)
@@ -209,7 +245,7 @@ class SignOnRoutes(Struct, frozen=True):
         """Get the page of the provider to which the web UI sends its user."""
         async with (
             self.sign_ons.admit(call, is_beginning=True) as provider,
-            openid.connect(provider) as client,
+            self.sign_ons.connect(call, provider) as client,
         ):
             return Authorization(client.build_authorization_url())
 

@@ -5,7 +5,7 @@ import math
 import pwd
 import time
 from collections.abc import AsyncIterator, Mapping
-from contextlib import asynccontextmanager, suppress
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from weakref import WeakValueDictionary
 
 import structlog
@@ -70,6 +70,22 @@ class SignOns:
                 status = 403 if isinstance(error, openid.SignOnRefused) else 502
                 raise ApiError(status, str(error)) from None
 
+    def seal_secret(self, call: Call, secret: str) -> bytes:
+        """Return the value of `Provider.sealed_secret` for a client secret, which may be ""."""
+        if not secret:
+            return b""
+        return require_signer(self._access, call.registry.access).seal.close(secret.encode())
+
+    def connect(
+        self, call: Call, provider: Provider
+    ) -> AbstractAsyncContextManager[openid.ProviderClient]:
+        """Connect to the provider with its client secret. See `openid.connect`."""
+        secret = ""
+        if provider.sealed_secret:
+            seal = require_signer(self._access, call.registry.access).seal
+            secret = seal.open(provider.sealed_secret).decode()
+        return openid.connect(provider, secret)
+
     async def renew(self, call: Call, signing: SigningRequest) -> None:
         """Prolong a login from a sign-on, with the present groups. Other keys are left alone."""
         key = signing.key_digest
@@ -87,13 +103,14 @@ class SignOns:
             grant = {"grant_type": "refresh_token", "refresh_token": token}
             try:
                 await self.sign_on(call, access.provider, grant, key, host=signing.host)
-            except openid.SignOnRefused as error:
-                raise ApiError(
-                    403,
-                    f"{error}: your account there is disabled, or its session has ended and you "
-                    "must repeat `trimast login ADDRESS`",
-                ) from None
-            except openid.ProviderUnavailable as error:
+            except (openid.SignOnRefused, openid.ProviderUnavailable) as error:
+                # An expired client secret is an outage, and says nothing about this user.
+                if isinstance(error, openid.SignOnRefused) and error.code != "invalid_client":
+                    raise ApiError(
+                        403,
+                        f"{error}: your account there is disabled, or its session has ended and "
+                        "you must repeat `trimast login ADDRESS`",
+                    ) from None
                 log.warning("login_not_renewed", user=renewal.user, reason=str(error))
                 if not is_valid:
                     raise ApiError(502, f"{error}; try again later") from None
@@ -117,7 +134,7 @@ class SignOns:
             ApiError, ProviderUnavailable, SignOnRefused
         """
         seal = require_signer(self._access, call.registry.access).seal
-        async with openid.connect(provider) as client:
+        async with self.connect(call, provider) as client:
             person = await client.redeem(grant, nonce)
         is_browser = nonce is not None
         # A provider that does not rotate refresh tokens sends no new one.
@@ -136,6 +153,10 @@ class SignOns:
             is_renewal="refresh_token" in grant,
             is_browser=is_browser,
         )
+        if member is None and person.groups_error:
+            raise ApiError(403, person.groups_error)
+        if member is None and person.name_error:
+            raise ApiError(403, command.refuse_name(person.name_error).detail)
         refusal = command.validate(call.registry)
         is_new_user = member is None and refusal is None
         if is_new_user and await self._accounts.run(_is_system_account, command.user):
@@ -148,7 +169,7 @@ class SignOns:
             await call.submit(lambda number: CommandRequested(number, command, by=command.user))
         # This comes last, so that a user who has left all groups loses their permissions.
         if command.user not in call.registry.access.grants:
-            raise ApiError(403, command.explain_missing_grant())
+            raise ApiError(403, person.groups_error or command.explain_missing_grant())
 
 
 def _is_system_account(name: str) -> bool:

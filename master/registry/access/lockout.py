@@ -66,8 +66,8 @@ EXPOSURES: Final = (
         "single sign-on, whose provider the thief may have changed, and its refresh tokens",
         ("master", "laptop", "backup"),
         remedy="turned off",
-        advice="If users sign on, end their sessions at the provider, check the groups in `trimast "
-        "access`, and repeat: trimast auth sso set",
+        advice="If users sign on, end their sessions and replace any client secret at the "
+        "provider, check the groups in `trimast access`, and repeat: trimast auth sso set",
         stored_in=("provider", "renewals"),
     ),
     Exposure("browser sessions and links", ("laptop",), remedy="ended", stored_in=("sessions",)),

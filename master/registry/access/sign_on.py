@@ -35,6 +35,8 @@ from trimast.model.refusal import Refused
 NO_PROVIDER: Final = invalid(
     "this cluster has no single sign-on; an administrator sets it up with: trimast auth sso set"
 )
+PROVIDER_OPTIONS_SINCE: Final = 5
+"""The command version from which masters store the optional fields of `Provider`."""
 
 
 class SetProvider(AccessCommand):
@@ -44,6 +46,19 @@ class SetProvider(AccessCommand):
     GIVES_ACCESS: ClassVar[bool] = True
 
     provider: Provider | None
+
+    @property
+    def since(self) -> int:
+        provider = self.provider
+        if provider is None:
+            return self.SINCE
+        options = (
+            provider.domain,
+            provider.groups_separator,
+            provider.scopes,
+            provider.sealed_secret,
+        )
+        return PROVIDER_OPTIONS_SINCE if any(options) else self.SINCE
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
         # All other commands of this module need a provider.

@@ -17,14 +17,22 @@ class Provider(Value):
     """The OpenID provider of the cluster.
 
     Attributes:
-        client_id: The id of the cluster at the provider. It is a public client, without a secret.
+        client_id: The id of the cluster at the provider.
         groups_claim, name_claim: The claims with the groups of a user, and the name of a new one.
+        domain: Names are verified addresses in this domain, which is removed; "" for plain names.
+        groups_separator: What separates several groups in one string, or "".
+        scopes: The scopes to request, or () to choose them from those that the provider lists.
+        sealed_secret: The client secret, encrypted with the registry key; b"" for a public client.
     """
 
     issuer: str
     client_id: str
     groups_claim: str
     name_claim: str
+    domain: str = ""
+    groups_separator: str = ""
+    scopes: tuple[str, ...] = ()
+    sealed_secret: bytes = b""
 
 
 class GroupGrant(Value):

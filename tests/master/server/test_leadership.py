@@ -272,10 +272,10 @@ def test_a_rolling_upgrade_adopts_new_rules_after_the_last_master(
 
         master.lead()
         for version_of_m3 in (3, None):
-            await run_with(m1=4, m2=4, m3=version_of_m3)
+            await run_with(m1=COMMAND_VERSION, m2=COMMAND_VERSION, m3=version_of_m3)
             assert (state.rules_version, state.command_version) == (3, 3)
-        await run_with(m3=4)
-        assert (state.rules_version, state.command_version) == (4, 4)
+        await run_with(m3=COMMAND_VERSION)
+        assert state.rules_version == state.command_version == COMMAND_VERSION
 
     run_in_virtual_time(upgrade())
 

@@ -1,5 +1,8 @@
 """`trimast auth sso`: sets up single sign-on with OpenID Connect."""
 
+import sys
+from pathlib import Path
+
 import click
 
 from trimast.auth.bootstrap import authority_digest
@@ -7,7 +10,7 @@ from trimast.auth.identity_directory import cluster_names_in, masters_in
 from trimast.auth.paths import SIGN_ON_PATH
 from trimast.cli.auth.requests import change_access, identity_of, show_access
 from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
-from trimast.cli.errors import Failed, cli_errors
+from trimast.cli.errors import Failed, InvalidUsage, cli_errors
 from trimast.model.identity import IdentityKind
 from trimast.model.join_token import JoinToken
 from trimast.net.client.api_client import quote_name
@@ -34,11 +37,21 @@ def _resolve(target: Target) -> Masters:
 
 @sso.command("set")
 @click.option("--issuer", required=True, metavar="URL", help="Issuer URL of the provider.")
+@click.option("--client-id", required=True, metavar="ID", help="Id of the cluster there.")
 @click.option(
-    "--client-id", required=True, metavar="ID", help="Id of the cluster there, a public client."
+    "--client-secret-file",
+    type=click.Path(path_type=Path, readable=False),
+    metavar="FILE",
+    help="File with the secret of a confidential client, or - for standard input.",
 )
 @click.option(
-    "--groups-claim", default="groups", show_default=True, help="Claim with the groups of a user."
+    "--groups-claim",
+    default="groups",
+    show_default=True,
+    help="Claim with the groups of a user. Dots lead into a nested claim: realm_access.roles",
+)
+@click.option(
+    "--groups-separator", metavar="STRING", help="Separator of several groups in one string."
 )
 @click.option(
     "--name-claim",
@@ -46,15 +59,57 @@ def _resolve(target: Target) -> Masters:
     show_default=True,
     help="Claim with the name for a new user. Users must be unable to choose its value.",
 )
+@click.option(
+    "--domain",
+    metavar="DOMAIN",
+    help="Names are verified addresses in this domain: ada@DOMAIN becomes the user ada.",
+)
+@click.option(
+    "--scope",
+    "scopes",
+    multiple=True,
+    metavar="SCOPE",
+    help="Scope to request instead of the default ones. Repeat it, or separate scopes by spaces.",
+)
 @masters_options
-def set_provider(target: Target, **settings: str) -> None:
+def set_provider(
+    target: Target, client_secret_file: Path | None, scopes: tuple[str, ...], **options: str | None
+) -> None:
     """Set the provider, and print the command with which all users log in.
 
-    Then give permissions to its groups: trimast grant @GROUP developer
+    This replaces all earlier settings, including the client secret. Then give permissions to the
+    provider's groups: trimast grant @GROUP developer
     """
+    # Older masters refuse the fields that they do not know, so only those in use are sent.
+    settings: dict[str, object] = {
+        name: value for name, value in options.items() if value is not None
+    }
+    if scopes:
+        settings["scopes"] = " ".join(scopes).split()
+    if client_secret_file is not None:
+        settings["client_secret"] = _read_client_secret(client_secret_file)
     masters = _resolve(target)
     change_access(masters, "PUT", SIGN_ON_PATH, settings)
     _print_addresses(masters)
+
+
+def _read_client_secret(path: Path) -> str:
+    """Return the secret. No error shows the path, which may be the secret itself by mistake."""
+    try:
+        if str(path) != "-":
+            content = path.read_bytes()
+        elif sys.stdin.isatty():
+            content = click.prompt("Client secret", hide_input=True, err=True).encode()
+        else:
+            content = sys.stdin.buffer.read()
+    except OSError as error:
+        raise InvalidUsage(f"cannot read --client-secret-file: {error.strerror}") from None
+    secret = content.strip().decode("latin-1")
+    if not (secret and secret.isascii() and secret.isprintable()):
+        raise InvalidUsage(
+            "--client-secret-file must contain only the secret, as one line of ASCII"
+        )
+    return secret
 
 
 @sso.command()
@@ -67,7 +122,12 @@ def show(target: Target) -> None:
     if settings["provider"] is None:
         raise Failed("this cluster has no single sign-on; see: trimast auth sso set --help")
     for name, value in settings["provider"].items():
-        click.echo(f"{name}: {value}")
+        if isinstance(value, list):
+            click.echo(f"{name}: {' '.join(value) or '(default)'}")
+        elif value:
+            click.echo(f"{name}: {value}")
+    if settings.get("has_client_secret"):
+        click.echo("client_secret: (secret)")
     _print_addresses(masters)
 
 
@@ -105,3 +165,4 @@ def _print_addresses(masters: Masters) -> None:
     click.echo("Browsers sign on at these pages. Allow them as redirect URIs at the provider:")
     for host in addresses:
         click.echo(f"    https://{host}/ui")
+    click.echo("Dex needs one more redirect URI, for `trimast login`: /device/callback")

@@ -12,7 +12,9 @@ from trimast.model.join_token import JoinToken
 from trimast.net.client.enrollment import (
     CannotEnroll,
     Enrolled,
+    EnrollmentRefused,
     LeaderUnknown,
+    ProviderFailed,
     RateLimited,
     parse_enrollment,
     request_for,
@@ -24,6 +26,8 @@ BEGIN_RETRIES: Final = 60
 RETRY_S: Final = 1.0
 SLOW_DOWN_S: Final = 5
 """RFC 8628, section 3.5."""
+POLL_RETRIES: Final = 4
+"""Consecutive failed polls that are repeated, with exponential backoff."""
 
 
 async def sign_on(
@@ -40,16 +44,27 @@ async def sign_on(
     body = {"request": request_for(key), "device_code": code["device_code"]}
     interval_s = code["interval"]
     deadline_s = time.monotonic() + code["expires_in"]
+    failures: list[CannotEnroll] = []
     while time.monotonic() < deadline_s:
         try:
             outcome: DeviceOutcome = await request_with_token(address, DEVICE_LOGINS_PATH, body)
             if outcome["enrollment"] is not None:
                 return parse_enrollment(outcome["enrollment"])
+            failures.clear()
         except RateLimited:
             interval_s += SLOW_DOWN_S
         except LeaderUnknown:
             pass  # The next leader continues the flow, since it has no state on the masters.
-        await asyncio.sleep(interval_s)
+        except CannotEnroll as error:
+            is_final = isinstance(error, EnrollmentRefused) and not isinstance(
+                error, ProviderFailed
+            )
+            if is_final and failures:  # The failed poll may have used the code up.
+                raise CannotEnroll(f"{error}; before that: {failures[-1]}") from None
+            if is_final or len(failures) == POLL_RETRIES:
+                raise
+            failures.append(error)
+        await asyncio.sleep(interval_s * 2 ** len(failures))
     raise CannotEnroll("the code has expired before it was confirmed; run the command again")
 
 

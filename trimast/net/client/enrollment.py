@@ -66,6 +66,10 @@ class RateLimited(EnrollmentRefused):
     """This machine has sent too many requests, and may try again later."""
 
 
+class ProviderFailed(EnrollmentRefused):
+    """The leader cannot use the sign-on provider, which may recover."""
+
+
 class UnknownAuthority(CannotEnroll):
     """The masters that respond have certificates of an authority that is not trusted here."""
 
@@ -82,6 +86,7 @@ _ERRORS: Final[Mapping[int, type[CannotEnroll]]] = {
     403: KeyRefused,
     410: ShutOut,
     429: RateLimited,
+    502: ProviderFailed,
     503: LeaderUnknown,
 }
 

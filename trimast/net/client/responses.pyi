@@ -872,6 +872,9 @@ class ProviderSettings(TypedDict):
     client_id: str
     groups_claim: str
     name_claim: str
+    domain: NotRequired[str]
+    groups_separator: NotRequired[str]
+    scopes: NotRequired[list[str]]
 
 # trimast.master.api.cluster.agent_routes.RemovedAgent
 class RemovedAgent(TypedDict):
@@ -958,6 +961,7 @@ class ServiceVersions(TypedDict):
 # trimast.master.api.access.sign_on_routes.SignOnSettings
 class SignOnSettings(TypedDict):
     provider: ProviderSettings | None
+    has_client_secret: NotRequired[bool]
 
 # trimast.master.views.jobs.report.Sizing
 class Sizing(TypedDict):

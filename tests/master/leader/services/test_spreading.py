@@ -260,7 +260,7 @@ def test_nothing_moves_during_a_rollout() -> None:
 def test_nothing_moves_before_all_masters_are_upgraded() -> None:
     cluster = crowded()
     cluster.serve(2_000)  # The leader no longer proposes to adopt the rules.
-    cluster.registry.rules_version -= 1
+    cluster.registry.rules_version = 3
     cluster.connect(A2, AGENT)
     cluster.serve(MOVE_MS)
     assert "once all masters are upgraded" in cluster.explain()

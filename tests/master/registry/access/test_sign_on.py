@@ -1,6 +1,7 @@
 """Subjects become users, and groups decide their permissions."""
 
 import pytest
+from msgspec import msgpack
 from msgspec.structs import replace
 
 from tests.harness.registry.access_commands import FOUND, PROVIDER, VISION
@@ -9,11 +10,11 @@ from trimast.master.registry.access.auth import GrantAccess, MapAccount, RevokeI
 from trimast.master.registry.access.auth_state import LoginRecord
 from trimast.master.registry.access.logins import EndLogin, ExpireLogins
 from trimast.master.registry.access.sign_on import GrantGroup, LinkUser, SetProvider, SignOn
-from trimast.master.registry.access.sign_on_records import LOGIN_MS, GroupGrant
+from trimast.master.registry.access.sign_on_records import LOGIN_MS, GroupGrant, Provider
 from trimast.master.registry.command import Command, Commit
 from trimast.master.registry.outcome import APPLIED
 from trimast.master.registry.state import RegistryState
-from trimast.master.registry.versions import COMMAND_VERSION
+from trimast.master.registry.versions import COMMAND_VERSION, validate_supported
 from trimast.model.access import FULL_ACCESS, Grant, IdentityRecord, Level
 from trimast.model.identity import IdentityKind
 from trimast.model.refusal import Refused
@@ -37,6 +38,26 @@ def test_sign_on_waits_for_the_new_rules() -> None:
     state = RegistryState()
     for command in (SetProvider(PROVIDER), GrantGroup("vision", VISION), ADA):
         assert isinstance(command.apply(state, COMMIT), Refused)
+
+
+@pytest.mark.parametrize(
+    "provider",
+    [
+        replace(PROVIDER, domain="example.org"),
+        replace(PROVIDER, groups_separator=","),
+        replace(PROVIDER, scopes=("openid",)),
+        replace(PROVIDER, sealed_secret=b"sealed"),
+    ],
+)
+def test_an_option_waits_for_the_masters_that_would_drop_it(provider: Provider) -> None:
+    assert validate_supported(SetProvider(PROVIDER), {"m1": 4}) is None
+    assert "upgrade that master" in str(validate_supported(SetProvider(provider), {"m1": 4}))
+    assert validate_supported(SetProvider(provider), {"m1": COMMAND_VERSION}) is None
+
+
+def test_a_provider_without_the_optional_fields_is_read() -> None:
+    stored = msgpack.encode(["https://id.example", "trimast", "groups", "preferred_username"])
+    assert msgpack.decode(stored, type=Provider) == PROVIDER
 
 
 def test_members_have_the_union_of_the_present_grants_of_their_groups() -> None:
