@@ -218,6 +218,7 @@ long-tools: setup .venv/pymesos/ready test-tools $(CLIENTS) .venv/helm .venv/tra
 	@$(call install_tools,ip prometheus-alertmanager vmagent ssh openssl,iproute2 prometheus-alertmanager victoria-metrics openssh-client openssl)
 	@$(call install_tools,munged slurmctld slurmd sbatch,munge slurmctld slurmd slurm-client)
 	@$(call install_tools,fusermount3,fuse3)
+	@$(call install_tools,glewlwyd,glewlwyd)
 	@$(call install,-e '.[engines$(comma)mpi]')
 
 # These have targets of their own, which install what they need.

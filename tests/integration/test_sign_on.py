@@ -1,4 +1,4 @@
-"""Single sign-on with a real OpenID provider."""
+"""Single sign-on with a real OpenID provider, over https."""
 
 import asyncio
 import json
@@ -57,6 +57,7 @@ class Department:
 
 def found(directory: Path) -> Iterator[Department]:
     with closing(JoinedCluster(directory, in_process=True)) as cluster:
+        cluster.variables["SSL_CERT_FILE"] = str(directory / "ca.pem")
         [key] = RECOVERY_KEY.findall(cluster.set_up("init", "--cluster", "prod"))
         (directory / "key").write_text(key)
         page = f"https://{cluster.address(cluster.machines[0])}:5050/ui"

@@ -287,7 +287,8 @@ def response_to(
         with opener_for(peer).open(request, timeout=60) as response:
             return response.status, response.read().decode()
     except urllib.error.HTTPError as error:
-        return error.code, error.read().decode()
+        with error:
+            return error.code, error.read().decode()
 
 
 def read_agent_counter(cluster: JoinedCluster, user: str, machine: Path, series: str) -> int:

@@ -1,9 +1,10 @@
-// A real OpenID provider on loopback. Arguments: its package, its port, a JSON file with the accounts, and redirect URIs.
+// A real OpenID provider on loopback. Arguments: its package, its port, its certificate and key, a JSON file with the accounts, and redirect URIs.
 import { readFileSync } from "node:fs";
+import { createServer } from "node:https";
 
-const [library, port, accounts, ...redirect_uris] = process.argv.slice(2);
+const [library, port, pem, accounts, ...redirect_uris] = process.argv.slice(2);
 const { Provider } = await import(library);
-const provider = new Provider(`http://127.0.0.1:${port}`, {
+const provider = new Provider(`https://127.0.0.1:${port}`, {
   clients: [{
     client_id: "trimast",
     token_endpoint_auth_method: "none",
@@ -17,4 +18,5 @@ const provider = new Provider(`http://127.0.0.1:${port}`, {
     return claims && { accountId: sub, claims: () => ({ sub, ...claims }) };
   },
 });
-provider.listen(Number(port), "127.0.0.1", () => console.log("listening"));
+const tls = { cert: readFileSync(pem), key: readFileSync(pem) };
+createServer(tls, provider.callback()).listen(Number(port), "127.0.0.1", () => console.log("listening"));

@@ -3,12 +3,14 @@
 import json
 import re
 import socket
+import ssl
 import subprocess
 from pathlib import Path
 
 import aiohttp
 import pytest
 
+from tests.harness.company_ca import create_private_tls
 from tests.harness.sources import ROOT
 
 LIBRARY = ROOT / ".venv/openid/node_modules/oidc-provider/lib/index.js"
@@ -17,17 +19,23 @@ needs_provider = pytest.mark.skipif(not LIBRARY.exists(), reason="needs: make .v
 
 
 class OpenIdProvider:
-    """A provider with the public client `trimast`. It names groups only in userinfo."""
+    """A provider with the public client `trimast`. It names groups only in userinfo.
+
+    Attributes:
+        ca_file: The private authority of its certificate.
+    """
 
     def __init__(self, directory: Path, redirect_uri: str) -> None:
+        create_private_tls(directory)
+        self.ca_file = directory / "ca.pem"
         self._file = directory / "accounts.json"
         self._accounts: dict[str, object] = {}
         with socket.create_server(("127.0.0.1", 0)) as probe:
             port = probe.getsockname()[1]
-        self.issuer = f"http://127.0.0.1:{port}"
+        self.issuer = f"https://127.0.0.1:{port}"
         script = Path(__file__).with_suffix(".mjs")
         self._process = subprocess.Popen(
-            ["node", script, LIBRARY, str(port), self._file, redirect_uri],
+            ["node", script, LIBRARY, str(port), directory / "host.pem", self._file, redirect_uri],
             stdout=subprocess.PIPE,
             text=True,
         )
@@ -48,7 +56,9 @@ class OpenIdProvider:
 
     async def confirm(self, url: str, subject: str) -> None:
         """Submit the forms of a device flow: the code, its confirmation, login and consent."""
-        async with aiohttp.ClientSession(cookie_jar=aiohttp.CookieJar(unsafe=True)) as session:
+        connector = aiohttp.TCPConnector(ssl=ssl.create_default_context(cafile=self.ca_file))
+        cookies = aiohttp.CookieJar(unsafe=True)
+        async with aiohttp.ClientSession(connector=connector, cookie_jar=cookies) as session:
             page = await (await session.get(url)).text()
             while action := re.search(r'<form[^>]* action="([^"]+)"', page):
                 form = dict(re.findall(r'type="hidden" name="(\w+)" value="([^"]*)"', page))
