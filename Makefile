@@ -355,6 +355,7 @@ web-lint: .venv/installed
 	@echo '$(WEB_TOOLS)' >.venv/web/versions
 	@.venv/web/node_modules/.bin/biome lint --config-path tests/web_lint --error-on-warnings $(WEB_SCRIPTS)
 	$(BIN)/python -m tests.web_lint.api_types >.venv/web/api.d.ts
+	@rm -rf .venv/web/page && mkdir .venv/web/page && cp $(WEB_SCRIPTS) .venv/web/page
 	.venv/web/node_modules/.bin/tsc --project tests/web_lint
 
 # Not a part of CI: these scripts test other software. See docs/testing.md.

@@ -52,7 +52,9 @@ export function accounting(state, actions) {
   ];
 }
 
-/** @extends {Chart<{ data: Api.UsageRow[], version: string, resource: keyof typeof TITLES, days: number }>} */
+/** @typedef {{ data: Api.UsageRow[], version: string, resource: keyof typeof TITLES, days: number }} UsageValue */
+
+/** @extends {Chart<UsageValue>} */
 class UsageChart extends Chart {
   height() {
     return 200;

@@ -6,7 +6,9 @@ import uPlot from "./uplot.js";
 const STEPS_MS = [1, 2, 5, 10, 20, 50, 100, 200, 500, ...[1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 1800].map((s) => s * 1000), ...[1, 2, 6, 12, 24, 120, 720].map((hours) => hours * 3_600_000)];
 const COUNTS = [1, 10, 100, 1e3, 1e4, 1e5, 1e6].flatMap((power) => [power, 2 * power, 5 * power]);
 
-/** @extends {Chart<{ data: Api.Durations }>} */
+/** @typedef {{ data: Api.Durations }} HistogramValue */
+
+/** @extends {Chart<HistogramValue>} */
 class DurationHistogram extends Chart {
   height() {
     return 150;

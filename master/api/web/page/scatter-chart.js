@@ -63,8 +63,10 @@ function numberScale(levels, ticks_max, is_log) {
   return { position, ticks: ticks.filter((tick) => position(tick) >= 0 && position(tick) <= 1), slot: 0 };
 }
 
+/** @typedef {{ data: Cells[], version: string, x: string, y: string, colour: string, groups: unknown[], is_log: boolean }} ScatterValue */
+
 /** Both scales of the plot go from 0 to 1, so that categories and numbers of any magnitude are drawn alike.
- * @extends {Chart<{ data: Cells[], version: string, x: string, y: string, colour: string, groups: unknown[], is_log: boolean }>} */
+ * @extends {Chart<ScatterValue>} */
 class ScatterChart extends Chart {
   height() {
     return 320;

@@ -90,7 +90,8 @@ export class TimelineChart extends Chart {
   }
 
   reset() {
-    this.timer = clearTimeout(this.timer);
+    clearTimeout(this.timer);
+    this.timer = undefined;
     this.value.setQuery({ from: "", to: "" });
   }
 
