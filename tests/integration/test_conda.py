@@ -100,12 +100,14 @@ def test_jobs_and_engines_get_the_active_conda_environment(
 ) -> None:
     prefix = tmp_path / "conda"
     python = str(prefix / "bin/python")
-    run("micromamba", "create", "-qy", f"-p{prefix}", "-cconda-forge", "python=3.12", "click")
+    version = sys.version_info[:2]  # Trimast itself is installed there.
+    packages = (f"python={version[0]}.{version[1]}", "click")
+    run("micromamba", "create", "-qy", f"-p{prefix}", "-cconda-forge", *packages)
     for name, value in index_variables(os.environ).items():
         monkeypatch.setenv(name, value)
     run(find_uv(), "pip", "install", f"--python={python}", "click-plugins", "-e", IMPORT_ROOT)
     monkeypatch.setenv("CONDA_PREFIX", str(prefix))
     monkeypatch.setenv("PATH", str(prefix / "bin"), prepend=os.pathsep)
     write_files(project, {"main.py": SCRIPT, "engine.py": ENGINE})
-    assert run(*TRIMAST, "run", "--clean", "main.py") == "(3, 12) conda\n"
+    assert run(*TRIMAST, "run", "--clean", "main.py") == f"{version} conda\n"
     assert run(python, "engine.py") == "[True]\n"

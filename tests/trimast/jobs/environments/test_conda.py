@@ -62,7 +62,9 @@ def declare(*dependencies: object, channels: tuple[str, ...] = ()) -> str:
 def format_lock(records: Records, environment: str, *empty_environments: str) -> str:
     """Return a pixi.lock in which one environment has r-base."""
     location = {"conda": records["r-base"]["url"]}
-    environments = {name: {"channels": [], "packages": {}} for name in empty_environments}
+    environments: dict[str, object] = {
+        name: {"channels": [], "packages": {}} for name in empty_environments
+    }
     environments[environment] = {"channels": [], "packages": {PLATFORM: [location]}}
     packages = [location | records["r-base"]]
     return json.dumps({"version": 6, "environments": environments, "packages": packages})

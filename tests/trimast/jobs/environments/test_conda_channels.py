@@ -41,7 +41,6 @@ def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setenv("MAMBA_ROOT_PREFIX", str(home / "root"))
     monkeypatch.setenv("CONDA_PREFIX", str(home / "root/envs/a"))
     monkeypatch.setenv("PRIVATE", (tmp_path / "private").as_uri())
-    # CONDARC is set so that no version of the code under test can reach the real anaconda.org.
     monkeypatch.setenv("CONDARC", str(home / "public.yml"))
     alias = f"channel_alias: {(tmp_path / 'public').as_uri()}"
     write_files(home, {"public.yml": alias, "root/envs/a/conda-meta/history": ""})

@@ -47,7 +47,7 @@ class PixiLock:
         return {name: value for table in self._tables for name, value in table.get(key, {}).items()}
 
     def _read_variables(self, contents: Contents) -> dict[str, str]:
-        variables = {}
+        variables: dict[str, str] = {}
         omitted = []
         for activation in (table.get("activation", {}) for table in self._tables):
             omitted += activation.get("scripts", ())
