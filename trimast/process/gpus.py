@@ -9,6 +9,7 @@ _NVIDIA: Final = re.compile(r"nvidia(\d+)")
 _MINOR: Final = re.compile(rb"^Device Minor:\s*(\d+)", re.M)
 _AMD: Final = "0x1002"
 """The PCI vendor id of AMD."""
+_RENDER_MINOR: Final = re.compile(rb"^drm_render_minor ([1-9]\d*)", re.M)
 
 
 def detect_gpus(devices: Path = Path("/dev")) -> tuple[str, ...]:
@@ -41,7 +42,17 @@ def amd_gpus(devices: Path) -> list[Path]:
     """Return the files of AMD GPUs in /dev/dri, by index. ROCm skips other vendors."""
     if not (devices / "kfd").exists():
         return []
-    return [path for path in sorted((devices / "dri").glob("renderD*")) if _may_be_amd(path)]
+    # The topology has the GPUs that ROCm uses, in its order. An MI300 also has a file for each
+    # partition that it could have.
+    nodes = list(devices.parent.glob("sys/class/kfd/kfd/topology/nodes/[0-9]*"))
+    if not nodes:
+        return [path for path in sorted((devices / "dri").glob("renderD*")) if _may_be_amd(path)]
+    minors: list[int] = []
+    for node in sorted(nodes, key=lambda node: int(node.name)):
+        with suppress(OSError):  # The kernel denies this if the agent may not use the GPU.
+            minors += map(int, _RENDER_MINOR.findall((node / "properties").read_bytes()))
+    files = (devices / f"dri/renderD{minor}" for minor in dict.fromkeys(minors))
+    return [path for path in files if path.exists()]
 
 
 def _may_be_amd(device: Path) -> bool:

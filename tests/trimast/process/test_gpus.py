@@ -47,3 +47,19 @@ def test_graphics_of_other_makers_do_not_count_for_amd(tmp_path: Path) -> None:
         about.mkdir(parents=True)
         (about / "vendor").write_text(f"{vendor}\n")
     assert (detect_gpus(devices), amd_gpus(devices)) == (("0",), [devices / "dri/renderD129"])
+
+
+def test_unused_partitions_of_an_mi300_do_not_count(tmp_path: Path) -> None:
+    devices = tmp_path / "dev"
+    (devices / "dri").mkdir(parents=True)
+    (devices / "kfd").touch()
+    for minor in range(128, 192):
+        (devices / f"dri/renderD{minor}").touch()
+    used = [136, 128, *range(144, 192, 8)]
+    for number, minor in enumerate([0, 0, 0, 0, *used]):  # The first nodes are processors.
+        node = tmp_path / f"sys/class/kfd/kfd/topology/nodes/{number}"
+        node.mkdir(parents=True)
+        (node / "properties").write_text(f"domain 0\ndrm_render_minor {minor}\nhive_id 0\n")
+    assert gpu_files(devices) == [devices / f"dri/renderD{minor}" for minor in used]
+    (devices / "dri/renderD136").unlink()  # As in a container that has only some of the GPUs.
+    assert len(detect_gpus(devices)) == 7
