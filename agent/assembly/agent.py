@@ -25,6 +25,7 @@ from trimast.agent.core.write_ahead import records_of
 from trimast.agent.disk.free_space import find_floor, find_reserve
 from trimast.agent.launcher.messages import Order
 from trimast.agent.runtime.bridge import validate_bridge_support
+from trimast.agent.runtime.gpu_drivers import prepare_gpus
 from trimast.agent.runtime.gpu_monitor import GpuWatch
 from trimast.agent.runtime.launcher_link import LauncherUnusable, check_running_launcher
 from trimast.agent.sandbox.disk_usage import DiskLimits
@@ -41,7 +42,7 @@ from trimast.agent.server.self_tests import list_components
 from trimast.agent.server.signals import stop_on_signals
 from trimast.agent.server.stall_monitor import StallMonitor
 from trimast.agent.server.standby_notice import StandbyNotice
-from trimast.agent.server.startup import RealStamps, ReconfigurationRefused, restore
+from trimast.agent.server.startup import RealStamps, ReconfigurationRefused, restore, wants_gpus
 from trimast.agent.server.starvation import StarvationMonitor
 from trimast.agent.server.work_dir import WorkDir, WorkDirUnusable, open_work_dir
 from trimast.auth.identity_directory import TlsFilesRefused
@@ -128,6 +129,8 @@ class RunningAgent:
         self.ended: asyncio.Future[int] = asyncio.get_running_loop().create_future()
         self._after_failure = after_failure
         self._failures = FailureHistory(work_dir.failures)
+        # This comes before the GPUs are counted.
+        self._gpu_problem = prepare_gpus() if wants_gpus(config) else ""
         stamps = RealStamps()
         self._state, self._first_effects = restore(config, work_dir, self._failures.tasks, stamps)
 
@@ -364,6 +367,7 @@ class RunningAgent:
             starved_jobs=self._starvation.jobs,
             disk=self._execution.disk.report,
             old_launcher_reason=self._execution.containerizer.upgrade.obstacle,
+            setup_problem=self._gpu_problem or self._execution.containerizer.podman.problem,
         )
 
     def _on_core_failed(self, event: ev.AgentEvent, error: Exception) -> None:

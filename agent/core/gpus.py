@@ -17,13 +17,9 @@ from trimast.model.resources import Resources, milli_text
 from trimast.model.status_update import GPUS_LABEL
 from trimast.model.task import TaskInfo
 
-GPU_VARIABLES: Final = (
-    "TRIMAST_GPUS",
-    "CUDA_VISIBLE_DEVICES",
-    "NVIDIA_VISIBLE_DEVICES",
-    "ROCR_VISIBLE_DEVICES",
-)
-"""CUDA, the container tools of NVIDIA, and ROCm each read one of these."""
+_COMMON_VARIABLES: Final = ("TRIMAST_GPUS", "CUDA_VISIBLE_DEVICES", "NVIDIA_VISIBLE_DEVICES")
+GPU_VARIABLES: Final = (*_COMMON_VARIABLES, "ROCR_VISIBLE_DEVICES", "HIP_VISIBLE_DEVICES")
+"""All variables that list a task's GPUs. The runtime adds the last two on machines of AMD."""
 
 
 class TooFewGpus(Exception):
@@ -100,7 +96,7 @@ def gpu_variables(gpus: tuple[str, ...]) -> tuple[tuple[str, str], ...]:
         return ()
     return (
         ("CUDA_DEVICE_ORDER", "PCI_BUS_ID"),
-        *((name, ",".join(gpus)) for name in GPU_VARIABLES),
+        *((name, ",".join(gpus)) for name in _COMMON_VARIABLES),
     )
 
 
@@ -120,7 +116,7 @@ def hiding_variables(state: AgentState, info: TaskInfo) -> tuple[tuple[str, str]
     has_image = info.container is not None and info.container.image is not None
     if not state.rules.has_gpus or has_image or info.resources.amounts.scalar_milli("gpus"):
         return ()
-    return tuple((name, "") for name in GPU_VARIABLES)
+    return tuple((name, "") for name in _COMMON_VARIABLES)
 
 
 def gpu_labels(gpus: tuple[str, ...]) -> tuple[tuple[str, str], ...]:

@@ -70,6 +70,7 @@ class ContainerSpec(Value):
         local_image_id: See `ProcessOptions`.
         waits_for_registry: Whether an unavailable registry postpones the start or fails it.
         has_exit_marker: Whether podman needs one; see `exit_marker`.
+        global_options: Further options of podman itself.
     """
 
     image: str
@@ -81,6 +82,7 @@ class ContainerSpec(Value):
     local_image_id: str
     waits_for_registry: bool
     has_exit_marker: bool = False
+    global_options: tuple[str, ...] = ()
 
 
 Prepared = tuple[StartTask, ContainerSpec | None]

@@ -21,6 +21,7 @@ from msgspec.structs import replace
 from trimast.agent.core.effects import StartProcess
 from trimast.agent.runtime.command_line import CannotStart, User
 from trimast.agent.runtime.podman.records import container_name, owner_of
+from trimast.agent.runtime.podman.security_modules import label_option
 from trimast.agent.sandbox.last_line import read_last_lines
 from trimast.model.ids import LaunchId
 from trimast.model.jobs.secrets import DIRECTORY, to_variable
@@ -95,10 +96,16 @@ class TaskSecrets:
                 os.chown(files / name, user.uid, user.gid)
         options: list[str] = []
         if has_image:
+            label = label_option()
             added = {DIRECTORY: IN_IMAGE}
-            options.append(f"--mount=type=bind,src={files},dst={IN_IMAGE},ro")
+            options.append(f"--mount=type=bind,src={files},dst={IN_IMAGE},ro{label}")
             if variables:
-                options += ["--init", f"--init-path={self._write_script(directory.name)}"]
+                script = self._write_script(directory.name)
+                options += ["--init", f"--init-path={script}"]
+                if label:  # podman labels only the sources of mounts.
+                    options.append(
+                        f"--mount=type=bind,src={script},dst=/run/trimast-init,ro{label}"
+                    )
             if user is not None and is_for_any_user:  # The user is the root of a namespace.
                 os.chown(directory, -1, user.gid)
                 directory.chmod(0o710)

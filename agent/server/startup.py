@@ -110,6 +110,15 @@ def rules_of(config: AgentConfig) -> AgentRules:
     )
 
 
+def wants_gpus(config: AgentConfig) -> bool:
+    """Return whether the agent is meant to offer GPUs if its machine has any."""
+    if config.resources:
+        return config.gpus_offered > 0
+    if config.gpus == "auto":
+        return config.agents_on_machine == 1
+    return config.gpus != "none"
+
+
 def gpus_of(config: AgentConfig) -> tuple[str, ...]:
     """Return the indexes of the GPUs that tasks may use.
 

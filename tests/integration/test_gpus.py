@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.agent.gpu_machines import NvidiaSmi, row
+from tests.harness.agent.gpu_machines import NvidiaSmi, pci_device, row
 from tests.harness.cluster.local_cluster import StartCluster, stop_cluster, trimast
 from tests.harness.conditions import eventually
 from tests.harness.programs.browser import a_page, needs_browser, open_view
@@ -112,6 +112,24 @@ def test_a_task_can_open_only_its_own_gpu(tmp_path: Path) -> None:
         without.wait()
         assert set(both.outputs().values()) == {b"/dev/nvidia2\n0:0\n", b"/dev/nvidia3\n1:0\n"}
         assert set(without.outputs().values()) == {b":\n"}
+    finally:
+        stop_cluster(directory)
+
+
+@pytest.mark.skipif(not os.access("/sys/fs/cgroup", os.W_OK), reason="needs root and cgroups")
+def test_status_names_an_agent_whose_gpus_have_no_device_files(tmp_path: Path) -> None:
+    pci_device(tmp_path, "0x10de", "0x030200")
+    directory = tmp_path / "cluster"
+    with_gpu = 'mount --bind sys/bus /sys/bus; exec "$@"'
+    up = [sys.executable, "-m", "trimast.cli", "up", f"--dir={directory}", "--masters=1"]
+    up += ["--agents=1", "--agent-resources=cpus:1;mem:512;gpus:1"]
+    command = ["unshare", "--mount", "sh", "-ec", with_gpu, "sh", *up]
+    subprocess.run(command, cwd=tmp_path, check=True, timeout=90)
+    try:
+        cluster = cluster_in(directory)
+        problem = "is not fully usable: its NVIDIA GPUs have no device files"
+        assert eventually(lambda: problem in trimast(cluster, "status").stdout)
+        assert "make nvidia-smi work" in trimast(cluster, "status").stdout
     finally:
         stop_cluster(directory)
 

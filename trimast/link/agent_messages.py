@@ -98,6 +98,7 @@ _CHECKED: Final[Converters] = {
     "health_error": Converter(str, _displayable),
     "machine_name": Converter(str, _displayable),
     "old_launcher_reason": Converter(str, _displayable),
+    "setup_problem": Converter(str, _displayable),
     "no_limits_reason": Converter(str, _displayable),
     float: Converter(float, _read_figure),
     tuple[BrokenGpu, ...]: Converter(_write_broken_gpus, _read_broken_gpus),

@@ -469,6 +469,7 @@ class MachineReport(Value):
         starved_jobs: The jobs that were most recently starved there, including finished ones.
         disk: Who uses its disk, or None if that is not known.
         old_launcher_reason: Why the agent has not yet replaced a launcher of another build, or "".
+        setup_problem: Why its GPUs or containers may not work, a semicolon, and the remedy; or "".
     """
 
     usage: MachineUsage | None = None
@@ -476,6 +477,7 @@ class MachineReport(Value):
     starved_jobs: tuple[StarvedJob, ...] = ()
     disk: DiskUse | None = None
     old_launcher_reason: str = ""
+    setup_problem: str = ""
 
 
 NO_MACHINE_REPORT: Final = MachineReport()

@@ -322,13 +322,18 @@ _take_slots() {
 # Limits the visible GPUs to those at the given positions.
 _select_gpus() {
     local _variable _devices _position _selected
-    for _variable in CUDA_VISIBLE_DEVICES ROCR_VISIBLE_DEVICES; do
+    for _variable in CUDA_VISIBLE_DEVICES HIP_VISIBLE_DEVICES ROCR_VISIBLE_DEVICES; do
         IFS=, read -ra _devices <<<"${!_variable}"
         # The script has made a choice of its own.
         ((${#_devices[@]} == SLURM_GPUS_ON_NODE)) || continue
         _selected=
         for _position; do _selected+=,${_devices[_position]}; done
         export "$_variable=${_selected#,}"
+        # HIP counts only the GPUs that ROCR has selected.
+        if [[ $_variable == ROCR_* && -n $HIP_VISIBLE_DEVICES ]]; then
+            _selected=$(seq -s, 0 $(($# - 1)))
+            export HIP_VISIBLE_DEVICES=$_selected CUDA_VISIBLE_DEVICES=$_selected
+        fi
     done
 }
 

@@ -16,17 +16,21 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, Final
 
+import structlog
 from msgspec import Struct
+from msgspec.structs import replace
 
 from trimast.agent.launcher import proc_stat
 from trimast.agent.launcher.messages import PATH
-from trimast.agent.runtime.podman import error_messages
+from trimast.agent.runtime.podman import error_messages, security_modules
 from trimast.agent.runtime.podman.command import LABEL_LAUNCH, LABEL_OWNER
 from trimast.agent.runtime.podman.error_messages import summarize
 from trimast.agent.runtime.podman.settings import PodmanRules
 from trimast.model.jobs.image_reference import is_local
 from trimast.model.units import MIB
 from trimast.model.value import Value
+
+log = structlog.get_logger()
 
 COMMAND_TIMEOUT_S: Final = 60.0
 PING_TIMEOUT_S: Final = 330.0
@@ -132,17 +136,21 @@ class Installation(Struct, frozen=True):
 
     Attributes:
         release: Its major and minor version.
-        runtime: The path of its OCI runtime.
+        runtime: The path of the OCI runtime for new containers.
+        run_options: The global options with which `podman run` uses that runtime.
     """
 
     release: tuple[int, int]
     runtime: str
+    run_options: tuple[str, ...] = ()
 
 
 class Podman:
     def __init__(self, rules: PodmanRules) -> None:
         self._rules = rules
         self._installation: Installation | None = None
+        self.problem = ""
+        """Why containers may not work, with the remedy. It is known after the first of them."""
         self._is_needed = False
         self._running_commands = Counter[str]()
 
@@ -181,8 +189,19 @@ class Podman:
         """Return the installation as the first call has found it. Raises PodmanFailed."""
         if self._installation is None:
             output = await self._call("info", f"--format={_VERSION_AND_RUNTIME}")
-            self._installation = _parse_installation(output)
+            self._installation = self._choose_runtime(_parse_installation(output))
         return self._installation
+
+    def _choose_runtime(self, found: Installation) -> Installation:
+        if self._rules.new_privileges or not security_modules.stacks_profiles(found.runtime):
+            return found
+        options = (*self._rules.args, *self._rules.run_args)
+        if runc := security_modules.find_other_runtime(options, environment()["PATH"]):
+            log.info("container_runtime_replaced", default=found.runtime, runtime=runc)
+            return replace(found, runtime=runc, run_options=(f"--runtime={runc}",))
+        self.problem = security_modules.STACKED_PROFILES
+        log.warning("container_runtime_unsuitable", reason=self.problem)
+        return found
 
     async def pull(
         self,

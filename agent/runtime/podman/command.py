@@ -20,8 +20,9 @@ from trimast.agent.runtime.command_line import (
     compile_cache_variables,
     user_of,
 )
-from trimast.agent.runtime.gpu_devices import gpu_devices, visible_gpu_variables
+from trimast.agent.runtime.gpu_devices import gpu_devices, machine_gpus
 from trimast.agent.runtime.podman.mounts import ContainerVolumes, VolumeSource, is_empty
+from trimast.agent.runtime.podman.security_modules import label_option
 from trimast.agent.runtime.podman.settings import PodmanRules
 from trimast.agent.sandbox.volumes import DATA
 from trimast.model.command import CommandInfo
@@ -116,13 +117,14 @@ def run_arguments(
         *_low_ports(image),
         *_cgroup(layout),
         *_limits(bounds),
+        *_shared_memory(bounds, image, rules),
         *_memory_options(rss_bytes, oom_score_adj),
         *_restrictions(container, new_privileges=new_privileges),
         *_capabilities(container, user_of(order)),
         *_user(order, rules),
         *_mounts(order, image, sandbox, shared, volumes),
         *(f"--device={_allowed_device(device, rules)}" for device in image.devices),
-        *(f"--device={device}" for device in gpu_devices(order.gpus)),
+        *_gpus(order, rules),
         *(_allowed_parameter(key, value, rules) for key, value in image.parameters),
         f"--env-file={layout.env_file}",
         *(
@@ -184,6 +186,31 @@ def _limits(bounds: Bounds) -> Iterator[str]:
         yield "--pids-limit=-1"
     else:
         yield f"--pids-limit={bounds.pids_max}"
+
+
+def _shared_memory(bounds: Bounds, image: ImageInfo, rules: PodmanRules) -> Iterator[str]:
+    """Size /dev/shm by the task's memory, to which its files are charged, and not at 64 MB."""
+    options = [argument.partition("=")[0] for argument in rules.run_args]
+    options += [f"--{key}" for key, _ in image.parameters]
+    if "--ipc" in options or "--shm-size" in options:
+        return  # podman refuses a size for the /dev/shm of the machine.
+    machine_bytes = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
+    yield f"--shm-size={bounds.mem_bytes or machine_bytes}b"
+
+
+def _gpus(order: StartProcess, rules: PodmanRules) -> Iterator[str]:
+    if not order.gpus:
+        return
+    has_driver = any("nvidia" in argument for argument in (*rules.args, *rules.run_args))
+    yield from (f"--device={device}" for device in gpu_devices(order.gpus, has_driver=has_driver))
+    groups = machine_gpus().list_groups(order.gpus)
+    user = user_of(order)
+    if groups and user is not None and user.uid in rules.image_uids:
+        raise CannotStart(
+            f"only the group {groups[0]} can open its GPUs, and an image under --image-uids has no"
+            " group of the machine; give their files in /dev the mode 0666 with a rule for udev"
+        )
+    yield from (f"--group-add={group}" for group in groups)
 
 
 def _restrictions(container: ContainerInfo, *, new_privileges: bool) -> Iterator[str]:
@@ -254,7 +281,8 @@ def _mounts(
     for index, volume in enumerate(image.volumes):
         source = str(volumes.path_of(index))
         target = os.path.join(SANDBOX, volume.container_path)
-        yield mount_option(source, target, read_only=volume.read_only)
+        is_own = volumes.sources[index].is_in_sandbox
+        yield mount_option(source, target, read_only=volume.read_only, is_own=is_own)
     for index, mount in enumerate(order.options.mounts, len(image.volumes)):
         option = mount_option(str(volumes.path_of(index)), os.path.join(SANDBOX, mount.path))
         # podman then gives the volume to the container's user, whom only the image knows. With
@@ -264,14 +292,20 @@ def _mounts(
         yield option
 
 
-def mount_option(source: str, target: str, *, read_only: bool = False) -> str:
-    """Return the option for a bind mount. Raises CannotStart."""
+def mount_option(source: str, target: str, *, read_only: bool = False, is_own: bool = True) -> str:
+    """Return the option for a bind mount. Raises CannotStart.
+
+    Args:
+        is_own: The source belongs to the agent, which may therefore label it for SELinux.
+    """
     for path in (source, target):
         if set(path) & set(",:\"'") or not path.isprintable():
             raise CannotStart(f"podman cannot mount the path {path!r}")
     option = f"--mount=type=bind,src={source},dst={target}"
     if read_only:
         option += ",ro"
+    if is_own:
+        option += label_option()
     return option
 
 
@@ -370,8 +404,9 @@ def _environment(order: StartProcess) -> Iterable[tuple[str, str]]:
         "TRIMAST_FENCE": str(order.fence),
         **checkpoint_variables(order, SANDBOX),
         **dict(order.task.command.environment),
-        **visible_gpu_variables(order.gpus),
     }
+    if order.gpus:
+        variables |= machine_gpus().visible_variables(order.gpus)
     if variables.get(CACHE_VARIABLE) == USER_CACHE:
         variables = compile_cache_variables(USER_CACHE) | variables
     return variables.items()

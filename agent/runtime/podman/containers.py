@@ -298,6 +298,7 @@ class Containers:
             image=image.image_id,
             record=record,
             has_exit_marker=is_marker_needed(installation.release),
+            global_options=installation.run_options,
         )
 
     async def _obtain_image(self, run: LaunchId, wanted: ContainerSpec) -> ProvidedImage:
@@ -353,8 +354,8 @@ class Containers:
             on_ready(self._complete_order(start, wanted))
 
     def _complete_order(self, start: StartTask, wanted: ContainerSpec) -> StartTask:
-        arguments = tuple(wanted.image if word == IMAGE_ID else word for word in start.arguments)
-        start = replace(start, arguments=arguments)
+        name, *arguments = (wanted.image if word == IMAGE_ID else word for word in start.arguments)
+        start = replace(start, arguments=(name, *wanted.global_options, *arguments))
         if wanted.has_exit_marker:
             return with_marker(start, self._records.marker_file(wanted.record.name))
         return start

@@ -22,6 +22,16 @@ def summarize(stderr: str) -> str:
     return _last_line(stderr).removeprefix("Error: ")[:_SUMMARY_CHARS_MAX]
 
 
+def add_remedy(error: str) -> str:
+    """Return an error of `podman run`, followed by its remedy if one is known."""
+    if "unresolvable CDI devices" not in error:
+        return error
+    return (
+        f"{error}; on this machine, run `nvidia-ctk cdi generate` again, and for podman before 5.1"
+        " with --feature-flag no-additional-gids-for-device-nodes"
+    )
+
+
 def is_out_of_space(stderr: str) -> bool:
     """Return whether a local disk is full. An error of unpacking ends with an exit status."""
     return _NO_SPACE in _last_line(stderr)

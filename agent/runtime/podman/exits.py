@@ -9,6 +9,7 @@ from trimast.agent.core import events as ev
 from trimast.agent.core.events import ProcessExited
 from trimast.agent.runtime.containerizer import ContainerEvent
 from trimast.agent.runtime.podman.client import ContainerOutcome
+from trimast.agent.runtime.podman.error_messages import add_remedy
 from trimast.agent.runtime.podman.records import ContainerRecord
 from trimast.agent.sandbox.error_line import is_permission_error
 from trimast.model.status_update import ERROR_LINE_CHARS_MAX
@@ -54,7 +55,7 @@ def events_after_exit(
     termination: ContainerEvent
     match event:
         case ev.ProcessExited() if not has_started and unreported is not None:
-            reason = last_error or _describe_exit(event)
+            reason = add_remedy(last_error) or _describe_exit(event)
             return [ev.StartFailed(event.key, event.fence, (NOT_RUN + reason)[:1000])]
         case ev.ProcessExited() if _is_confirmed(event, outcome):
             termination = replace(event, memory=_memory(outcome, mem_bytes, event.memory))

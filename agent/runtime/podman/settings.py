@@ -31,6 +31,7 @@ class PodmanRules(Struct, frozen=True):
     image_uids: range = range(0)
     auth_directory: Path | None = None
     keep_ms: int = 0
+    new_privileges: bool = False
 
 
 NO_PODMAN: Final = PodmanRules(program="")
@@ -50,4 +51,5 @@ def podman_rules(config: AgentConfig) -> PodmanRules:
         image_uids=config.client_image_uids,
         auth_directory=config.image_auth_dir,
         keep_ms=config.image_keep_ms,
+        new_privileges=config.allow_new_privileges,
     )

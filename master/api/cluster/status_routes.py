@@ -243,6 +243,7 @@ class StatusRoutes:
         over_disk_share: dict[str, list[UserDiskUse]] = {}
         failed_starts: dict[str, str] = {}
         old_launchers: dict[str, str] = {}
+        setup_problems: dict[str, str] = {}
         without_limits = 0
         without_disk_quotas = 0
         addresses = AgentAddresses()
@@ -263,6 +264,8 @@ class StatusRoutes:
                 without_limits += 1
             if machine.old_launcher_reason:
                 old_launchers[agent.agent_id] = machine.old_launcher_reason
+            if machine.setup_problem:
+                setup_problems[agent.agent_id] = machine.setup_problem
             disk = disk_use_of(leader_state, agent.agent_id)
             if disk.needs_quotas:
                 without_disk_quotas += 1
@@ -299,6 +302,7 @@ class StatusRoutes:
             over_disk_share=over_disk_share,
             failed_starts=failed_starts,
             old_launchers=old_launchers,
+            setup_problems=setup_problems,
         )
         missing = missing[:AGENTS_NAMED_MAX]
         return AgentSummary(
@@ -316,6 +320,7 @@ class StatusRoutes:
             over_disk_share=dict(islice(over_disk_share.items(), AGENTS_NAMED_MAX)),
             without_disk_quotas=without_disk_quotas,
             failed_starts=dict(islice(failed_starts.items(), AGENTS_NAMED_MAX)),
+            setup_problems=dict(islice(setup_problems.items(), AGENTS_NAMED_MAX)),
             old_launchers=dict(islice(old_launchers.items(), AGENTS_NAMED_MAX)),
             omitted=omitted,
         )

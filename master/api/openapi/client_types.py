@@ -21,7 +21,7 @@ STUB: Final = Path(responses.__file__).with_suffix(".pyi")
 ADDED_KEYS: Final[Mapping[str, set[str]]] = {
     "Access": {"group_grants", "groups", "removed_masters"},
     "AgentRow": {"drain_at_ms", "needs", "roles"},
-    "AgentSummary": {"failed_starts", "old_launchers"},
+    "AgentSummary": {"failed_starts", "old_launchers", "setup_problems"},
     "AttemptRow": {"has_checkpoint"},
     "AuditCheck": {"copy_error", "is_partial"},
     "ClusterSummary": {"policy_conflicts", "spares_max", "unstarted_masters"},

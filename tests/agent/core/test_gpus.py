@@ -58,7 +58,9 @@ def started_with(agent: Agent, order: ev.RunTasks) -> dict[str, str]:
 def test_tasks_get_different_gpus_until_they_exit() -> None:
     agent = welcomed_agent(RULES)
     first = started_with(agent, an_order(KEY, 2))
-    assert {first[name] for name in GPU_VARIABLES} == {"0,2"}
+    listed = {name: first[name] for name in GPU_VARIABLES if name in first}
+    names = ("TRIMAST_GPUS", "CUDA_VISIBLE_DEVICES", "NVIDIA_VISIBLE_DEVICES")
+    assert listed == dict.fromkeys(names, "0,2")
     assert started_with(agent, an_order(OTHER, 0.5))["CUDA_VISIBLE_DEVICES"] == "5"
     agent.handle(started(), 0)
     agent.handle(ev.ProcessExited(KEY, 7, 0, None), 0)

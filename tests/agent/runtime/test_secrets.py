@@ -50,6 +50,15 @@ def test_podman_never_gets_a_value(secrets: TaskSecrets, tmp_path: Path) -> None
     assert "hunter2" not in repr((order, options, on_disk))
 
 
+def test_with_selinux_the_secrets_and_their_script_are_labeled(
+    secrets: TaskSecrets, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("trimast.agent.runtime.podman.security_modules.SELINUX_MODE", tmp_path)
+    task = replace(ORDER.task, container=ContainerInfo(image=ImageInfo("redis")))
+    _, options = secrets.deliver(replace(ORDER, task=task), None)
+    assert sum(option.endswith(",ro,relabel=shared") for option in options) == 2
+
+
 def test_a_task_does_not_start_without_its_secret(secrets: TaskSecrets) -> None:
     with pytest.raises(CannotStart, match="secrets: why"):
         secrets.deliver(replace(ORDER, secrets=(replace(SECRET, error="why"),)), None)

@@ -157,7 +157,9 @@ case "$* " in
     "info "*)
         version=4.3.1
         if has version; then read -r version < "$store/version"; fi
-        echo "$version $HOME/fake" # This is the path of the runtime.
+        runtime=$HOME/fake
+        if has default_runtime; then read -r runtime < "$store/default_runtime"; fi
+        echo "$version $runtime"
         ;;
     "image inspect "*"{{.Digest}}"*) list_digests ;;
     "image inspect "* | "image exists "*) inspect_image ;;

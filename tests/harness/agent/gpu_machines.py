@@ -40,3 +40,12 @@ def amd_gpu(root: Path, number: int) -> Path:
     counters = device / "ras/umc_err_count"
     counters.write_text("ue: 0\nce: 12\n")
     return counters
+
+
+def pci_device(root: Path, vendor: str, kind: str, driver: str = "nvidia") -> None:
+    """Create the sysfs files of a device on the PCI bus."""
+    device = root / "sys/bus/pci/devices/0000:3b:00.0"
+    device.mkdir(parents=True)
+    (device / "vendor").write_text(f"{vendor}\n")
+    (device / "class").write_text(f"{kind}\n")
+    (device / "driver").symlink_to(f"../../drivers/{driver}")

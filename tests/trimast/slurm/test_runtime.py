@@ -50,6 +50,14 @@ def test_each_task_of_srun_gets_its_rank_its_gpu_and_all_input() -> None:
     assert result.returncode == 3
 
 
+def test_with_amd_the_gpu_of_a_task_of_srun_is_the_first_for_hip() -> None:
+    task = "echo $ROCR_VISIBLE_DEVICES $HIP_VISIBLE_DEVICES $CUDA_VISIBLE_DEVICES"
+    options = "-n2 --gpus-per-task=1 -e ROCR_VISIBLE_DEVICES=4,7"
+    options += " -e HIP_VISIBLE_DEVICES=0,1 -e CUDA_VISIBLE_DEVICES=0,1"
+    result = run(f"srun -l sh -c '{task}'", options)
+    assert sorted(result.stdout.splitlines()) == ["0: 4 0 0", "1: 7 0 0"]
+
+
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("command", "reason"),

@@ -565,6 +565,10 @@ def _agent_problems(summary: ClusterSummary, *, is_local: bool) -> Iterator[Prob
             f"the agent replaces it as soon as that is over; or: trimast agent drain {agent_id}",
         )
     yield from mention_more(agents.old_launchers, "agents have the launcher of another version")
+    for agent_id, problem in list(agents.setup_problems.items())[:NAMED_MAX]:
+        cause, _, remedy = problem.partition("; ")
+        yield Problem(f"agent {agent_id} is not fully usable: {cause}", f"on its machine: {remedy}")
+    yield from mention_more(agents.setup_problems, "agents are not fully usable")
     for copied in agents.copies[:NAMED_MAX]:
         yield Problem(
             f"agent {copied.id} at {copied.address} has a copy at {copied.copy_address}, which was "

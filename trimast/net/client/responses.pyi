@@ -89,6 +89,7 @@ class AgentSummary(TypedDict):
     without_disk_quotas: int
     failed_starts: NotRequired[dict[str, str]]
     old_launchers: NotRequired[dict[str, str]]
+    setup_problems: NotRequired[dict[str, str]]
     without_burst_detection: int
     omitted: dict[str, int]
 

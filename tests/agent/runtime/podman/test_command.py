@@ -12,7 +12,9 @@ from tests.harness.launcher.rig import launch_id
 from trimast.agent.core.effects import StartProcess
 from trimast.agent.core.gpus import gpu_variables
 from trimast.agent.launcher.cgroups.interface import Bounds
-from trimast.agent.runtime.command_line import CannotStart
+from trimast.agent.runtime.command_line import CannotStart, User
+from trimast.agent.runtime.gpu_devices import MachineGpus
+from trimast.agent.runtime.podman import security_modules
 from trimast.agent.runtime.podman.command import (
     IMAGE_ID,
     ContainerLayout,
@@ -53,12 +55,13 @@ def words(
     resources: Resources | None = None,
     user: str = "",
     named_volume: Path | None = None,
+    gpus: tuple[str, ...] = (),
     **container: Any,
 ) -> list[str]:
     asked = ContainerInfo(image=image or ImageInfo("alpine"), **container)
     task = replace(task_info(KEY), command=command, container=asked)
     task = replace(task, resources=resources or task.resources)
-    order = StartProcess(AGENT, KEY, 7, task, user)
+    order = StartProcess(AGENT, KEY, 7, task, user, gpus=gpus)
     if named_volume is not None:
         options = ProcessOptions(mounts=(VolumeMount("/db"),))
         order = replace(order, options=options, volume_directories=(str(named_volume),))
@@ -284,8 +287,54 @@ def test_the_gpus_of_a_container_are_counted_from_0() -> None:
     command = CommandInfo("train", environment=gpu_variables(("2", "3")))
     task = replace(task_info(KEY), command=command)
     lines = env_file_of(StartProcess(AGENT, KEY, 7, task, "", gpus=("2", "3"))).splitlines()
-    inside = {"CUDA_VISIBLE_DEVICES=0,1", "ROCR_VISIBLE_DEVICES=0,1"}
-    assert {*inside, "TRIMAST_GPUS=2,3", "NVIDIA_VISIBLE_DEVICES=2,3"} <= {*lines}
+    visible = {line for line in lines if "VISIBLE" in line}
+    assert visible == {"CUDA_VISIBLE_DEVICES=0,1", "NVIDIA_VISIBLE_DEVICES=2,3"}
+    assert "TRIMAST_GPUS=2,3" in lines
+
+
+def test_a_container_gets_the_group_and_the_variables_of_amd_s_gpus(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    amd = MachineGpus(((226, 128), (226, 129)), is_amd=True, groups={"1": (992,)})
+    monkeypatch.setattr("trimast.agent.runtime.podman.command.machine_gpus", lambda: amd)
+    order = StartProcess(AGENT, KEY, 7, task_info(KEY), "", gpus=("1",))
+    assert {"ROCR_VISIBLE_DEVICES=0", "HIP_VISIBLE_DEVICES=0"} <= {*env_file_of(order).split()}
+    assert "--group-add=992" in words(tmp_path, gpus=("1",))
+    assert "--group-add=992" not in words(tmp_path)
+    mapped = User("70000", 70_000, 70_000, (70_000,))
+    monkeypatch.setattr("trimast.agent.runtime.podman.command.user_of", lambda _order: mapped)
+    (tmp_path / "other").mkdir()
+    with pytest.raises(CannotStart, match=r"only the group 992.*mode 0666"):
+        words(tmp_path / "other", gpus=("1",), rules=PodmanRules(image_uids=range(70_000, 80_000)))
+
+
+def test_shared_memory_is_as_large_as_the_memory_limit_unless_it_is_configured(
+    tmp_path: Path,
+) -> None:
+    def list_sizes(**arguments: Any) -> list[str]:
+        return [word for word in words(tmp_path, **arguments) if word.startswith("--shm-size")]
+
+    assert list_sizes(bounds=Bounds(102, mem_bytes=2**30)) == [f"--shm-size={2**30}b"]
+    [unlimited] = list_sizes()
+    assert int(unlimited.removeprefix("--shm-size=").removesuffix("b")) > 2**28
+    assert list_sizes(rules=PodmanRules(run_args=("--ipc", "host"))) == []
+    image = ImageInfo("alpine", parameters=(("shm-size", "1g"),))
+    assert list_sizes(image=image, rules=PodmanRules(parameters=("shm-size",))) == ["--shm-size=1g"]
+
+
+def test_with_selinux_only_directories_of_the_agent_are_labeled(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(security_modules, "SELINUX_MODE", tmp_path)
+    (tmp_path / "data").mkdir()
+    volumes = (Volume(container_path="/host", host_path=str(tmp_path)),)
+    rules = PodmanRules(volume_roots=(str(tmp_path),))
+    found = words(tmp_path, ImageInfo("a", volumes=volumes), rules=rules, named_volume=tmp_path)
+    assert [word.partition("dst=")[2] for word in found if word.startswith("--mount")] == [
+        "/mnt/mesos/sandbox,relabel=shared",
+        "/host",
+        "/db,relabel=shared,U=true",
+    ]
 
 
 def test_only_an_empty_named_volume_is_given_to_the_user_of_the_image(tmp_path: Path) -> None:

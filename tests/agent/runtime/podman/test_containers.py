@@ -30,12 +30,12 @@ from tests.harness.agent.container_node import (
     why_no_real_podman,
     wrap_runtime,
 )
-from tests.harness.agent.one_agent import KEY, OTHER
+from tests.harness.agent.one_agent import KEY, OTHER, task_info
 from tests.harness.conditions import WAIT_MAX_S, until
 from tests.harness.launcher.rig import is_alive
 from tests.harness.other_user import own_name
 from trimast.agent.core import events as ev
-from trimast.agent.core.limits import Isolation
+from trimast.agent.core.limits import BoundsRules, Isolation, bounds_of
 from trimast.agent.launcher.json_codec import encode
 from trimast.agent.runtime import launch_pipeline
 from trimast.agent.runtime.containerizer import ContainerEvent
@@ -675,3 +675,18 @@ def test_only_an_instance_waits_for_a_registry(
         assert await node.exit_code(patient) == 0
 
     tell_fake(story)
+
+
+@pytest.mark.parametrize("tell", ["podman-cgroup"], indirect=True)
+def test_a_container_has_much_shared_memory_and_may_lock_as_much_as_its_agent(tell: Tell) -> None:
+    own_locked_kib = subprocess.check_output(["sh", "-c", "ulimit -l"], text=True).strip()
+
+    async def story(node: ContainerNode) -> None:
+        node.start("busybox stat -f -c '%b %S' /dev/shm; ulimit -l")
+        assert await node.exit_code() == 0
+        blocks, block_bytes, locked_kib = node.written().split()
+        limit = bounds_of(task_info(KEY).resources, (), BoundsRules()).mem_bytes
+        assert int(blocks) * int(block_bytes) == limit
+        assert locked_kib == own_locked_kib
+
+    tell(story)

@@ -22,6 +22,7 @@ def told(
     outcome: ContainerOutcome | None = OVER,
     unreported: ev.ProcessStarted | None = None,
     has_started: bool = True,
+    last_error: str = "no such thing",
 ) -> list[ContainerEvent]:
     return events_after_exit(
         event,
@@ -29,7 +30,7 @@ def told(
         unreported=unreported,
         has_started=has_started,
         mem_bytes=64,
-        last_error="no such thing",
+        last_error=last_error,
     )
 
 
@@ -111,3 +112,10 @@ def test_a_failure_for_lack_of_rights_names_the_setting(line: str, has_hint: boo
     shown = with_user_hint(exited, record).summary.last_error_line
     assert shown.startswith(line)
     assert ("--image-uids" in shown) is has_hint
+
+
+def test_a_cdi_file_that_podman_cannot_read_has_a_remedy() -> None:
+    error = "setting up CDI devices: unresolvable CDI devices nvidia.com/gpu=0"
+    [failure] = told(EXITED, None, STARTED, has_started=False, last_error=error)
+    assert isinstance(failure, ev.StartFailed)
+    assert f"{error}; on this machine, run `nvidia-ctk cdi generate`" in repr(failure)
