@@ -241,6 +241,7 @@ def _build_servers(
         replica.replicated_log.peers,
         lambda: replicator.validate_complete() or audit_copier.validate_complete(),
         access.has_rules,
+        replica.policy.validate_known,
     )
     prometheus.register(QuorumCollector(replica.own_id, health))
     app = _new_guarded_application(config, replica, health)

@@ -13,11 +13,12 @@ from trimast.master.config import MasterConfig
 from trimast.master.leader.events import AgentKeyRefused
 from trimast.master.leader.settings import LeaderSettings
 from trimast.master.metrics.counters import MasterMetrics
+from trimast.master.migrations.lost_settings import NEWCOMER_FILE
+from trimast.master.migrations.old_data import OLD_DATA, check_data_directory
 from trimast.master.server.change_watch import ChangeWatch
 from trimast.master.server.leader_changes import LeaderChanges
 from trimast.master.server.leader_check import LeaderCheck
 from trimast.master.server.leadership import Leadership
-from trimast.master.server.old_data import OLD_DATA, check_data_directory
 from trimast.master.server.peers import PeerDirectory
 from trimast.master.server.policy import CurrentPolicy
 from trimast.master.server.registry_log import RegistryLog
@@ -36,8 +37,6 @@ from trimast.replication.storage.identity import IDENTITY_FILE
 
 OBJECTS_PER_TASK: Final = 16
 """The estimated number of objects per task that Python's garbage collector tracks."""
-NEWCOMER_FILE: Final = "created-by-2.0"
-"""Marks the data directory of a master that has never run release 1.2 with its settings."""
 
 
 class Replica(Struct, frozen=True):
@@ -109,6 +108,7 @@ async def start_replica(config: MasterConfig, given: Collection[str]) -> Replica
     raft = replace(
         replication_config(config),
         is_cold=warm_up.is_cold,
+        find_snapshot_index=lambda: registry_log.rules_changed_index,
         validate_seal=lambda sealed, is_final: registry_log.validate_seal(sealed, is_final),
         on_cpu_wait=CpuPriority().on_cpu_wait,
     )

@@ -77,6 +77,8 @@ class ReplicationConfig(Struct, frozen=True, kw_only=True):
     on_cpu_wait: Callable[[float], None] = lambda _wait_s: None
     """Called several times per second with the seconds that the event loop has waited to run."""
 
+    find_snapshot_index: Callable[[], int] = lambda: 0
+    """Returns an applied entry that a snapshot should include as soon as possible, or 0."""
     validate_seal: SealCheck = lambda _configuration, _is_final: None
     """Returns why the next members lack state that the application keeps beside the log, or None.
 

@@ -44,8 +44,8 @@ class Configuration:
         departed: Members of the previous configuration that were removed and must be notified.
         base_index, base_term: The position of the previous configuration's seal. A replica whose
             log does not reach the seal cannot become leader.
-        origin: The id of the disk that has founded the cluster. It is "" if a release before 1.2
-            took part in that, and after a restore or recovery.
+        origin: The id of the disk that has founded the cluster. It is "" if that is unknown,
+            as after a restore or recovery.
     """
 
     number: int

@@ -21,7 +21,8 @@ def list_commands(directory: Path, *targets: str) -> str:
 
 
 @pytest.mark.parametrize(
-    ("target", "extras"), [("demo", set()), ("test", {"test"}), ("test-all", {"test", "dev"})]
+    ("target", "extras"),
+    [("demo", set()), ("test", {"test"}), ("test-all", {"test", "dev", "results"})],
 )
 def test_a_target_installs_only_its_extras(tmp_path: Path, target: str, extras: set[str]) -> None:
     commands = list_commands(tmp_path, target)

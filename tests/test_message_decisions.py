@@ -16,7 +16,7 @@ TRANSLATORS = {
     "agent/runtime/podman/error_messages.py": "Podman",
     "agent/sandbox/error_line.py": "the programs of tasks",
     "master/recovery/encryption.py": "pyrage",
-    "master/registry/jobs/stored_sentences.py": "older logs and snapshots",
+    "master/migrations/records.py": "older snapshots",
     "replication/transport/tls_channel.py": "OpenSSL, between masters",
     "trimast/mesos/protocol_messages.py": "the protocol of Mesos",
     "trimast/model/jobs/cron.py": "cronsim",

@@ -46,7 +46,9 @@ _AGENT_PARTS = (
     *("mesos", "server"),
 )
 """The directories of the agent above the launcher. Each may import only those before it."""
-_AGENT_BASE = _SHARED | {f"trimast.agent.{name}" for name in ("launcher", "config", "errors")}
+_AGENT_BASE = _SHARED | {
+    f"trimast.agent.{name}" for name in ("launcher", "config", "errors", "migrations")
+}
 
 MAY_IMPORT = {
     **{

@@ -414,7 +414,7 @@ def _describe_gang(task: TrimastJobEnvironment) -> dict[str, str]:
     PyTorch, such as RANK, are left out: `TorchDistributedEnvironment` refuses to replace them.
     """
     hosts = ",".join(task.hostnames)
-    # Both libraries compute a port from the id. A job from release 1.0 has none.
+    # Both libraries compute a port from the id. A job may have none.
     assigned_id, _, _ = os.environ.get(SLURM_IDS, "").partition(" ")
     job_number = assigned_id or zlib.crc32(task.raw_job_id.encode()) % 2**31
     variables = {

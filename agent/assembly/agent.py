@@ -24,6 +24,7 @@ from trimast.agent.core.tasks.sandbox_lookup import sandboxes_in_use
 from trimast.agent.core.write_ahead import records_of
 from trimast.agent.disk.free_space import find_floor, find_reserve
 from trimast.agent.launcher.messages import Order
+from trimast.agent.migrations import delete_obsolete_files
 from trimast.agent.runtime.bridge import validate_bridge_support
 from trimast.agent.runtime.gpu_drivers import prepare_gpus
 from trimast.agent.runtime.gpu_monitor import GpuWatch
@@ -254,7 +255,7 @@ class RunningAgent:
         self._execution.volumes.open()
         await self._execution.containerizer.open()
         self._state.info = replace(self._state.info, http_port=self._servers.main.port)
-        await asyncio.to_thread(self._work_dir.delete_obsolete_files)
+        await asyncio.to_thread(delete_obsolete_files, self._work_dir.path)
         held = list(sandboxes_in_use(self._state))
         self._state.endpoint = join_host_port(
             local_host(self._servers.for_executors.host), self._servers.for_executors.port

@@ -57,7 +57,7 @@ class _Header(Struct, frozen=True, array_like=True):
         mode: The type and the permissions, as in `st_mode`.
         mtime: Seconds and nanoseconds. One integer of MessagePack cannot hold every file time.
         deleted: A path that the attempt has deleted. The other fields of such an entry describe
-            the checkpoint directory itself, so that it is harmless to agents of release 1.2.
+            the checkpoint directory itself.
     """
 
     path: bytes

@@ -118,7 +118,7 @@ class CheckpointStorage:
             check_unchanged(sandbox, plan.directory, full_disk)
         if bytes_max is None:
             bytes_max = shutil.disk_usage(sandbox).total  # A sparse file can have any size.
-        # A task that an agent of release 1.2 has started has none, so its changes are unknown.
+        # Without this note, the changes of the task are unknown.
         recorded = read_note(sandbox, Note.CHECKPOINT, Baseline)
         baseline = recorded or Baseline({})
         with self._begin() as archive:

@@ -153,7 +153,7 @@ class StartFailed(Value):
     Attributes:
         is_revoked: True if the start was cancelled or the task's predecessor did not succeed.
         is_declined: True if the task is not at fault, and may start later or on another agent.
-        start_error: None if a launcher of an earlier release has reported the failure.
+        start_error: None if the launcher has reported no cause.
     """
 
     key: TaskKey

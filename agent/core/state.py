@@ -223,7 +223,7 @@ class AgentState:
         """
         if metadata.incarnation:
             return metadata.incarnation != self.incarnation.id
-        return metadata.boot_id != self.info.boot_id  # Release 1.0 has recorded nothing else.
+        return metadata.boot_id != self.info.boot_id
 
     @property
     def is_ending_tasks(self) -> bool:

@@ -30,7 +30,7 @@ BYTES_MAX: Final = 1024 * 1024
 class LaunchStarted(Value, tag=True):
     """The start of a task. The fields are those of `Launch`.
 
-    Release 1.2 also wrote this record before a start, with the `pid` 0 and its own `launcher`.
+    A stored record may have the `pid` 0, for a start that was not completed. `launcher` is unused.
     """
 
     launch: LaunchId

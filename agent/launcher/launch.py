@@ -75,7 +75,7 @@ class Launch(Struct):
             the task was seen to exit during a shutdown.
         reason: An error message in phase FAILED, or one of the constants above in phase VANISHED.
         errno: The error number of a failed start, or 0 if the error has no number. It is None
-            in other phases, and if a launcher of 1.0.0 has recorded the failure.
+            in other phases, and if the journal has none.
         cgroup: The name of its cgroup, or "" for none.
         has_new_cgroup: True if it is known that no other task has run in its cgroup.
         survives_oom: See `Bounds`.

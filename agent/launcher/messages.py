@@ -108,7 +108,7 @@ class Shortage(Value):
 
     Attributes:
         since_s: The Unix time at which the disk last had room before, or 0 if that is unknown.
-        is_warning: Set only by release 1.2, if no write of the task is known to be in doubt.
+        is_warning: Whether no write of the task is known to be in doubt. Only journals have it.
         until_s: The Unix time at which the disk had room again, or 0 if that was not seen.
     """
 
@@ -231,13 +231,6 @@ class ResizeTask(Value, tag=True):
     bounds: Bounds
 
 
-class ClearShortage(Value, tag=True):
-    """An order of release 1.2, which is ignored. An agent that was rolled back can send it."""
-
-    launch: LaunchId
-    searched_s: float
-
-
 class StartExec(Value, tag=True):
     """Run a command in a task's cgroup, namespaces and sandbox.
 
@@ -296,7 +289,6 @@ Order = (
     | SignalTask
     | PauseTask
     | ResizeTask
-    | ClearShortage
     | StartExec
     | SignalExec
     | GetUsage
@@ -341,9 +333,9 @@ class Greeting(Value, tag=True):
         isolation_reason: Why cgroups are unavailable, if `isolation` is PROCESS.
         can_close_devices: True if the launcher can deny tasks access to devices.
         can_mount: True if the launcher obeys `StartTask.read_only`.
-        shortages: The marks of all launches, or None if the launcher is older than 1.2.
-        can_mount_sandbox: True if the launcher obeys `StartTask.mounts_sandbox`. Without `build`,
-            this position may hold another flag, and means nothing.
+        shortages: The marks of all launches. For None, see `agent/migrations.py`.
+        can_mount_sandbox: True if the launcher obeys `StartTask.mounts_sandbox`. Read it through
+            `agent/migrations.py`.
         build: The build of the agent that has started the launcher, or "" if that is unknown.
     """
 

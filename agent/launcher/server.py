@@ -217,8 +217,6 @@ class Launcher:
                 self._supervisor.pause(order.launch, order.paused)
             case msg.ResizeTask():
                 self._supervisor.resize(order.launch, order.bounds)
-            case msg.ClearShortage():
-                pass
             case msg.StartExec():
                 assert self._agent is not None
                 launch = self._supervisor.launches.get(order.launch)

@@ -15,6 +15,7 @@ from trimast.agent.launcher.cgroups.interface import PROCESS
 from trimast.agent.launcher.server import peer_pid
 from trimast.agent.launcher.unix_sockets import shorten_socket_path
 from trimast.agent.launcher.wire import REPORTS, SOCKET_NAME, FrameReader, to_frame
+from trimast.agent.migrations import can_mount_sandbox, validate_launcher
 from trimast.model.ids import FrameworkId, LaunchId, TaskId, TaskKey
 from trimast.process.build import build_version
 from trimast.process.fatal import start_critical_task
@@ -249,7 +250,7 @@ class LauncherLink:
         self.isolation_reason = greeting.isolation_reason
         self.can_close_devices = greeting.can_close_devices
         self.can_mount = greeting.can_mount
-        self.can_mount_sandbox = greeting.can_mount_sandbox and bool(greeting.build)
+        self.can_mount_sandbox = can_mount_sandbox(greeting)
         self.is_outdated = greeting.build != build_version()
         for damage in greeting.damage:
             log.error("launcher_record_damaged", kept=damage)
@@ -300,7 +301,7 @@ class LauncherLink:
 
 
 async def check_running_launcher(directory: Path, floor: tuple[int, int]) -> None:
-    """Raise LauncherUnusable if a launcher from before release 1.2 is running.
+    """Raise LauncherUnusable if a launcher is running that is too old to be replaced.
 
     Args:
         floor: See `LauncherLink.watch_disk`.
@@ -311,13 +312,9 @@ async def check_running_launcher(directory: Path, floor: tuple[int, int]) -> Non
         with contextlib.closing(writer):
             hello = msg.Hello(msg.VERSION, *floor)
             greeting, _ = await _greet(reader, writer, FrameReader(REPORTS), hello)
-            if greeting.version == msg.VERSION and greeting.shortages is None:
+            if greeting.version == msg.VERSION and (error := validate_launcher(greeting)):
                 writer.write(to_frame(msg.Detach()))  # The connection has revoked an earlier one.
-                raise LauncherUnusable(
-                    f"the launcher (process {greeting.pid}) is older than release 1.2. Its tasks"
-                    " keep running, and nothing was changed. Start the agent of release 1.2, drain"
-                    " it, and restart it, which replaces the launcher. Then upgrade it"
-                )
+                raise LauncherUnusable(error)
 
 
 async def _open_socket(directory: Path) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:

@@ -75,7 +75,7 @@ class TaskPorts:
                 return await self.connect(task, port, uid)
         elif not task.address:
             return await self.connect(task, agent_port, uid)
-        # The agent lacks privileges, or release 1.0 has started the task and recorded no mappings.
+        # The agent lacks privileges, or the task's record has no mappings.
         # The published port still reaches a server that listens on all addresses.
         return await self._connect_on_host(task, agent_port, uid)
 

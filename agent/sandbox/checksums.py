@@ -17,7 +17,15 @@ from zlib import crc32
 
 from msgspec import DecodeError, json
 
-from trimast.agent.sandbox.contents import TMP, Note, read_checksum, sync_results
+from trimast.agent.migrations import BOUNDS_FILE
+from trimast.agent.sandbox.contents import (
+    TMP,
+    Checksum,
+    ChecksumKind,
+    Note,
+    read_checksum,
+    sync_results,
+)
 from trimast.agent.sandbox.output_files import read_results
 from trimast.agent.sandbox.sandboxes import is_of_job
 from trimast.model.value import Value
@@ -26,13 +34,6 @@ from trimast.process.durable_files import replace_file
 
 DAMAGED: Final = "its machine has restarted, and the files had not reached the disk"
 CONTENT_BYTES_MAX: Final = 1024 * 1024
-BOUNDS_FILE: Final = ".incarnation"
-_CHECKED: Final = "contents.2"
-_SYNCED: Final = "sizes.2"
-"""The suffix tells them from `OLD_CHECKSUM_KINDS`."""
-_EXEMPT: Final = "exempt"
-_SILENT: Final = "silent"
-"""The checksum of a task that has written nothing, so that nothing can be lost."""
 
 
 class Integrity(Enum):
@@ -70,7 +71,7 @@ class _Bounds(Value):
     Attributes:
         legacy_fence: The last sandbox from before checksums were recorded.
         inherited_fence: The last sandbox from before this incarnation.
-        adopted: The launches of release 1.0 that still ran when this incarnation upgraded it.
+        adopted: The launches that were running when this incarnation began to record checksums.
         once_adopted: Those of an earlier incarnation. They need a checksum despite their fences.
     """
 
@@ -136,14 +137,18 @@ class Checksums:
         """Record the results of a task that has exited. If that fails, a restart loses them."""
         with suppress(OSError):
             if is_service:
-                checksum = _EXEMPT  # Its files are not results, and may be huge.
+                checksum = Checksum(
+                    ChecksumKind.EXEMPT
+                )  # Its files are no results, and may be huge.
             elif _is_silent(sandbox):
-                checksum = _SILENT
-            elif not (checksum := self._compute(sandbox, _CHECKED, self._content_bytes_max)):
+                checksum = Checksum(ChecksumKind.SILENT)
+            elif digits := self._compute(sandbox, ChecksumKind.CONTENTS, self._content_bytes_max):
+                checksum = Checksum(ChecksumKind.CONTENTS, digits)
+            else:
                 sync_results(sandbox)
-                checksum = self._compute(sandbox, _SYNCED)
+                checksum = Checksum(ChecksumKind.SIZES, self._compute(sandbox, ChecksumKind.SIZES))
             # A short link needs one system call and no data block, and cannot be half written.
-            os.symlink(checksum, f"{sandbox}{Note.CHECKSUM}")
+            os.symlink(str(checksum), f"{sandbox}{Note.CHECKSUM}")
 
     def revise(self, sandbox: Path, change: Callable[[], None]) -> None:
         """Make a change to results on purpose, so that it does not count as damage later."""
@@ -165,9 +170,11 @@ class Checksums:
             if self._is_legacy(sandbox) and not os.path.exists(f"{sandbox}{Note.UNSYNCED}"):
                 return Integrity.INTACT
             return Integrity.UNRECORDED
-        kind, _, _ = recorded.partition(":")
+        if recorded.kind is None:
+            return Integrity.DAMAGED
+        covers_files = recorded.kind in (ChecksumKind.CONTENTS, ChecksumKind.SIZES)
         try:
-            if kind not in (_EXEMPT, _SILENT) and self._compute(sandbox, kind) != recorded:
+            if covers_files and self._compute(sandbox, recorded.kind) != recorded.digits:
                 return Integrity.DAMAGED
         except OSError:
             return Integrity.DAMAGED
@@ -175,15 +182,17 @@ class Checksums:
         return Integrity.INTACT
 
     def _is_legacy(self, sandbox: Path) -> bool:
-        """Return whether a sandbox may lack a checksum, because it is from release 1.0."""
+        """Return whether a sandbox may lack a checksum, because it predates them."""
         is_old = int(sandbox.name) <= self._bounds.legacy_fence
         return is_old and self._name_of(sandbox) not in self._bounds.once_adopted
 
     def _name_of(self, sandbox: Path) -> str:
         return str(sandbox.relative_to(self._root))
 
-    def _compute(self, sandbox: Path, kind: str, bytes_max: int = CONTENT_BYTES_MAX) -> str:
-        """Return a checksum, or "" if it would cover too many bytes. Raises OSError."""
+    def _compute(
+        self, sandbox: Path, kind: ChecksumKind, bytes_max: int = CONTENT_BYTES_MAX
+    ) -> str:
+        """Return the digits of a checksum, or "" if it covers too many bytes. Raises OSError."""
         checksum = 0
         total_bytes = 0
         with closing(read_results(sandbox, "*", self._rotation)) as files:
@@ -192,14 +201,14 @@ class Checksums:
                 size = fields.get("size", 0) + fields.get("dropped", 0)
                 head = f"{fields['path']}\0{size}\0{fields.get('link', '')}\0"
                 checksum = crc32(os.fsencode(head), checksum)
-                if _SYNCED.startswith(kind):
+                if kind is ChecksumKind.SIZES:
                     continue
                 total_bytes += size
                 if total_bytes > bytes_max:
                     return ""
                 for chunk in contents:
                     checksum = crc32(chunk, checksum)
-        return f"{kind}:{checksum:08x}"
+        return f"{checksum:08x}"
 
 
 def _is_silent(sandbox: Path) -> bool:

@@ -17,6 +17,7 @@ from typing import Any, Final, NamedTuple
 
 from msgspec import DecodeError, Struct, field, msgpack
 
+from trimast.agent.migrations import CHECKSUMS_WITH_HIDDEN_FILES
 from trimast.agent.sandbox.file_set import FileSet
 from trimast.model.jobs.choices import BUILD_LOG
 from trimast.model.jobs.patterns import (
@@ -49,9 +50,7 @@ UNMEASURABLE_BYTES: Final = 2**40
 STAMPS_BYTES_MAX: Final = 2 * 1024 * 1024
 """The memory up to which input is recorded by path."""
 _CHECKS_RESULT_FILE: Final = "/checks-result-file"
-"""Marks the `OUTPUTS` notes since release 1.2. As a pattern, it matches no path of a sandbox."""
-OLD_CHECKSUM_KINDS: Final = ("contents:", "sizes:")
-"""The beginnings of the checksums of release 1.2."""
+"""Marks an `OUTPUTS` note; see `checks_result_file`. As a pattern, it matches no path."""
 _STAMP_BYTES: Final = 256
 _CLOCK_REALTIME_COARSE: Final = 5
 TICK_NS_MAX: Final = 10_000_000
@@ -68,7 +67,7 @@ class Note(StrEnum):
     USER = ".user"
     """A symbolic link whose target names the owner. A power cut would leave a file empty."""
     OWNER = ".owner"
-    """The file in which release 1.0 has named the owner."""
+    """A file that names the owner of a sandbox without `USER`."""
     PASSWD = ".passwd"
     """The task's /etc/passwd."""
     ENVIRONMENT = ".environment"
@@ -88,9 +87,33 @@ class Note(StrEnum):
     PARTIAL = ".partial"
     """It exists if the attempt was stopped for its files, and so is not done."""
     UNSYNCED = ".unsynced"
-    """It exists if release 1.0 has concluded that a crash may have truncated files."""
+    """It exists if a crash may have truncated the files of a sandbox without `CHECKSUM`."""
     CHECKSUM = ".checksum"
     """A symbolic link whose target is the checksum of the results."""
+
+
+class ChecksumKind(StrEnum):
+    CONTENTS = "contents.2"
+    SIZES = "sizes.2"
+    """It covers only names and sizes, since the files were synced."""
+    EXEMPT = "exempt"
+    SILENT = "silent"
+    """The task has written nothing, so that nothing can be lost."""
+
+
+class Checksum(Struct, frozen=True):
+    """The recorded checksum of a sandbox.
+
+    Attributes:
+        kind: None if the note is malformed.
+    """
+
+    kind: ChecksumKind | None
+    digits: str = ""
+    covers_hidden_files: bool = False
+
+    def __str__(self) -> str:
+        return f"{self.kind}:{self.digits}".removesuffix(":")
 
 
 class FileKind(Enum):
@@ -135,7 +158,7 @@ class Contents(Struct, frozen=True):
     """The rule that says which files of one sandbox are its results.
 
     Attributes:
-        has_hidden_results: Whether its checksum is of release 1.2, and so covers hidden files.
+        has_hidden_results: Whether its checksum covers hidden files.
     """
 
     outputs: Collection[str]
@@ -147,11 +170,12 @@ class Contents(Struct, frozen=True):
     def load(cls, sandbox: Path) -> Contents:
         """Read the notes of a sandbox. Without them, all files are results. Raises OSError."""
         outputs = read_note(sandbox, Note.OUTPUTS, list[str])
+        checksum = read_checksum(sandbox)
         return cls(
             outputs=outputs or (),
             inputs=_read_inputs(sandbox),
             has_environment=os.path.exists(f"{sandbox}{Note.ENVIRONMENT}"),
-            has_hidden_results=(read_checksum(sandbox) or "").startswith(OLD_CHECKSUM_KINDS),
+            has_hidden_results=checksum is not None and checksum.covers_hidden_files,
         )
 
     def is_hidden(self, path: str) -> bool:
@@ -182,7 +206,7 @@ class Contents(Struct, frozen=True):
 
     @property
     def checks_result_file(self) -> bool:
-        """Whether an unchanged `RESULT_FILE` is input. Before 1.2, `outputs` made it a result."""
+        """Whether an unchanged `RESULT_FILE` is input, even if `outputs` matches it."""
         return not self.outputs or _CHECKS_RESULT_FILE in self.outputs
 
     def is_input_directory(self, path: str) -> bool:
@@ -243,7 +267,7 @@ def record_outputs(sandbox: Path, outputs: Collection[str], cwd: str = "") -> No
 
 
 def is_result_file_checked(sandbox: Path) -> bool:
-    """Return whether a task with `outputs` has started on release 1.2 or later. Raises OSError."""
+    """Return whether a task's `OUTPUTS` note has `_CHECKS_RESULT_FILE`. Raises OSError."""
     return _CHECKS_RESULT_FILE in (read_note(sandbox, Note.OUTPUTS, list[str]) or ())
 
 
@@ -445,11 +469,16 @@ def read_note[T](sandbox: Path, note: Note, kind: type[T]) -> T | None:
         return None
 
 
-def read_checksum(sandbox: Path) -> str | None:
+def read_checksum(sandbox: Path) -> Checksum | None:
     try:
-        return os.readlink(f"{sandbox}{Note.CHECKSUM}")
+        name, _, digits = os.readlink(f"{sandbox}{Note.CHECKSUM}").partition(":")
     except OSError:
         return None
+    try:
+        kind = ChecksumKind(CHECKSUMS_WITH_HIDDEN_FILES.get(name, name))
+    except ValueError:
+        return Checksum(None)
+    return Checksum(kind, digits, covers_hidden_files=name in CHECKSUMS_WITH_HIDDEN_FILES)
 
 
 def _stamp(info: os.stat_result) -> _Stamp:

@@ -36,10 +36,6 @@ LINKED_SPREAD_PER_AGENT_S: Final = 0.002
 returns thus gets about 500 connections a second, or 2,000 while there is no leader."""
 SPREAD_MAX_S: Final = 4.0
 """The limit while there is no link, since the work of an absent agent is soon replaced."""
-_OLD_MASTERS: Final = (
-    "leads masters from before release 1.2 (upgrade them, or run this agent on 1.2)"
-)
-"""A cluster gets its id as soon as all masters run release 1.2 or later."""
 
 
 class Invitation(Struct, frozen=True):
@@ -186,9 +182,6 @@ class StandbyStreams:
                 greeting = message.greeting
                 if error := self._finder.validate_master(greeting.master):
                     self._log_refusal(address, error)
-                    break
-                if greeting.is_invitation and not greeting.cluster_uuid:
-                    self._log_refusal(address, _OLD_MASTERS)
                     break
                 if not is_waiting:
                     # Now that the peer has sent data, the kernel knows who owns the connection.

@@ -2,25 +2,17 @@
 
 import fcntl
 import os
-import shutil
-from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from trimast.agent.launcher.journal import NAME as LAUNCHER_JOURNAL
 from trimast.agent.launcher.journal_format import HEADER_BYTES, JournalVersionError, check_version
-from trimast.agent.sandbox.checksums import BOUNDS_FILE
+from trimast.agent.migrations import validate_sandboxes
 from trimast.process.durable_files import sync_directory
 
 VOLUMES: Final = "volumes"
 _JOURNAL: Final = "meta/journal"
 _LAUNCHER: Final = "launcher"
-_OBSOLETE_DIRECTORIES: Final = ("ballast", "python", "launcher/open-pulls")
-_OBSOLETE_FILES: Final = (
-    *("foreign-use.json", "sampling-seed"),
-    *("launcher/shortage", "slaves/.capacity.json"),
-)
-"""The state of the disk accounting of release 1.2."""
 
 
 class WorkDirUnusable(Exception):
@@ -70,14 +62,6 @@ class WorkDir:
     def volumes(self) -> Path:
         return self.path / VOLUMES
 
-    def delete_obsolete_files(self) -> None:
-        """Delete what only release 1.2 has used. This blocks."""
-        for name in _OBSOLETE_DIRECTORIES:
-            shutil.rmtree(self.path / name, ignore_errors=True)
-        for name in _OBSOLETE_FILES:
-            with suppress(OSError):
-                (self.path / name).unlink()
-
     def close(self) -> None:
         """Release the lock."""
         os.close(self._lock)
@@ -107,13 +91,8 @@ def open_work_dir(path: Path) -> WorkDir:
 
 def _check_format(path: Path) -> None:
     """Refuse the directory of an incompatible version before anything in it is changed."""
-    sandboxes = path / "slaves"
-    # Only this marker of a crash says which results of release 1.0 may be truncated.
-    if (sandboxes / ".running").exists() and not (sandboxes / BOUNDS_FILE).exists():
-        raise WorkDirUnusable(
-            f"work_dir {path} was last used by release 1.0, and was left unchanged. Start the agent"
-            " of release 1.2 there, drain it, and stop it before you upgrade it"
-        )
+    if reason := validate_sandboxes(path / "slaves"):
+        raise WorkDirUnusable(f"work_dir {path} {reason}")
     for journal in (path / _JOURNAL, path / _LAUNCHER / LAUNCHER_JOURNAL):
         try:
             with journal.open("rb") as file:

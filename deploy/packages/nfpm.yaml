@@ -34,7 +34,7 @@ contents:
   - {src: deploy/systemd/trimast-agent.service, dst: /usr/lib/systemd/system/trimast-agent.service}
   - {dst: /etc/trimast, type: dir, file_info: {mode: 0755}}
   # The Debian package has no configuration files, so that dpkg never asks about one. rpm asks nothing, but it would
-  # rename the files of release 1.0 if they were missing here.
+  # rename the files of an installed package if they were missing here.
   - src: deploy/packages/unit.env
     dst: /etc/trimast/master.env
     type: config|noreplace

@@ -136,9 +136,6 @@ class _LogCopier:
         async with create_session(timeout=_TIMEOUT) as session:
             url = peer.url(f"{COPY_PATH}{query}&last_index={last_index}")
             response = await session.get(url, **peer.options)
-            if response.status == HTTPStatus.NOT_FOUND:
-                # Release 1.2 serves only the whole log of its leader.
-                response = await session.get(peer.url(f"/v1/audit{query}"), **peer.options)
             if response.status == HTTPStatus.UNAUTHORIZED and peer.identity is None:
                 return None
             response.raise_for_status()

@@ -106,8 +106,8 @@ class AutopilotDriver:
         if registry.autopilot.size or not registry.access.has_authority:
             return
         configuration = self._log.membership().configuration
-        # Earlier releases have promised to remove no master, and have not recorded which masters
-        # an operator has removed.
+        # A cluster without an origin predates the autopilot. It was promised that no master is
+        # removed, and has no record of the masters that an operator has removed.
         is_new_cluster = bool(configuration.origin)
         removed: list[str] = []
         if not is_new_cluster:

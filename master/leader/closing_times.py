@@ -4,6 +4,7 @@ from typing import Final
 
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.records import AgentRecord, MachineId, MachineRecord
+from trimast.model.releases import Rule
 
 _NS_PER_MS: Final = 1_000_000
 
@@ -35,7 +36,7 @@ def find_closing_ms(state: LeaderState, agent: AgentRecord) -> int | None:
 
 
 def _is_in_force(state: LeaderState, record: MachineRecord) -> bool:
-    if not state.registry.has_rules_of_2_0:
+    if not state.registry.follows(Rule.AVOID_MAINTENANCE_WINDOWS):
         return False
     if record.duration_ns is None:
         return True

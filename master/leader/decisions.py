@@ -252,7 +252,7 @@ def on_command_decided(
             effects += on_volumes_changed(state, command.agent_id, now_ms)
             update_jobs(state, [task.instance_id.job for task in stopped], now_ms)
             return _respond_to_operator(event) + effects
-        case HandOverJobs() | AdoptRules():  # The rules of release 2.0 begin with a handover.
+        case HandOverJobs() | AdoptRules():  # `Rule.ONE_ROOT_FOR_MASTERS` begins with one.
             return on_handover_decided(state, event, now_ms) + _respond_to_operator(event)
         case RunCronJob() as command:
             return on_cron_run_decided(state, command, now_ms)

@@ -5,6 +5,7 @@ as after any refusal. See docs/decisions/0102-attempts-and-versions.md.
 """
 
 from collections import deque
+from typing import Final
 
 from trimast.master.leader.decisions import on_command_decided
 from trimast.master.leader.effects import LeaderEffect, Propose, propose
@@ -18,11 +19,12 @@ from trimast.master.registry.cluster.pools import MoveMachine, RequestMachines, 
 from trimast.master.registry.command import Command
 from trimast.master.registry.frameworks.tasks import LaunchGroup, LaunchTask
 from trimast.master.registry.jobs.reports import UpdateInstanceStatuses
-from trimast.master.registry.jobs.stored_sentences import SET_ASIDE
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, SetJobAside, SubmitJob
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import JobName
 from trimast.model.refusal import RefusalReason, Refused
+
+SET_ASIDE: Final = "set aside because of a bug in Trimast"
 
 
 def note_outcome(state: LeaderState, event: CommandDecided, now_ms: int) -> list[LeaderEffect]:

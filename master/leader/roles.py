@@ -123,7 +123,7 @@ def count_past_usage(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
     today = state.clock_ms(now_ms) // DAY_MS
     if not state.days_to_count:
         first = today - HALF_LIVES * half_life_ms // DAY_MS
-        # A later day comes from a wrong clock before release 1.2, and would never decay.
+        # A later day comes from a wrong clock, and would never decay.
         state.days_to_count = [day for day in state.registry.usage if first <= day <= today + 1]
         state.past_usage = {}
     if state.days_to_count:

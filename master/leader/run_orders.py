@@ -118,7 +118,7 @@ def _order_for_job(state: LeaderState, link_id: LinkId, task: TaskRecord) -> Run
         ),
         secrets=_select_secrets(state.registry, job, version, task.info),
         options=_with_volumes(state.registry, task, options),
-        checkpoint=_plan_checkpoint(state, link_id, job, task),
+        checkpoint=_plan_checkpoint(state, job, task),
         gpu_slot=task.gpu_slot,
     )
 
@@ -132,14 +132,10 @@ def _with_account(registry: RegistryState, job: JobRecord, task: TaskInfo) -> Ta
     return replace(task, command=replace(task.command, environment=variables))
 
 
-def _plan_checkpoint(
-    state: LeaderState, link_id: LinkId, job: JobRecord, task: TaskRecord
-) -> CheckpointPlan | None:
+def _plan_checkpoint(state: LeaderState, job: JobRecord, task: TaskRecord) -> CheckpointPlan | None:
     """Return the plan of a task's checkpoint. A gang's changes are cached like its peers."""
     plan = plan_checkpoint(state.registry, job, task)
     if plan is None or plan.resume is None or not job.info.policy.is_gang:
-        return plan
-    if not state.agents.links[link_id].merges_checkpoints:
         return plan
     if state.jobs.changes[0] != task.fence:
         state.jobs.changes = task.fence, list_changes(state.registry, plan.resume.id)

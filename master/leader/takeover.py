@@ -35,9 +35,9 @@ from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.records import Participant
 from trimast.master.registry.services.targets import split_by_version
 from trimast.master.registry.state import RegistryState
-from trimast.master.registry.versions import COMMAND_VERSION
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import JOBS
+from trimast.model.releases import COMMAND_VERSION
 from trimast.model.resources import NOTHING
 
 RESUMED_MAX: Final = 100

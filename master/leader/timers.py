@@ -50,7 +50,8 @@ from trimast.master.leader.services.surges import advance_surges
 from trimast.master.leader.state import LeaderState
 from trimast.master.leader.takeover import resume_jobs
 from trimast.master.registry.frameworks.registration import RemoveFramework
-from trimast.master.registry.versions import COMMAND_VERSION, AdoptRules
+from trimast.master.registry.versions import AdoptRules
+from trimast.model.releases import COMMAND_VERSION
 
 PROPOSED_AGAIN_MAX: Final = 100
 RULES_AGAIN_MS: Final = 1_000

@@ -18,6 +18,7 @@ from trimast.auth.authority import Authority, NoAuthority, Seal
 from trimast.auth.identity_directory import TlsFilesRefused
 from trimast.master.auth.secret_cipher import SecretCipher
 from trimast.master.content.store import is_name_of
+from trimast.master.migrations.old_data import OLD_BACKUP
 from trimast.master.recovery.archive import (
     ArchiveWriter,
     FilePiece,
@@ -34,13 +35,13 @@ from trimast.master.recovery.data_directories import (
     registry_after,
 )
 from trimast.master.recovery.encryption import decrypt_parts, is_encrypted, read_keys
-from trimast.master.registry.command import OLDEST_VERSION
 from trimast.master.registry.snapshot import capture
 from trimast.master.registry.state import RegistryState
 from trimast.master.server.registry_codec import SnapshotDecoder
 from trimast.model.access import AuthorityRecord
 from trimast.model.ids import JobName
 from trimast.model.jobs.results import is_in_store
+from trimast.model.releases import OLDEST_DATA_VERSION
 from trimast.model.units import format_mib
 from trimast.net.grpc.messages import BadMessage
 from trimast.process.clock import wall_ms
@@ -165,11 +166,8 @@ def _verify(location: str, file: BackupFile, *, is_age: bool, size_bytes: int) -
     except (BadMessage, ValueError) as error:
         raise BackupRefused(f"{location}: the registry in it cannot be read: {error}") from error
     state = decoder.state
-    if state.rules_version < OLDEST_VERSION:
-        raise BackupRefused(
-            f"{location} is from before all masters ran release 1.2; restore it with release 1.2,"
-            " and take a new backup"
-        )
+    if state.rules_version < OLDEST_DATA_VERSION:
+        raise BackupRefused(f"{location} {OLD_BACKUP}")
     files = frozenset(
         name for name, digest in digests.items() if is_name_of(name, digest.hexdigest())
     )

@@ -44,8 +44,8 @@ class _BackupName(Struct, frozen=True):
 
     Attributes:
         made_at: The time by the clock of its master, as text that sorts.
-        index: The index of its last log entry; 0 in a name from release 1.0.
-        disk: The start of the disk id of its master; "" in a name from release 1.0.
+        index: The index of its last log entry; 0 if its name has none.
+        disk: The start of the disk id of its master; "" if its name has none.
     """
 
     key: str

@@ -8,10 +8,10 @@ from typing import Any, Final
 import click
 from msgspec import Struct
 
+from trimast.master.migrations.old_data import OLD_DATA
 from trimast.master.recovery.registry_counts import RegistryCounts, count
 from trimast.master.registry.snapshot import capture
 from trimast.master.registry.state import RegistryState
-from trimast.master.server.old_data import OLD_DATA
 from trimast.master.server.registry_log import RegistryLog
 from trimast.process.service_account import acting_as, find_account
 from trimast.replication.recovery.inspection import Findings, inspect
@@ -77,7 +77,7 @@ def registry_after(findings: Findings, index: int) -> RegistryState:
     """Return the registry after entry `index`.
 
     Raises:
-        Failed: It is from before release 1.2.
+        Failed: It needs rules that this release lacks.
         One of `READ_ERRORS`: It is damaged.
     """
     registry = RegistryLog()

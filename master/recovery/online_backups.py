@@ -297,7 +297,7 @@ class BackupScheduler:
         wall_age_ms = self._source.registry.clock.to_wall(clock_ms) - backups.made_at_ms
         if wall_age_ms >= interval_ms:
             return False
-        # A last backup in the future was recorded before release 1.2, with a wrong clock.
+        # A last backup in the future was recorded with a wrong clock.
         age_ms = clock_ms - backups.scheduled_at_ms
         return -min(interval_ms, _CLOCK_SKEW_MS) < age_ms < interval_ms
 

@@ -15,8 +15,8 @@ from trimast.master.registry.epochs import BeginEpoch, stale_epoch
 from trimast.master.registry.outcome import Outcome, refused
 from trimast.master.registry.requests import remember_outcome, validate_request
 from trimast.master.registry.state import RegistryState
-from trimast.master.registry.versions import COMMAND_VERSION
 from trimast.model.refusal import RefusalReason
+from trimast.model.releases import COMMAND_VERSION
 
 
 def apply(state: RegistryState, index: int, entry: Entry) -> Outcome:

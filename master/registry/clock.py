@@ -1,7 +1,7 @@
 """The cluster clock, which each leader continues from the log with its monotonic clock.
 
-An entry carries the leader's wall time and its skew: the wall clock minus the cluster clock. Before
-the rules of release 1.2, the skew is 0, so the deadlines of earlier releases keep their meaning.
+An entry carries the leader's wall time and its skew: the wall clock minus the cluster clock. A
+record without a skew has 0, so its deadlines keep their meaning.
 See docs/decisions/0119-the-cluster-clock.md.
 
 Measure stored deadlines on this clock. Wall clocks are for calendars, certificates and display.

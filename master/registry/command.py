@@ -11,10 +11,9 @@ from trimast.master.registry.jobs.limits import JobBudget
 from trimast.master.registry.outcome import Outcome
 from trimast.master.registry.request_outcomes import ClientRequest
 from trimast.master.registry.state import RegistryState
+from trimast.model.releases import OLDEST_DATA_VERSION
 from trimast.model.value import Value
 
-OLDEST_VERSION: Final = 3
-"""The version of release 1.2, the oldest whose rules this release can follow."""
 EXCLUSIVE_WEIGHT: Final = 1_000_000
 """The weight of a command that shares its log entry with no other."""
 
@@ -53,7 +52,7 @@ class Command(Value, tag=True):
     its format in the log.
     """
 
-    SINCE: ClassVar[int] = OLDEST_VERSION
+    SINCE: ClassVar[int] = OLDEST_DATA_VERSION
     """The command version that all masters need for this command: see `versions.py`."""
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:

@@ -160,9 +160,9 @@ class AgentRecord(Value):
         has_announced_stop: Whether it has said that it terminates its tasks and exits.
         is_audit_due: Whether the results of earlier incarnations have yet to be verified.
         machine_name: The host name that its machine is trusted to have, whereas `info.hostname`
-            is often an IP address. It is "" with the agents or the rules of release 1.0.
+            is often an IP address. It is "" if it is unknown.
         change_skew_ms: The skew of `changed_at_ms`; see `clock.py`.
-        joined_ms: The cluster time of its first registration, or 0 before release 1.2.
+        joined_ms: The cluster time of its first registration, or 0 if that is unknown.
         is_successor: Whether it has taken the place of a lost agent, which it can do only once.
         successor_id: The agent that has taken its place while it is absent, or None.
         is_stranded: Whether its data is missed, although it has a successor.
@@ -257,7 +257,7 @@ class AgentRecord(Value):
         """Return whether a hello comes from the recorded incarnation."""
         if self.incarnation.id and incarnation.id:
             return self.incarnation.id == incarnation.id
-        return self.info.boot_id == info.boot_id  # Release 1.0 tells nothing else.
+        return self.info.boot_id == info.boot_id
 
     @property
     def claimed_info(self) -> AgentInfo:
@@ -287,7 +287,7 @@ class FrameworkRecord(Value):
         subscription: The number of times that the framework has subscribed.
         changed_at_ms: The wall clock time of the last change of `state`, for display only. Leaders
             measure the failover timeout with their own monotonic clock.
-        completed_ms: The cluster time at which it became a tombstone, or 0 before release 1.2.
+        completed_ms: The cluster time at which it became a tombstone, or 0 if that is unknown.
     """
 
     framework_id: FrameworkId
@@ -331,7 +331,7 @@ class TaskRecord(Value):
         running_since_ms: When the task of a service, or of a job with a time limit, was first
             reported as running, on the cluster clock, or 0.
         launched_at_ms, launch_skew_ms: The wall time of the launch, and its skew; see `clock.py`.
-        completed_ms: The cluster time at which it became a tombstone, or 0 before release 1.2.
+        completed_ms: The cluster time at which it became a tombstone, or 0 if that is unknown.
         gpu_slot: The slot of its share of a GPU, or 0; see `gpu_shares.py`.
     """
 
@@ -564,7 +564,7 @@ class ClusterIdentity(Value):
     """What tells a cluster from another one with the same name and addresses.
 
     Attributes:
-        uuid: A random string, or "" until the rules of release 1.2 are adopted.
+        uuid: A random string, or "" until the first rules are adopted.
         follows_restore: Whether the cluster was restored before it got this id. The lost cluster
             may have got another id after the backup.
         has_expired_agents: Whether it has had agents of which it does not even know the ids.

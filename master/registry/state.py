@@ -67,6 +67,7 @@ from trimast.model.jobs.info import JOBS, task_id_of
 from trimast.model.jobs.names import name_of
 from trimast.model.jobs.rules import JobRules
 from trimast.model.jobs.volumes import VolumeKey
+from trimast.model.releases import Rule, RulesVersion
 from trimast.model.resource_kind import plain
 from trimast.model.resources import NOTHING, Resources, total_of, total_scalars
 from trimast.model.status_update import ExitStage
@@ -328,10 +329,9 @@ class RegistryState:
             held[task.participant] = held.get(task.participant, NOTHING) + amounts.amounts
         return held
 
-    @property
-    def has_rules_of_2_0(self) -> bool:
-        """Whether the rules of release 2.0 are adopted, so that no master runs an earlier one."""
-        return self.rules_version >= 4
+    def follows(self, rule: RulesVersion) -> bool:
+        """Return whether an entry of `Rule` is adopted, so that every master knows it."""
+        return self.rules_version >= rule
 
     @property
     def clock_ms(self) -> ClusterMs:
@@ -340,7 +340,7 @@ class RegistryState:
 
     def owner_name(self, by: str) -> str:
         """Return the owner for whom a name from the audit log acts. All masters act for one."""
-        if self.has_rules_of_2_0 and is_master_name(by):
+        if self.follows(Rule.ONE_ROOT_FOR_MASTERS) and is_master_name(by):
             return self.access.root_name
         return by
 
@@ -533,7 +533,7 @@ class RegistryState:
         end_ms = self.clock_ms
         expired = record_usage(self.usage, key, used.amounts, start_ms, end_ms)
         is_old = start_ms < end_ms - RETENTION_DAYS * DAY_MS
-        if (expired or is_old) and self.has_rules_of_2_0:
+        if (expired or is_old) and self.follows(Rule.ARCHIVE_USAGE_BY_MONTH):
             archive_days(self.monthly_usage, expired, self.clock)
             archive_task(self.monthly_usage, key, used.amounts, start_ms, self.clock)
 

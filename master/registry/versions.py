@@ -5,12 +5,14 @@ A command must have the same result on every master, also when the log is replay
 * The leader proposes a new command only when every master has reported that it knows it
   (`Command.SINCE`). Once one is committed, all masters must know its version, and the leader stops
   checking.
-* A changed rule applies only if `RegistryState.rules_version` is high enough. The leader raises
-  that with `AdoptRules` as soon as every master knows the new version.
+* A changed rule applies only if `RegistryState.follows` it. The leader proposes `AdoptRules` as
+  soon as every master knows the new version. Each master then takes a snapshot, so that no later
+  release has to replay commands by the earlier rules.
+
+`trimast/model/releases.py` gives each rule its version.
 """
 
 from collections.abc import Mapping
-from typing import Final
 
 from trimast.master.registry.access.handover import unite_masters_work
 from trimast.master.registry.command import Command, Commit
@@ -18,9 +20,7 @@ from trimast.master.registry.outcome import APPLIED, Outcome, refused
 from trimast.master.registry.records import ClusterIdentity
 from trimast.master.registry.state import RegistryState
 from trimast.model.refusal import RefusalReason
-
-COMMAND_VERSION: Final = 5
-"""A release that adds a command or a stored field, or changes a rule, raises this by one."""
+from trimast.model.releases import Rule
 
 
 class AdoptRules(Command):
@@ -37,11 +37,12 @@ class AdoptRules(Command):
         if self.version <= state.rules_version:
             detail = f"version {state.rules_version} of the rules already applies"
             return refused(RefusalReason.NOTHING_TO_DO, detail)
-        had_rules_of_2_0 = state.has_rules_of_2_0
+        had_one_root = state.follows(Rule.ONE_ROOT_FOR_MASTERS)
         state.rules_version = self.version
         if self.cluster_uuid and not state.identity.uuid:
             state.identity = ClusterIdentity(self.cluster_uuid, state.restore.has_happened)
-        if state.has_rules_of_2_0 and not had_rules_of_2_0 and state.access.has_authority:
+        has_one_root = state.follows(Rule.ONE_ROOT_FOR_MASTERS)
+        if has_one_root and not had_one_root and state.access.has_authority:
             unite_masters_work(state, commit)
         return APPLIED
 

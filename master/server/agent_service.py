@@ -368,7 +368,7 @@ class _AccessMessages:
     def of(self, rules: AccessRules, epoch: int, leader_key: bytes) -> list[pb.MasterMessage]:
         if rules is not self._rules or epoch != self._messages[0].epoch:
             encoded = access_rules_to_proto(rules)
-            # Release 1.0 could revoke the only voter, which still leads. Agents must not refuse a
+            # The only voter may be revoked, and still lead. Agents must not refuse a
             # leader that has no successor, so only a successor tells them of its revocation.
             encoded.revoked_masters[:] = [key for key in rules.revoked_masters if key != leader_key]
             parts = split_access_rules(encoded)

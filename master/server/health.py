@@ -12,6 +12,7 @@ from trimast.mesos.legacy_routes import add_endpoint
 from trimast.model.ids import MasterId
 from trimast.model.status import CANNOT_COMMIT, MemberHealth
 from trimast.model.strings import describe_lag
+from trimast.model.version import VERSION
 from trimast.net.server.http_server import json_error
 from trimast.replication.health import ENTRIES_BEHIND_MAX, HealthReport
 from trimast.replication.replicated_log import LogStatus, PeerStatus
@@ -25,12 +26,14 @@ class MasterHealth(Struct, frozen=True):
         validate_files: Returns which files this master has yet to copy, or None. Readiness
             does not depend on it, or one job could take all masters out of a load balancer.
         has_rules: Returns whether this master can authenticate its clients.
+        validate_policy: Returns why this master cannot obey the policy, or None.
     """
 
     leader_check: LeaderCheck
     peers: Callable[[], Sequence[PeerStatus]]
     validate_files: Callable[[], str | None]
     has_rules: Callable[[], bool]
+    validate_policy: Callable[[], str | None] = lambda: None
 
     def validate_ready(self) -> str | None:
         """Return why this master is not in service as a voter or a spare, or None if it is."""
@@ -45,7 +48,7 @@ class MasterHealth(Struct, frozen=True):
                 "this master has no access rules yet; if all masters have lost their data, restore "
                 "a backup: trimast init --restore FILE"
             )
-        return error or validate_links(status.leader_id, peers)
+        return error or self.validate_policy() or validate_links(status.leader_id, peers)
 
     def validate_complete(self) -> str | None:
         """Return why the cluster cannot rely on this master when another is destroyed, or None."""
@@ -194,7 +197,8 @@ def add_health_routes(
                 "last_index": status.last_index,
                 "configuration": membership.configuration.number,
                 "votes": membership.is_voter,
-                "remembers_requests": True,  # Clients of release 1.2 ask.
+                "version": VERSION,
+                "remembers_requests": True,  # Some clients refuse a master without it.
             }
         )
 

@@ -35,10 +35,10 @@ from trimast.master.leader.takeover import take_over
 from trimast.master.metrics.counters import MasterMetrics
 from trimast.master.registry.access.logins import AgeCredentials
 from trimast.master.registry.clock import ClusterMs
-from trimast.master.registry.command import OLDEST_VERSION, Command, Entry
+from trimast.master.registry.command import Command, Entry
 from trimast.master.registry.epochs import BeginEpoch, ConfirmQuorum, RecordInternalError
 from trimast.master.registry.outcome import Applied, Outcome, refused
-from trimast.master.registry.versions import COMMAND_VERSION, AdoptRules, validate_supported
+from trimast.master.registry.versions import AdoptRules, validate_supported
 from trimast.master.server.election_causes import explain_election
 from trimast.master.server.registry_codec import command_to_bytes
 from trimast.master.server.registry_log import RegistryLog
@@ -46,6 +46,7 @@ from trimast.model.encodable import validate_storable
 from trimast.model.ids import MasterId
 from trimast.model.policy import ClusterPolicy
 from trimast.model.refusal import RefusalReason, Refused
+from trimast.model.releases import COMMAND_VERSION, OLDEST_DATA_VERSION
 from trimast.process.clock import monotonic_ms, wall_ms
 from trimast.process.core_runner import CoreRunner
 from trimast.process.fatal import abort_after_failure
@@ -317,9 +318,11 @@ class Leadership:
             if not isinstance(outcome, Committed):
                 self._log_unfinished("epoch_not_committed", outcome=str(outcome))
                 self._begin_epoch_if_leading(cause)
-            elif registry.rules_version < OLDEST_VERSION:
+            elif registry.rules_version < OLDEST_DATA_VERSION:
                 # The cluster is new, and no command may be applied by rules that we lack.
-                first = Entry(registry.epoch, wall_ms(), AdoptRules(OLDEST_VERSION, uuid4().hex))
+                first = Entry(
+                    registry.epoch, wall_ms(), AdoptRules(OLDEST_DATA_VERSION, uuid4().hex)
+                )
                 replicated_log.propose(command_to_bytes(first), begun)
             else:
                 self._take_over()

@@ -12,7 +12,14 @@ from trimast.master.config import MasterConfig
 from trimast.master.registry.records import PolicyRecord
 from trimast.master.registry.state import RegistryState
 from trimast.model.passwords import SALT_BYTES, Passwords, parse_passwords
-from trimast.model.policy import CREDENTIALS, DEFAULTS, ClusterPolicy, SettingValue, format_setting
+from trimast.model.policy import (
+    CREDENTIALS,
+    DEFAULTS,
+    ClusterPolicy,
+    SettingValue,
+    format_setting,
+    list_unknown_settings,
+)
 
 log = structlog.get_logger()
 
@@ -24,8 +31,8 @@ NEEDS_CERTIFICATES: Final = (
 class CurrentPolicy:
     """The policy that this master obeys.
 
-    Its own values apply until the registry has a policy: in the first moments of a cluster, during
-    an upgrade from release 1.2, and while a new master copies the log.
+    Its own values apply until the registry has a policy: in the first moments of a cluster, and
+    while a new master copies the log.
 
     Args:
         given: The settings that a flag, a variable or a file has set, even if to their default.
@@ -72,6 +79,12 @@ class CurrentPolicy:
         """Return the present policy. Do not keep it; see `follow`."""
         return self._policy
 
+    def validate_known(self) -> str | None:
+        """Return an error if the policy has a setting that this master cannot obey, or None."""
+        if names := list_unknown_settings(self._record.values):
+            return f"this master does not know the setting {', '.join(names)}; upgrade it"
+        return None
+
     def find_passwords(self) -> Passwords | None:
         """Return the passwords of HTTP clients, or None if the cluster has none."""
         return (self._registry.policy or self._own).passwords
@@ -90,6 +103,8 @@ class CurrentPolicy:
         self._policy = ClusterPolicy.from_values(dict(record.values))
         for follower in self._followers:
             follower(self._policy)
+        if error := self.validate_known():
+            log.error("settings_unknown", error=error)
         if ignored := self.list_ignored():
             log.warning("settings_ignored", names=", ".join(ignored), remedy="trimast status")
 

@@ -14,13 +14,15 @@ from trimast.auth.policy_files import FIRST_POLICY_FILE
 from trimast.auth.principal import ANYBODY, acting_for
 from trimast.master.auth.secret_cipher import NoSecretsKey, SecretCipher
 from trimast.master.leader.events import CommandRequested
-from trimast.master.registry.cluster.policy import AdoptPolicy, merge_files, presume_lost_settings
+from trimast.master.migrations.lost_settings import presume_lost_settings
+from trimast.master.registry.cluster.policy import AdoptPolicy, merge_files
 from trimast.master.replica import Replica
 from trimast.master.server.operator_requests import LeadershipLost, OperatorRequests
 from trimast.model.identity import IdentityKind, audit_name
 from trimast.model.passwords import SALT_BYTES
 from trimast.model.policy import BACKUP_CREDENTIALS, SettingValues
 from trimast.model.refusal import Refused
+from trimast.model.releases import Rule
 from trimast.model.store_credentials import extract_credentials
 from trimast.net.grpc.channel import open_channel
 from trimast.process.fair_threads import FairThreads
@@ -51,7 +53,7 @@ class PolicyAdoption:
         reported = None
         while self._registry.policy is None:
             await asyncio.sleep(POLL_S)
-            if not self._registry.has_rules_of_2_0:
+            if not self._registry.follows(Rule.CLUSTER_POLICY):
                 continue
             with suppress(LeadershipLost):
                 if error := await self.adopt():
@@ -68,8 +70,8 @@ class PolicyAdoption:
         async with self._lock:
             if self._registry.policy is not None:
                 return None
-            if not self._registry.has_rules_of_2_0:
-                return "each master obeys its own settings until all masters run release 2.0"
+            if not self._registry.follows(Rule.CLUSTER_POLICY):
+                return "each master obeys its own settings until all masters are upgraded"
             if self._replica.leadership.leader is None:
                 raise LeadershipLost
             reports = await self._collect_reports()

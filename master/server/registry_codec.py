@@ -14,6 +14,15 @@ from typing import TYPE_CHECKING, Any, Final, get_origin, get_type_hints
 from msgspec import Raw, msgpack
 from msgspec.structs import astuple, force_setattr, replace
 
+from trimast.master.migrations.records import complete_record
+from trimast.master.migrations.stored_jobs import (
+    FlatJobRecord,
+    FlatSubmitJob,
+    flatten_record,
+    flatten_submission,
+    restore_record,
+    restore_submission,
+)
 from trimast.master.registry.checkpoints.table import Lineage
 from trimast.master.registry.command import Command, Entry
 from trimast.master.registry.commands import COMMANDS
@@ -25,14 +34,6 @@ from trimast.master.registry.jobs.submission import SubmitJob
 from trimast.master.registry.records import AutopilotRecord, ClusterIdentity, IdCounter, TaskRecord
 from trimast.master.registry.snapshot import SECTIONS, RegistrySnapshot
 from trimast.master.registry.state import RegistryState
-from trimast.master.server.compat.stored_jobs import (
-    FlatJobRecord,
-    FlatSubmitJob,
-    flatten_record,
-    flatten_submission,
-    restore_record,
-    restore_submission,
-)
 from trimast.model.ids import JobName
 from trimast.model.jobs.provenance import intern_provenance
 from trimast.model.resources import Resources
@@ -256,9 +257,10 @@ class SnapshotDecoder:
                 jobs.manifests.pending[prefix].attempts.pages[number] = page
             case "jobs" | "past_jobs":
                 job = record.to_record(jobs, is_evicted=section == "past_jobs")
-                SECTIONS[section].add(self.state, job)
+                SECTIONS[section].add(self.state, complete_record(section, job))
             case _:
-                SECTIONS[section].add(self.state, self._with_shared_values(section, record))
+                record = self._with_shared_values(section, complete_record(section, record))
+                SECTIONS[section].add(self.state, record)
 
     def _with_shared_values(self, section: str, record: Any) -> Any:
         match section:

@@ -5,18 +5,19 @@ from collections.abc import Callable, Iterator
 import structlog
 from msgspec import Struct
 
+from trimast.master.migrations.old_data import may_begin_log
 from trimast.master.registry.access.logins import AgeCredentials
 from trimast.master.registry.access.ownership import owner_of_framework
 from trimast.master.registry.apply import apply
-from trimast.master.registry.command import OLDEST_VERSION, Entry
-from trimast.master.registry.epochs import RecordInternalError
+from trimast.master.registry.command import Entry
+from trimast.master.registry.epochs import BeginEpoch, RecordInternalError
 from trimast.master.registry.frameworks.reservations import ConvertResources
 from trimast.master.registry.frameworks.tasks import LaunchGroup, LaunchTask
 from trimast.master.registry.outcome import Outcome, refused
 from trimast.master.registry.snapshot import RegistrySnapshot, capture, replace_all
 from trimast.master.registry.state import RegistryState
+from trimast.master.registry.versions import AdoptRules
 from trimast.master.server.cluster_clock import ClusterClock
-from trimast.master.server.old_data import may_begin_log
 from trimast.master.server.registry_codec import (
     SnapshotDecoder,
     command_from_bytes,
@@ -24,6 +25,7 @@ from trimast.master.server.registry_codec import (
 )
 from trimast.master.views.history import ClusterHistory
 from trimast.model.refusal import RefusalReason, Refused
+from trimast.model.releases import OLDEST_DATA_VERSION
 from trimast.net.grpc.messages import BadMessage
 from trimast.replication.membership import SealCheck
 from trimast.replication.state_machine import SnapshotUnreadable
@@ -35,6 +37,10 @@ class RegistryLog:
     """The `trimast.replication.state_machine.StateMachine` of the registry.
 
     It never raises, and refuses invalid commands instead.
+
+    Attributes:
+        rules_changed_index: The last applied entry that has changed the rules by which earlier
+            commands were applied, or 0. A later release may be unable to replay those commands.
     """
 
     def __init__(self) -> None:
@@ -44,6 +50,8 @@ class RegistryLog:
         self.epoch_begun: Callable[[], None] = lambda: None
         """Called after a new epoch has begun in `state`."""
         self._newest = (0, 0)
+        self.rules_changed_index = 0
+        self._depends_on_rules = False
         self.applied: Callable[[tuple[int, int], Entry, Outcome], None] = lambda _at, _by, _out: (
             None
         )
@@ -73,7 +81,7 @@ class RegistryLog:
         self.failed: Callable[[str], None] = lambda _where: None
         """Called for each internal error, with the component that failed."""
         self.met_old_data: Callable[[], None] = lambda: None
-        """Called before a command or a snapshot is used that needs rules from before 1.2."""
+        """Called before a command or a snapshot is used whose rules this release lacks."""
 
     def apply(self, index: int, data: bytes) -> Outcome:
         newest, position = self._newest
@@ -87,9 +95,10 @@ class RegistryLog:
             # All masters refuse it, so their states remain identical.
             log.error("command_unreadable", index=index, error=str(error))
             return refused(RefusalReason.UNREADABLE, str(error))
-        if self.state.rules_version < OLDEST_VERSION and not may_begin_log(entry.command):
+        if self.state.rules_version < OLDEST_DATA_VERSION and not may_begin_log(entry.command):
             self.met_old_data()
         epoch = self.state.epoch
+        rules_version = self.state.rules_version
         try:
             outcome = apply(self.state, index, entry)
         except MemoryError:
@@ -97,6 +106,10 @@ class RegistryLog:
         except Exception as error:
             outcome = self._refuse_failed(index, entry, error)
         self.clock.on_applied()
+        if not isinstance(entry.command, AdoptRules | BeginEpoch):
+            self._depends_on_rules = True
+        elif self._depends_on_rules and self.state.rules_version != rules_version:
+            self.rules_changed_index = index
         if isinstance(entry.command, AgeCredentials) and not isinstance(outcome, Refused):
             self.clock.on_outage_counted(entry.command.outage_ms)
         try:
@@ -143,8 +156,9 @@ class RegistryLog:
 
     def restore(self, index: int) -> RestoredRegistry:
         def on_installed() -> None:
-            if self.state.rules_version < OLDEST_VERSION:
+            if self.state.rules_version < OLDEST_DATA_VERSION:
                 self.met_old_data()
+            self._depends_on_rules = True
             self.clock.on_applied()
             self.replaced(index)
             self.history.ring.restart_at(index)

@@ -21,11 +21,10 @@ from trimast.auth.identity_directory import (
 )
 from trimast.auth.provisioning import read_provisioning
 from trimast.master.config import MasterConfig
-from trimast.master.registry.command import OLDEST_VERSION
-from trimast.master.registry.versions import COMMAND_VERSION
 from trimast.master.server.peers import MasterAddress, PeerDirectory, peers_from_text
 from trimast.model.addresses import host_in, is_wildcard, join_host_port, split_host_port
 from trimast.model.ids import MasterId
+from trimast.model.releases import COMMAND_VERSION, OLDEST_PEER_VERSION
 from trimast.model.version import VERSION
 from trimast.net.server.listener import find_address_towards, is_foreign_address
 from trimast.process.clock import wall_ms
@@ -122,7 +121,7 @@ def replication_config(config: MasterConfig) -> ReplicationConfig:
         # Builds between two releases have the older version, but may store new fields.
         state_format=f"{VERSION}+{COMMAND_VERSION}",
         command_version=COMMAND_VERSION,
-        oldest_command_version=OLDEST_VERSION,
+        oldest_command_version=OLDEST_PEER_VERSION,
         election_timeout_min_ms=config.election_timeout_min_ms,
         election_timeout_max_ms=config.election_timeout_max_ms,
         entry_weight_max=COMMANDS_PER_ITERATION_MAX,

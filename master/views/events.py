@@ -44,7 +44,6 @@ from trimast.master.registry.frameworks.tasks import (
 from trimast.master.registry.jobs.cron import RunCronJob, format_utc_time
 from trimast.master.registry.jobs.reports import StopInstances, UpdateInstanceStatuses
 from trimast.master.registry.jobs.starts import PrefetchInstances, StartInstances
-from trimast.master.registry.jobs.stored_sentences import find_failed_machine
 from trimast.master.registry.jobs.submission import ControlJob, FinishUpdate, ScaleJob, SubmitJob
 from trimast.master.registry.outcome import Outcome
 from trimast.master.registry.records import AgentRecord, TaskRecord
@@ -210,8 +209,7 @@ def _backoff_events(at: _At, registry: RegistryState, agent_id: AgentId) -> list
     if machine is None:
         return []
     pool = registry.pools[machine.pool]
-    failed_machine = pool.failed_machine or find_failed_machine(pool.error)
-    if registry.clock.to_wall(pool.failed_at_ms) != at[1] or failed_machine != agent_id:
+    if registry.clock.to_wall(pool.failed_at_ms) != at[1] or pool.failed_machine != agent_id:
         return []
     state = "paused" if pool.is_paused else "backing off"
     return [LogEvent(*at, Subject.POOL, pool.info.name, state, pool.error[:DETAIL_MAX])]

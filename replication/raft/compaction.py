@@ -72,13 +72,15 @@ class Compactor:
         now_s = self._now_s()
         age_ms = 1000 * (now_s - self._counted_since_s)
         is_old = self._entries > 0 and age_ms >= self._config.snapshot_after_ms
+        newest = self._store.newest
+        is_wanted = self._config.find_snapshot_index() > (0 if newest is None else newest.index)
         is_large = (
             self._bytes >= self._config.snapshot_after_bytes
             or self._entries >= self._config.snapshot_after_entries
         )
-        if not (is_old or is_large) or self._is_writing or now_s < self._not_before_s:
+        if not (is_old or is_large or is_wanted) or self._is_writing or now_s < self._not_before_s:
             return
-        if is_old:
+        if is_old or is_wanted:
             # Only whole files are removed, and a quiet log needs many months to fill one.
             self._wal.end_segment()
         self._counted_since_s = now_s

@@ -20,6 +20,7 @@ from trimast.auth.principal import Unidentified
 from trimast.model.addresses import host_in
 from trimast.model.backoff import exponential_delay_ms
 from trimast.model.identity import IdentityKind
+from trimast.model.releases import PEER_TOO_OLD
 from trimast.net.server.listener import open_listener
 from trimast.protos.trimast.v1 import raft_link_pb2 as pb
 from trimast.replication.config import PeerAddress, ReplicationConfig
@@ -431,7 +432,7 @@ class Network:
     def _validate_release(self, info: pb.RaftReplicaInfo) -> pb.RaftRefusal | None:
         if info.command_version >= self._config.oldest_command_version:
             return None
-        detail = "one of these masters is older than release 1.2; upgrade that one to 1.2 first"
+        detail = f"one of these masters {PEER_TOO_OLD}"
         return pb.RaftRefusal(cause=pb.RaftRefusal.OTHER_PROTOCOL, detail=detail)
 
     def _opened(self, session: Session, peer: str, info: ReplicaInfo) -> None:

@@ -119,7 +119,6 @@ def info_to_proto(info: msg.ReplicaInfo) -> pb.RaftReplicaInfo:
         command_version=info.command_version,
         address="" if info.address is None else join_host_port(*info.address),
         note=info.note,
-        reads_health_reports=True,
         is_voter=info.is_voter,
         zone=info.zone,
     )

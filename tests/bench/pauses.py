@@ -40,8 +40,8 @@ from trimast.master.recovery.registry_counts import count
 from trimast.master.registry.records import ClusterIdentity
 from trimast.master.registry.snapshot import capture
 from trimast.master.registry.state import RegistryState
-from trimast.master.registry.versions import COMMAND_VERSION
 from trimast.master.server.registry_log import CapturedRegistry
+from trimast.model.releases import COMMAND_VERSION
 from trimast.replication.config import PeerAddress
 from trimast.replication.membership import Configuration, Member
 from trimast.replication.recovery.backup_file import BackupHeader, backup_parts, write_backup

@@ -17,6 +17,7 @@ from tests.harness.conditions import eventually
 from trimast.jobs import submit
 from trimast.local.cluster_file import ClusterFile
 from trimast.local.lifecycle import bring_down, cluster_in
+from trimast.model.releases import CAPABILITIES
 from trimast.net.grpc.channel import open_channel
 from trimast.protos.mesos.v1 import mesos_pb2
 from trimast.protos.mesos.v1.scheduler import scheduler_pb2
@@ -202,7 +203,8 @@ def test_an_invalid_hello_on_the_port_for_agents_is_refused_with_the_reason(
     assert status == grpc.StatusCode.INVALID_ARGUMENT
     assert "an agent sends its hello first" in details
     greedy = agent_link_pb2.AgentMessage()
-    greedy.hello.keeps_checkpoints = True
+    for capability in CAPABILITIES:
+        setattr(greedy.hello, capability, True)
     greedy.hello.description.hostname = "x"
     greedy.hello.description.resources.scalars.add(name="cpus", milli=2**63)
     status, details = asyncio.run(story(greedy))

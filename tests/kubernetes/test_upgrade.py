@@ -11,7 +11,7 @@ from tests.harness.kubernetes.images import CURRENT_TAG, RELEASED_TAG
 from tests.harness.kubernetes.release import Release, commands_with
 from tests.harness.machines.cache import released_source
 from tests.harness.releases import PREVIOUS_RELEASE
-from tests.upgrade.scenario import MASTERS, RETENTION_SETTINGS, YEAR_MS, run_upgrade
+from tests.upgrade.scenario import MASTERS, run_upgrade
 from tests.upgrade.workload import AGENTS
 from tests.upgrade.workstation import Workstation
 
@@ -31,10 +31,6 @@ class Pods:
         release.use_chart_of(released_source(self.old_version))
         release.values["image"]["tag"] = RELEASED_TAG
         release.values["agents"]["replicas"] = AGENTS
-        # The first leader may write to the log before all masters are up, under old rules.
-        release.values["masters"]["env"] = [
-            {"name": "TRIMAST_SNAPSHOT_AFTER_BYTES", "value": "65536"}
-        ]
         provision = commands_with("tls provision")
         printed = release.shell(f"PATH={workstation.path}\n{provision}")
         release.shell("helm install trimast deploy/helm/trimast -n trimast -f values.yaml")
@@ -43,9 +39,6 @@ class Pods:
         release.shell(commands_with("delete secret"))
         release.use_chart_of(ROOT)
         release.values["image"]["tag"] = CURRENT_TAG
-        release.values["masters"]["env"] = [
-            {"name": f"TRIMAST_{name.upper()}", "value": YEAR_MS} for name in RETENTION_SETTINGS
-        ]
         return printed
 
     def run_on_first_master(self, command: str) -> str:

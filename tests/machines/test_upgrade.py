@@ -13,9 +13,9 @@ from tests.harness.machines.bed import Bed
 from tests.harness.machines.cluster import join_command
 from tests.harness.machines.host import copy_disk, mounted
 from tests.harness.machines.machine import OUTSIDE, Machine
-from tests.harness.releases import PREVIOUS_RELEASE, RELEASES
+from tests.harness.releases import PREVIOUS_RELEASE
 from tests.incident.documents import section
-from tests.upgrade.scenario import MASTERS, RETENTION_SETTINGS, YEAR_MS, run_upgrade
+from tests.upgrade.scenario import MASTERS, run_upgrade
 from tests.upgrade.workstation import Workstation
 from trimast.model.version import VERSION
 
@@ -49,20 +49,12 @@ class Machines:
         for machine in self._bed.machines:
             machine.variables["TRIMAST_RESOURCES"] = "cpus:8;mem:2048;disk:4000;ports:[31000-32000]"
             machine.boot()
-        printed = self._form_cluster("trimast init --cluster prod")
-        guide = section("deploying", "Upgrade to 2.0")
-        for machine in self._masters:
-            machine.run(guide.command("SNAPSHOT_AFTER_BYTES", HOST=machine.address))
-        return printed
+        return self._form_cluster("trimast init --cluster prod")
 
     def run_on_first_master(self, command: str) -> str:
         return self._first.run(command)
 
     def upgrade_first_master(self) -> None:
-        for machine in self._masters:
-            machine.run("sed -i /SNAPSHOT_AFTER_BYTES/d /etc/trimast/master.env")
-            for name in RETENTION_SETTINGS:
-                machine.run(f"echo TRIMAST_{name.upper()}={YEAR_MS} >> /etc/trimast/master.env")
         self._upgrade(self._first, "master")
 
     def roll_back_first_master(self) -> None:
@@ -106,6 +98,6 @@ class Machines:
 
 
 @pytest.mark.timeout(1800)
-@pytest.mark.parametrize("old_version", RELEASES)
+@pytest.mark.parametrize("old_version", [PREVIOUS_RELEASE])
 def test_work_continues_through_an_upgrade(bed: Bed, package: Path, old_version: str) -> None:
     run_upgrade(Machines(bed, package, old_version), bed.directory / "workstation")

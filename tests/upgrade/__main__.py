@@ -5,8 +5,8 @@ master leads once while others are of the other build. Tasks, jobs and a schedul
 Fails if a task is lost, started twice or restarted, if a result is wrong, if the states of the
 masters differ, if new rules apply before all masters know them, or if a log has an error.
 
-If both builds have the same command version, the copy of this one gets the next, so that the
-masters always adopt new rules.
+From a release before the previous one, the cluster is stopped instead. It must start with its jobs,
+results and secrets, and its backup must open.
 
 `python -m tests.upgrade COMMIT FIRST_COMMIT` upgrades a cluster that began with an even earlier
 release. If that is release 1.2, the cluster still has its launchers.
@@ -14,7 +14,6 @@ release. If that is release 1.2, the cluster still has its launchers.
 
 import itertools
 import json
-import shlex
 import subprocess
 import sys
 import time
@@ -31,7 +30,6 @@ from tests.harness.cluster.adopted_rules import READ_TRIES, read_rules_version
 from tests.harness.cluster.long_task import TASK_SCRIPT, read_ledger
 from tests.harness.conditions import eventually
 from tests.harness.releases import RELEASES
-from tests.incident.documents import section
 from tests.upgrade.builds import (
     ROOT,
     Build,
@@ -46,10 +44,13 @@ from trimast.agent.launcher.namespaces import FIXED_SANDBOX
 from trimast.local.cluster_file import ClusterFile, Master
 from trimast.local.lifecycle import bring_down, cluster_in, free_ports
 from trimast.local.processes import ProcessIdentity, is_alive, launchers_under, stop
-from trimast.local.startup import SETTINGS_NAME, master_arguments, start_member
+from trimast.local.startup import master_arguments, start_member
+from trimast.master.migrations.old_data import OLD_DATA
+from trimast.master.recovery.backup import open_backup
 from trimast.master.recovery.data_directories import inspect_directory, registry_after
 from trimast.master.registry.snapshot import capture
 from trimast.master.server.registry_codec import snapshot_chunks
+from trimast.model.releases import COMMAND_VERSION
 
 MASTERS: Final = ("m1", "m2", "m3")
 AGENTS: Final = ("a1", "a2", "a3")
@@ -130,16 +131,6 @@ class Update:
         """Run jobs until each master has a snapshot. A log of 1.2 may begin under old rules."""
         while not all(self.metric(name, SNAPSHOTS) for name in MASTERS):
             self.runs("job", "wait", self.begins_batch())
-
-    def writes_snapshots(self) -> None:
-        """Write more than 64 KiB to the log, and wait until each master has taken a snapshot."""
-        before = {name: self.metric(name, SNAPSHOTS) for name in MASTERS}
-        script = section("deploying", "Upgrade to 2.0").command("padding")
-        program = shlex.join(map(str, self.client.command("trimast.cli")))
-        masters = {"TRIMAST_MASTERS": ",".join(self.cluster.master_addresses)}
-        environment = self.client.environment() | masters
-        output_of("sh", "-ec", script.replace("trimast", program), environment=environment)
-        assert eventually(lambda: all(self.metric(m, SNAPSHOTS) > before[m] for m in MASTERS))
 
     def works(self, what: str) -> None:
         """Checks a job from its start to its output, and that all masters have the same state."""
@@ -311,7 +302,14 @@ def update_while_it_works(update: Update, old: Build, new: Build) -> None:
 
 def restart(update: Update, new: Build) -> None:
     """Stop all processes with the client's build, and start their data with the new one."""
+    secret = update.directory / "secret"
+    secret.write_text("north")
+    update.runs("secret", "set", "WORD", "--file", secret)
+    name = f"kept-{len(update.batches)}"
+    update.runs("submit", "--wait", "--clean", "--name", name, "--", "sh", "-c", "echo 42 > result")
     jobs = update.jobs()
+    backup = update.directory / f"{name}.backup"
+    update.runs("backup", "--out", backup)
     update.client.trimast("down", "--dir", update.directory)
     for member_id in (*MASTERS, *AGENTS):
         update.logs.mark_upgraded(member_id)
@@ -319,6 +317,12 @@ def restart(update: Update, new: Build) -> None:
     update.client = new
     update.works("all data was started again")
     assert jobs.keys() <= update.jobs().keys()
+    assert update.rules_version() == COMMAND_VERSION
+    assert update.runs("run", "--secret", "WORD", "--", "printenv", "WORD") == "north\n"
+    update.runs("job", "fetch", name, update.directory / name)
+    assert [path.read_text() for path in (update.directory / name).rglob("result")] == ["42\n"]
+    with open_backup(str(backup), "") as opened:
+        assert jobs.keys() <= opened.state.jobs.records.keys()
     assert eventually(lambda: len(update.serving()) == 3)
     update.checks_jobs()
 
@@ -371,7 +375,7 @@ def check_refusal(update: Update, old: Build, new: Build) -> None:
         output_of(*new.command("trimast.master"), *arguments, environment=new.environment())
     except CommandFailed as error:
         refusal = str(error)
-    assert "Upgrade to 2.0" in refusal, refusal
+    assert OLD_DATA in refusal, refusal
     assert _read_files(update.directory / "m1") == files
     old.trimast("revive", "--dir", update.directory)
     say(f"the new build says: {refusal.splitlines()[-1]}")
@@ -392,29 +396,18 @@ def add_empty_master(update: Update) -> None:
 
 
 def update_old_cluster(update: Update, old: Build, new: Build) -> None:
+    """Take a cluster of the first release through `old`, which has taken a snapshot at last."""
     come_from_first_release(update, old)
-    service = update.serving()
     check_refusal(update, old, new)
-    settings = update.directory / SETTINGS_NAME
-    settings.write_text("[master]\nsnapshot_after_bytes = 65536\n")
+    make_snapshots_frequent(old)
     for master in MASTERS:
         update.stops(master)
         old.trimast("revive", "--dir", update.directory)
-    update.writes_snapshots()
-    settings.unlink()
-    old_rules = update.rules_version()
-    for member_id in (*MASTERS, *AGENTS):
-        batch = update.begins_batch()
-        update.replaces(member_id, new)
-        update.runs("job", "wait", batch)
-    update.client = new
-    assert eventually(lambda: update.rules_version() > old_rules)
-    update.works("all processes are new")
+    update.outlives_first_rules()
+    restart(update, new)
     add_empty_master(update)
     update.works("a master that began empty leads")
-    assert update.serving() == service, "the service was restarted"
     update.checks_jobs()
-    update.checks_schedule()
 
 
 def say(text: str) -> None:
@@ -425,7 +418,7 @@ def say(text: str) -> None:
 def main(commit: str, first_commit: str = "") -> None:
     with TemporaryDirectory(prefix="trimast-upgrade-") as scratch:
         old = earlier_build(commit, Path(scratch, "old"))
-        new = this_build(Path(scratch, "new"), old)
+        new = this_build(Path(scratch, "new"))
         say("both builds are installed")
         if first_commit:
             first = earlier_build(first_commit, Path(scratch, "first"))
@@ -446,6 +439,8 @@ def main(commit: str, first_commit: str = "") -> None:
             update.outlives_first_rules()
             update.works("the earlier build")
             restart(update, new)
+        if RELEASES["1.2.0"].startswith(commit):
+            return
         with cluster_of(old, Path(scratch, "updated")) as update:
             update_while_it_works(update, old, new)
 

@@ -25,7 +25,6 @@ OLD_PYTHON: Final = "/usr/bin/python3"
 """The Python of Debian 12, with which the earlier releases have run."""
 TIMEOUT_S: Final = 300
 _VERSIONS: Final = Path("master", "registry", "versions.py")
-_VERSION: Final = re.compile(r"(?m)^(COMMAND_VERSION: Final = )(\d+)$")
 
 
 class CommandFailed(Exception):
@@ -71,14 +70,11 @@ def earlier_build(commit: str, directory: Path) -> Build:
     return _adjust_for_test(Build(directory, python))
 
 
-def this_build(directory: Path, earlier: Build) -> Build:
-    """Return a copy of the working tree, with a higher command version than `earlier`."""
+def this_build(directory: Path) -> Build:
+    """Return a copy of the working tree."""
     for package in PACKAGES:
         ignored = shutil.ignore_patterns("__pycache__")
         shutil.copytree(ROOT / package, directory / package, symlinks=True, ignore=ignored)
-    version = max(_command_version(directory), _command_version(earlier.directory) + 1)
-    text = (directory / _VERSIONS).read_text(encoding="utf-8")
-    (directory / _VERSIONS).write_text(_VERSION.sub(rf"\g<1>{version}", text), encoding="utf-8")
     return _adjust_for_test(Build(directory, Path(sys.executable)))
 
 
@@ -97,11 +93,6 @@ def output_of(*command: str | Path, environment: dict[str, str] | None = None) -
         shown = " ".join(map(str, command))
         raise CommandFailed(f"{shown}: exit code {done.returncode}\n{done.stdout}{done.stderr}")
     return done.stdout
-
-
-def _command_version(directory: Path) -> int:
-    [(_, version)] = _VERSION.findall((directory / _VERSIONS).read_text(encoding="utf-8"))
-    return int(version)
 
 
 def _adjust_for_test(build: Build) -> Build:

@@ -22,13 +22,13 @@ from tests.upgrade.witness import Witness, serve_witness
 from tests.upgrade.workload import AGENTS, PRINT_SECRET, SECRETS, SMALL, Workload, check_output
 from tests.upgrade.workstation import PROXY_URL, Workstation
 from trimast.master.recovery.backup import open_backup
-from trimast.master.registry.versions import COMMAND_VERSION
+from trimast.model.releases import COMMAND_VERSION
 from trimast.model.version import VERSION
 
 MASTERS: Final = ("m1", "m2", "m3")
 YEAR_MS: Final = "31536000000"
 RETENTION_SETTINGS: Final = ("agent_retention_ms", "history_retention_ms")
-"""A deployment raises these settings to a year before it upgrades a master."""
+"""These settings are raised to a year before the upgrade."""
 _RETIRED: Final = "retired"
 """A user whose login is ended after the upgrade."""
 _ON_EACH_AGENT: Final = f"{SMALL} --count {AGENTS} --max-per-agent 1 --retries 0"
@@ -89,7 +89,8 @@ class _Scenario:
         self._add_user(ADMIN, "admin")
         self._add_user(DEVELOPER, "developer")
         self._log_in(_RETIRED, "viewer")
-        self._write_padding()
+        for name in RETENTION_SETTINGS:
+            self._workstation.run(ADMIN, f"trimast config set {name} {YEAR_MS}")
         with self._workload.running():
             self._back_up(self._backup)
             self._check("the old release runs", upgraded=0)
@@ -111,11 +112,6 @@ class _Scenario:
         self._report("the old backup is restored")
         self._lock_out()
         self._report("the lockout has finished")
-
-    def _write_padding(self) -> None:
-        """Make the masters with a low `snapshot_after_bytes` take a snapshot."""
-        guide = section("deploying", "Upgrade to 2.0")
-        self._workstation.run(ADMIN, guide.command("padding"))
 
     def _log_in(self, user: str, level: str) -> None:
         printed = self._deployment.run_on_first_master(f"trimast token user {user} --level {level}")

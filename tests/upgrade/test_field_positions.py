@@ -10,7 +10,6 @@ from msgspec import Struct
 
 from tests.harness.releases import RELEASES
 from tests.upgrade.layouts import list_layouts, parse_layouts
-from trimast.agent.auth.guard import AccessRules
 from trimast.agent.checkpoints import archive
 from trimast.agent.core import records
 from trimast.agent.launcher import journal, messages
@@ -19,13 +18,13 @@ from trimast.agent.runtime.podman.records import ContainerRecord
 from trimast.agent.sandbox import checksums, contents
 from trimast.agent.server import core_failure
 from trimast.auth.charter import Charter
-from trimast.master.auth.guard import InitialAccess
 from trimast.master.recovery.archive import FilePiece, SealKey
+from trimast.master.registry.clock import ClockAnchor
 from trimast.master.registry.command import Entry
 from trimast.master.registry.commands import COMMANDS
 from trimast.master.registry.snapshot import RegistrySnapshot
 from trimast.master.server import registry_codec
-from trimast.master.server.cluster_clock import ClockAnchor
+from trimast.model.access import AccessRules, InitialAccess
 
 RECORDED = Path(__file__).parent / "recorded"
 FORMATS = (
@@ -36,8 +35,11 @@ FORMATS = (
     *(kind for module in (checksums, contents) for kind in vars(module).values()),
 )
 """What is stored, or sent without protobuf. Each stands for all types that it contains."""
-REUSED = {("1.2.0", "Greeting", "sees_bursts")}
-"""Release 2.0.0 gave this position another meaning. Agents read it only beside `Greeting.build`."""
+RENAMED = {
+    # Release 2.0.0 gave this position another meaning; see `agent/migrations.py`.
+    ("Greeting", "sees_bursts"): "can_mount_sandbox",
+    ("ContainerRecord", "is_from_before_1_2"): "unused",
+}
 
 
 def find_classes(kind: Any, seen: set[type]) -> Iterator[type]:
@@ -76,8 +78,8 @@ def find_moved_fields(version: str, current: dict[str, dict[int, str]]) -> Itera
         for old_name in old_names:
             for position, field in released[old_name].items():
                 is_retired = is_protobuf and position not in layout and field not in layout.values()
-                is_known = (version, short_name, field) in REUSED
-                if layout.get(position) != field and not is_retired and not is_known:
+                is_kept = RENAMED.get((short_name, field), field) == layout.get(position)
+                if not is_kept and not is_retired:
                     yield f"{name}: position {position} was {field}, and is {layout.get(position)}"
 
 

@@ -36,7 +36,6 @@ interface Master {
   term: number;
   epoch: number;
   votes: boolean;
-  remembers_requests: boolean;
   short_of_space: boolean;
   impairment: Api.MasterStatus["impairment"];
   peers: string[];

@@ -29,7 +29,7 @@ def write_provisioning(identity: Path, provisioning: Provisioning) -> None:
 
 
 def read_provisioning(identity: Path) -> Provisioning | None:
-    """Return the terms, or None if no release since 1.2 has provisioned this identity."""
+    """Return the terms, or None if this identity has none."""
     try:
         return msgspec.json.decode((identity / _FILE).read_bytes(), type=Provisioning)
     except FileNotFoundError:

@@ -367,7 +367,7 @@ class JobApi:
 
 def key_of(job: JobRow) -> JobName:
     """Return the job's part of its task ids, by which agents know it."""
-    return JobName(job.get("key", job["name"]))
+    return JobName(job["key"])
 
 
 def has_finished(job: JobRow) -> bool:

@@ -19,7 +19,6 @@ from trimast.net.errors import (
     InvalidRequest,
     MasterOutdated,
     NoLeader,
-    NotFound,
     OutcomeUnknown,
     error_from_response,
 )
@@ -105,8 +104,8 @@ class _Submitter:
         if len(bodies) > 1 and self._outage is None:
             try:
                 return _post_batch(self._client.api, bodies)
-            except NotFound, MasterOutdated, InvalidRequest:
-                pass  # No job was submitted: a master has release 1.2, or one job is not JSON.
+            except MasterOutdated, InvalidRequest:
+                pass  # No job was submitted: the masters are adopting rules, or one is not JSON.
             except ClusterError as error:
                 self._note_outage(error)
                 return [error] * len(bodies)

@@ -68,7 +68,7 @@ def upload_files(
         try:
             if has_project or count_bytes(entries) > packs.PACK_BYTES:
                 return _upload_packs(api, entries, may_recall=attempt == 1), selection
-            # These are the bytes and the name of release 1.0. Others would update a service.
+            # Keep these bytes and this name: others would update a running service.
             return [_describe_uri(api.upload(packs.compress(entries)), "files.tar.gz")], selection
         except ContentChanged:
             continue

@@ -151,6 +151,6 @@ def advise_retry(job: JobRow) -> str:
     if not job["failed"] or job["is_service"] or job["calls"]:
         return ""
     advice = f"after a fix, rerun what has failed: trimast job retry {job['name']} --update"
-    if job.get("has_checkpoints"):
+    if job["has_checkpoints"]:
         advice += "; if it cannot load its checkpoint, pass --from-attempt NUMBER or --fresh"
     return advice

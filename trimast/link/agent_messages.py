@@ -20,6 +20,7 @@ from trimast.model.disk_use import (
 )
 from trimast.model.ids import validate_id
 from trimast.model.jobs.checkpoints import CopyOutcome
+from trimast.model.releases import CAPABILITIES, OLDEST_PEER_VERSION, PEER_TOO_OLD
 from trimast.model.resources import Resources
 from trimast.model.strings import printable
 from trimast.net.grpc.message_map import Converter, Converters, MessageMap
@@ -86,7 +87,7 @@ def _read_disk_use(message: pb.DiskUse) -> DiskUse:
     del message.volumes[REPORTED_VOLUMES_MAX:]
     reported = _DISK_USE.read(message)
     bounded = summarize_disk_use(reported.users, reported.volumes)
-    return DiskUse(bounded.users, bounded.volumes, reported.needs_quotas, reported.misses_bursts)
+    return DiskUse(bounded.users, bounded.volumes, reported.needs_quotas)
 
 
 _CHECKED: Final[Converters] = {
@@ -136,7 +137,7 @@ _HELLO: Final = MessageMap(
     pb.Hello,
     _CHECKED,
     exclude=(
-        *("link_id", "ip_address", "link_version", "keeps_job_volumes", "keeps_checkpoints"),
+        *("link_id", "ip_address", "link_version", *CAPABILITIES),
         *("digest", "inventory_digest"),
         *("info", "description"),
     ),
@@ -147,8 +148,8 @@ def hello_to_proto(hello: Hello) -> pb.Hello:
     message = _HELLO.write(hello)
     message.inventory_digest = hello.digest
     message.link_version = LINK_VERSION
-    message.keeps_job_volumes = True
-    message.keeps_checkpoints = True
+    for capability in CAPABILITIES:
+        setattr(message, capability, True)
     _DESCRIPTION.fill(message.description, hello.info)
     return message
 
@@ -156,10 +157,9 @@ def hello_to_proto(hello: Hello) -> pb.Hello:
 def hello_from_proto(message: pb.Hello, link_id: LinkId, ip_address: str) -> Hello:
     """Convert a hello, or raise BadMessage."""
     check_text(message)
-    if not message.keeps_checkpoints:
-        raise BadMessage(
-            "this agent is older than release 1.2, and too old here; upgrade it to 1.2"
-        )
+    for capability, version in CAPABILITIES.items():
+        if version <= OLDEST_PEER_VERSION and not getattr(message, capability):
+            raise BadMessage(f"this agent {PEER_TOO_OLD}")
     check_resource_count(message.description.attributes)
     info = _DESCRIPTION.read(message.description)
     hello = _HELLO.read(message, link_id=link_id, info=info, digest=message.inventory_digest)

@@ -392,12 +392,12 @@ class TokenRecord(Value):
         ends_at_ms: The expiry time, on the cluster clock.
         trusted: The traits that its agents may claim; None to trust their first registration.
         is_same_person: The token is for the previous holder of a revoked user name.
-        author: Who has created the token, as in the audit log. It is "" for the tokens of pools, of
-            offline provisioning and of release 1.0.
+        author: Who has created the token, as in the audit log. It is "" for the tokens of pools and
+            of offline provisioning, and if it is unknown.
         login_ms: How long a login with this token lasts; 0 for no limit.
         author_login, author_session: The digest of the login and of the browser session with which
             the token was created, or b"". The token ends when either is ended.
-        valid_ms: Its whole lifetime; 0 if it is provisioned, or older than release 1.2.
+        valid_ms: Its whole lifetime; 0 if it is provisioned, or if that is unknown.
         template: The terms of a template, or None for an ordinary token.
     """
 
@@ -427,7 +427,7 @@ class TokenRecord(Value):
     @property
     def kept_until_ms(self) -> int:
         """When the record may be deleted. The alert about an expired token needs its record."""
-        if self.valid_ms and self.boots_agents:  # Release 1.1 deletes its tokens at their expiry.
+        if self.valid_ms and self.boots_agents:
             return self.ends_at_ms + REPORTED_AFTER_EXPIRY_MS
         return self.ends_at_ms
 

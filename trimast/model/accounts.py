@@ -10,7 +10,7 @@ CLUSTER_UIDS: Final = range(2_010_000_000, 2_110_000_000)
 """These are above the default ranges of useradd, /etc/subuid, SSSD and systemd's containers."""
 FIRST_LOGIN_UID: Final = 1_000
 ACCOUNT_VARIABLE: Final = "TRIMAST_ACCOUNT"
-"""Names the account whose home a task gets. Agents of 1.2 would refuse a field of the order."""
+"""Names the account whose home a task gets. Agents read it from the environment."""
 
 
 class UnixAccount(Value):

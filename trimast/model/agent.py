@@ -211,7 +211,7 @@ class Incarnation(Value):
     """One life of an agent's processes, which a reboot, a new container or a copied disk ends.
 
     Attributes:
-        id: A random string, or "" for an agent of release 1.0.
+        id: A random string, or "" if a stored record has none.
         machine: A hash of what identifies the machine across reboots.
         ancestors: The ids of the incarnations that have used this disk before, newest first.
         machine_name: The host name that the machine claims to have.

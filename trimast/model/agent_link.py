@@ -323,9 +323,6 @@ class Hello(Value):
         moved_from: The incarnation whose disk this is according to an operator, or "".
         cluster_uuid: The id of the cluster that has registered it, or "" if it knows none.
         health_error: See `Health`.
-        merges_checkpoints: Whether it knows `CheckpointPlan.changes`, unlike release 1.2.
-        sets_time_limits: Whether it knows `SetTimeLimit`, unlike release 1.2.
-        shares_gpus: Whether it knows `RunTask.gpu_slot`, unlike release 1.2.
     """
 
     link_id: LinkId
@@ -345,9 +342,6 @@ class Hello(Value):
     moved_from: str = ""
     cluster_uuid: str = ""
     health_error: str = ""
-    merges_checkpoints: bool = False
-    sets_time_limits: bool = False
-    shares_gpus: bool = False
 
 
 class StopAnnounced(Value):

@@ -55,13 +55,11 @@ class DiskUse(Value):
         users: Those over their share come first, and then those who use the most.
         volumes: They are sorted by id. A volume whose size is unknown is absent.
         needs_quotas: Whether several users share the disk, and the kernel does not limit them.
-        misses_bursts: Unused. Only the agents of release 1.2 set it.
     """
 
     users: tuple[UserDiskUse, ...] = ()
     volumes: tuple[VolumeDiskUse, ...] = ()
     needs_quotas: bool = False
-    misses_bursts: bool = False
 
     def find_volume(self, volume_id: str) -> VolumeDiskUse | None:
         """Return the measurement of a volume, or None if its size is unknown."""

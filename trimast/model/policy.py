@@ -7,11 +7,13 @@ The registry stores it. Each field of `ClusterPolicy` is also a flag of masters,
 import re
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass
-from typing import Annotated, Final, Self
+from typing import Annotated, Final, Self, get_args
 
 from trimast.model.bounds import AtLeast, OneOf, check_bounds
+from trimast.model.jobs.additions import Since
 from trimast.model.jobs.results import NO_STORE, normalize_store
 from trimast.model.passwords import Passwords, parse_passwords
+from trimast.model.releases import Rule
 from trimast.model.specs import field_errors
 from trimast.model.store_credentials import parse_credentials
 from trimast.model.strings import correct_typo, pluralize
@@ -42,7 +44,11 @@ _NUMBER_MAX: Final = 2**53
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterPolicy:
-    """The settings of the policy, except for `SECRET_SETTINGS`."""
+    """The settings of the policy, except for `SECRET_SETTINGS`.
+
+    A setting that not every release has is marked with `Since`. It can be set only when all masters
+    know it.
+    """
 
     content_bytes_max: Annotated[int, AtLeast(MIB)] = 16 * 1024 * MIB
     """Disk space for the projects and files of jobs, in bytes; at least 1 MiB. One job, and all
@@ -138,7 +144,7 @@ class ClusterPolicy:
 
     @classmethod
     def from_values(cls, values: Mapping[str, SettingValue]) -> Self:
-        """Return the policy with these values. Secrets and unknown names are left out."""
+        """Return the policy with these values. Secrets and `list_unknown_settings` are left out."""
         known = {name: value for name, value in values.items() if name in DEFAULTS}
         return cls(**known)  # type: ignore[arg-type]
 
@@ -170,6 +176,18 @@ class ClusterPolicy:
 
 
 DEFAULTS: Final[Mapping[str, PlainValue]] = asdict(ClusterPolicy())
+
+
+def find_setting_version(name: str) -> int:
+    """Return the command version that every master needs to obey a setting."""
+    marks = get_args(ClusterPolicy.__annotations__.get(name))
+    versions = [mark.version for mark in marks if isinstance(mark, Since)]
+    return max([Rule.CLUSTER_POLICY, *versions])
+
+
+def list_unknown_settings(values: SettingValues) -> list[str]:
+    """Return the stored settings that only a later release knows."""
+    return [name for name, _ in values if name not in DEFAULTS and name not in SECRET_SETTINGS]
 
 
 def check_setting_name(name: str) -> None:

@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from typing import Final
 
 COMPLETE_READY_PATH: Final = "/ready?complete"
-"""Like `/ready`, but a master must also vote, stay, and have its copies. Release 1.2 ignores it."""
+"""Like `/ready`, but a master must also vote, stay, and have its copies."""
 QUORUM_READY_PATH: Final = "/ready/quorum"
 
 

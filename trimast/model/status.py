@@ -240,7 +240,6 @@ class AgentSummary(Struct, frozen=True):
         old_launchers: Up to 20 agents whose launcher is of another build, each with the reason.
         setup_problems: Up to 20 agents whose GPUs or containers may not work, each with the cause
             and the remedy.
-        without_burst_detection: Always 0. It remains for the clients of release 1.2.
         omitted: The number of entries that each shortened attribute lacks, by its name.
     """
 
@@ -260,7 +259,6 @@ class AgentSummary(Struct, frozen=True):
     failed_starts: dict[str, str] = field(default_factory=dict)
     old_launchers: dict[str, str] = field(default_factory=dict)
     setup_problems: dict[str, str] = field(default_factory=dict)
-    without_burst_detection: int = 0
     omitted: dict[str, int] = field(default_factory=dict)
 
 

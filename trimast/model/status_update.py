@@ -153,7 +153,7 @@ class StatusUpdate(Value):
             in updates of a master that are not committed.
         data, labels: Passed from the executor to the framework. A task with GPUs has GPUS_LABEL.
         summary: Only in the terminal update of a job's task whose process has started.
-        start_error: Only for a job's task that has failed to start, since release 1.2.
+        start_error: Only for a job's task that has failed to start.
     """
 
     framework_id: FrameworkId

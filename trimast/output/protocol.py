@@ -119,7 +119,7 @@ class Entry(NamedTuple):
         error: At the end of an attempt's files, why they are incomplete; or "".
         is_stored: Whether the file comes from a result store. Agents do not send this field.
         is_written: In response to `is_result`, whether a result.json is known not to be a copy of
-            input. That is unknown in a sandbox from before release 1.2.
+            input. Not every sandbox has a note on that.
     """
 
     number: int

@@ -223,8 +223,8 @@ def _read_path(reader: Reader, numbers: list[int], path: str) -> dict[int, Resul
             files[entry.number] = b"".join(contents)
         else:
             files[entry.number] = ReadError(
-                f"{RESULT_FILE} may be an unchanged input, since agent {reader.agent_id} ran a "
-                "release before 1.2; submit the job again, or check the file with "
+                f"{RESULT_FILE} may be an unchanged input, since agent {reader.agent_id} has not "
+                "recorded that; submit the job again, or check the file with "
                 "`trimast job fetch`"
             )
 

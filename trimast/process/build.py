@@ -11,7 +11,7 @@ from trimast.process.modules import IMPORT_ROOT
 
 @cache
 def build_version() -> str:
-    """Return the release with a digest of the source code, such as 2.0.0+3f2a9c1e.
+    """Return the release with a digest of the source code, as in VERSION+3f2a9c1e.
 
     Servers call this when they start, since an upgrade may replace the files while they run. A
     checkout and its wheel have the same digest.

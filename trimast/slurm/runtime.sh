@@ -98,7 +98,7 @@ _export_job_variables() {
     local _checksum _first_id _id _node=${HOSTNAME%%.*}
     read -r _first_id _id <<<"$TRIMAST_SLURM_IDS"
     if [[ -z $_id ]]; then
-        # A job from release 1.0 has no ids. A hash is also below 2^31, and the same in every attempt.
+        # A job may have no ids. A hash is also below 2^31, and the same in every attempt.
         _checksum=$(cksum <<<"$TRIMAST_JOB")
         _first_id=$((100000000 + ${_checksum%% *} % 2000000000))
         _id=$((_first_id + TRIMAST_TASK_NUMBER))

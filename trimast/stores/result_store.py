@@ -84,7 +84,7 @@ class Manifest:
 
     Attributes:
         is_result_file_checked: Whether an unchanged result.json was left out even if `outputs`
-            matches it. Agents before release 1.2 have stored it.
+            matches it. Otherwise it may have been stored.
     """
 
     files: Sequence[StoredFile]
@@ -394,7 +394,7 @@ class Bucket:
             try:
                 response = self._store.get(self._name(key))
             except FileNotFoundError:
-                former_name = self._name_in_1_0(key)
+                former_name = self._plain_name(key)
                 may_lead_outside = ".." in former_name.replace("\\", "/").split("/")
                 if former_name == self._name(key) or may_lead_outside:
                     raise
@@ -429,13 +429,13 @@ class Bucket:
     def _name(self, key: str) -> str:
         """Return the name of an object, which no server confuses with that of another key."""
         # Azure and SeaweedFS take a backslash for a slash, and Azure ignores a final dot.
-        name = self._name_in_1_0(key).replace("\\", "%5C")
+        name = self._plain_name(key).replace("\\", "%5C")
         if self._scheme == "az":
             name = f"{name}/".replace("./", "%2E/").removesuffix("/")
         return name
 
-    def _name_in_1_0(self, key: str) -> str:
-        """Return the name that release 1.0 uses, which escapes only what no object name has."""
+    def _plain_name(self, key: str) -> str:
+        """Return the name that escapes only what no object name has. Stored results may use it."""
         escaped = re.sub("[%\x00-\x1f\x7f\ud800-\udfff]", lambda c: f"%{ord(c[0]) % 256:02X}", key)
         return self._path + escaped
 

@@ -71,7 +71,6 @@ def on_set_time_limit(state: AgentState, order: SetTimeLimit) -> list[AgentEffec
         return []
     watch = replace(watch, max_completion_ms=order.limit_ms)
     task.metadata = replace(task.metadata, watch=watch)
-    # Release 1.2 can read this record, unlike one of a new kind.
     record = TaskAccepted(task.key, task.fence, task.stream.settled, task.metadata)
     return [write(state, [record]), *apply_time_limit(state, task)]
 

@@ -419,7 +419,7 @@ def task_environment(
 def on_image_identified(
     state: AgentState, event: ImageIdentified, stamps: Stamps
 ) -> list[fx.AgentEffect]:
-    """Report the image of a task, so that the masters can pin a version from release 1.0."""
+    """Report the image of a task, so that the masters can pin a version that has no pin."""
     task = state.tasks.get(event.key)
     if task is None or task.fence != event.fence or task.phase is not Phase.RUNNING:
         return []

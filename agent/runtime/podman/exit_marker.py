@@ -49,8 +49,7 @@ def with_marker(start: StartTask, marker: Path) -> StartTask:
 def has_exited_early(marker: Path) -> bool:
     """Return whether an exited `podman run` has left its marker unchanged. Raises OSError.
 
-    Without a marker, this is False: either the release of podman needs none, or an agent before
-    1.2 has started the container.
+    Without a marker, this is False: not every release of podman needs one.
     """
     try:
         return marker.stat().st_size == _RESERVED_BYTES

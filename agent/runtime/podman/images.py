@@ -128,7 +128,7 @@ class Images:
         Raises OSError, ValueError.
         """
         name = parse_image_reference(name).full_name()
-        # Release 1.0 has written no receipts, and this user already runs the image. Without users,
+        # This user already runs the image, but may have no receipt. Without users,
         # a receipt would only make an image that the operator has loaded count as pulled.
         if user:
             await asyncio.to_thread(self._write_receipt, user, name, image_id)

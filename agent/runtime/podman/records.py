@@ -41,7 +41,7 @@ class ContainerRecord(Value):
         is_unpinned: Its version may lack a pin, so the masters are told which image it runs.
         lacks_image_uids: It would run as the user of its image if the agent had `image_uids`.
         runs_entrypoint: The image has chosen the program.
-        is_from_before_1_2: Unused. It keeps its position in the records of release 1.2.
+        unused: It keeps the positions of the later fields.
         outcome: What podman has reported after the exit of `podman run`; None until then.
     """
 
@@ -57,7 +57,7 @@ class ContainerRecord(Value):
     lacks_image_uids: bool = False
     runs_entrypoint: bool = False
     is_unpinned: bool = True
-    is_from_before_1_2: bool = False
+    unused: bool = False
     outcome: ContainerOutcome | None = None
 
 

@@ -25,7 +25,7 @@ _Kind = Literal["login", "session", "link", "renewable"]
 class LoginRow(Struct, frozen=True):
     """A login, a browser session, or a link that nobody has opened yet.
 
-    The origin is unknown for the logins of `trimast init`, of a restore, and of earlier releases.
+    The origin is unknown for the logins of `trimast init`, of a restore, and for some others.
 
     Attributes:
         id: Its id, which is not a secret.

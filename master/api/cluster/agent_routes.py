@@ -41,7 +41,7 @@ class RemovedAgent(Struct, frozen=True):
     """The result of a removal.
 
     Attributes:
-        has_valid_key: Whether its key remains. Clients of release 1.2 then warn.
+        has_valid_key: Whether the masters still accept its key.
     """
 
     has_valid_key: bool

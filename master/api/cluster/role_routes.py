@@ -98,8 +98,7 @@ class RoleRoutes:
             name: The name of the role, such as eng/ml.
         """
         settings: dict[str, object] = {} if name == CLUSTER else dict(ROLE_SETTINGS)
-        if name == CLUSTER or name in call.registry.job_rules:  # Masters of 1.2 know no rules.
-            settings |= dict.fromkeys(RULE_NAMES, "none")
+        settings |= dict.fromkeys(RULE_NAMES, "none")
         await _change(call, name, settings)
 
     @route("GET", "/v1/usage", Verb.VIEW)

@@ -20,7 +20,8 @@ from trimast.model.jobs.validation import sample_ports
 from trimast.net.server.large_input import read_input
 
 ATTEMPT_MAX: Final = 10**9
-_GRACE_OF_1_0_MS: Final = 10_000
+_FORMER_GRACE_MS: Final = 10_000
+"""A running service may have this default. Submitting its file again must not restart it."""
 
 
 def parse_job(
@@ -68,16 +69,16 @@ def _largest_instance(job: JobInfo) -> int:
     return max(0, job.count - 1)
 
 
-async def keep_grace_of_1_0(job: JobInfo, stored: JobInfo, document: str) -> JobInfo:
+async def keep_stored_grace(job: JobInfo, stored: JobInfo, document: str) -> JobInfo:
     """Return a parsed job with the stored tasks, if only the default of `health.grace` differs."""
     health = job.run.template.health_check
     if health is None:
         return job
-    health_of_1_0 = replace(health, grace_ms=_GRACE_OF_1_0_MS)
-    job_of_1_0 = job.with_run(template=replace(job.run.template, health_check=health_of_1_0))
-    if not job_of_1_0.runs_like(stored) or await read_input(len(document), _sets_grace, document):
+    former_health = replace(health, grace_ms=_FORMER_GRACE_MS)
+    former_job = job.with_run(template=replace(job.run.template, health_check=former_health))
+    if not former_job.runs_like(stored) or await read_input(len(document), _sets_grace, document):
         return job
-    return job_of_1_0
+    return former_job
 
 
 def _sets_grace(document: str) -> bool:
@@ -85,8 +86,8 @@ def _sets_grace(document: str) -> bool:
     return isinstance(health, dict) and "grace" in health
 
 
-async def keep_strategy_of_1_1(job: JobInfo, stored: JobInfo, document: str) -> JobInfo:
-    """Return a parsed array with the stored strategy, if that was its default in release 1.1."""
+async def keep_stored_strategy(job: JobInfo, stored: JobInfo, document: str) -> JobInfo:
+    """Return a parsed array with the stored strategy, if only the default of that differs."""
     if job.policy.strategy is not Strategy.BALANCE or stored.policy.strategy is not Strategy.PACK:
         return job
     if stored.count > 1 and await read_input(len(document), _is_balanced_by_default, document):

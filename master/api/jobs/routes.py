@@ -19,7 +19,7 @@ from trimast.master.api.changes import KeyedLocks
 from trimast.master.api.errors import ApiError
 from trimast.master.api.jobs.listing import select_jobs
 from trimast.master.api.jobs.names import bind_names, find_job, look_up, show_name, wait_for_earlier
-from trimast.master.api.jobs.parser import keep_grace_of_1_0, keep_strategy_of_1_1, parse_job
+from trimast.master.api.jobs.parser import keep_stored_grace, keep_stored_strategy, parse_job
 from trimast.master.api.jobs.responses import (
     BatchOutcomes,
     JobActionResult,
@@ -76,6 +76,7 @@ from trimast.model.jobs.spec import JobSpec
 from trimast.model.jobs.validation import SERVICE_COUNT_MAX
 from trimast.model.policy import ClusterPolicy
 from trimast.model.refusal import Refused
+from trimast.model.releases import Rule
 from trimast.net.errors import ErrorReason
 from trimast.net.server.large_input import read_input
 from trimast.process.event_loop import Slice, rest, run_in_slices
@@ -231,8 +232,8 @@ class JobRoutes:
 
         The status is 200 even if jobs are refused. A job may depend on an earlier one.
         """
-        if not call.registry.has_rules_of_2_0:  # An older leader could not answer a retry.
-            problem = "batches need release 2.0 on all masters; submit the jobs one by one"
+        if not call.registry.follows(Rule.JOB_BATCHES):  # An older leader could not answer a retry.
+            problem = "batches need all masters to be upgraded; submit the jobs one by one"
             raise ApiError(409, problem, reason=ErrorReason.MASTER_OUTDATED)
         earlier: list[JobName] = []
         async with share_holds(self._hold_files) as hold_files:
@@ -268,8 +269,8 @@ class JobRoutes:
             job = bind_names(call, job.with_policy(role=role), key)
             job = bind_stored_files(call.registry, job, principal.uploader)
             if known := call.registry.jobs.records.get(job.name):
-                job = await keep_grace_of_1_0(job, known.info, body)
-                job = await keep_strategy_of_1_1(job, known.info, body)
+                job = await keep_stored_grace(job, known.info, body)
+                job = await keep_stored_strategy(job, known.info, body)
             command = SubmitJob(job, call.request_id, check_index=check_index, owner=owner)
             if taken := command.validate_owner(call.registry, call.user):
                 raise ApiError(409, taken)  # The commit would speak of permissions.

@@ -37,7 +37,7 @@ class TimeLimitRoutes:
         """
         job = find_job(call, name)
         name = show_name(call.registry, job.info.name)
-        if error := validate_time_limit_change(job) or _validate_agents(call, job.info):
+        if error := validate_time_limit_change(job):
             raise ApiError(409, f"the time limit of {name} was not changed: {error}")
         try:
             limit_ms = parse_time_limit_ms(body.time_limit)
@@ -46,14 +46,6 @@ class TimeLimitRoutes:
         change = _allow_change(call, job.info, limit_ms)
         response = await call.commit(ChangeTimeLimit(job.info.name, change, job.modify_index))
         return JobActionResult(name, is_changed=not isinstance(response.outcome, Refused))
-
-
-def _validate_agents(call: Call, job: JobInfo) -> str | None:
-    for agent_id in call.registry.jobs.running_on(job.name):
-        link = call.leader.state.agents.link_of.get(agent_id)
-        if link is not None and not link.sets_time_limits:
-            return f"it runs on {agent_id}, which has release 1.2; upgrade that agent first"
-    return None
 
 
 def _allow_change(call: Call, job: JobInfo, limit_ms: int) -> TimeLimitChange:

@@ -153,7 +153,6 @@ class WatchHub:
             "term": status.term,
             "epoch": self._registry_log.state.epoch,
             "votes": membership.is_voter,
-            "remembers_requests": True,
             "short_of_space": status.is_short_of_space,
             "impairment": status.health.impairment,
             "peers": self._connected(),

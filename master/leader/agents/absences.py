@@ -138,7 +138,7 @@ def resume_absences(state: LeaderState, waiting_agents: int, now_ms: int) -> Non
     known: dict[AgentId, Outage] = {}
     for agent_id, absence in absences.items():
         stored_due_ms = absence.unreachable_at_ms - state.clock_offset_ms
-        # The upper bounds matter if a leader before release 1.2 had a clock that was ahead.
+        # The upper bounds matter if the stored times come from a clock that was ahead.
         known[agent_id] = Outage(
             since_ms=min(absence.since_ms - state.clock_offset_ms, now_ms + RESTART_GRACE_MS),
             cause=OutageCause.INHERITED,

@@ -92,7 +92,7 @@ def _are_related(recorded: Incarnation, claimed: Incarnation) -> bool:
 def _may_describe(record: AgentRecord, hello: Hello) -> bool:
     """Return whether a record may be the sender's. Clusters of one name give out the same ids."""
     if not record.incarnation.id:
-        return True  # The agent has been absent since release 1.0.
+        return True  # Nothing is known that could contradict it.
     is_same_host = record.info.hostname == hello.info.hostname
     return is_same_host and record.incarnation.machine == hello.incarnation.machine
 

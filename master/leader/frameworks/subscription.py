@@ -63,7 +63,7 @@ def on_framework_subscribed(
         was_of_master = is_master_name(known.info.principal) and is_master_name(event.by)
         if not was_of_master:
             return [CloseFrameworkStream(event.stream_id, PRINCIPAL_CHANGED, is_refusal=True)]
-        principal = known.info.principal  # It is from release 1.2, and its reservations name it.
+        principal = known.info.principal  # Its reservations name a single master.
     reason = _validate_framework_count(state, event, framework_id)
     if reason is not None:
         return [CloseFrameworkStream(event.stream_id, reason, is_refusal=True)]

@@ -31,7 +31,7 @@ def send_time_limits(state: LeaderState, tasks: Iterable[TaskRecord]) -> list[Le
         if change is None:
             continue
         link = state.agents.active_link(task.agent_id)
-        if link is not None and link.sets_time_limits:
+        if link is not None:
             order = SetTimeLimit(task.info.task_id, change.limit_ms)
             effects.append(SendOrder(link.link_id, order))
     return effects

@@ -48,8 +48,7 @@ _CONDITION_ROWS: Final = (
     ),
 )
 CONDITIONS: Final = {Condition(row.name): row for row in _CONDITION_ROWS}
-"""Every condition. The first that applies is shown, since agents of release 1.2 that are stalled or
-stopping also claim to be short of space."""
+"""Every condition. The first that applies is shown."""
 
 STOPPED: Final = Unavailability("stopped", "stopping or stopped")
 UNREACHABLE: Final = Unavailability("unreachable", "unreachable")

@@ -32,7 +32,7 @@ class AgentLink(Struct):
         is_new: Whether it has just been assigned its id.
         can_bridge: Whether tasks without an image can have their own IP address there.
         volume_roots: The directories that images may mount there.
-        job_volumes, merges_checkpoints, sets_time_limits, shares_gpus: See `Hello`.
+        job_volumes: See `Hello`.
         broken_gpus: The broken GPUs that it last reported.
         samples: The figures of its tasks from its last pong.
         unknown_services: The tasks of services among `unknown_tasks`.
@@ -55,9 +55,6 @@ class AgentLink(Struct):
     can_bridge: bool = False
     volume_roots: tuple[str, ...] = ()
     job_volumes: tuple[str, ...] = ()
-    merges_checkpoints: bool = False
-    sets_time_limits: bool = False
-    shares_gpus: bool = False
     broken_gpus: tuple[BrokenGpu, ...] = ()
     samples: dict[TaskId, TaskSample] = field(default_factory=dict)
     unknown_tasks: dict[TaskKey, int] = field(default_factory=dict)
@@ -85,9 +82,6 @@ class AgentLink(Struct):
             can_bridge=hello.can_bridge,
             volume_roots=hello.volume_roots,
             job_volumes=hello.job_volumes,
-            merges_checkpoints=hello.merges_checkpoints,
-            sets_time_limits=hello.sets_time_limits,
-            shares_gpus=hello.shares_gpus,
             broken_gpus=hello.broken_gpus,
             incarnation=incarnation,
         )

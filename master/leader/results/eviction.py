@@ -99,7 +99,7 @@ def _expire_jobs(
 
 
 def _expire_tombstones(registry: RegistryState, before_ms: int) -> Iterator[EvictTombstones]:
-    """Evict the oldest tombstones. Those of earlier releases have only a time before their end."""
+    """Evict the oldest tombstones. Some have only a time before their end."""
     tasks = registry.completed_tasks.copy()
     for launches in _batch_while(
         tasks, lambda task: (task.completed_ms or task.launched_clock_ms) < before_ms

@@ -306,7 +306,6 @@ _ORDER = (
     UnschedulableReason.CLOSING,
     *UNAVAILABILITY_NAMES,
     UnschedulableReason.NO_BRIDGE,
-    UnschedulableReason.NO_SHARES,
     UnschedulableReason.NO_VOLUME,
     UnschedulableReason.TOO_SMALL,
     UnschedulableReason.RESTRICTED,
@@ -322,7 +321,6 @@ _TEXTS = {
         ("does", "do"),
         "not allow its volumes: see --volume-host-roots",
     ),
-    UnschedulableReason.NO_SHARES: (_ARE, "too old for a share of a GPU: upgrade to release 2.0"),
     UnschedulableReason.NO_BRIDGE: (
         _HAVE,
         "no `bridge` network, which needs root and the Debian package containernetworking-plugins",

@@ -14,12 +14,7 @@ from trimast.master.leader.allocator.scarcity import count_unneeded, scarce_name
 from trimast.master.leader.allocator.shares import times_within
 from trimast.master.leader.closing_times import find_closing_ms
 from trimast.master.leader.liveness.availability import Unavailability, find_unavailability
-from trimast.master.leader.scheduler.memory.agent_index import (
-    NO_RULES,
-    AgentRules,
-    Capacity,
-    EligibleAgents,
-)
+from trimast.master.leader.scheduler.memory.agent_index import AgentRules, Capacity, EligibleAgents
 from trimast.master.leader.scheduler.memory.needs import is_imagined
 from trimast.master.leader.scheduler.memory.reservations import Purpose
 from trimast.master.leader.scheduler.ready_agents import update_agent_index
@@ -79,8 +74,6 @@ class UnschedulableReason(StrEnum):
     """The agent is kept for other roles, or for work that needs GPUs."""
     NO_BRIDGE = "no_bridge"
     """The agent cannot give tasks their own IP address."""
-    NO_SHARES = "no_shares"
-    """The agent runs release 1.2, which knows no shares of a GPU."""
     NO_VOLUME = "no_volume"
     """The agent does not allow a volume of the job."""
     NO_DATA = "no_data"
@@ -104,7 +97,6 @@ class UnschedulableReason(StrEnum):
             UnschedulableReason.CONSTRAINT,
             UnschedulableReason.RESTRICTED,
             UnschedulableReason.NO_BRIDGE,
-            UnschedulableReason.NO_SHARES,
             UnschedulableReason.NO_VOLUME,
             UnschedulableReason.TOO_SMALL,
         }
@@ -196,7 +188,6 @@ class Snapshot:
             can_bridge=link is None or link.can_bridge,
             volume_roots=("/",) if link is None else link.volume_roots,
             loads=usable_loads(cluster, agent_id),
-            shares_gpus=link is None or link.shares_gpus,
         )
         if room.agent.planned_drain or cluster.registry.machines:
             room.time_left_ms = _time_until(cluster, find_closing_ms(cluster, room.agent))
@@ -517,7 +508,6 @@ def _eligible_agents(state: LeaderState, job: JobInfo) -> list[tuple[int, list[A
         job.run.ports,
         job.policy.constraints,
         needs_bridge(job),
-        _needs_share(job),
         volumes,
         excluding,
     )
@@ -550,7 +540,7 @@ def unschedulable_reason(job: JobInfo, room: Room) -> UnschedulableReason | Unav
         return UnschedulableReason.CONSTRAINT
     if agent.restriction and not _is_admitted(job, agent.restriction):
         return UnschedulableReason.RESTRICTED
-    capacity = Capacity(room.total, room.can_bridge, room.volume_roots, NO_RULES, room.shares_gpus)
+    capacity = Capacity(room.total, room.can_bridge, room.volume_roots)
     if reason := _validate_capacity(job, capacity):
         return reason
     if unavailability := find_unavailability(agent, room.status):
@@ -589,14 +579,7 @@ def _validate_capacity(job: JobInfo, capacity: Capacity) -> UnschedulableReason 
             return UnschedulableReason.NO_VOLUME
     if not is_enough(job, capacity.total):
         return UnschedulableReason.TOO_SMALL
-    if not capacity.shares_gpus and _needs_share(job):
-        return UnschedulableReason.NO_SHARES
     return None
-
-
-def _needs_share(job: JobInfo) -> bool:
-    # An imagined job is a lower bound of several jobs, of which some may need whole GPUs.
-    return bool(share_in(job.run.template.resources)) and not is_imagined(job)
 
 
 def needs_bridge(job: JobInfo) -> bool:

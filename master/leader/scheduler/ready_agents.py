@@ -56,7 +56,6 @@ def _index_agent(state: LeaderState, agent_id: AgentId) -> None:
         can_bridge=link.can_bridge,
         volume_roots=link.volume_roots,
         rules=AgentRules(agent.restriction, find_closing_ms(state, agent)),
-        shares_gpus=link.shares_gpus,
     )
     state.jobs.agents.add(agent_id, capacity, agent.attributes)
     state.jobs.backlog.reexamine([agent_id])

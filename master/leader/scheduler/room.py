@@ -42,7 +42,6 @@ class Room(Struct):
         owed: The reserved resources that are still in use.
         owed_shares: The reserved shares of a GPU that have no room yet, in thousandths.
         gpu_slots: The slots that were picked for the job's shares.
-        shares_gpus: Whether the agent runs tasks with a share of a GPU. True if unknown.
         ports: The ports that were picked for the job and are no longer free.
         volume_slots: How many instances their volumes allow there.
         has_environment: Whether the job's environment is probably built there.
@@ -68,7 +67,6 @@ class Room(Struct):
     loads: SlotLoads = field(default_factory=dict)
     owed_shares: tuple[int, ...] = ()
     gpu_slots: tuple[int, ...] = ()
-    shares_gpus: bool = True
 
     @property
     def agent_id(self) -> AgentId:

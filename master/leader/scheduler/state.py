@@ -259,6 +259,6 @@ class JobScheduler(Struct):
 def _is_backing_off(instance: Instance, clock_ms: ClusterMs) -> bool:
     """Return whether the instance's retry delay has not elapsed.
 
-    No delay exceeds `LONGEST_DELAY_MS`; a later time comes from a wrong clock before 1.2.
+    No delay exceeds `LONGEST_DELAY_MS`; a later time comes from a wrong clock.
     """
     return clock_ms < instance.not_before_ms <= clock_ms + LONGEST_DELAY_MS

@@ -144,7 +144,7 @@ def _next_step(
         return []
     is_restarting = job.restart_before > 0 and bool(survey.old or survey.leaving)
     if is_restarting and job.progress is None:
-        # The restart began under the rules of release 1.0, and has no deadline yet.
+        # A stored restart may have no deadline yet.
         return [propose(state, RecordProgress(name, job.version, ()), now_ms)]
     effects: list[LeaderEffect] = []
     if survey.newly_proven and job.progress is not None:

@@ -31,6 +31,7 @@ from trimast.model.access import (
 )
 from trimast.model.identity import IdentityKind, audit_name
 from trimast.model.refusal import RefusalReason, Refused
+from trimast.model.releases import Rule
 from trimast.model.token_limits import TOKEN_ID_CHARS
 
 LOCKOUT_IN_PROGRESS: Final = refused(
@@ -59,11 +60,11 @@ class AccessCommand(Command):
             # Agents learn of new uids only with a new version of the access rules.
             if access.version != state.access.version:
                 access.assign_uids()
-                if state.has_rules_of_2_0:
+                if state.follows(Rule.ONE_ROOT_FOR_MASTERS):
                     access.separate_root()
             earlier = state.access.grants
             state.access = access
-            if state.has_rules_of_2_0:
+            if state.follows(Rule.HOLD_JOBS_OF_LEAVERS):
                 hold_jobs_of_leavers(state, earlier, commit.at_ms)
         return outcome
 
@@ -194,7 +195,7 @@ class EnrollIdentity(AccessCommand):
             identities = state.access.identities
             identities[moved.kind, moved.name] = identities.pop((moved.kind, moved.name))
         is_new_machine = moved is None and self.identity.kind is not IdentityKind.USER
-        if is_new_machine and outcome is APPLIED and state.has_rules_of_2_0:
+        if is_new_machine and outcome is APPLIED and state.follows(Rule.RECORD_MACHINES):
             self._record_machine(state.access)
         return outcome
 
@@ -289,7 +290,7 @@ class EnrollIdentity(AccessCommand):
 class ConfirmMaster(AccessCommand):
     """Records that a master has started for the first time."""
 
-    SINCE: ClassVar[int] = 4
+    SINCE = Rule.RECORD_MACHINES
 
     name: str
 
@@ -306,7 +307,7 @@ class ConfirmMaster(AccessCommand):
 class ForgetMaster(AccessCommand):
     """Revokes the key of a master that is gone. Nobody distrusts it, so its tokens stay."""
 
-    SINCE: ClassVar[int] = 4
+    SINCE = Rule.FORGET_MASTERS
 
     name: str
 
@@ -329,8 +330,8 @@ class ForgetMaster(AccessCommand):
 
 
 def forget_master(state: RegistryState, name: str) -> AccessCommand:
-    """Return the command that forgets a master. The rules of release 1.2 can only revoke it."""
-    if state.has_rules_of_2_0:
+    """Return the command that forgets a master. Without that rule, it is only revoked."""
+    if state.follows(Rule.FORGET_MASTERS):
         return ForgetMaster(name)
     return RevokeIdentity(IdentityKind.MASTER, name)
 
@@ -349,7 +350,7 @@ class RevokeIdentity(AccessCommand):
         identity = state.access.identities.get((self.kind, self.name))
         is_master = self.kind is IdentityKind.MASTER
         is_retired = is_master and self.name in state.access.retired_masters
-        if identity is None and is_retired and state.has_rules_of_2_0:
+        if identity is None and is_retired and state.follows(Rule.FORGET_MASTERS):
             # It was forgotten, or left behind by a recovery, and both keep its tokens.
             state.access = state.access.copy()
             state.access.delete_tokens_by(audit_name(self.kind, self.name))
@@ -358,7 +359,11 @@ class RevokeIdentity(AccessCommand):
             outcome = super().apply(state, commit)
         if identity is not None and is_master:
             state.access.remember_host(identity)
-        if outcome is APPLIED and self.kind is not IdentityKind.USER and state.has_rules_of_2_0:
+        if (
+            outcome is APPLIED
+            and self.kind is not IdentityKind.USER
+            and state.follows(Rule.RECORD_MACHINES)
+        ):
             state.access.shut_machine_out((self.kind, self.name))
         return outcome
 
@@ -445,7 +450,7 @@ class MapAccount(AccessCommand):
 
     @property
     def since(self) -> int:
-        return 4 if role_of_team(self.user) else self.SINCE
+        return Rule.SHARED_JOBS if role_of_team(self.user) else self.SINCE
 
     def _change(self, access: AccessState, _at_ms: int) -> Outcome:
         access.assign_uids(teams=filter(role_of_team, [self.user]))

@@ -143,20 +143,20 @@ class AccessState(Struct):
         revoked_masters: Keys that are excluded from Raft, newest last. Unknown keys are allowed,
             because a master that was down for long does not know who has joined since.
         retired_masters: The ids of revoked masters, newest last. They are not given out again.
-        retired_hosts: The host of each master that was revoked since release 1.2, by which a
+        retired_hosts: The host of each master that was revoked, by which a
             lockout finds the agent on the same machine.
         revoked_users: The time of each revocation, by the leader's clock. These names still own
             their jobs, frameworks and output, so nobody else may get them.
         login_expiries: The time at which a login ends, by its key. Other logins do not expire.
         sessions: The links and sessions of browsers, by digest.
         accounts: The Unix account of each user. It outlasts a revocation, as files do.
-        logins: The origin of each login that has used a token since release 1.2, by its key.
+        logins: The origin of each login that has used a token, by its key.
         lockout: The latest lockout, or None if there has been none.
         handovers: The latest handover of each job. The next one drops those of removed jobs.
-        origins: The origin of each machine that a template has admitted since release 2.0.
-        shut_out: The machines that an operator has revoked or removed since release 2.0, newest
+        origins: The origin of each machine that a template has admitted.
+        shut_out: The machines that an operator has revoked or removed, newest
             last. A template admits them only on explicit request.
-        unstarted_masters: The masters that have joined since release 2.0, and have yet to run.
+        unstarted_masters: The masters that have joined, and have yet to run.
         provider: The OpenID provider, or None without single sign-on.
         group_grants: The permissions of its groups, by name.
         members: The users who sign on, by name.
@@ -215,7 +215,7 @@ class AccessState(Struct):
 
     @property
     def root_name(self) -> str:
-        """The owner of what root creates on any master, under the rules of release 2.0.
+        """The owner of what root creates on any master, under `Rule.ONE_ROOT_FOR_MASTERS`.
 
         If root has created the cluster, its login on the first machine is the same administrator.
         """
@@ -416,7 +416,7 @@ class AccessState(Struct):
         tokens = self.tokens.values()
         found = [token for token in tokens if digest in (token.author_login, token.author_session)]
         if digest in self.names_of_keys and digest not in self.logins:
-            # The login may date from release 1.1, whose tokens name only their user.
+            # The tokens of a login without a record name only their user.
             _, user = self.names_of_keys[digest]
             found += [token for token in tokens if token.author == user and not token.author_login]
         return found

@@ -27,6 +27,7 @@ from trimast.model.command import Uri
 from trimast.model.identity import MASTERS_ROOT, is_master_name
 from trimast.model.ids import FrameworkId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, JobInfo
+from trimast.model.releases import Rule
 
 OWNED_COMMANDS: Final = (
     SubmitJob,
@@ -127,7 +128,9 @@ def validate_stored_files(state: RegistryState, info: JobInfo, user: str) -> str
     if job := state.jobs.records.get(info.name):
         kept.update(uri.content_name for uri in job.earlier_uris)
     own_names = {"", user}
-    if is_master_name(user) or (state.has_rules_of_2_0 and user == state.access.root_name):
+    if is_master_name(user) or (
+        state.follows(Rule.ONE_ROOT_FOR_MASTERS) and user == state.access.root_name
+    ):
         own_names.add(MASTERS_ROOT)
     for uri in info.run.template.command.uris:
         if uri.is_stored and uri.uploader not in own_names and uri.content_name not in kept:

@@ -66,7 +66,7 @@ def _validate_room(state: RegistryState, commit: Commit) -> str | None:
 
 
 def _may_use_all_secrets(state: RegistryState, user: str) -> bool:
-    # Release 1.0 applies the command of a master that was revoked after it had sent it.
+    # The command of a master applies even if that master was revoked after it had sent it.
     is_master = is_master_name(user)
     return is_master or not state.access.has_authority or state.access.is_administrator(user)
 

@@ -31,18 +31,17 @@ from trimast.master.registry.state import RegistryState
 from trimast.model.access import IdentityRecord
 from trimast.model.identity import ROOT_USER, IdentityKind, format_login_id, is_name
 from trimast.model.refusal import Refused
+from trimast.model.releases import Rule
 
 NO_PROVIDER: Final = invalid(
     "this cluster has no single sign-on; an administrator sets it up with: trimast auth sso set"
 )
-PROVIDER_OPTIONS_SINCE: Final = 5
-"""The command version from which masters store the optional fields of `Provider`."""
 
 
 class SetProvider(AccessCommand):
     """Sets the OpenID provider, or turns sign-on off. Existing logins last until they expire."""
 
-    SINCE: ClassVar[int] = 4
+    SINCE = Rule.SIGN_ON
     GIVES_ACCESS: ClassVar[bool] = True
 
     provider: Provider | None
@@ -58,12 +57,12 @@ class SetProvider(AccessCommand):
             provider.scopes,
             provider.sealed_secret,
         )
-        return PROVIDER_OPTIONS_SINCE if any(options) else self.SINCE
+        return Rule.PROVIDER_OPTIONS if any(options) else self.SINCE
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
         # All other commands of this module need a provider.
-        if not state.has_rules_of_2_0:
-            return invalid("single sign-on needs release 2.0 on all masters; see: trimast status")
+        if not state.follows(Rule.SIGN_ON):
+            return invalid("single sign-on needs all masters to be upgraded; see: trimast status")
         return super().apply(state, commit)
 
     def _change(self, access: AccessState, _at_ms: int) -> Outcome:
@@ -91,7 +90,7 @@ class GrantGroup(AccessCommand):
         grant: The new permissions, or None to remove them.
     """
 
-    SINCE: ClassVar[int] = 4
+    SINCE = Rule.SIGN_ON
     GIVES_ACCESS: ClassVar[bool] = True
 
     group: str
@@ -120,7 +119,7 @@ class GrantGroup(AccessCommand):
 class LinkUser(AccessCommand):
     """Gives a new or existing user to a subject of the provider, on an administrator's word."""
 
-    SINCE: ClassVar[int] = 4
+    SINCE = Rule.SIGN_ON
     GIVES_ACCESS: ClassVar[bool] = True
 
     user: str
@@ -161,7 +160,7 @@ class SignOn(AccessCommand):
         is_browser: The key of the login is the digest of a session's secret, and opens the session.
     """
 
-    SINCE: ClassVar[int] = 4
+    SINCE = Rule.SIGN_ON
     GIVES_ACCESS: ClassVar[bool] = True
 
     provider: Provider

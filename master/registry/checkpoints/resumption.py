@@ -19,6 +19,7 @@ from trimast.master.registry.state import RegistryState
 from trimast.model.jobs.checkpoints import TakenCheckpoint
 from trimast.model.jobs.choices import EARLIER_MAX
 from trimast.model.jobs.start_error import StartError
+from trimast.model.releases import Rule
 
 HOLDER_AWAITED_MS: Final = 15 * 60_000
 """How long an absent holder is awaited at least. That is enough for a reboot."""
@@ -47,7 +48,7 @@ def record_end(
         for lineage in _team_of(state, job, record):
             table.put(replace(lineage, checkpoints=(), offered=(), gaps=(gap,)))
         return
-    if taken is not None and not state.has_rules_of_2_0:
+    if taken is not None and not state.follows(Rule.MERGE_CHECKPOINTS):
         taken = replace(taken, changes_digest=b"", changes_bytes=0, had_conflicts=False)
     table.put(_with_end(table.of(name, record.number), record, fence, taken))
     if is_gang and state.jobs.number_running(name):
@@ -99,7 +100,7 @@ def _prune(state: RegistryState, job: JobRecord, team: Sequence[Lineage], ended:
     newest = _find_newest(team, lambda _checkpoint: True)
     fallback = _find_newest(team, lambda kept: kept.is_stored and kept.attempt != newest)
     attempts = {newest, fallback}
-    if state.has_rules_of_2_0:
+    if state.follows(Rule.KEEP_EARLIER_CHECKPOINTS):
         attempts.update(_select_earlier(state, team, ended))
     if job.info.policy.is_gang and len(team) < job.info.count:
         # A retry brings the failed instances back, and needs an attempt that they have too.

@@ -12,6 +12,7 @@ from trimast.master.registry.jobs.submission import ControlJob
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
 from trimast.master.registry.state import RegistryState
 from trimast.model.refusal import RefusalReason, Refused
+from trimast.model.releases import Rule
 
 
 class RetryFromCheckpoint(ControlJob, kw_only=True):
@@ -21,7 +22,7 @@ class RetryFromCheckpoint(ControlJob, kw_only=True):
         attempt: The attempt whose checkpoint they resume from, or None to start from nothing.
     """
 
-    SINCE = 4
+    SINCE = Rule.KEEP_EARLIER_CHECKPOINTS
 
     attempt: int | None
 
@@ -35,7 +36,7 @@ class RetryFromCheckpoint(ControlJob, kw_only=True):
 class RetryVersionFromCheckpoint(RetryWithVersion, kw_only=True):
     """A `RetryFromCheckpoint` with a new version."""
 
-    SINCE = 4
+    SINCE = Rule.KEEP_EARLIER_CHECKPOINTS
 
     attempt: int | None
 

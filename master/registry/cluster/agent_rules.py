@@ -11,6 +11,7 @@ from trimast.master.registry.state import RegistryState
 from trimast.model.access import validate_granted_roles
 from trimast.model.ids import AgentId
 from trimast.model.refusal import RefusalReason, Refused
+from trimast.model.releases import Rule
 from trimast.model.units import DAY_MS, duration_text, format_timestamp
 
 PLANNED_DAYS_MAX: Final = 366
@@ -19,7 +20,7 @@ PLANNED_DAYS_MAX: Final = 366
 class RestrictAgent(Command):
     """Changes the fields of an agent's `Restriction`. None leaves a field unchanged."""
 
-    SINCE = 4
+    SINCE = Rule.AGENT_RULES
 
     agent_id: AgentId
     roles: tuple[str, ...] | None = None
@@ -60,7 +61,7 @@ class PlanDrain(Command):
         deadline_ms: The time after `at_ms` at which remaining tasks are killed, or None for never.
     """
 
-    SINCE = 4
+    SINCE = Rule.AGENT_RULES
 
     agent_id: AgentId
     at_ms: int
@@ -93,8 +94,8 @@ class PlanDrain(Command):
 
 
 def _validate_agent(state: RegistryState, agent_id: AgentId) -> Refused | None:
-    if not state.has_rules_of_2_0:
-        detail = "rules for agents need release 2.0 on all masters; see: trimast status"
+    if not state.follows(Rule.AGENT_RULES):
+        detail = "rules for agents need all masters to be upgraded; see: trimast status"
         return refused(RefusalReason.INVALID, detail)
     if agent_id not in state.agents:
         return refused(RefusalReason.AGENT_UNKNOWN, f"there is no agent {agent_id}")

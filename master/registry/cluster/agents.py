@@ -23,6 +23,7 @@ from trimast.model.attributes import format_attributes
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import JOBS, AgentId, JobName
 from trimast.model.refusal import RefusalReason, Refused
+from trimast.model.releases import Rule
 from trimast.model.resource_kind import plain
 from trimast.model.resources import NOTHING, Resources
 from trimast.model.units import DAY_MS
@@ -374,7 +375,7 @@ class RemoveAgent(Command):
         has_key = machine in state.access.identities
         state.access = state.access.without_agent(self.agent_id)
         is_by_operator = bool(commit.by)  # Pools remove their machines too.
-        if has_key and is_by_operator and state.has_rules_of_2_0:
+        if has_key and is_by_operator and state.follows(Rule.RECORD_MACHINES):
             state.access.shut_machine_out(machine)
 
     def __str__(self) -> str:

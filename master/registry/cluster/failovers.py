@@ -58,7 +58,7 @@ class RecordFailover(Command):
         duplicated: The number of tasks that the registry did not expect on their agents.
         restarted: The number of job instances that restarted elsewhere because their agent was
             lost.
-        cause: Why the election took place, or "" if a master of release 1.0 won it.
+        cause: Why the election took place, or "" if that is unknown.
         was_impaired: Whether the old leader gave way because it was impaired.
     """
 

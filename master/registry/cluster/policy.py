@@ -4,7 +4,7 @@ The leader validates values. `apply` does not, because a later release may have 
 """
 
 from collections.abc import Mapping
-from typing import ClassVar, Final
+from typing import Final
 
 from trimast.master.registry.access.auth import LOCKOUT_IN_PROGRESS
 from trimast.master.registry.access.secrets import SetSecret
@@ -17,10 +17,11 @@ from trimast.model.policy import (
     CREDENTIALS,
     DEFAULTS,
     SettingValue,
+    find_setting_version,
     format_setting,
 )
 from trimast.model.refusal import RefusalReason
-from trimast.model.units import DAY_MS
+from trimast.model.releases import Rule
 
 BACKUP_SECRET: Final = SecretKey(BACKUP_CREDENTIALS, user="the cluster")
 """The secret with the keys of the backup store. No user can have this name, so no job gets it."""
@@ -29,7 +30,6 @@ _PROTECTIVE: Final = frozenset(
     {"agent_retention_ms", "history_retention_ms", "backups_kept", "agent_timeout_ms"}
 )
 """The settings with which a lower value deletes data or gives up tasks."""
-_CENTURY_MS: Final = 36_500 * DAY_MS
 
 
 class AdoptPolicy(Command):
@@ -38,8 +38,6 @@ class AdoptPolicy(Command):
     Attributes:
         sealed_credentials: The encrypted value of `backup_credentials`, or b"".
     """
-
-    SINCE: ClassVar[int] = 4
 
     policy: PolicyRecord
     sealed_credentials: bytes = b""
@@ -57,6 +55,11 @@ class AdoptPolicy(Command):
         values = (f"{name}={format_setting(name, value)}" for name, value in self.policy.values)
         return f"adopt the policy: {', '.join(values) or 'all defaults'}"
 
+    @property
+    def since(self) -> int:
+        versions = (find_setting_version(name) for name, _ in self.policy.values)
+        return max(versions, default=Rule.CLUSTER_POLICY)
+
 
 class SetPolicy(Command):
     """Changes one setting of the policy.
@@ -65,8 +68,6 @@ class SetPolicy(Command):
         value: None for the default, and for `backup_credentials`.
         sealed_credentials: The encrypted value of `backup_credentials`, or b"" for the default.
     """
-
-    SINCE: ClassVar[int] = 4
 
     name: str
     value: SettingValue | None = None
@@ -100,6 +101,10 @@ class SetPolicy(Command):
             return f"reset {self.name} to its default"
         return f"set {self.name} to {format_setting(self.name, self.value)}"
 
+    @property
+    def since(self) -> int:
+        return find_setting_version(self.name)
+
 
 def merge_files(files: Mapping[str, Mapping[str, SettingValue]]) -> PolicyRecord:
     """Return the policy that the masters' files give, with each of their differences.
@@ -125,17 +130,6 @@ def merge_files(files: Mapping[str, Mapping[str, SettingValue]]) -> PolicyRecord
         if len(set(obeyed.values())) > 1:
             conflicts[name] = _describe_conflict(name, obeyed, values[name])
     return PolicyRecord(tuple(sorted(values.items())), tuple(sorted(conflicts.items())))
-
-
-def presume_lost_settings() -> PolicyRecord:
-    """Return the policy of a cluster whose earlier masters have all left with their files.
-
-    It deletes nothing, and asks for the settings whose loss would hurt most.
-    """
-    kept_forever = {"agent_retention_ms": _CENTURY_MS, "history_retention_ms": _CENTURY_MS}
-    names = sorted((*kept_forever, "backup_store", CREDENTIALS, "results"))
-    reason = "its value is unknown, since all masters of release 1.2 were replaced"
-    return PolicyRecord(tuple(kept_forever.items()), tuple((name, reason) for name in names))
 
 
 def _describe_conflict(name: str, obeyed: Mapping[str, SettingValue], chosen: SettingValue) -> str:

@@ -45,7 +45,7 @@ class PoolRecord(Value):
         failures: The consecutive failures. Machines that were requested together fail only once.
         error: The last failure.
         failed_at_ms, retry_at_ms: The start and end of the backoff, on the cluster clock.
-        failed_machine: The machine of the last failure, or None before the rules of release 1.2.
+        failed_machine: The machine of the last failure, or None.
     """
 
     info: PoolInfo

@@ -15,7 +15,6 @@ from trimast.master.registry.checkpoints.table import Lineage
 from trimast.master.registry.clock import ClockReading, ClusterMs
 from trimast.master.registry.jobs.records import HoldCause, JobRecord
 from trimast.master.registry.jobs.slurm_ids import skip_unknown_ids
-from trimast.master.registry.jobs.stored_sentences import HELD_BY_RESTORE
 from trimast.master.registry.records import BackupRecord, IdCounter, TaskRecord
 from trimast.master.registry.snapshot import RegistrySnapshot
 from trimast.model.ids import JobName
@@ -25,6 +24,10 @@ EPOCH_MS: Final = 100
 """One epoch for each such interval. Agents refuse leaders of a lower epoch than they have seen."""
 ATTEMPT_MS: Final = 1_000
 """One attempt for each such interval, which is the shortest delay before a service restarts."""
+
+HELD_BY_RESTORE: Final = (
+    "the cluster was restored from a backup, and this job may have run since (trimast hold list)"
+)
 
 
 def begin_restored_cluster(kept: RegistrySnapshot, now_ms: int) -> RegistrySnapshot:

@@ -108,8 +108,8 @@ class Attempt(Value):
         is_stored: Whether its results are in the job's result store.
         is_lost: Whether its agent has found its results damaged or missing.
         is_stopped_before_start: Whether it was stopped on purpose while it waited, as for its
-            environment. The rules of release 1.0 do not record this.
-        start_error: Why it has failed to start. It is None before the rules of release 1.2.
+            environment.
+        start_error: Why it has failed to start, if that is known.
     """
 
     number: int

@@ -17,6 +17,7 @@ from trimast.master.registry.state import RegistryState
 from trimast.model.jobs.info import JobInfo
 from trimast.model.jobs.rules import list_limiting_scopes
 from trimast.model.refusal import RefusalReason
+from trimast.model.releases import Rule
 
 _FIXED = {
     "is_service": "service",
@@ -121,7 +122,11 @@ def _validate_role(state: RegistryState, job: JobRecord, info: JobInfo) -> str |
         return None
     before, after = (list_limiting_scopes(state.job_rules, role) for role in roles)
     leaves_limit = before != after and info.name in state.jobs.running
-    if state.has_rules_of_2_0 and not job.info.policy.is_shared and not leaves_limit:
+    if (
+        state.follows(Rule.CHANGE_ROLES_OF_JOBS)
+        and not job.info.policy.is_shared
+        and not leaves_limit
+    ):
         return None
     return (
         f"there is a job {info.name} with another `role`; choose a new name, or have an"

@@ -23,6 +23,7 @@ from trimast.model.ids import JobName
 from trimast.model.jobs.choices import Overlap
 from trimast.model.jobs.names import cron_job_of
 from trimast.model.refusal import RefusalReason
+from trimast.model.releases import Rule
 
 RUNS_MAX: Final = 10
 """How many runs of each cron job are kept, so that a job that runs every minute does not evict
@@ -65,7 +66,7 @@ class RunCronJob(JobCommand):
                 return APPLIED
         latest = DueSpan(self.due_ms, self.due_ms, commit.skew_ms)
         schedule = replace(schedule, handled=_add_span(schedule.handled, latest))
-        if state.has_rules_of_2_0:
+        if state.follows(Rule.COUNT_SKIPPED_RUNS):
             schedule = replace(schedule, succeeded_at_ms=find_last_success(state.jobs, schedule))
         runs = [name for name in schedule.runs if name in state.jobs.records]
         active = [name for name in runs if state.jobs.records[name].ended_at_ms is None]
@@ -81,7 +82,7 @@ class RunCronJob(JobCommand):
             schedule = replace(
                 schedule, last_due_ms=self.due_ms, skipped_ms=self.due_ms, skip_reason=error
             )
-            if state.has_rules_of_2_0:
+            if state.follows(Rule.COUNT_SKIPPED_RUNS):
                 schedule = replace(schedule, skips=schedule.skips + 1)
             _put(state.jobs, job, schedule, commit.at_ms)
             return APPLIED
@@ -111,7 +112,7 @@ def find_last_success(jobs: JobsState, schedule: CronState) -> int:
     """Return the wall-clock time at which a run last succeeded, or 0 if none is known."""
     if schedule.succeeded_at_ms is not None:
         return schedule.succeeded_at_ms
-    runs = filter(None, map(jobs.find, schedule.runs))  # Release 1.2 has kept only these.
+    runs = filter(None, map(jobs.find, schedule.runs))  # The time of a success may be missing.
     ends_ms = (run.ended_at_ms or 0 for run in runs if jobs.state_of(run) is JobState.DONE)
     return max(ends_ms, default=0)
 

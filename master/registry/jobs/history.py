@@ -1,7 +1,7 @@
 """Keeps the recent versions of a service to roll back to, and all versions of a batch job.
 
 It also records the verdicts of rollouts. No rollout depends on the entries of the history. One is
-stored only once something happens to its version, so services of release 1.0 need no conversion.
+stored only once something happens to its version.
 
 Version 1 has no rollout that could prove it. It becomes a target for `job rollback` once one of its
 tasks has passed the health check, or has worked as far as that can be told without a check.
@@ -14,7 +14,6 @@ from msgspec.structs import replace
 from trimast.master.registry.jobs.attempts import BLAME, Attempt, Blame
 from trimast.master.registry.jobs.records import JobRecord, VersionRecord
 from trimast.master.registry.jobs.sizes import size_of_history
-from trimast.master.registry.jobs.stored_sentences import UPDATE_STOPPED, without_update_stopped
 from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.services.targets import runs_other_version
 from trimast.master.registry.state import RegistryState
@@ -26,6 +25,9 @@ VERSIONS_MAX: Final = 10
 HISTORY_BYTES_MAX: Final = 1024 * 1024
 """Large definitions shorten the history, so that it does not use up its owner's budget."""
 FAILURES_KEPT: Final = 3
+
+_UPDATE_STOPPED: Final = ": the update has stopped"
+"""How `JobRecord.update_error` ends if no rollback has followed. It is stored: keep its words."""
 
 
 def history_of(job: JobRecord) -> tuple[VersionRecord, ...]:
@@ -164,7 +166,7 @@ def with_update_error(job: JobRecord, error: str, *, is_stopped: bool) -> JobRec
         is_stopped: Whether the rollout stays where it has failed, instead of rolling back.
     """
     if is_stopped:
-        error = f"{error}: {UPDATE_STOPPED}"
+        error = error + _UPDATE_STOPPED
     return replace(job, update_error=error, is_update_error_final=is_stopped)
 
 
@@ -177,7 +179,7 @@ def without_stopped_rollout(state: RegistryState, job: JobRecord) -> JobRecord:
     if not job.is_update_stopped:
         return job
     # The rest of the error explains why the rejected specification is refused.
-    error = without_update_stopped(job.update_error)
+    error = job.update_error.removesuffix(_UPDATE_STOPPED)
     return with_update_error(job, error, is_stopped=False)
 
 

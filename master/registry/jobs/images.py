@@ -98,7 +98,7 @@ def record_digest(state: RegistryState, task: TaskRecord, update: StatusUpdate, 
 def _adopt_image(
     state: RegistryState, job: JobRecord, task: TaskRecord, reported: str, at_ms: int
 ) -> None:
-    """Pin a version that a master or an agent of release 1.0 has started to a task's image.
+    """Pin a version that runs without a pin to a task's image.
 
     Args:
         reported: `ID NAME`. The name has a digest if a registry has the image.
@@ -111,7 +111,7 @@ def _adopt_image(
         return
     image_id, _, full_name = reported.partition(" ")
     digest = full_name.partition("@")[2]
-    # Release 1.0 may have found a short name in another registry, whose digest is of no use.
+    # The task may have a short name from another registry, whose digest is of no use.
     if is_digest(digest) and full_name == with_digest(name, digest):
         state.jobs.put(_with_pin(job, ImagePin(version, digest, has_run=True)), at_ms)
     elif is_image_id(image_id):

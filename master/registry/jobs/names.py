@@ -11,6 +11,7 @@ from trimast.master.registry.state import RegistryState
 from trimast.model.ids import JobName
 from trimast.model.jobs.info import JobInfo
 from trimast.model.jobs.names import KEY_MARK, name_of, parse_key
+from trimast.model.releases import Rule
 
 
 def find_named(state: RegistryState, user: str, text: str) -> JobRecord | None:
@@ -90,7 +91,7 @@ def _list_waiting_users(jobs: JobsState, key: JobName) -> set[str]:
 
 
 def _has_own_names(state: RegistryState, user: str) -> bool:
-    return bool(user) and state.has_rules_of_2_0
+    return bool(user) and state.follows(Rule.NAMES_PER_USER)
 
 
 def _has_global_name(job: JobRecord) -> bool:

@@ -8,7 +8,6 @@ from typing import Final
 from msgspec.structs import astuple, replace
 
 from trimast.master.registry.clock import ClusterMs
-from trimast.master.registry.jobs import stored_sentences
 from trimast.master.registry.jobs.attempts import Attempt
 from trimast.model.command import CommandInfo, Uri
 from trimast.model.ids import AgentId, JobName
@@ -65,7 +64,7 @@ class StopReason(StrEnum):
     """An earlier attempt, on an agent that was unreachable, turned out to have succeeded."""
     IMAGE_CHANGED = "image_changed"
     SPREAD = "spread"
-    """The instance moves to an agent with fewer instances. It needs the rules of release 2.0."""
+    """The instance moves to an agent with fewer instances. It needs `Rule.SPREAD_SERVICES`."""
 
 
 class Outgoing(Value):
@@ -108,7 +107,7 @@ class Instance(Value):
         outgoing: The attempt that a surge replaces, until its task has terminated.
         target: The version of its next attempt, or 0 to keep `version`; see `next_version`.
         proven_index: The log index at which a rollout last found `version` healthy here, or 0.
-        was_declined: See `is_start_postponed`. It is None before the rules of release 1.2.
+        was_declined: See `is_start_postponed`.
     """
 
     attempt: int
@@ -131,9 +130,7 @@ class Instance(Value):
     @property
     def is_start_postponed(self) -> bool:
         """Whether `restart_reason` is a transient error, for which an agent declined the start."""
-        if self.was_declined is None:
-            return stored_sentences.is_start_postponed(self.restart_reason)
-        return self.was_declined
+        return bool(self.was_declined)
 
     @property
     def has_done_its_work(self) -> bool:
@@ -183,7 +180,7 @@ class CronState(Value):
         skipped_ms: When the last skipped run was due, or 0 if none was skipped.
         skip_reason: Why that run was skipped.
         handled: The due times that have run or were skipped. The span of the latest is last.
-        skips: How many runs in a row were skipped. It is 0 before the rules of release 2.0.
+        skips: How many runs in a row were skipped. See `Rule.COUNT_SKIPPED_RUNS`.
         succeeded_at_ms: When a run last succeeded, or 0. It is None until a run under these rules.
     """
 
@@ -249,7 +246,7 @@ class ImagePin(Value):
 
     Attributes:
         digest: Like `sha256:…`, or "" until an agent has reported one.
-        has_run: An attempt has run. Local images and agents of release 1.0 yield no digest.
+        has_run: An attempt has run. Local images yield no digest.
         local_id: The id of the first local image that has run, or "". Other machines may lack it.
         is_from_rollback: The image was taken from an earlier version, and not from the tag.
     """
@@ -330,22 +327,22 @@ class JobRecord(Value):
         is_cancelled_by_dependency: Whether a retry of a dependency revives the job.
         call_counts: In a job with `calls`, the counts of the deciding attempt of each instance.
         reserved: The room that it has after a preemption or a long wait.
-        progress: None without a rollout, and for one that follows the rules of release 1.0.
+        progress: None without a rollout, and for one that no leader has adopted yet.
         superseded: The versions of unfinished earlier updates that instances still had when the
             current update began.
         history: The recent versions of a service, or all of an updated batch job, oldest first.
         image_pins: The images of the recent versions that name a tag.
         slurm_ids: The numbers for its instances, in their order; see `slurm_ids.py`.
-        updated_index: See `modify_index`. It is 0 until `info` changes under the rules of 1.2.
+        updated_index: See `modify_index`. It is 0 until `info` changes.
         input_changes: The changes of its inputs that may lie between its instances.
         submit_skew_ms, end_skew_ms: The skews of its two wall times; see `registry/clock.py`.
         store_owner: The former owner in whose directory of the store its results are, or None.
-        stored_hold_cause: See `hold_cause`. It is None before the rules of release 1.2.
-        is_update_error_final: See `is_update_stopped`. It is None before these rules, too.
+        stored_hold_cause: See `hold_cause`.
+        is_update_error_final: See `is_update_stopped`.
         item_bytes: The estimated memory of its items, once it was evicted from the list.
         is_first_version_unproven: Whether no task of version 1 of a service is known to have been
-            healthy; see `history.py`. It is False for a submission before the rules of release 1.2.
-        uses_home: Whether HOME is that of the owner's mapped account, as since the rules of 2.0.
+            healthy; see `history.py`.
+        uses_home: Whether HOME is that of the owner's mapped account; see `Rule`.
     """
 
     info: JobInfo
@@ -525,15 +522,7 @@ class JobRecord(Value):
     @property
     def hold_cause(self) -> HoldCause | None:
         """Why the job is held, or None if it is not."""
-        if not self.held:
-            return None
-        if self.stored_hold_cause is not None:
-            return self.stored_hold_cause
-        if stored_sentences.is_set_aside(self.held):
-            return HoldCause.INTERNAL_ERROR
-        if stored_sentences.is_held_by_restore(self.held):
-            return HoldCause.RESTORE
-        return HoldCause.USER  # Earlier releases treat all other holds alike.
+        return self.stored_hold_cause if self.held else None
 
     def with_hold(self, cause: HoldCause, reason: str) -> JobRecord:
         return replace(self, held=reason, stored_hold_cause=cause)
@@ -541,11 +530,7 @@ class JobRecord(Value):
     @property
     def is_update_stopped(self) -> bool:
         """Whether the last rollout has stayed where it failed, instead of rolling back."""
-        if not self.update_error:
-            return False
-        if self.is_update_error_final is None:
-            return stored_sentences.is_update_stopped(self.update_error)
-        return self.is_update_error_final
+        return bool(self.update_error and self.is_update_error_final)
 
     @property
     def number_failed(self) -> int:

@@ -34,6 +34,7 @@ from trimast.master.registry.state import RegistryState
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, InstanceId, task_id_of
 from trimast.model.refusal import RefusalReason
+from trimast.model.releases import Rule
 from trimast.model.resources import Resources
 from trimast.model.status_update import NO_SUMMARY, StatusReason, StatusUpdate
 from trimast.model.task_lifecycle import NEXT_STATES, TaskState
@@ -386,7 +387,7 @@ def can_await_successor(state: RegistryState, attempt: InstanceId) -> bool:
     """
     job = state.jobs.records.get(attempt.job)
     instance = state.jobs.instance(attempt.job, attempt.number)
-    if job is None or instance is None or not state.has_rules_of_2_0:
+    if job is None or instance is None or not state.follows(Rule.KEEP_ATTEMPTS_UNTIL_SUCCESSOR):
         return False
     if job.info.policy.is_gang or job.info.policy.is_at_most_once or job.has_mixed_versions:
         return False

@@ -17,7 +17,7 @@ _VERSION_BYTES: Final = 4_096
 _STRING_BYTES: Final = 56
 """Python's overhead for a string, in addition to its characters."""
 _UNCOUNTED: Final = (str, Resources, Routes)
-"""Enum members need no extra memory. For the others, release 1.2 must arrive at the same size."""
+"""Enum members need no extra memory. The size decides refusals, so this list is a rule."""
 
 
 def size_of(record: JobRecord) -> int:

@@ -34,6 +34,7 @@ from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, InstanceId, JobInfo, resources_of, task_of
 from trimast.model.ports import number_of_ports
 from trimast.model.refusal import RefusalReason
+from trimast.model.releases import Rule
 from trimast.model.resource_syntax import Quantities
 from trimast.model.value import Value
 
@@ -73,7 +74,7 @@ class StartInstances(JobCommand):
 
     @property
     def since(self) -> int:
-        return 4 if self.replaces else self.SINCE
+        return Rule.KEEP_ATTEMPTS_UNTIL_SUCCESSOR if self.replaces else self.SINCE
 
     @property
     def numbers(self) -> tuple[int, ...]:

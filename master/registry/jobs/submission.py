@@ -57,6 +57,7 @@ from trimast.model.ids import JobName
 from trimast.model.jobs.additions import find_required_version
 from trimast.model.jobs.info import JOBS, JobInfo
 from trimast.model.refusal import RefusalReason, Refused
+from trimast.model.releases import Rule
 
 
 class JobAction(StrEnum):
@@ -172,7 +173,7 @@ class SubmitJob(JobCommand):
             is_enrolled=commit.is_enrolled,
             request_id=self.request_id,
             is_first_version_unproven=self.info.policy.is_service,
-            uses_home=state.has_rules_of_2_0,
+            uses_home=state.follows(Rule.USE_HOME_OF_ACCOUNTS),
         )
         job = job.starting_at(choose_first_attempt(state, self.info))
         if name in state.jobs.running:
@@ -236,7 +237,7 @@ class SubmitJob(JobCommand):
     @property
     def since(self) -> int:
         if share_in(self.info.run.template.resources):
-            return max(4, find_required_version(self.info))  # Older masters know no slots.
+            return max(Rule.GPU_SHARES, find_required_version(self.info))
         return max(self.SINCE, find_required_version(self.info))
 
 

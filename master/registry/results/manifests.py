@@ -32,7 +32,7 @@ class PendingManifest(Value):
         revision: The log index of that moment. It also increases across a restore.
         failed, cancelled: Little-endian bit sets of instances.
         skew_ms: The skew of the wall time in `job`; see `registry/clock.py`.
-        command, provenance: What the job ran. Both are empty before the rules of release 1.2.
+        command, provenance: What the job ran. Both are empty if that is unknown.
         constraints: Those of the job, which limit the agents that may learn what it ran.
         versions: The first attempt number and the provenance of each version, if it has several.
         parameters, items: Those of the job.

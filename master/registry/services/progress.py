@@ -19,7 +19,7 @@ class RecordProgress(JobCommand):
     """Marks instances as proven in a version, and starts the deadline of the rollout again.
 
     Attributes:
-        numbers: Empty to adopt a rollout that began under the rules of release 1.0.
+        numbers: Empty to adopt a rollout that has no record of its progress.
     """
 
     job: JobName

@@ -50,7 +50,7 @@ class AttemptRow(Struct, frozen=True):
         hostname: The address of its agent, or "" if that was removed.
         agent_name: The host name of the agent's machine if that is known, and otherwise `hostname`.
         is_failure: Whether it neither succeeded nor was stopped on purpose, as by a drain.
-        start_error: Why it has failed to start, or null. Releases before 1.2 do not record this.
+        start_error: Why it has failed to start, or null if it has not, or if that is unknown.
         is_rejected_for_disk: Whether its agent has rejected it for a full disk or a disk limit.
         version: The version of the job that it ran, or null for a service that has been updated.
         resumed_from: The attempt whose checkpoint it was given, or null.

@@ -79,7 +79,6 @@ class JobRow(Struct, frozen=True, gc=False):
         is_service: Whether the instances are restarted whenever they exit.
         version: Increases with each change to what the instances run.
         modify_index: Increases with each change of the job's definition; see `check_index`.
-            It is 0 until all masters run release 1.2.
         outdated: The number of instances that run another version.
         is_held: Whether the job starts no instances until it is released.
         results: The URL of the job's directory in its result store, or "" if it has none.
@@ -165,7 +164,7 @@ class InstanceRow(Struct, frozen=True):
         version: The version of the job that it runs, or null if it is not running.
         failures: How many of its attempts have failed, while it is unfinished.
         reason: Why its deciding attempt ended, or null.
-        start_error: Why it has failed to start, or null. Releases before 1.2 do not record this.
+        start_error: Why it has failed to start, or null if it has not, or if that is unknown.
     """
 
     number: int

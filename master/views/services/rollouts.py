@@ -53,8 +53,8 @@ def describe_rollout(registry: RegistryState, job: JobRecord, now_ms: int) -> Ro
 
 
 def _running_since_ms(task: TaskRecord) -> int:
-    # Pulling an image may take longer than `min_healthy_time`, and proves nothing. Under the rules
-    # of release 1.0, only the launch is recorded.
+    # Pulling an image may take longer than `min_healthy_time`, and proves nothing. Some records
+    # have only the launch.
     return task.running_since_ms or task.launched_clock_ms
 
 

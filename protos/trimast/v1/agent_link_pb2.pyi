@@ -460,7 +460,6 @@ class Hello(_message.Message):
     CAN_BRIDGE_FIELD_NUMBER: _builtins.int
     BROKEN_GPUS_FIELD_NUMBER: _builtins.int
     VOLUME_ROOTS_FIELD_NUMBER: _builtins.int
-    KEEPS_JOB_VOLUMES_FIELD_NUMBER: _builtins.int
     JOB_VOLUMES_FIELD_NUMBER: _builtins.int
     MOVED_FROM_FIELD_NUMBER: _builtins.int
     STALL_FIELD_NUMBER: _builtins.int
@@ -468,8 +467,8 @@ class Hello(_message.Message):
     INCARNATION_FIELD_NUMBER: _builtins.int
     IS_STOPPING_FIELD_NUMBER: _builtins.int
     CLUSTER_UUID_FIELD_NUMBER: _builtins.int
-    KEEPS_CHECKPOINTS_FIELD_NUMBER: _builtins.int
     HEALTH_ERROR_FIELD_NUMBER: _builtins.int
+    KEEPS_CHECKPOINTS_FIELD_NUMBER: _builtins.int
     MERGES_CHECKPOINTS_FIELD_NUMBER: _builtins.int
     SETS_TIME_LIMITS_FIELD_NUMBER: _builtins.int
     SHARES_GPUS_FIELD_NUMBER: _builtins.int
@@ -483,8 +482,6 @@ class Hello(_message.Message):
     """As in DiskSpace."""
     can_bridge: _builtins.bool
     """Whether the agent supports bridge networking for tasks without an image."""
-    keeps_job_volumes: _builtins.bool
-    """Always true. Masters of release 1.2 read it."""
     moved_from: _builtins.str
     """The incarnation whose disk this is according to an operator."""
     stall: _builtins.str
@@ -497,16 +494,13 @@ class Hello(_message.Message):
     """See StopAnnounced."""
     cluster_uuid: _builtins.str
     """The id of the cluster that has registered the agent; empty if the agent knows none."""
-    keeps_checkpoints: _builtins.bool
-    """True since release 1.2. Masters refuse older agents."""
     health_error: _builtins.str
     """As in Health."""
+    keeps_checkpoints: _builtins.bool
+    """See CAPABILITIES in trimast/model/releases.py."""
     merges_checkpoints: _builtins.bool
-    """Whether it knows CheckpointPlan.changes. True since release 2.0."""
     sets_time_limits: _builtins.bool
-    """Whether it knows SetTimeLimit. True since release 2.0."""
     shares_gpus: _builtins.bool
-    """Whether it runs tasks with a share of a GPU. True since release 2.0."""
     @_builtins.property
     def description(self) -> Global___AgentDescription: ...
     @_builtins.property
@@ -534,7 +528,6 @@ class Hello(_message.Message):
         can_bridge: _builtins.bool = ...,
         broken_gpus: _abc.Iterable[Global___BrokenGpu] | None = ...,
         volume_roots: _abc.Iterable[_builtins.str] | None = ...,
-        keeps_job_volumes: _builtins.bool = ...,
         job_volumes: _abc.Iterable[_builtins.str] | None = ...,
         moved_from: _builtins.str = ...,
         stall: _builtins.str = ...,
@@ -542,15 +535,15 @@ class Hello(_message.Message):
         incarnation: Global___Incarnation | None = ...,
         is_stopping: _builtins.bool = ...,
         cluster_uuid: _builtins.str = ...,
-        keeps_checkpoints: _builtins.bool = ...,
         health_error: _builtins.str = ...,
+        keeps_checkpoints: _builtins.bool = ...,
         merges_checkpoints: _builtins.bool = ...,
         sets_time_limits: _builtins.bool = ...,
         shares_gpus: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["description", b"description", "incarnation", b"incarnation"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "broken_gpus", b"broken_gpus", "can_bridge", b"can_bridge", "cluster_uuid", b"cluster_uuid", "description", b"description", "epoch_seen", b"epoch_seen", "health_error", b"health_error", "incarnation", b"incarnation", "inventory_digest", b"inventory_digest", "is_short_of_space", b"is_short_of_space", "is_stopping", b"is_stopping", "job_volumes", b"job_volumes", "keeps_checkpoints", b"keeps_checkpoints", "keeps_job_volumes", b"keeps_job_volumes", "link_version", b"link_version", "merges_checkpoints", b"merges_checkpoints", "moved_from", b"moved_from", "sets_time_limits", b"sets_time_limits", "shares_gpus", b"shares_gpus", "stall", b"stall", "volume_roots", b"volume_roots"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "broken_gpus", b"broken_gpus", "can_bridge", b"can_bridge", "cluster_uuid", b"cluster_uuid", "description", b"description", "epoch_seen", b"epoch_seen", "health_error", b"health_error", "incarnation", b"incarnation", "inventory_digest", b"inventory_digest", "is_short_of_space", b"is_short_of_space", "is_stopping", b"is_stopping", "job_volumes", b"job_volumes", "keeps_checkpoints", b"keeps_checkpoints", "link_version", b"link_version", "merges_checkpoints", b"merges_checkpoints", "moved_from", b"moved_from", "sets_time_limits", b"sets_time_limits", "shares_gpus", b"shares_gpus", "stall", b"stall", "volume_roots", b"volume_roots"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2028,9 +2021,7 @@ class DiskUse(_message.Message):
     USERS_FIELD_NUMBER: _builtins.int
     VOLUMES_FIELD_NUMBER: _builtins.int
     NEEDS_QUOTAS_FIELD_NUMBER: _builtins.int
-    MISSES_BURSTS_FIELD_NUMBER: _builtins.int
     needs_quotas: _builtins.bool
-    misses_bursts: _builtins.bool
     @_builtins.property
     def users(self) -> _containers.RepeatedCompositeFieldContainer[Global___DiskUse.User]: ...
     @_builtins.property
@@ -2041,11 +2032,10 @@ class DiskUse(_message.Message):
         users: _abc.Iterable[Global___DiskUse.User] | None = ...,
         volumes: _abc.Iterable[Global___DiskUse.Volume] | None = ...,
         needs_quotas: _builtins.bool = ...,
-        misses_bursts: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["misses_bursts", b"misses_bursts", "needs_quotas", b"needs_quotas", "users", b"users", "volumes", b"volumes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["needs_quotas", b"needs_quotas", "users", b"users", "volumes", b"volumes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

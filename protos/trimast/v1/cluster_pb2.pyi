@@ -52,7 +52,7 @@ class GetOwnPolicyReply(_message.Message):
     sealed_credentials: _builtins.bytes
     """The keys of the backup store, encrypted like a secret; empty if this master has none."""
     is_newcomer: _builtins.bool
-    """Release 2.0 has created its data directory, so its settings may not be those of the cluster."""
+    """Its settings may not be those of the cluster; see master/migrations/lost_settings.py."""
     def __init__(
         self,
         *,

@@ -95,7 +95,6 @@ class RaftReplicaInfo(_message.Message):
     COMMAND_VERSION_FIELD_NUMBER: _builtins.int
     ADDRESS_FIELD_NUMBER: _builtins.int
     NOTE_FIELD_NUMBER: _builtins.int
-    READS_HEALTH_REPORTS_FIELD_NUMBER: _builtins.int
     IS_VOTER_FIELD_NUMBER: _builtins.int
     ZONE_FIELD_NUMBER: _builtins.int
     configuration: _builtins.int
@@ -115,8 +114,6 @@ class RaftReplicaInfo(_message.Message):
     address: _builtins.str
     """The address (host:port) and the note that the configuration should have for it, or empty."""
     note: _builtins.str
-    reads_health_reports: _builtins.bool
-    """Always true. Release 1.2 sends no RaftHealthReport otherwise."""
     is_voter: _builtins.bool
     """Its configuration names its disk."""
     zone: _builtins.str
@@ -134,13 +131,12 @@ class RaftReplicaInfo(_message.Message):
         command_version: _builtins.int = ...,
         address: _builtins.str = ...,
         note: _builtins.str = ...,
-        reads_health_reports: _builtins.bool = ...,
         is_voter: _builtins.bool = ...,
         zone: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "command_version", b"command_version", "configuration", b"configuration", "disk_id", b"disk_id", "incarnation", b"incarnation", "is_voter", b"is_voter", "last_index", b"last_index", "note", b"note", "reads_health_reports", b"reads_health_reports", "starts", b"starts", "term", b"term", "voted_for", b"voted_for", "zone", b"zone"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "command_version", b"command_version", "configuration", b"configuration", "disk_id", b"disk_id", "incarnation", b"incarnation", "is_voter", b"is_voter", "last_index", b"last_index", "note", b"note", "starts", b"starts", "term", b"term", "voted_for", b"voted_for", "zone", b"zone"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

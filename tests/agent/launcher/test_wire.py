@@ -62,7 +62,6 @@ MESSAGES: list[Message] = [
     msg.TerminalInput(b"\0\xff"),
     msg.TerminalResize(24, 80),
     msg.ShortageReport(LAUNCH, msg.Shortage(5.0, True)),
-    msg.ClearShortage(LAUNCH, 6.0),
 ]
 STORED = [
     LaunchStarted(LAUNCH, 11, 1, "boot", "/box", "g", "5-6"),

@@ -3,7 +3,6 @@
 import asyncio
 import os
 import signal
-from pathlib import Path
 
 import psutil
 import pytest
@@ -27,13 +26,13 @@ WAIT = "until test -e go; do sleep 0.02; done"
 class Machine:
     """A machine whose agent can be restarted with another build."""
 
-    def __init__(self, root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def __init__(self, root, monkeypatch):
         self.root = root
         self.boxes = Sandboxes(root / "boxes")
         self.monkeypatch = monkeypatch
         self.events = []
 
-    async def start_agent(self, build: str) -> None:
+    async def start_agent(self, build):
         self.monkeypatch.setattr(launcher_link, "build_version", lambda: build)
         self.agent = LauncherContainerizer(
             self.root / "launcher",
@@ -47,18 +46,18 @@ class Machine:
                 self.agent.find(FindProcess(AGENT, event.key, 7))
         self.upgrade = asyncio.create_task(self.agent.upgrade.run())
 
-    async def stop_agent(self, *, end: bool = False) -> None:
+    async def stop_agent(self, *, end=False):
         self.upgrade.cancel()
         await self.agent.close(end=end)
 
-    async def restart_agent(self, build: str) -> int:
+    async def restart_agent(self, build):
         """Return the pid of the launcher that the previous agent had."""
         launcher = self.agent.link.pid
         await self.stop_agent()
         await self.start_agent(build)
         return launcher
 
-    async def run(self, script: str, key=KEY) -> int:
+    async def run(self, script, key=KEY):
         task = replace(task_info(key), command=CommandInfo(f"touch ready; {script}"))
         self.agent.start(StartProcess(AGENT, key, 7, task, ""))
         await until(lambda: bool(self.find(ProcessStarted, key)))
@@ -68,15 +67,15 @@ class Machine:
     def find(self, kind, key=KEY):
         return [event for event in self.events if isinstance(event, kind) and event.key == key]
 
-    async def finish(self, key=KEY) -> int:
+    async def finish(self, key=KEY):
         (self.boxes.find(key) / "go").touch()
         await until(lambda: bool(self.find(ProcessExited, key)))
         return self.find(ProcessExited, key)[0].exit_code
 
-    async def wait_for_obstacle(self, text: str) -> None:
+    async def wait_for_obstacle(self, text):
         await until(lambda: text in self.agent.upgrade.obstacle)
 
-    async def wait_for_replacement(self, launcher: int) -> None:
+    async def wait_for_replacement(self, launcher: int):
         await until(lambda: self.agent.link.pid not in (0, launcher))
         await until(lambda: not self.agent.upgrade.obstacle)
         assert not self.agent.link.is_outdated
@@ -84,7 +83,7 @@ class Machine:
 
 @pytest.fixture
 def run(tmp_path, monkeypatch):
-    async def main(story) -> None:
+    async def main(story):
         machine = Machine(tmp_path, monkeypatch)
         await machine.start_agent("old")
         try:

@@ -7,6 +7,7 @@ from typing import Any
 
 from aiohttp import web
 
+from trimast.model.version import VERSION
 from trimast.net.errors import INDEX_HEADER, ErrorCode
 from trimast.net.server.http_server import HttpServer, json_error, new_application
 
@@ -59,8 +60,11 @@ class FakeApi:
         if request.path == "/health":
             health = {"id": self._name, "leader": leader, "term": 3}
             if not self.is_outdated:
-                health["remembers_requests"] = True
+                health["version"] = VERSION
             return web.json_response({**health, "leading": leader == self._name})
+        if self.is_outdated and request.path == "/v1/status/master":
+            status = {"id": self._name, "leader": leader, "term": 3, "version": "1.2.0+0123abcd"}
+            return web.json_response(status)
         is_local = "stale" in request.query or request.path.startswith(LOCAL_PATHS)
         if leader != self._name and not is_local:
             if leader is None:

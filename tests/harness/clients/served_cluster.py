@@ -34,6 +34,7 @@ from trimast.master.views.history import ClusterHistory
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS
 from trimast.model.task_lifecycle import TaskState
+from trimast.model.version import VERSION
 from trimast.net.client.api_client import ApiClient
 from trimast.net.server.http_server import HttpServer, new_application
 
@@ -151,7 +152,7 @@ class ServedCluster:
             return response
 
     async def _health(self, _request: web.Request) -> web.Response:
-        health = {"id": "m1", "leader": "m1", "term": 1, "remembers_requests": True}
+        health = {"id": "m1", "leader": "m1", "term": 1, "version": VERSION}
         return web.json_response(health)
 
     def _add_agent(self, agent_id: AgentId, directory: Path) -> Any:

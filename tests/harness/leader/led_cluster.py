@@ -20,13 +20,13 @@ from trimast.master.registry.command import Entry
 from trimast.master.registry.epochs import BeginEpoch
 from trimast.master.registry.outcome import Outcome
 from trimast.master.registry.state import RegistryState
-from trimast.master.registry.versions import COMMAND_VERSION
 from trimast.model import agent_link
 from trimast.model.agent import AgentInfo, HeldTask, inventory_digest
 from trimast.model.agent_link import LinkId, Ping, Pong, Welcome
 from trimast.model.command import CommandInfo
 from trimast.model.framework import FrameworkInfo, Offer
 from trimast.model.ids import AgentId, FrameworkId, MasterId, OfferId, TaskId, TaskKey
+from trimast.model.releases import COMMAND_VERSION
 from trimast.model.resources import Resources, total_of
 from trimast.model.status_update import StatusSource, StatusUpdate
 from trimast.model.task import TaskInfo
@@ -200,7 +200,7 @@ class LedCluster:
         epoch_seen: int = 0,
     ) -> list[fx.LeaderEffect]:
         hello = agent_link.Hello(link_id, agent_id, info, inventory_digest(holding), epoch_seen)
-        hello = replace(hello, volume_roots=("/srv",), sets_time_limits=True, shares_gpus=True)
+        hello = replace(hello, volume_roots=("/srv",))
         return self.feed(hello)
 
     def framework_subscribes(

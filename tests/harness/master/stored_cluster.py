@@ -8,13 +8,14 @@ from tests.harness.clients.command import CommandResult
 from tests.harness.leader.led_cluster import AGENT, AGENT_INFO, FRAMEWORK, FRAMEWORK_INFO, a_task
 from trimast.master.recovery.__main__ import cli
 from trimast.master.registry.cluster.agents import AdmitAgent
-from trimast.master.registry.command import OLDEST_VERSION, Command, Entry
+from trimast.master.registry.command import Command, Entry
 from trimast.master.registry.epochs import BeginEpoch
 from trimast.master.registry.frameworks.registration import AdmitFramework
 from trimast.master.registry.frameworks.tasks import LaunchTask
 from trimast.master.registry.versions import AdoptRules
 from trimast.master.server.registry_codec import command_to_bytes
 from trimast.model.ids import MasterId, TaskId
+from trimast.model.releases import OLDEST_DATA_VERSION
 from trimast.replication.config import PeerAddress
 from trimast.replication.membership import Configuration, Member
 from trimast.replication.storage import entry
@@ -85,7 +86,7 @@ def make_data_directory(
         data = command_to_bytes(Entry(min(1, wal.last_index - 1), 7, command))
         batch = [data]
         if isinstance(command, BeginEpoch):
-            batch.append(command_to_bytes(Entry(1, 7, AdoptRules(OLDEST_VERSION, "blue"))))
+            batch.append(command_to_bytes(Entry(1, 7, AdoptRules(OLDEST_DATA_VERSION, "blue"))))
         wal.add(b"\x01" + entry.pack(batch), wal.last_index + 1, term)
     wal.setRaftCommitIndex(wal.last_index - 1 if committed is None else committed)
     flush_now(wal)

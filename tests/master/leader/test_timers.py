@@ -10,7 +10,8 @@ from tests.harness.leader.led_cluster import (
 from trimast.master.leader.agents.pings import ping_agents
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.timers import remove_absent_frameworks
-from trimast.master.registry.versions import COMMAND_VERSION, AdoptRules
+from trimast.master.registry.versions import AdoptRules
+from trimast.model.releases import COMMAND_VERSION
 
 
 def test_the_newest_rules_are_adopted_once_every_master_knows_them() -> None:

@@ -19,7 +19,7 @@ from trimast.master.registry.jobs.volumes import add_volume
 from trimast.master.registry.outcome import APPLIED, Outcome
 from trimast.master.registry.records import JobVolume, SecretKey
 from trimast.master.registry.snapshot import capture
-from trimast.master.registry.versions import COMMAND_VERSION, AdoptRules
+from trimast.master.registry.versions import AdoptRules
 from trimast.master.server.registry_codec import SnapshotDecoder, snapshot_chunks
 from trimast.master.views.access.possessions import list_possessions
 from trimast.model.access import Grant, Level, PossessionKind
@@ -27,6 +27,7 @@ from trimast.model.ids import JobName
 from trimast.model.jobs.parser import job_from_fields
 from trimast.model.jobs.volumes import VolumeKey
 from trimast.model.refusal import Refused
+from trimast.model.releases import COMMAND_VERSION
 
 WEB = JobName("web")
 VOLUME = {"volumes": ["db:data"]}

@@ -8,8 +8,9 @@ from trimast.master.registry.command import Command, Entry
 from trimast.master.registry.commands import COMMANDS
 from trimast.master.registry.outcome import APPLIED
 from trimast.master.registry.state import RegistryState
-from trimast.master.registry.versions import COMMAND_VERSION, AdoptRules, validate_supported
+from trimast.master.registry.versions import AdoptRules, validate_supported
 from trimast.model.refusal import Refused
+from trimast.model.releases import COMMAND_VERSION
 
 
 def test_masters_support_all_of_their_commands() -> None:

@@ -91,7 +91,7 @@ def test_a_hello_describes_the_agent(agent_id: AgentId | None) -> None:
 
 def test_an_agent_from_before_release_1_2_is_refused_with_the_remedy() -> None:
     message = deepcopy(HELLO)
-    message.hello.keeps_checkpoints = False
+    message.hello.shares_gpus = False
     master = Master()
     with pytest.raises(Aborted, match=r"upgrade it to 1\.2"):
         asyncio.run(master.talk(message))

@@ -11,12 +11,13 @@ from trimast.master.registry.cluster.restore import begin_restored_cluster
 from trimast.master.registry.command import Command, Entry
 from trimast.master.registry.epochs import BeginEpoch, ConfirmQuorum
 from trimast.master.registry.snapshot import capture
-from trimast.master.registry.versions import COMMAND_VERSION, AdoptRules
+from trimast.master.registry.versions import AdoptRules
 from trimast.master.server import cluster_clock
 from trimast.master.server.cluster_clock import ClusterClock
 from trimast.master.server.registry_codec import command_to_bytes
 from trimast.master.server.registry_log import RegistryLog
 from trimast.model.ids import MasterId
+from trimast.model.releases import COMMAND_VERSION
 from trimast.model.units import DAY_MS
 
 FOUNDED_MS = 20_000 * DAY_MS

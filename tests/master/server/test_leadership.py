@@ -27,10 +27,9 @@ from trimast.master.leader.settings import LeaderSettings
 from trimast.master.leader.timers import RULES_AGAIN_MS
 from trimast.master.metrics.counters import MasterMetrics
 from trimast.master.registry.cluster.agents import DrainAgent
-from trimast.master.registry.command import OLDEST_VERSION, Command
+from trimast.master.registry.command import Command
 from trimast.master.registry.epochs import ConfirmQuorum, RecordInternalError
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
-from trimast.master.registry.versions import COMMAND_VERSION
 from trimast.master.server import cluster_clock
 from trimast.master.server.leadership import Leadership, RefusedRequests, TimedAllocation
 from trimast.master.server.registry_log import RegistryLog
@@ -39,6 +38,7 @@ from trimast.model.identity import IdentityKind
 from trimast.model.ids import AgentId, MasterId
 from trimast.model.policy import ClusterPolicy
 from trimast.model.refusal import RefusalReason, Refused
+from trimast.model.releases import COMMAND_VERSION, OLDEST_DATA_VERSION
 from trimast.process.clock import wall_ms
 
 
@@ -246,7 +246,7 @@ def test_a_new_cluster_has_the_oldest_rules_and_an_id_before_its_leader_takes_ov
         master.log.command_versions["m2"] = None
         master.lead()
         registry = master.registry_log.state
-        assert registry.rules_version == OLDEST_VERSION
+        assert registry.rules_version == OLDEST_DATA_VERSION
         assert registry.identity.uuid
 
     story(tell)

@@ -81,7 +81,6 @@ from trimast.master.registry.results.manifests import describe_job
 from trimast.master.registry.services.surges import SurgeInstances, SurgeStep
 from trimast.master.registry.snapshot import RegistrySnapshot, capture
 from trimast.master.registry.state import RegistryState
-from trimast.master.registry.versions import COMMAND_VERSION
 from trimast.master.server.agent_service import messages_from_orders
 from trimast.master.server.registry_codec import (
     SnapshotDecoder,
@@ -131,6 +130,7 @@ from trimast.model.jobs.parser import job_from_fields
 from trimast.model.jobs.process_options import Environment, VolumeMount
 from trimast.model.jobs.rules import Bounds, JobRules
 from trimast.model.jobs.volumes import VolumeClaim, VolumeKey
+from trimast.model.releases import COMMAND_VERSION
 from trimast.model.resource_syntax import Quantities, Quantity
 from trimast.model.resources import Resources
 from trimast.model.status_update import RunSummary, Upload

@@ -21,6 +21,7 @@ from trimast.master.registry.state import RegistryState
 from trimast.model.agent import AgentTraits
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.parser import job_from_fields
+from trimast.model.releases import COMMAND_VERSION
 
 SETTINGS: Final = LeaderSettings()
 ELECTION_MS: Final = 900
@@ -45,7 +46,7 @@ class SimulatedMachines(StandbyStory):
         self.begin()
         self.framework.wanted = 0
         self.framework.refuse_s = 5.0
-        self.until(lambda: self.registry.has_rules_of_2_0)
+        self.until(lambda: self.registry.follows(COMMAND_VERSION))
         for _ in range(count):
             self.add_machine(DiskImage())
         self.until(lambda: all(machine.is_registered for machine in self.machines))

@@ -22,7 +22,7 @@ from tests.simulation.raft.replica import DISK_SYNC_S, Replica
 from tests.simulation.raft.world import World, address_of, simulated
 from trimast.master.autopilot.pilot import HANDOVER_MAX_S, STEP_S, Autopilot, Fleet
 from trimast.master.autopilot.policy import Goal
-from trimast.master.registry.versions import COMMAND_VERSION
+from trimast.model.releases import COMMAND_VERSION
 from trimast.replication.config import ReplicationConfig
 from trimast.replication.membership import Configuration, NewMember, is_majority
 

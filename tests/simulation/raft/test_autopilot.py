@@ -20,9 +20,9 @@ from tests.simulation.raft.promise import check_commits
 from tests.simulation.raft.world import address_of
 from tests.simulation.seeds import long_if_in, with_long
 from trimast.master.autopilot import pilot, policy
-from trimast.master.registry.versions import COMMAND_VERSION
 from trimast.master.server.health import _is_available, validate_follower
 from trimast.model.autopilot import MasterCondition
+from trimast.model.releases import COMMAND_VERSION
 from trimast.replication.health import HealthReport
 from trimast.replication.membership import Member
 from trimast.replication.reconfiguration.participation import Participation

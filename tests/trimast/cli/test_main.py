@@ -16,6 +16,7 @@ from tests.harness.clients.fake_jobs import a_job, an_instance, details
 from tests.harness.clients.fake_master import FakeMaster, run
 from tests.harness.import_budgets import check_import_budget
 from trimast.local.cluster_file import plan_cluster, save
+from trimast.model.version import VERSION
 
 
 def run_command(*arguments: str, **variables: str) -> CommandResult:
@@ -51,7 +52,7 @@ class _Master(BaseHTTPRequestHandler):
         job = a_job(state="done")
         shown = details(job, successes=[an_instance(**instance)])
         documents = {"/v1/jobs": {"items": [job], "next": None}, "/v1/jobs/web": shown}
-        documents["/health"] = {"id": "m1", "leader": "m1", "term": 1, "remembers_requests": True}
+        documents["/health"] = {"id": "m1", "leader": "m1", "term": 1, "version": VERSION}
         documents["/sandbox/jobs/web.0.0/changes"] = {"version": ""}
         path = self.path.partition("?")[0]
         if path == "/jobs/web/files":

@@ -243,7 +243,7 @@ def verdict(replies: Replies, common: tuple[int, int] | None, compared: Replies)
             bad.append(f"{name}: NOT CHECKED: no response")
         elif reply["errors"]:
             bad += (f"{name}: CHANGED: {error}" for error in reply["errors"])
-        elif copy_error := reply.get("copy_error"):
+        elif copy_error := reply["copy_error"]:
             bad.append(f"{name}: PARTIAL: {copy_error}")
         elif _has_lost_beginning(reply, min(first_indexes, default=0)):
             bad.append(f"{name}: PARTIAL: other masters have earlier entries")
@@ -265,7 +265,7 @@ def verdict(replies: Replies, common: tuple[int, int] | None, compared: Replies)
 
 def _has_lost_beginning(reply: AuditCheck, first_index: int) -> bool:
     """Return whether a log has no gap that would explain why it lacks the oldest entry."""
-    return reply.get("is_partial") is False and reply["first_index"] != first_index
+    return not reply["is_partial"] and reply["first_index"] != first_index
 
 
 def _describe_intact(reply: AuditCheck) -> str:
@@ -273,8 +273,6 @@ def _describe_intact(reply: AuditCheck) -> str:
     if reply["lines"]:
         where = f"log index {reply['first_index']} to {reply['last_index']}"
         extent = f"{reply['lines']} entries, {where}"
-    if "is_partial" not in reply:  # Release 1.2 cannot tell.
-        return f"unchanged, {extent}"
     if reply["is_partial"]:
         return f"unchanged but partial, {extent}; others are missing"
     return f"complete and unchanged, {extent}"

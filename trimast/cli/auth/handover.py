@@ -38,9 +38,8 @@ def handover(
         "to": recipient,
         "jobs": jobs,
         "use_existing_secrets": use_existing_secrets,
+        "role": role,
     }
-    if role:  # Masters of release 1.2 refuse the field.
-        request["role"] = role
     with open_api(target) as api:
         result: HandoverResult = api.write("POST", "/v1/handovers", request)
     for name in result["jobs"]:

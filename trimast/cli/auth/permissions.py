@@ -2,8 +2,7 @@
 
 import click
 
-from trimast.cli.auth.requests import change_access, grant_permissions, show_access
-from trimast.cli.auth.sso import require_sign_on
+from trimast.cli.auth.requests import change_access, grant_permissions, identity_of, show_access
 from trimast.cli.auth.tokens import format_time_left
 from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, InvalidUsage
@@ -46,13 +45,13 @@ def access(target: Target, as_json: bool) -> None:
         if identity["kind"] == IdentityKind.USER
     }
     rows += [_client_row(name, grant) for name, grant in grants.items() if name not in named]
-    group_grants = reply.get("group_grants", {})
+    group_grants = reply["group_grants"]
     rows += [_group_row(name, grant) for name, grant in group_grants.items()]
     rows += [_token_row(token, now_ms) for token in reply["tokens"] if token["uses"]]
     for row in rows:
         if row["kind"] == IdentityKind.USER:
             row["account"] = reply.get("accounts", {}).get(str(row["id"]))
-            groups = reply.get("groups", {}).get(str(row["id"]), [])
+            groups = reply["groups"].get(str(row["id"]), [])
             row["groups"] = ", ".join(name for name in groups if name in group_grants) or None
     print_rows(
         rows, COLUMNS, as_json=as_json, empty_message="the cluster has no authority of its own"
@@ -119,7 +118,7 @@ def grant(
 
 
 def _grant_group(masters: Masters, group: str, level: str, **limits: object) -> None:
-    require_sign_on(masters)
+    identity_of(masters)
     reply = show_access(masters)
     path = f"/v1/group-grants/{quote_name(group)}"
     if level == NOTHING:

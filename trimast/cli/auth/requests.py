@@ -46,12 +46,8 @@ def revoke_identity(masters: Masters, kind: IdentityKind, name: str) -> None:
 def forget_master(masters: Masters, name: str) -> None:
     """Revoke the key of a master that is gone, and keep the tokens that were created there."""
     path = f"/v1/identities/{IdentityKind.MASTER}/{quote_name(name)}"
-    keeps_tokens = "removed_masters" in show_access(masters)  # Release 1.2 refuses the parameter.
     with cli_errors(), masters.api() as api:
-        if keeps_tokens:
-            api.write("DELETE", path, forget=True)
-        else:
-            api.write("DELETE", path)
+        api.write("DELETE", path, forget=True)
 
 
 def new_token(

@@ -77,7 +77,7 @@ def _revoke_machine(masters: Masters, kind: IdentityKind, name: str) -> None:
         for token in access["tokens"]
         if token["kind"] == kind and token.get("is_template")
     ]
-    origins = {(row["kind"], row["name"]): row.get("template") for row in access["identities"]}
+    origins = {(row["kind"], row["name"]): row["template"] for row in access["identities"]}
     origin = origins.get((kind, name))
     for template_id in template_ids:
         if origin and origin != template_id:

@@ -8,7 +8,7 @@ import click
 from trimast.auth.bootstrap import authority_digest
 from trimast.auth.identity_directory import cluster_names_in, masters_in
 from trimast.auth.paths import SIGN_ON_PATH
-from trimast.cli.auth.requests import change_access, identity_of, show_access
+from trimast.cli.auth.requests import change_access, identity_of
 from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, InvalidUsage, cli_errors
 from trimast.model.identity import IdentityKind
@@ -22,16 +22,9 @@ def sso() -> None:
     """Let users log in through your OpenID provider, with the permissions of their groups."""
 
 
-def require_sign_on(masters: Masters) -> None:
-    """Raise Failed unless the cluster has the routes of single sign-on."""
-    identity_of(masters)
-    if "group_grants" not in show_access(masters):
-        raise Failed("single sign-on needs release 2.0 on all masters; upgrade them first")
-
-
 def _resolve(target: Target) -> Masters:
     masters = resolve_masters(target)
-    require_sign_on(masters)
+    identity_of(masters)
     return masters
 
 

@@ -74,10 +74,8 @@ def agents(target: Target, state: str | None, labels: tuple[str, ...], as_json: 
 
 
 def _to_cells(row: AgentRow, *, as_json: bool) -> dict[str, object]:
-    # Masters of 1.2 send none of these.
-    cells: dict[str, object] = {"roles": "", "needs": "", "drain_at_ms": None}
-    cells.update(row)
-    drain_at_ms = row.get("drain_at_ms")
+    cells: dict[str, object] = dict(row)
+    drain_at_ms = row["drain_at_ms"]
     cells["drain_at"] = _format_local_time(drain_at_ms) if drain_at_ms else ""
     usage = row.get("usage")
     if usage and not as_json:
@@ -169,7 +167,7 @@ def _format_local_time(wall_ms: int) -> str:
 
 def _describe_remainder(details: AgentDetails) -> str:
     """Return what a drain still waits for, or "" if it is complete."""
-    if details["agent"].get("drain_at_ms"):
+    if details["agent"]["drain_at_ms"]:
         return "the drain has not begun"
     if tasks := details["agent"]["tasks"]:
         return f"tasks remaining: {tasks}"

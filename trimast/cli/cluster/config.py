@@ -1,8 +1,6 @@
 """`trimast config`: shows and changes the policy of the cluster."""
 
 import secrets
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
@@ -10,7 +8,7 @@ import click
 
 from trimast.auth.policy_files import CredentialsRefused, read_credentials
 from trimast.cli.connection import Target, masters_options, open_api
-from trimast.cli.errors import Failed, InvalidUsage
+from trimast.cli.errors import InvalidUsage
 from trimast.cli.output import Row, json_option, print_rows
 from trimast.model.passwords import SALT_BYTES
 from trimast.model.policy import (
@@ -23,9 +21,7 @@ from trimast.model.policy import (
     parse_setting,
 )
 from trimast.model.status import CONFIG_PATH
-from trimast.net.client.api_client import ApiClient
 from trimast.net.client.responses import PolicyListing, PolicySetting
-from trimast.net.errors import ClusterError, ErrorCode
 
 COLUMNS: Final = ("name", "value", "default")
 
@@ -42,24 +38,12 @@ def config(target: Target, as_json: bool) -> None:
     if context.invoked_subcommand is not None:
         _refuse_early_options(context)
         return
-    with _open_policy_api(target) as api:
+    with open_api(target) as api:
         listing: PolicyListing = api.get(CONFIG_PATH)
     rows = [dict(row) if as_json else _format_row(row) for row in listing["settings"]]
     print_rows(rows, COLUMNS, as_json=as_json, empty_message="there are no settings")
     if listing["error"]:
         click.echo(f"these are only the leader's settings: {listing['error']}", err=True)
-
-
-@contextmanager
-def _open_policy_api(target: Target) -> Iterator[ApiClient]:
-    """Like `open_api`, but name the remedy if a master does not know the routes."""
-    with open_api(target) as api:
-        try:
-            yield api
-        except ClusterError as error:
-            if error.code is ErrorCode.NOT_FOUND:
-                raise Failed("trimast config needs release 2.0: upgrade all masters") from error
-            raise
 
 
 def _refuse_early_options(context: click.Context) -> None:
@@ -89,7 +73,7 @@ def set_setting(name: str, value: str, target: Target) -> None:
     VALUE is the name of a file.
     """
     text = _read_text(name, value)
-    with _open_policy_api(target) as api:
+    with open_api(target) as api:
         api.write("PUT", f"{CONFIG_PATH}/{name}", {"value": text})
     click.echo(f"{name} is set", err=True)
 
@@ -100,7 +84,7 @@ def set_setting(name: str, value: str, target: Target) -> None:
 def reset_setting(name: str, target: Target) -> None:
     """Give a setting its default again."""
     _check_name(name)
-    with _open_policy_api(target) as api:
+    with open_api(target) as api:
         api.write("DELETE", f"{CONFIG_PATH}/{name}")
     click.echo(f"{name} has its default", err=True)
 

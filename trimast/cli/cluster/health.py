@@ -136,11 +136,7 @@ def _find_master() -> str:
         reports = api.poll_masters()
     if not reports:
         raise Failed(f"no master responds at {', '.join(masters.addresses)}")
-    # Release 1.2 gives no verdict. A follower of release 2.0 does, whoever leads.
-    upgraded = [address for address, report in reports.items() if "ignored_settings" in report]
-    if not upgraded:
-        raise Failed("no master of release 2.0 responds")
-    address = max(upgraded, key=lambda address: reports[address]["is_leader"])
+    address = max(reports, key=lambda address: reports[address]["is_leader"])
     return masters.master_at(address).address
 
 
@@ -153,9 +149,7 @@ def _fetch_verdict(find_url: Callable[[], str], timeout_s: float) -> QuorumVerdi
     except Failed as error:
         return QuorumVerdict(error.message)
     if response.status not in {HTTPStatus.OK, HTTPStatus.SERVICE_UNAVAILABLE}:
-        raise InvalidUsage(
-            f"--quorum needs a master of release 2.0, but {url} responds with: {_reason(response)}"
-        )
+        raise InvalidUsage(f"--quorum needs a master, but {url} responds with: {_reason(response)}")
     try:
         document = json.loads(response.body)
         return QuorumVerdict(**{name: document[name] for name in QuorumVerdict.__match_args__})

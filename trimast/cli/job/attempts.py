@@ -79,7 +79,7 @@ def _row(attempt: AttemptRow) -> Row:
         "cpu": None if cpu_ms is None else format_elapsed(cpu_ms),
         "memory": None if peak is None else format_mib(peak),
         "resumed": _describe_resumption(attempt),
-        "checkpoint": "kept" if attempt.get("has_checkpoint") else "",
+        "checkpoint": "kept" if attempt["has_checkpoint"] else "",
         "error": _describe_error(attempt),
     }
 

@@ -48,8 +48,6 @@ def jobs(target: Target, shows_all: bool, completed: bool, as_json: bool, **filt
             found, footer = _fetch_screenful(api, query)
         else:
             found = list(api.list("/v1/jobs", JSON_COLUMNS, **query))
-        for job in found:
-            job.setdefault("resources", "")  # Masters of release 1.2 do not send it.
         if not as_json:
             waiting = (job for job in found if job["state"] == "waiting" and not job["reason"])
             for job in islice(waiting, EXPLAINED_MAX):

@@ -112,7 +112,7 @@ def _request_admission(masters: Masters, joiner: Member, replaced: str) -> bool:
 
 
 def _refuse_if_removed(masters: Masters, name: str) -> None:
-    if name in show_access(masters).get("removed_masters", ()):
+    if name in show_access(masters)["removed_masters"]:
         raise InvalidUsage(explain_shut_out(IdentityKind.MASTER, name))
 
 

@@ -111,7 +111,7 @@ You are logged in as its administrator {restored.user}. The recovery key stays t
 Keep the lost masters from starting: disable their units, or move their directories away. They
 cannot learn of this restore, so a majority of them would form a second cluster.
 Users, agents and agent tokens that were revoked after the backup are valid again: revoke them.
-Check the policy, which backups of release 1.2 lack, before you release the work: trimast config
+Check the policy, which a backup may lack, before you release the work: trimast config
 Until that release, nothing expires, and no backup goes to backup_store.
 
 On two more machines, so that the cluster survives the loss of a master:

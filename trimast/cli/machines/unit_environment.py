@@ -26,7 +26,7 @@ _MANUAL_SETUP: Final = _CLUSTER_ADDRESSES | {
     "TRIMAST_LOG_JSON",
     "TRIMAST_WORK_DIR",
 }
-"""The variables of the examples in deploy/systemd, which the packages of release 1.0 installed."""
+"""The variables of the examples in deploy/systemd, which a machine may have unchanged."""
 
 
 def points_to(file: Path, settings: Path) -> bool:

@@ -2,14 +2,13 @@
 
 import re
 from collections.abc import Iterator
-from contextlib import suppress
 from typing import Any, Final, TypedDict
 
 import click
 
 from trimast.cli.connection import Masters
 from trimast.cli.errors import Failed, cli_errors
-from trimast.jobs.api import JobApi, key_of
+from trimast.jobs.api import key_of
 from trimast.jobs.locations import Location, locate
 from trimast.model.jobs.choices import COUNT_MAX
 from trimast.model.jobs.info import JOBS, task_id_of
@@ -116,14 +115,6 @@ def _locate_instance(masters: Masters, text: str) -> tuple[LaunchRow, HttpPeer] 
     return row, find_agent(masters, task_id, location.agent_id)
 
 
-def _name_by_key(client: JobApi, key: str) -> str:
-    """Return a name of the job with this key. Masters of release 1.2 know only the bare one."""
-    with suppress(NotFound):
-        if key_of(client.states([key])[0]) == key:
-            return key
-    return f"{key}{KEY_MARK}1"
-
-
 def _find_attempt(masters: Masters, text: str) -> tuple[JobRow, Location] | None:
     """Find the latest attempt of an instance, or the attempt that `text` names.
 
@@ -136,7 +127,9 @@ def _find_attempt(masters: Masters, text: str) -> tuple[JobRow, Location] | None
     number = int(parsed[2])
     with cli_errors(), masters.jobs() as client:
         try:
-            name = _name_by_key(client, parsed[1]) if parsed[3] else parsed[1]
+            name = parsed[1]
+            if parsed[3] and KEY_MARK not in name:  # A task id has the job's key.
+                name = f"{name}{KEY_MARK}1"
             found = locate(client, name, number)
         except NotFound, Conflict:
             return None

@@ -20,9 +20,6 @@ from trimast.jobs.environments.python_versions import minor_of
 from trimast.jobs.environments.wheels import Member, Wheel, check_size
 from trimast.model.jobs.environments import CONDA_DIRECTORY, CONDA_PACKAGES
 
-_REFUSAL: Final = b"-r conda-packages-need-an-agent-of-trimast-2.0-or-later\n"
-"""The requirements.txt with which an agent of release 1.2 fails, and names the reason."""
-
 MACHINE: Final = os.uname().machine if sys.platform == "linux" else "x86_64"
 """The processor that agents are assumed to have."""
 _LINUX: Final = {"os_name": "posix", "platform_system": "Linux", "sys_platform": "linux"}
@@ -153,7 +150,6 @@ class Contents:
         if self.conda is None:
             files |= pins
         else:
-            files["requirements.txt"] = _REFUSAL
             files[f"{CONDA_DIRECTORY}/{CONDA_PACKAGES}"] = self.conda.pack()
             if self.pins or self.wheels:
                 files |= {f"{CONDA_DIRECTORY}/{name}": data for name, data in pins.items()}

@@ -1,6 +1,6 @@
-"""Marks the stored fields of a job that were added after release 1.0.
+"""Marks the stored fields of a job, and the settings, that not every release has.
 
-An older master would drop such a field. So a job that sets one is accepted only when all masters
+An older master would drop such a field. So a value for one is accepted only when all masters
 know it.
 """
 
@@ -14,7 +14,7 @@ from trimast.model.value import Value
 
 
 class Since(Struct, frozen=True):
-    """The first command version that has a field, as in `nice: Annotated[int, Since(2)] = 0`.
+    """The first version that has a field, as in `nice: Annotated[int, Since(Rule.NICE)] = 0`.
 
     The default of the field is what jobs from before that version mean.
     """

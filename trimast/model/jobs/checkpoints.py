@@ -81,7 +81,7 @@ class TakenCheckpoint(Value):
         error: Why the attempt has left no checkpoint, or "".
         is_empty: Whether the directory has no entries.
         changes_digest, changes_bytes: The SHA-256 and the size of the first part of its archive,
-            which has what the attempt has changed. Agents of release 1.2 report no digest.
+            which has what the attempt has changed. The digest may be missing.
         had_conflicts: Whether the attempt began with files that members of its gang had changed
             in different ways.
     """

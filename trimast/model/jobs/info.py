@@ -28,6 +28,7 @@ from trimast.model.jobs.routes import Routes
 from trimast.model.jobs.sandbox_paths import CWD_VARIABLE
 from trimast.model.jobs.volumes import VolumeClaim
 from trimast.model.ports import PORTS, as_resources, number_of_ports, variable_of
+from trimast.model.releases import Rule
 from trimast.model.resources import Resources
 from trimast.model.task import TaskInfo, has_image, network_of
 from trimast.model.value import Value
@@ -49,7 +50,7 @@ class Constraint(Value):
     name: str
     text: str | None = None
     is_negated: bool = False
-    alternatives: Annotated[tuple[str, ...], Since(4)] = ()
+    alternatives: Annotated[tuple[str, ...], Since(Rule.CONSTRAINT_ALTERNATIVES)] = ()
 
     def __str__(self) -> str:
         if self.text is None:
@@ -85,7 +86,7 @@ class Dependency(Value):
 
     job: JobName
     may_fail: bool = False
-    number: Annotated[int | None, Since(4)] = None
+    number: Annotated[int | None, Since(Rule.DEPEND_ON_INSTANCES)] = None
 
     def __str__(self) -> str:
         name = name_of(self.job)
@@ -164,9 +165,9 @@ class JobRun(Value):
     calls: int
     secrets: tuple[SecretUse, ...]
     routes: Routes | None
-    claims: Annotated[tuple[VolumeClaim, ...], Since(2)] = ()
-    checkpoint: Annotated[str, Since(3)] = ""
-    parameters: Annotated[tuple[str, ...], Since(3)] = ()
+    claims: Annotated[tuple[VolumeClaim, ...], Since(Rule.NAMED_VOLUMES)] = ()
+    checkpoint: Annotated[str, Since(Rule.CHECKPOINTS)] = ""
+    parameters: Annotated[tuple[str, ...], Since(Rule.PARAMETERS)] = ()
 
 
 class TimeLimitChange(Value):
@@ -229,10 +230,10 @@ class JobPolicy(Value):
     lost_after_ms: int | None
     update: UpdatePace
     scale: Scale | None
-    progress_deadline_ms: Annotated[int | None, Since(2)] = 0
-    max_unavailable: Annotated[int | None, Since(2)] = None
-    is_shared: Annotated[bool, Since(4)] = False
-    time_limit_change: Annotated[TimeLimitChange | None, Since(4)] = None
+    progress_deadline_ms: Annotated[int | None, Since(Rule.PACE_UPDATES)] = 0
+    max_unavailable: Annotated[int | None, Since(Rule.PACE_UPDATES)] = None
+    is_shared: Annotated[bool, Since(Rule.SHARED_JOBS)] = False
+    time_limit_change: Annotated[TimeLimitChange | None, Since(Rule.CHANGE_TIME_LIMITS)] = None
 
 
 class JobInfo(Value):
@@ -248,7 +249,7 @@ class JobInfo(Value):
     count: int
     run: JobRun
     policy: JobPolicy
-    provenance: Annotated[bytes, Since(3)] = b""
+    provenance: Annotated[bytes, Since(Rule.PROVENANCE)] = b""
 
     def accepts(self, attributes: tuple[Attribute, ...]) -> bool:
         """Return whether an agent with these attributes satisfies all constraints."""

@@ -3,6 +3,7 @@
 from typing import Annotated, Final
 
 from trimast.model.jobs.additions import Since
+from trimast.model.releases import Rule
 from trimast.model.value import Value
 
 
@@ -71,7 +72,7 @@ class ProcessOptions(Value):
     peers: tuple[str, ...] = ()
     mounts: tuple[VolumeMount, ...] = ()
     local_image_id: str = ""
-    environment: Annotated[Environment | None, Since(2)] = None
+    environment: Annotated[Environment | None, Since(Rule.JOB_ENVIRONMENTS)] = None
 
     @property
     def merges_stderr(self) -> bool:
@@ -94,5 +95,5 @@ RESERVED_VARIABLES: Final = {
 }
 """The names that `env` refuses, with the field to use instead.
 
-Release 1.0 took these variables for options. A job that sets one most likely means the field.
+A job that sets one of these variables most likely means the field.
 """

@@ -9,7 +9,7 @@ RESERVED_NAMES: Final = frozenset({"stdout", "stderr"})
 RESULT_FILE: Final = "result.json"
 """The file whose values appear in the table of a job's results."""
 CWD_VARIABLE: Final = "TRIMAST_CWD"
-"""Tells the agent the `cwd` of a job. Older agents would refuse a new field."""
+"""Tells the agent the `cwd` of a job."""
 
 
 def list_result_paths(cwd: str) -> list[str]:

@@ -18,7 +18,7 @@ from urllib.parse import quote, urlencode
 
 from trimast.model.identity import IdentityKind
 from trimast.net.client.http_peer import HttpPeer
-from trimast.net.client.master_locator import MasterConnection, MasterLocator
+from trimast.net.client.master_locator import MasterConnection, MasterLocator, check_release
 from trimast.net.client.responses import MasterStatus, Membership
 from trimast.net.client.short_http import HttpResponse
 from trimast.net.client.time_budget import TimeBudget
@@ -35,7 +35,6 @@ from trimast.net.errors import (
     UNKNOWN_EFFECT,
     ClusterError,
     ErrorCode,
-    MasterOutdated,
     NoLeader,
     OutcomeUnknown,
     error_from_response,
@@ -386,7 +385,7 @@ class ApiClient:
             if link is None:
                 link = self._locator.search(deadline_s, accepts_follower=True)
                 has_searched = True
-            _check_release(link)
+            check_release(link)
             target = f"{path}?{urlencode(given, doseq=True)}".removesuffix("?")
             headers = {} if write is None else write.begin_attempt(link)
             response = self._send(
@@ -539,16 +538,6 @@ class ApiClient:
                     return link
                 link.connection.close()
         return None
-
-
-def _check_release(link: MasterConnection) -> None:
-    """Raise MasterOutdated for a master that would carry out a repeated request twice."""
-    if "remembers_requests" not in link.health:
-        link.connection.close()
-        raise MasterOutdated(
-            f"the master {link.health['id']} is older than release 1.2; upgrade the cluster, or"
-            " use a client of release 1.2"
-        )
 
 
 def _decode_page(body: bytes, keys: Sequence[str]) -> Document:

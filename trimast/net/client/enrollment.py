@@ -152,12 +152,9 @@ async def join(
         "name": name,
         "addresses": addresses,
         "request": request_for(key),
+        "former_name": former_name,
+        "readmit": readmit,
     }
-    # Masters before release 2.0 refuse these fields.
-    if former_name:
-        body["former_name"] = former_name
-    if readmit:
-        body["readmit"] = True
     enrolled = parse_enrollment(await request_with_token(token, JOIN_PATH, body))
     is_wrapped = len(enrolled.registry_key) > KEY_BYTES
     if is_wrapped:

@@ -29,6 +29,7 @@ from trimast.auth.identity_directory import (
 )
 from trimast.auth.known_clusters import list_master_addresses, load_identity, save_masters
 from trimast.model.identity import IdentityKind
+from trimast.model.releases import OLDEST_PEER_RELEASE, PEER_TOO_OLD
 from trimast.net.client.coroutine_thread import run_in_thread
 from trimast.net.client.grpc_addresses import fetch_http_addresses, translate_stored
 from trimast.net.client.http_peer import HttpPeer
@@ -44,7 +45,7 @@ from trimast.net.client.leader_search import (
 from trimast.net.client.responses import MasterStatus
 from trimast.net.client.short_http import HttpResponse, ShortConnection
 from trimast.net.client.time_budget import time_left_s
-from trimast.net.errors import NoLeader, error_from_response
+from trimast.net.errors import MasterOutdated, NoLeader, error_from_response
 
 HEALTH_PATH: Final = "/health"
 MASTER_STATUS_PATH: Final = "/v1/status/master"
@@ -64,6 +65,7 @@ class MasterConnection:
         health: Its response to `GET /health` when the connection was opened.
         forwards: This master is asked to forward requests, as the leader cannot be reached.
         applied_index: The latest log index that a response has named.
+        version: Its release, or "" if it is unknown.
     """
 
     address: str
@@ -72,6 +74,16 @@ class MasterConnection:
     used_at_s: float = 0.0
     forwards: bool = False
     applied_index: int = 0
+    version: str = ""
+
+
+def check_release(link: MasterConnection) -> None:
+    """Raise MasterOutdated for a master whose responses this client would misread."""
+    major, _, rest = link.version.partition(".")
+    minor = rest.partition(".")[0]
+    if major.isdecimal() and minor.isdecimal() and (int(major), int(minor)) < OLDEST_PEER_RELEASE:
+        link.connection.close()
+        raise MasterOutdated(f"the master {link.health['id']} {PEER_TOO_OLD}")
 
 
 class MasterLocator:
@@ -210,7 +222,17 @@ class MasterLocator:
             health,
             forwards=address == self._balancer,
             applied_index=health.get("applied_index", 0),
+            version=health.get("version") or self._ask_version(address, timeout_s),
         )
+
+    def _ask_version(self, address: str, timeout_s: float) -> str:
+        """Return the release of a master whose `/health` names none, or "" if it does not tell."""
+        opened = self._open(address, MASTER_STATUS_PATH, timeout_s)
+        if opened is None:
+            return ""
+        connection, response = opened
+        connection.close()
+        return str((_parse_report(response) or {}).get("version", ""))
 
     def _open(
         self, address: str, path: str, timeout_s: float

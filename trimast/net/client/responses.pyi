@@ -12,9 +12,9 @@ class Access(TypedDict):
     has_retired_authority: bool
     accounts: dict[str, str]
     now_ms: int
-    removed_masters: NotRequired[list[str]]
-    group_grants: NotRequired[dict[str, GroupPermissions]]
-    groups: NotRequired[dict[str, list[str]]]
+    removed_masters: list[str]
+    group_grants: dict[str, GroupPermissions]
+    groups: dict[str, list[str]]
 
 # trimast.master.api.services.discovery_routes.Address
 class Address(TypedDict):
@@ -68,9 +68,9 @@ class AgentRow(TypedDict):
     usage: MachineUsage | None
     no_limits_reason: str
     disk_users: list[UserDiskUse] | None
-    roles: NotRequired[str]
-    needs: NotRequired[str]
-    drain_at_ms: NotRequired[int | None]
+    roles: str
+    needs: str
+    drain_at_ms: int | None
 
 # trimast.model.status.AgentSummary
 class AgentSummary(TypedDict):
@@ -87,10 +87,9 @@ class AgentSummary(TypedDict):
     foreign: list[str]
     over_disk_share: dict[str, list[UserDiskUse]]
     without_disk_quotas: int
-    failed_starts: NotRequired[dict[str, str]]
+    failed_starts: dict[str, str]
     old_launchers: NotRequired[dict[str, str]]
     setup_problems: NotRequired[dict[str, str]]
-    without_burst_detection: int
     omitted: dict[str, int]
 
 # trimast.master.api.results.sandbox_routes.AttemptFilePart
@@ -129,7 +128,7 @@ class AttemptRow(TypedDict):
     version: int | None
     resumed_from: int | None
     resume_note: str
-    has_checkpoint: NotRequired[bool]
+    has_checkpoint: bool
     item: str
     parameters: dict[str, str | int | float | bool]
     may_lack_earlier: bool
@@ -141,8 +140,8 @@ class AuditCheck(TypedDict):
     first_index: int
     last_index: int
     digest: str
-    is_partial: NotRequired[bool]
-    copy_error: NotRequired[str]
+    is_partial: bool
+    copy_error: str
 
 # trimast.master.api.access.sign_on_routes.Authorization
 class Authorization(TypedDict):
@@ -224,9 +223,9 @@ class ClusterSummary(TypedDict):
     roster: list[str]
     autopilot: AutopilotStatus | None
     autopilot_decision: AutopilotDecision | None
-    spares_max: NotRequired[int | None]
-    unstarted_masters: NotRequired[list[str]]
-    policy_conflicts: NotRequired[dict[str, str]]
+    spares_max: int | None
+    unstarted_masters: list[str]
+    policy_conflicts: dict[str, str]
 
 # trimast.model.status.CopiedAgent
 class CopiedAgent(TypedDict):
@@ -318,7 +317,7 @@ class FailingJob(TypedDict):
     kind: str
     reason: str
     failed_job: str
-    skipped_runs: NotRequired[int]
+    skipped_runs: int
 
 # trimast.master.views.jobs.failure_groups.FailureGroup
 class FailureGroup(TypedDict):
@@ -560,12 +559,12 @@ class JobRow(TypedDict):
     lost_results: int
     mixed_inputs: list[str]
     done_on_full_disk: int
-    has_checkpoints: NotRequired[bool]
-    key: NotRequired[str]
-    is_shared: NotRequired[bool]
-    resources: NotRequired[str]
-    command: NotRequired[str]
-    error: NotRequired[str]
+    has_checkpoints: bool
+    key: str
+    is_shared: bool
+    resources: str
+    command: str
+    error: str
 
 # trimast.master.api.jobs.routes.JobStates
 class JobStates(TypedDict):
@@ -584,7 +583,7 @@ class JobSummary(TypedDict):
     set_aside: list[str]
     forbidden: list[str]
     omitted: dict[str, int]
-    unspread: NotRequired[list[str]]
+    unspread: list[str]
 
 # trimast.master.views.jobs.volumes.JobVolumeRow
 class JobVolumeRow(TypedDict):
@@ -608,7 +607,7 @@ class KnownName(TypedDict):
     keys: int
     addresses: str
     expires_at_ms: int | None
-    template: NotRequired[str]
+    template: str
 
 # trimast.master.api.access.access_routes.KnownToken
 class KnownToken(TypedDict):
@@ -738,7 +737,7 @@ class MasterStatus(TypedDict):
     files_error: str
     own_error: str | None
     spares: list[MemberHealth]
-    ignored_settings: NotRequired[dict[str, str]]
+    ignored_settings: dict[str, str]
 
 # trimast.model.status.MasterToken
 class MasterToken(TypedDict):
@@ -921,9 +920,9 @@ class Role(TypedDict):
     frameworks: int
     waiting_jobs: int
     set_by: str
-    default: NotRequired[str]
-    job_max: NotRequired[str]
-    user_limit: NotRequired[str]
+    default: str
+    job_max: str
+    user_limit: str
 
 # trimast.master.views.services.rollouts.Rollout
 class Rollout(TypedDict):
@@ -1046,7 +1045,7 @@ class TaskRow(TypedDict):
     paused: bool
     gpus: str
     item: str
-    owner: NotRequired[str]
+    owner: str
 
 # trimast.master.api.results.sandbox_routes.TaskUsage
 class TaskUsage(TypedDict):
@@ -1091,7 +1090,7 @@ class UsageRow(TypedDict):
     cpu_hours: float
     mem_gib_hours: float
     gpu_hours: float
-    group: NotRequired[list[str]]
+    group: list[str]
 
 # trimast.model.disk_use.UserDiskUse
 class UserDiskUse(TypedDict):

@@ -64,7 +64,7 @@ def inspect(name: str) -> tuple[bool, bool]:
 
 
 def is_headless(name: str) -> bool:
-    """Return whether a master gets a new address with each Pod, as with the chart of 1.0."""
+    """Return whether a master gets a new address with each Pod."""
     service = request("api/v1", f"services/{name}")
     return service is None or service["spec"].get("clusterIP") == "None"
 

@@ -126,7 +126,7 @@ export class MasterConnections {
     const parameters = asks_leader || is_local ? query : { ...query, stale: true };
     const given = Object.entries(parameters).map(([name, value]) => [name, String(value)]).filter(([, value]) => value !== "");
     // A browser repeats a request by itself if its connection is reset.
-    if (method !== "GET" && !is_local && connection.status?.remembers_requests) given.push(["request_id", crypto.getRandomValues(new Uint32Array(4)).join("-")]);
+    if (method !== "GET" && !is_local) given.push(["request_id", crypto.getRandomValues(new Uint32Array(4)).join("-")]);
     /** @type {RequestInit} */
     const options = { method, headers: sessionHeaders(), body: body && JSON.stringify(body), credentials: "include", cache: "no-store", signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS) };
     const response = await fetch(`//${connection.address}${path}?${new URLSearchParams(given)}`, options).catch(() => {

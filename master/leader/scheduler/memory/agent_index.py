@@ -52,7 +52,6 @@ class Capacity(NamedTuple):
     can_bridge: bool
     volume_roots: tuple[str, ...]
     rules: AgentRules = NO_RULES
-    shares_gpus: bool = True
 
 
 class EligibleAgents(Struct):

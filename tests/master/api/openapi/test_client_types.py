@@ -4,14 +4,10 @@ from dataclasses import dataclass
 
 import pytest
 
-from trimast.master.api.openapi.client_types import (
-    ADDED_KEYS,
-    STUB,
-    find_response_types,
-    render_stub,
-)
+from trimast.master.api.openapi.client_types import STUB, find_response_types, render_stub
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import AgentId
+from trimast.model.releases import ADDED_RESPONSE_KEYS
 from trimast.net.client import responses
 
 
@@ -32,7 +28,7 @@ def test_the_stub_is_up_to_date() -> None:
 
 
 def test_every_added_key_exists() -> None:
-    added = sum(len(keys) for keys in ADDED_KEYS.values())
+    added = sum(len(keys) for keys in ADDED_RESPONSE_KEYS.values())
     assert STUB.read_text(encoding="utf-8").count("NotRequired[") == added
 
 

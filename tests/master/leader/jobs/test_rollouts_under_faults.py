@@ -14,6 +14,7 @@ from trimast.master.leader.services.deadlines import (
     fails_at_ms,
     progress_deadline_ms,
 )
+from trimast.master.migrations.stored_jobs import flatten_record, restore_record
 from trimast.master.registry.cluster.agents import DrainAgent
 from trimast.master.registry.jobs.history import find_rollback_target
 from trimast.master.registry.jobs.records import StopReason
@@ -22,7 +23,6 @@ from trimast.master.registry.jobs.submission import FinishUpdate, JobAction, Sca
 from trimast.master.registry.records import Drain
 from trimast.master.registry.services.progress import FinishRestart
 from trimast.master.registry.services.targets import next_version
-from trimast.master.server.compat.stored_jobs import flatten_record, restore_record
 from trimast.master.views.jobs.explanations import explanation
 from trimast.master.views.jobs.rows import job_row
 from trimast.master.views.services.rollouts import describe_rollout

@@ -14,10 +14,11 @@ from trimast.master.registry.access.sign_on_records import LOGIN_MS, GroupGrant,
 from trimast.master.registry.command import Command, Commit
 from trimast.master.registry.outcome import APPLIED
 from trimast.master.registry.state import RegistryState
-from trimast.master.registry.versions import COMMAND_VERSION, validate_supported
+from trimast.master.registry.versions import validate_supported
 from trimast.model.access import FULL_ACCESS, Grant, IdentityRecord, Level
 from trimast.model.identity import IdentityKind
 from trimast.model.refusal import Refused
+from trimast.model.releases import COMMAND_VERSION
 
 COMMIT = Commit(1, at_ms=0, by="alice")
 ADA = SignOn(PROVIDER, "s1", "ada", ("all", "nlp", "vision"), LoginRecord(b"key"), b"sealed")

@@ -5,12 +5,12 @@ from typing import Any
 import pytest
 
 from tests.harness.registry.story import Story
+from trimast.master.migrations.lost_settings import presume_lost_settings
 from trimast.master.registry.cluster.policy import (
     BACKUP_SECRET,
     AdoptPolicy,
     SetPolicy,
     merge_files,
-    presume_lost_settings,
 )
 from trimast.master.registry.outcome import APPLIED
 from trimast.master.registry.records import PolicyRecord

@@ -8,10 +8,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from trimast.master.registry.command import OLDEST_VERSION, Command
+from trimast.master.registry.command import Command
 from trimast.master.registry.epochs import BeginEpoch
 from trimast.master.registry.versions import AdoptRules
 from trimast.master.server.registry_codec import SnapshotDecoder, command_from_bytes
+from trimast.model.releases import OLDEST_DATA_VERSION
 from trimast.replication.recovery.inspection import (
     READ_ERRORS,
     read_first_commands,
@@ -21,15 +22,18 @@ from trimast.replication.storage.files import OsDirectory
 from trimast.replication.storage.identity import DataDirectoryRefused
 
 OLD_DATA: Final = (
-    "has data from before all masters ran release 1.2, which this release cannot read; run release"
-    ' 1.2 on all masters, and have them take a snapshot (docs/deploying.md, "Upgrade to 2.0")'
+    "has commands from before all masters ran release 1.2, which this release cannot replay; take a"
+    ' backup with release 1.2, and restore it (docs/compatibility.md, "Stored data")'
+)
+OLD_BACKUP: Final = (
+    "is from before all masters ran release 1.2; restore it with release 1.2, and take a new backup"
 )
 
 
 def may_begin_log(command: Command) -> bool:
     """Return whether a command has the same result under all rules, in an empty registry."""
     if isinstance(command, AdoptRules):
-        return command.version >= OLDEST_VERSION
+        return command.version >= OLDEST_DATA_VERSION
     return isinstance(command, BeginEpoch)
 
 
@@ -46,7 +50,7 @@ def _begins_with_old_data(directory: OsDirectory) -> bool:
     if first_chunk := next(read_newest_snapshot(directory), b""):
         decoder = SnapshotDecoder()
         decoder.take(first_chunk)
-        return decoder.state.rules_version < OLDEST_VERSION
+        return decoder.state.rules_version < OLDEST_DATA_VERSION
     for data in read_first_commands(directory):
         command = command_from_bytes(data).command
         if not isinstance(command, BeginEpoch):

@@ -4,7 +4,8 @@ import pytest
 from msgspec.structs import replace
 
 from tests.harness.registry.job_story import JOB, job_info, job_of, report, running_story, story
-from trimast.master.registry.jobs import stored_sentences
+from trimast.master.migrations.records import complete_record
+from trimast.master.registry.cluster.pool_records import PoolRecord
 from trimast.master.registry.jobs.attempts import EndReason
 from trimast.master.registry.jobs.records import HoldCause
 from trimast.master.registry.jobs.submission import (
@@ -14,6 +15,8 @@ from trimast.master.registry.jobs.submission import (
     SetJobAside,
     SubmitJob,
 )
+from trimast.master.registry.snapshot import capture
+from trimast.master.server.registry_codec import SnapshotDecoder, snapshot_chunks
 from trimast.master.views.jobs.health import summarize_jobs
 from trimast.model.task_lifecycle import TaskState
 
@@ -27,10 +30,39 @@ UPDATE_STOPPED = "the update has stopped"
 WAITING_TO_START = "waiting to start"
 
 
-def test_the_sentences_are_those_of_the_releases() -> None:
-    assert stored_sentences.SET_ASIDE == SET_ASIDE
-    assert stored_sentences.HELD_BY_RESTORE == HELD_BY_RESTORE
-    assert stored_sentences.UPDATE_STOPPED == UPDATE_STOPPED
+def reload(log):
+    """Replace the registry with what a master reads from its snapshot."""
+    decoder = SnapshotDecoder()
+    for chunk in snapshot_chunks(capture(log.state)):
+        decoder.take(chunk)
+    log.state = decoder.state
+
+
+@pytest.mark.parametrize(
+    ("error", "is_stopped"), [(f"it hung: {UPDATE_STOPPED}", True), ("x", False)]
+)
+def test_an_old_update_error_has_the_meaning_of_its_end(error, is_stopped):
+    log = story()
+    log.state.jobs.put(replace(job_of(log), update_error=error), 0)
+    reload(log)
+    assert job_of(log).is_update_stopped is is_stopped
+
+
+@pytest.mark.parametrize(
+    ("reason", "is_postponed"), [(f"{WAITING_TO_START}: x", True), ("x", False)]
+)
+def test_an_old_restart_has_the_meaning_of_its_reason(reason, is_postponed):
+    log = running_story()
+    instances = log.state.jobs.instances[JOB]
+    instances[0] = replace(instances[0], restart_reason=reason)
+    reload(log)
+    assert log.state.jobs.instances[JOB][0].is_start_postponed is is_postponed
+
+
+def test_an_old_error_of_a_pool_names_its_machine():
+    log = story()
+    log.state.pools["p"] = PoolRecord(None, error="p-3: it has not registered")
+    assert complete_record("pools", log.state.pools["p"]).failed_machine == "p-3"
 
 
 @pytest.mark.parametrize(
@@ -40,6 +72,7 @@ def test_the_sentences_are_those_of_the_releases() -> None:
 def test_only_an_old_hold_has_the_meaning_of_its_reason(reason: str, cause: HoldCause) -> None:
     log = story()
     log.state.jobs.put(replace(job_of(log), held=reason), 0)
+    reload(log)
     assert job_of(log).hold_cause is cause
 
     log.decide(ControlJob(JOB, JobAction.HOLD, reason))

@@ -5,16 +5,17 @@ from pathlib import Path
 import pytest
 
 from tests.harness.master.stored_cluster import PEERS, THREE, contents, make_data_directory, run
+from trimast.master.migrations.old_data import check_data_directory
 from trimast.master.recovery import backup
-from trimast.master.registry.command import OLDEST_VERSION, Command, Entry
+from trimast.master.registry.command import Command, Entry
 from trimast.master.registry.epochs import BeginEpoch, ConfirmQuorum
 from trimast.master.registry.snapshot import capture
 from trimast.master.registry.state import RegistryState
 from trimast.master.registry.versions import AdoptRules
-from trimast.master.server.old_data import check_data_directory
 from trimast.master.server.registry_codec import command_to_bytes
 from trimast.master.server.registry_log import CapturedRegistry, RegistryLog
 from trimast.model.ids import MasterId
+from trimast.model.releases import OLDEST_DATA_VERSION
 from trimast.replication.storage.files import OsDirectory
 from trimast.replication.storage.identity import DataDirectoryRefused
 from trimast.replication.storage.snapshot_store import SnapshotStore
@@ -44,21 +45,21 @@ def test_new_directories_are_accepted(tmp_path: Path) -> None:
 
 
 def test_the_newest_snapshot_decides_about_a_directory(tmp_path: Path) -> None:
-    store_snapshot(tmp_path, 9, OLDEST_VERSION - 1)
+    store_snapshot(tmp_path, 9, OLDEST_DATA_VERSION - 1)
     before = contents(tmp_path)
     with pytest.raises(DataDirectoryRefused, match="have them take a snapshot"):
         check_data_directory(tmp_path)
     assert contents(tmp_path) == before
-    store_snapshot(tmp_path, 16, OLDEST_VERSION)
+    store_snapshot(tmp_path, 16, OLDEST_DATA_VERSION)
     check_data_directory(tmp_path)
 
 
 @pytest.mark.parametrize(
     ("commands", "is_old"),
     [
-        ([BEGIN, BEGIN, AdoptRules(OLDEST_VERSION), ConfirmQuorum()], False),
+        ([BEGIN, BEGIN, AdoptRules(OLDEST_DATA_VERSION), ConfirmQuorum()], False),
         ([BEGIN, ConfirmQuorum()], True),
-        ([BEGIN, AdoptRules(OLDEST_VERSION - 1)], True),
+        ([BEGIN, AdoptRules(OLDEST_DATA_VERSION - 1)], True),
     ],
 )
 def test_a_command_of_a_leader_is_noticed_if_it_needs_old_rules(
@@ -70,14 +71,14 @@ def test_a_command_of_a_leader_is_noticed_if_it_needs_old_rules(
     assert bool(alarms) is is_old
 
 
-@pytest.mark.parametrize("rules_version", [OLDEST_VERSION - 1, OLDEST_VERSION])
+@pytest.mark.parametrize("rules_version", [OLDEST_DATA_VERSION - 1, OLDEST_DATA_VERSION])
 def test_a_snapshot_of_a_leader_is_noticed_if_it_has_old_rules(rules_version: int) -> None:
     log, alarms = watched()
     restored = log.restore(9)
     for chunk in a_snapshot(rules_version).chunks():
         restored.take(chunk)
     restored.install()
-    assert bool(alarms) is (rules_version < OLDEST_VERSION)
+    assert bool(alarms) is (rules_version < OLDEST_DATA_VERSION)
 
 
 def test_an_old_backup_is_not_restored(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -85,7 +86,7 @@ def test_an_old_backup_is_not_restored(tmp_path: Path, monkeypatch: pytest.Monke
     path = tmp_path / "registry.backup"
     monkeypatch.setattr(backup, "registry_after", lambda *_: RegistryState(rules_version=2))
     with monkeypatch.context() as old_release:
-        old_release.setattr(backup, "OLDEST_VERSION", 1)
+        old_release.setattr(backup, "OLDEST_DATA_VERSION", 1)
         assert run("backup", "--data-dir", data_dir, "--out", path).code == 0
     flags = ("--data-dir", tmp_path / "m1", "--id", "m1", "--peers", PEERS)
     refusal = run("restore", path, *flags, "--started-at", int(path.stat().st_mtime))

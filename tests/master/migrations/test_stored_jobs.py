@@ -2,7 +2,7 @@
 
 from typing import Annotated, Final
 
-from trimast.master.server.compat.stored_jobs import FlatJob
+from trimast.master.migrations.stored_jobs import FlatJob
 from trimast.model.jobs.additions import Since, find_required_version, list_added_fields
 from trimast.model.jobs.info import JobPolicy, JobRun
 from trimast.model.jobs.process_options import ProcessOptions

@@ -1,1 +1,0 @@
-"""Translates the formats of earlier releases at the boundary."""

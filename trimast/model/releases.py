@@ -1,0 +1,83 @@
+"""The one table of what each release has added: rules of the registry, and capabilities of agents.
+
+Other code asks for an entry by its name. Only `master/migrations/` and `agent/migrations.py` know
+more about earlier releases; `tests/test_present_tense.py` checks that.
+"""
+
+from typing import Final, NewType
+
+RulesVersion = NewType("RulesVersion", int)
+
+_RELEASE_1_1: Final = RulesVersion(2)
+_RELEASE_1_2: Final = RulesVersion(3)
+_RELEASE_2_0: Final = RulesVersion(4)
+_RELEASE_2_1: Final = RulesVersion(5)
+
+COMMAND_VERSION: Final = _RELEASE_2_1
+"""The version of this release. A release needs a new one if it adds any entry to `Rule`."""
+OLDEST_DATA_VERSION: Final = _RELEASE_1_2
+"""The oldest rules by which this release can replay a log."""
+OLDEST_PEER_VERSION: Final = _RELEASE_2_0
+"""The oldest masters and agents that can work together with this release."""
+OLDEST_PEER_RELEASE: Final = (2, 0)
+PEER_TOO_OLD: Final = "is older than release 2.0; upgrade the whole cluster to 2.0 first"
+"""The refusal of an older master or agent, after its name."""
+
+
+class Rule:
+    """The first version with each command, stored field, setting or behavior of the registry.
+
+    A command names its entry in `Command.since`, a field or a setting in `Since`, and a behavior
+    asks `RegistryState.follows`. See `master/registry/versions.py`.
+    """
+
+    JOB_ENVIRONMENTS: Final = _RELEASE_1_1
+    NAMED_VOLUMES: Final = _RELEASE_1_1
+    PACE_UPDATES: Final = _RELEASE_1_1
+
+    CHECKPOINTS: Final = _RELEASE_1_2
+    PARAMETERS: Final = _RELEASE_1_2
+    PROVENANCE: Final = _RELEASE_1_2
+
+    AGENT_RULES: Final = _RELEASE_2_0
+    ARCHIVE_USAGE_BY_MONTH: Final = _RELEASE_2_0
+    AVOID_MAINTENANCE_WINDOWS: Final = _RELEASE_2_0
+    CHANGE_ROLES_OF_JOBS: Final = _RELEASE_2_0
+    CHANGE_TIME_LIMITS: Final = _RELEASE_2_0
+    CLUSTER_POLICY: Final = _RELEASE_2_0
+    CONSTRAINT_ALTERNATIVES: Final = _RELEASE_2_0
+    COUNT_SKIPPED_RUNS: Final = _RELEASE_2_0
+    DEPEND_ON_INSTANCES: Final = _RELEASE_2_0
+    FORGET_MASTERS: Final = _RELEASE_2_0
+    GPU_SHARES: Final = _RELEASE_2_0
+    HOLD_JOBS_OF_LEAVERS: Final = _RELEASE_2_0
+    JOB_BATCHES: Final = _RELEASE_2_0
+    JOB_RULES_OF_ROLES: Final = _RELEASE_2_0
+    KEEP_ATTEMPTS_UNTIL_SUCCESSOR: Final = _RELEASE_2_0
+    KEEP_EARLIER_CHECKPOINTS: Final = _RELEASE_2_0
+    MERGE_CHECKPOINTS: Final = _RELEASE_2_0
+    NAMES_PER_USER: Final = _RELEASE_2_0
+    ONE_ROOT_FOR_MASTERS: Final = _RELEASE_2_0
+    RECORD_MACHINES: Final = _RELEASE_2_0
+    SHARED_JOBS: Final = _RELEASE_2_0
+    SIGN_ON: Final = _RELEASE_2_0
+    SPREAD_SERVICES: Final = _RELEASE_2_0
+    USE_HOME_OF_ACCOUNTS: Final = _RELEASE_2_0
+
+    PROVIDER_OPTIONS: Final = _RELEASE_2_1
+
+
+CAPABILITIES: Final = {
+    "keeps_checkpoints": _RELEASE_1_2,
+    "merges_checkpoints": _RELEASE_2_0,
+    "sets_time_limits": _RELEASE_2_0,
+    "shares_gpus": _RELEASE_2_0,
+}
+"""The first version with each flag that an agent sets in its `Hello`."""
+
+ADDED_RESPONSE_KEYS: Final = {
+    "AgentSummary": {"old_launchers", "setup_problems"},
+    "ProviderSettings": {"domain", "groups_separator", "scopes"},
+    "SignOnSettings": {"has_client_secret"},
+}
+"""The keys that masters of release 2.0 do not send, by class. Clients treat them as optional."""
