@@ -1,7 +1,7 @@
 """Imports pysyncobj, and refuses any release other than the audited one.
 
-`docs/pysyncobj-defects.md` lists its defects and our workarounds. All access to pysyncobj goes
-through this module and `replication/raft/core.py`, which use these names:
+`docs/development/pysyncobj-defects.md` lists its defects and our workarounds. All access to
+pysyncobj goes through this module and `replication/raft/core.py`, which use these names:
 
 * the module globals `createJournal` and `PIPE_NOTIFIER_ENABLED`;
 * the methods `doTick`, `_applyCommand`, `_isLeader` and `_getLeader`;

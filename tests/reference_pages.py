@@ -43,7 +43,7 @@ def describe_commands(command: click.Command, context: click.Context) -> Iterato
 
 def describe_settings() -> Iterator[str]:
     yield "## The policy of a cluster"
-    yield "[`trimast config`](../policy.md) lists and changes these settings."
+    yield "[`trimast config`](../guides/policy.md) lists and changes these settings."
     rows = (
         f"| `{name}` | `{format_setting(name, DEFAULTS.get(name, ''))}` | {meaning} |"
         for name, meaning in sorted((describe_fields(ClusterPolicy) | SECRET_SETTINGS).items())
@@ -61,7 +61,7 @@ def describe_python() -> Iterator[str]:
 
 
 def describe_routes(document: dict[str, Any]) -> Iterator[str]:
-    yield "See [the conventions](../http-api.md), and [openapi.json](openapi.json) for all schemas."
+    yield "See [the conventions](http-api.md), and [openapi.json](openapi.json) for all schemas."
     for path, operations in sorted(document["paths"].items()):
         for method, operation in operations.items():
             yield f"## `{method.upper()} {path}`"

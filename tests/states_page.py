@@ -1,4 +1,4 @@
-"""Generates `docs/states.md` from the rules in the code: `python -m tests.states_page`."""
+"""Generates `docs/reference/states.md` from the code's rules: `python -m tests.states_page`."""
 
 from pathlib import Path
 from typing import Final
@@ -18,7 +18,7 @@ from trimast.model.ids import AgentId
 from trimast.model.jobs.parser import job_from_fields
 from trimast.model.task_lifecycle import NEXT_STATES, TERMINAL_STATES, TaskState
 
-PAGE: Final = Path(__file__).parent.parent / "docs" / "states.md"
+PAGE: Final = Path(__file__).parent.parent / "docs" / "reference" / "states.md"
 
 _BATCH: Final = job_from_fields({"name": "j", "command": ["x"], "retries": 1})
 _SERVICE: Final = job_from_fields({"name": "j", "command": ["x"], "service": True})
@@ -35,7 +35,7 @@ _PHASES: Final = {
     AgentPhase.STOPPING: "It has announced its exit, and terminates its tasks",
     AgentPhase.STOPPED: "It has exited as announced",
     AgentPhase.UNREACHABLE: "It has not responded in time; its tasks may still run",
-    AgentPhase.REPLACED: "A new agent has [taken its place](agents-reference.md#replaced-agents)",
+    AgentPhase.REPLACED: "A new agent has [taken its place](agents.md#replaced-agents)",
     AgentPhase.STRANDED: "A new agent has taken its place, but lacks its data",
     AgentPhase.RETIRED: "It was drained, and has been switched off",
     AgentPhase.GONE: "It was removed, and is about to be forgotten",
@@ -81,12 +81,12 @@ failure, while a service is restarted.
 {_instance_rows()}
 
 An invalid task also affects the whole job; see
-[what happens when an instance ends](jobs-reference.md#what-happens-when-an-instance-ends).
+[what happens when an instance ends](jobs.md#what-happens-when-an-instance-ends).
 
 ## Agents
 
 The phase of an agent decides whether it gets new tasks, whether service discovery lists its
-instances, whether its silence can count for [the brake](agents-reference.md#the-brake), and whether
+instances, whether its silence can count for [the brake](agents.md#the-brake), and whether
 `trimast status` reports a problem if it does not work.
 
 | phase | meaning | new tasks | discovery | brake | reported |

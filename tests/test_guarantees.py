@@ -1,4 +1,4 @@
-"""CI runs a test for each promise in docs/guarantees.md."""
+"""CI runs a test for each promise in docs/explanations/guarantees.md."""
 
 import re
 import subprocess
@@ -43,7 +43,7 @@ def collect_for_ci(references: Iterable[str]) -> set[str]:
 
 
 def test_each_guarantee_has_a_test_in_ci() -> None:
-    page = (ROOT / "docs" / "guarantees.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs" / "explanations" / "guarantees.md").read_text(encoding="utf-8")
     assert read_citations(page)
     # The invented guarantees show that a gap is noticed.
     citations = read_citations(page + _BEYOND_CI)

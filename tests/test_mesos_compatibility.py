@@ -1,4 +1,4 @@
-"""The tables of `docs/mesos-compatibility.md` match the code."""
+"""The tables of `docs/reference/mesos-compatibility.md` match the code."""
 
 import asyncio
 import re
@@ -40,7 +40,7 @@ OURS = "/ready"
 
 def table(section: str) -> dict[str, str]:
     """The first two columns of the table."""
-    text = (DOCS / "mesos-compatibility.md").read_text(encoding="utf-8")
+    text = (DOCS / "reference/mesos-compatibility.md").read_text(encoding="utf-8")
     parts = _SECTION.split(text)
     [body] = [
         body for title, body in zip(parts[1::2], parts[2::2], strict=True) if section in title
@@ -123,7 +123,9 @@ async def mounted() -> set[str]:
     }
 
 
-@pytest.mark.parametrize("page", ["migrating-from-mesos-reference.md", "mesos-compatibility.md"])
+@pytest.mark.parametrize(
+    "page", ["reference/mesos-migration.md", "reference/mesos-compatibility.md"]
+)
 def test_every_flag_that_is_named_is_one(page: str) -> None:
     """Every flag in the column for Trimast exists."""
     text = (DOCS / page).read_text(encoding="utf-8")

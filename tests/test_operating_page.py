@@ -1,4 +1,4 @@
-"""The troubleshooting tables of `docs/operating-reference.md` have the messages that users see."""
+"""The troubleshooting tables of `docs/reference/operations.md` have the messages that users see."""
 
 import re
 from pathlib import Path
@@ -9,7 +9,7 @@ PRODUCT = ("agent", "master", "replication", "trimast")
 
 
 def quoted_messages() -> list[str]:
-    page = (ROOT / "docs" / "operating-reference.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs" / "reference" / "operations.md").read_text(encoding="utf-8")
     first_columns = re.findall(r"^\| (.*?) \|", page.partition("## Troubleshooting")[2], re.M)
     quoted = re.findall(r"`([^`]+)`", "\n".join(first_columns))
     return [text for text in quoted if " " in text and not text.startswith("trimast ")]

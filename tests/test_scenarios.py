@@ -22,7 +22,7 @@ def read_section(file: str, heading: str) -> str:
 
 def read_rows(heading: str) -> dict[int, str]:
     """Return the numbered rows of the table in this section."""
-    section = read_section("testing.md", heading)
+    section = read_section("development/testing.md", heading)
     return {int(number): row for number, row in re.findall(r"(?m)^\| (\d+) \|(.*)", section)}
 
 
@@ -38,7 +38,7 @@ def test_each_row_names_existing_tests(heading: str) -> None:
 
 
 def test_each_right_names_existing_tests() -> None:
-    lines = read_section("security-reference.md", "Who can do what to whom").splitlines()
+    lines = read_section("reference/security.md", "Who can do what to whom").splitlines()
     _header, *rows = (line.strip("| ").split(" | ") for line in lines if line.startswith("| "))
     assert {row[0] for row in rows} >= {"anonymous", *Level, "an agent", "the account trimast"}
     for row in rows:
@@ -46,7 +46,7 @@ def test_each_right_names_existing_tests() -> None:
 
 
 def test_each_guarantee_names_its_faults_limits_and_existing_tests() -> None:
-    page = (TESTS.parent / "docs" / "guarantees.md").read_text(encoding="utf-8")
+    page = (TESTS.parent / "docs" / "explanations" / "guarantees.md").read_text(encoding="utf-8")
     _introduction, *guarantees = page.split("\n### ")
     assert guarantees
     for guarantee in guarantees:

@@ -1,4 +1,4 @@
-"""`docs/states.md` is up to date."""
+"""`docs/reference/states.md` is up to date."""
 
 from tests.states_page import PAGE, states_page
 

@@ -1,7 +1,7 @@
 """A submitit executor: `submitit.AutoExecutor(DIRECTORY, cluster="trimast")`.
 
 submitit passes calls and results through files in a shared directory. This module submits the
-jobs, reports their states, and is the program of their tasks. See docs/python.md.
+jobs, reports their states, and is the program of their tasks. See docs/guides/python.md.
 """
 
 import logging

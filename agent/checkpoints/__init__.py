@@ -1,1 +1,1 @@
-"""Takes, keeps, serves and restores the checkpoints of jobs; see docs/checkpoints.md."""
+"""Takes, keeps, serves and restores the checkpoints of jobs; see docs/guides/checkpoints.md."""

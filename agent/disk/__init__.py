@@ -1,1 +1,1 @@
-"""Keeps room on the disk of the work directory; see "Disk space" in docs/agents-reference.md."""
+"""Keeps room on the disk of the work directory; see "Disk space" in docs/reference/agents.md."""

@@ -66,7 +66,7 @@ def select_index_settings(
     raise BuildFailed(
         "the agent's package index or proxy has credentials that only the agent may read; an"
         " operator must set the agent's --package-index"
-        " (see docs/agents-reference.md#the-package-index)"
+        " (see docs/reference/agents.md#the-package-index)"
     )
 
 

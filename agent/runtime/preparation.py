@@ -449,7 +449,7 @@ def _hostfile(peers: tuple[str, ...]) -> str:
     """Return the hosts of all instances of a job, one per line, as `mpirun` reads them.
 
     Args:
-        peers: See docs/jobs-reference.md. An IPv6 address is in brackets if a port follows.
+        peers: See docs/reference/jobs.md. An IPv6 address is in brackets if a port follows.
     """
     hosts: list[str] = []
     for peer in peers:

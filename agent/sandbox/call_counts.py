@@ -1,4 +1,4 @@
-"""Reads the file in which a task counts its calls; see docs/python-reference.md."""
+"""Reads the file in which a task counts its calls; see docs/reference/python-engines.md."""
 
 import re
 from pathlib import Path

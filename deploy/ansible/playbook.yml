@@ -1,4 +1,4 @@
-# Installs Trimast on Debian machines, and makes them a cluster; see docs/templates.md.
+# Installs Trimast on Debian machines, and makes them a cluster; see docs/guides/templates.md.
 #
 #   ansible-playbook -i inventory.ini playbook.yml -e trimast_package=FILE -e trimast_templates=DIRECTORY
 #

@@ -1,5 +1,5 @@
 #cloud-config
-# Makes a Debian machine a master or an agent of a Trimast cluster; see docs/templates.md.
+# Makes a Debian machine a master or an agent of a Trimast cluster; see docs/guides/templates.md.
 # Replace the four words between at signs. The template decides what the machine becomes.
 write_files:
   - path: /etc/trimast/template

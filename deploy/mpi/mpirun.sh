@@ -7,7 +7,7 @@
 # that instance. Each instance starts the proxy that mpiexec would otherwise start by ssh.
 #
 # mpiexec and its proxies do not authenticate each other. Use this only where you trust all that reach the ports of
-# the agents: see docs/security-reference.md.
+# the agents: see docs/reference/security.md.
 set -eu
 
 mpiexec --version | grep -q HYDRA || {

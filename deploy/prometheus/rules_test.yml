@@ -13,7 +13,7 @@ tests:
           - exp_labels: {severity: page, cluster: c}
             exp_annotations:
               summary: "No master of c leads: nothing is launched. Running tasks continue."
-              runbook_url: "docs/runbook.md#trimastnoleader"
+              runbook_url: "docs/guides/runbook.md#trimastnoleader"
   - interval: 5s
     input_series:
       - {series: 'up{job="trimast", role="master", cluster="c", instance="m1"}', values: "1x10 0x20"}
@@ -25,7 +25,7 @@ tests:
           - exp_labels: {severity: page, cluster: c}
             exp_annotations:
               summary: "No master of c leads: nothing is launched. Running tasks continue."
-              runbook_url: "docs/runbook.md#trimastnoleader"
+              runbook_url: "docs/guides/runbook.md#trimastnoleader"
   - interval: 5s
     input_series:
       - {series: 'trimast_master_leading{cluster="c", instance="m1"}', values: "1x40"}
@@ -38,7 +38,7 @@ tests:
           - exp_labels: {severity: page, cluster: c}
             exp_annotations:
               summary: "2 masters of c claim to be the leader."
-              runbook_url: "docs/runbook.md#trimasttwoleaders"
+              runbook_url: "docs/guides/runbook.md#trimasttwoleaders"
   - interval: 1m
     input_series:
       # Both healthy masters notice that m3 differs. Later, it is repaired.
@@ -55,7 +55,7 @@ tests:
           - exp_labels: {severity: page, cluster: c, master: m3}
             exp_annotations:
               summary: "Master m3 of c has diverged from the majority."
-              runbook_url: "docs/runbook.md#trimaststatediverged"
+              runbook_url: "docs/guides/runbook.md#trimaststatediverged"
       - {eval_time: 30m, alertname: TrimastStateDiverged}
       - {eval_time: 15m, alertname: TrimastStateDisputed}
       - {eval_time: 30m, alertname: TrimastStateDisputed}
@@ -71,7 +71,7 @@ tests:
           - exp_labels: {severity: page, cluster: c}
             exp_annotations:
               summary: "Two masters of c have different states, and no majority can break the tie."
-              runbook_url: "docs/runbook.md#trimaststatedisputed"
+              runbook_url: "docs/guides/runbook.md#trimaststatedisputed"
   - interval: 1m
     input_series:
       - {series: 'trimast_master_internal_errors_total{cluster="c", instance="h1", where="leading"}', values: "0x10 1x20"}
@@ -85,7 +85,7 @@ tests:
           - exp_labels: {severity: ticket, cluster: c, instance: h1, master: m1}
             exp_annotations:
               summary: "Master m1 hit an internal error 1 times in ten minutes."
-              runbook_url: "docs/runbook.md#trimastinternalerrors"
+              runbook_url: "docs/guides/runbook.md#trimastinternalerrors"
   - interval: 1m
     input_series:
       - {series: 'trimast_master_leader_changes_total{cluster="c", instance="m1", cause="failure"}', values: "0x35 1+1x3 4x10 5x10"}
@@ -99,7 +99,7 @@ tests:
           - exp_labels: {severity: ticket, cluster: c}
             exp_annotations:
               summary: "The leader of c failed 5 times in half an hour."
-              runbook_url: "docs/runbook.md#trimastleadershipflaps"
+              runbook_url: "docs/guides/runbook.md#trimastleadershipflaps"
   # A master was replaced: it is removed, another one waits, is added, and gets its vote.
   - interval: 1m
     input_series:
@@ -119,7 +119,7 @@ tests:
           - exp_labels: {severity: ticket, instance: h1, master: m1}
             exp_annotations:
               summary: "Master m1 is more than 1000 log entries behind."
-              runbook_url: "docs/runbook.md#trimastfollowerbehind"
+              runbook_url: "docs/guides/runbook.md#trimastfollowerbehind"
   - interval: 1m
     input_series:
       - {series: 'trimast_log_sync_duration_seconds_bucket{cluster="c", instance="h1", le="0.1"}', values: "0x30"}
@@ -134,7 +134,7 @@ tests:
           - exp_labels: {severity: ticket, cluster: c, instance: h1, master: m1}
             exp_annotations:
               summary: "Master m1 waits 496ms for its disk."
-              runbook_url: "docs/runbook.md#trimastslowdisk"
+              runbook_url: "docs/guides/runbook.md#trimastslowdisk"
   - interval: 15s
     input_series:
       - {series: 'trimast_log_disk_free_bytes{instance="h1"}', values: "1073741824x4 104857600x20"}
@@ -147,7 +147,7 @@ tests:
           - exp_labels: {severity: ticket, instance: h1, master: m1}
             exp_annotations:
               summary: "Master m1 has 100MiB of disk left."
-              runbook_url: "docs/runbook.md#trimastmasterdisknearlyfull"
+              runbook_url: "docs/guides/runbook.md#trimastmasterdisknearlyfull"
   - interval: 1m
     input_series:
       - {series: 'trimast_log_snapshots_failed_total{instance="h1"}', values: "0x10 1x10"}
@@ -160,7 +160,7 @@ tests:
           - exp_labels: {severity: ticket, instance: h1, master: m1}
             exp_annotations:
               summary: "Master m1 cannot write snapshots, and its log grows."
-              runbook_url: "docs/runbook.md#trimastsnapshotsfail"
+              runbook_url: "docs/guides/runbook.md#trimastsnapshotsfail"
   - interval: 1m
     input_series:
       - {series: 'trimast_raft_link_frames_rejected_total{cluster="c", instance="h1", cause="handshake"}', values: "0x5 5x4 5+2x20"}
@@ -173,7 +173,7 @@ tests:
           - exp_labels: {severity: ticket, cluster: c, instance: h1, master: m1}
             exp_annotations:
               summary: "A process that is not a master of this cluster connects to the Raft port of m1."
-              runbook_url: "docs/runbook.md#trimastunknownpeers"
+              runbook_url: "docs/guides/runbook.md#trimastunknownpeers"
   - interval: 1m
     input_series:
       - {series: 'trimast_master_last_backup_timestamp_seconds{cluster="c", instance="m1"}', values: "9000000 -171000x59"}  # A clock was wrong at first.
@@ -186,7 +186,7 @@ tests:
           - exp_labels: {severity: ticket, cluster: c}
             exp_annotations:
               summary: "c has had no backup for more than two days."
-              runbook_url: "docs/runbook.md#trimastbackuptooold"
+              runbook_url: "docs/guides/runbook.md#trimastbackuptooold"
   - interval: 15s
     input_series:
       - {series: 'trimast_master_agents{cluster="c", state="unreachable", instance="m2"}', values: "0x4 2x20"}
@@ -200,7 +200,7 @@ tests:
           - exp_labels: {severity: ticket, cluster: c}
             exp_annotations:
               summary: "2 agents of c are unreachable, and so are their tasks."
-              runbook_url: "docs/runbook.md#trimastagentunreachable"
+              runbook_url: "docs/guides/runbook.md#trimastagentunreachable"
   - interval: 1m
     input_series:
       # A reboot of five minutes, and then a shutdown.
@@ -216,7 +216,7 @@ tests:
           - exp_labels: {severity: ticket, cluster: c}
             exp_annotations:
               summary: "2 agents of c were shut down, and have not returned."
-              runbook_url: "docs/runbook.md#trimastagentstopped"
+              runbook_url: "docs/guides/runbook.md#trimastagentstopped"
   - interval: 1m
     input_series:
       - {series: 'trimast_master_jobs_with_lost_results{cluster="c", instance="m2"}', values: "0x1 3x4 0x4"}
@@ -228,7 +228,7 @@ tests:
           - exp_labels: {severity: ticket, cluster: c}
             exp_annotations:
               summary: "3 finished jobs of c have lost results."
-              runbook_url: "docs/runbook.md#trimastresultslost"
+              runbook_url: "docs/guides/runbook.md#trimastresultslost"
       - {eval_time: 9m, alertname: TrimastResultsLost}
   - interval: 1m
     input_series:
@@ -241,7 +241,7 @@ tests:
           - exp_labels: {severity: ticket, cluster: c}
             exp_annotations:
               summary: "3 jobs or frameworks of c have no owner who may run them."
-              runbook_url: "docs/runbook.md#trimastorphanedwork"
+              runbook_url: "docs/guides/runbook.md#trimastorphanedwork"
       - {eval_time: 13m, alertname: TrimastOrphanedWork}
   - interval: 1m
     input_series:
@@ -254,7 +254,7 @@ tests:
           - exp_labels: {severity: ticket, cluster: c}
             exp_annotations:
               summary: "3 jobs of c have files with too few copies."
-              runbook_url: "docs/runbook.md#trimastfilesunderreplicated"
+              runbook_url: "docs/guides/runbook.md#trimastfilesunderreplicated"
       - {eval_time: 9m, alertname: TrimastFilesUnderreplicated}
   - interval: 15s
     input_series:
@@ -272,14 +272,14 @@ tests:
           - exp_labels: {severity: page, cluster: c}
             exp_annotations:
               summary: "25% of the agents of c are unreachable."
-              runbook_url: "docs/runbook.md#trimastmanyagentsgone"
+              runbook_url: "docs/guides/runbook.md#trimastmanyagentsgone"
       - eval_time: 3m
         alertname: TrimastAgentUnreachable
         exp_alerts:
           - exp_labels: {severity: ticket, cluster: c}
             exp_annotations:
               summary: "14 agents of c are unreachable, and so are their tasks."
-              runbook_url: "docs/runbook.md#trimastagentunreachable"
+              runbook_url: "docs/guides/runbook.md#trimastagentunreachable"
   - interval: 1m
     input_series:
       - {series: 'trimast_master_pool_paused{cluster="c", instance="m1", pool="gpu"}', values: "0x2 1x5"}
@@ -291,7 +291,7 @@ tests:
           - exp_labels: {severity: ticket, cluster: c, pool: gpu}
             exp_annotations:
               summary: "Pool gpu of c is paused, because its machines fail."
-              runbook_url: "docs/runbook.md#trimastpoolpaused"
+              runbook_url: "docs/guides/runbook.md#trimastpoolpaused"
   - interval: 15s
     input_series:
       - {series: 'trimast_master_agents_stalled{cluster="c", instance="m1"}', values: "1x2 0 2x20"}
@@ -303,7 +303,7 @@ tests:
           - exp_labels: {severity: ticket, cluster: c}
             exp_annotations:
               summary: "2 agents of c are connected, but cannot start tasks."
-              runbook_url: "docs/runbook.md#trimastagentstalled"
+              runbook_url: "docs/guides/runbook.md#trimastagentstalled"
   # A slow failover at first, which is no incident, and later a partition.
   - interval: 15s
     input_series:
@@ -318,7 +318,7 @@ tests:
           - exp_labels: {severity: page, cluster: c}
             exp_annotations:
               summary: "600 agents of c are unresponsive, and their tasks are not replaced."
-              runbook_url: "docs/runbook.md#trimastbrakeengaged"
+              runbook_url: "docs/guides/runbook.md#trimastbrakeengaged"
   - interval: 1m
     input_series:
       - {series: 'trimast_master_registration_backlog{cluster="c", instance="m1"}', values: "900x2 0 700x10"}
@@ -334,7 +334,7 @@ tests:
           - exp_labels: {severity: page, cluster: c}
             exp_annotations:
               summary: "700 agents of c wait for the leader to register them."
-              runbook_url: "docs/runbook.md#trimastregistrationbacklog"
+              runbook_url: "docs/guides/runbook.md#trimastregistrationbacklog"
   - interval: 1m
     input_series:
       - {series: 'trimast_master_deadlines_paused_seconds_total{cluster="c", instance="m1"}', values: "0+60x3 180x15 180+50x20"}
@@ -349,7 +349,7 @@ tests:
           - exp_labels: {severity: ticket, cluster: c}
             exp_annotations:
               summary: "The leader of c is overloaded, and detects lost machines late."
-              runbook_url: "docs/runbook.md#trimastleaderoverloaded"
+              runbook_url: "docs/guides/runbook.md#trimastleaderoverloaded"
   - interval: 15s
     input_series:
       - {series: 'trimast_agent_link_up{instance="a1"}', values: "1x4 0x20"}
@@ -362,7 +362,7 @@ tests:
           - exp_labels: {severity: ticket, instance: a1}
             exp_annotations:
               summary: "Agent a1 runs, but is not registered with a leader."
-              runbook_url: "docs/runbook.md#trimastagentcutoff"
+              runbook_url: "docs/guides/runbook.md#trimastagentcutoff"
   - interval: 15s
     input_series:
       - {series: 'trimast_agent_launcher_up{instance="a1"}', values: "1x4 0x20"}
@@ -374,7 +374,7 @@ tests:
           - exp_labels: {severity: ticket, instance: a1}
             exp_annotations:
               summary: "Agent a1 has no launcher, and starts no tasks."
-              runbook_url: "docs/runbook.md#trimastlauncherdown"
+              runbook_url: "docs/guides/runbook.md#trimastlauncherdown"
   - interval: 1m
     input_series:
       - {series: 'trimast_agent_reports_unacknowledged{instance="a1"}', values: "5x60"}
@@ -387,7 +387,7 @@ tests:
           - exp_labels: {severity: ticket, instance: a1}
             exp_annotations:
               summary: "No master acknowledges the 5 task reports of agent a1."
-              runbook_url: "docs/runbook.md#trimastreportsstuck"
+              runbook_url: "docs/guides/runbook.md#trimastreportsstuck"
   - interval: 1m
     input_series:
       - {series: 'trimast_master_tasks_ended_total{cluster="c", state="lost", instance="m1"}', values: "0x10 3x10"}
@@ -400,7 +400,7 @@ tests:
           - exp_labels: {severity: ticket, cluster: c}
             exp_annotations:
               summary: "c lost or could not start 3 tasks in ten minutes."
-              runbook_url: "docs/runbook.md#trimasttaskslost"
+              runbook_url: "docs/guides/runbook.md#trimasttaskslost"
   - interval: 1m
     input_series:
       - {series: 'trimast_master_job_wait_seconds{cluster="c", instance="m1"}', values: "0+60x80"}
@@ -413,7 +413,7 @@ tests:
           - exp_labels: {severity: ticket, cluster: c}
             exp_annotations:
               summary: "A job of c has been waiting for 1h 10m 0s."
-              runbook_url: "docs/runbook.md#trimastjobswaittoolong"
+              runbook_url: "docs/guides/runbook.md#trimastjobswaittoolong"
   - interval: 1m
     input_series:
       - {series: 'trimast_agent_disk_full{instance="a1"}', values: "0x4 1x85 0x10"}
@@ -428,14 +428,14 @@ tests:
           - exp_labels: {severity: ticket, instance: a1}
             exp_annotations:
               summary: "The disk of agent a1 is out of space or inodes."
-              runbook_url: "docs/runbook.md#trimastagentdiskfull"
+              runbook_url: "docs/guides/runbook.md#trimastagentdiskfull"
       - eval_time: 90m
         alertname: TrimastMasterInodesShort
         exp_alerts:
           - exp_labels: {severity: ticket, instance: h1, master: m1}
             exp_annotations:
               summary: "The disk of master m1 has room for 7 more files."
-              runbook_url: "docs/runbook.md#trimastmasterinodesshort"
+              runbook_url: "docs/guides/runbook.md#trimastmasterinodesshort"
       - {eval_time: 95m, alertname: TrimastAgentDiskFull}
   - interval: 1m
     input_series:
@@ -449,7 +449,7 @@ tests:
           - exp_labels: {severity: ticket, role: agent, instance: a1}
             exp_annotations:
               summary: "The disk of agent a1 will be full in less than four hours."
-              runbook_url: "docs/runbook.md#trimastdiskfillsup"
+              runbook_url: "docs/guides/runbook.md#trimastdiskfillsup"
   - interval: 1m
     input_series:
       - {series: 'trimast_event_loop_late_seconds_bucket{cluster="c", role="master", instance="h1", le="0.25"}', values: "0x30"}
@@ -464,7 +464,7 @@ tests:
           - exp_labels: {severity: ticket, cluster: c, role: master, instance: h1, master: m1}
             exp_annotations:
               summary: "The master m1 reacts 497.5ms late."
-              runbook_url: "docs/runbook.md#trimasteventlooplate"
+              runbook_url: "docs/guides/runbook.md#trimasteventlooplate"
   - interval: 1m
     input_series:
       - {series: 'trimast_build_info{cluster="c", instance="m1", version="1"}', values: "1x100"}
@@ -477,7 +477,7 @@ tests:
           - exp_labels: {severity: ticket, cluster: c}
             exp_annotations:
               summary: "c runs 2 versions."
-              runbook_url: "docs/runbook.md#trimastmixedversions"
+              runbook_url: "docs/guides/runbook.md#trimastmixedversions"
   - interval: 1m
     input_series:
       - {series: 'trimast_clock_seconds{cluster="c", role="master", instance="h1"}', values: "0+60x5 3960+60x20"}
@@ -491,7 +491,7 @@ tests:
           - exp_labels: {severity: ticket, cluster: c, role: master, instance: h1, master: m1}
             exp_annotations:
               summary: "The clock of master m1 is wrong by 1h 0m 0s."
-              runbook_url: "docs/runbook.md#trimastclockwrong"
+              runbook_url: "docs/guides/runbook.md#trimastclockwrong"
   - interval: 1m
     input_series:
       - {series: 'trimast_agent_gpu_broken{instance="a1", gpu="0"}', values: "0x10"}
@@ -504,7 +504,7 @@ tests:
           - exp_labels: {severity: ticket, instance: a1, gpu: "1"}
             exp_annotations:
               summary: "GPU 1 of agent a1 takes no tasks. `trimast agents` says why."
-              runbook_url: "docs/runbook.md#trimastgpubroken"
+              runbook_url: "docs/guides/runbook.md#trimastgpubroken"
   - interval: 1m
     input_series:
       - {series: 'trimast_master_failure_tolerance{cluster="c", instance="h1"}', values: "1x5 0x15"}
@@ -519,14 +519,14 @@ tests:
           - exp_labels: {severity: ticket, cluster: c, master: m3}
             exp_annotations:
               summary: "Master m3 of c is down, or does not keep up."
-              runbook_url: "docs/runbook.md#trimastmasterdown"
+              runbook_url: "docs/guides/runbook.md#trimastmasterdown"
       - eval_time: 12m
         alertname: TrimastQuorumAtRisk
         exp_alerts:
           - exp_labels: {severity: page, cluster: c}
             exp_annotations:
               summary: "If one more master of c fails, quorum is lost."
-              runbook_url: "docs/runbook.md#trimastquorumatrisk"
+              runbook_url: "docs/guides/runbook.md#trimastquorumatrisk"
   # The disks of two masters hang. The leader still has a quorum for its heartbeats.
   - interval: 1m
     input_series:
@@ -545,14 +545,14 @@ tests:
           - exp_labels: {severity: page, cluster: c}
             exp_annotations:
               summary: "c has a leader, but too few masters can write: nothing is launched."
-              runbook_url: "docs/runbook.md#trimastcannotcommit"
+              runbook_url: "docs/guides/runbook.md#trimastcannotcommit"
       - eval_time: 8m
         alertname: TrimastMasterImpaired
         exp_alerts:
           - exp_labels: {severity: ticket, cluster: c, master: m3, reason: disk_stalled}
             exp_annotations:
               summary: "Master m3 of c runs, but is impaired: disk_stalled."
-              runbook_url: "docs/runbook.md#trimastmasterimpaired"
+              runbook_url: "docs/guides/runbook.md#trimastmasterimpaired"
   # A spare cannot be promoted. Its scrapes do not hide that those of a voter fail.
   - interval: 1m
     input_series:
@@ -572,14 +572,14 @@ tests:
           - exp_labels: {severity: ticket, cluster: c}
             exp_annotations:
               summary: "The autopilot of c cannot complete a change of the voters."
-              runbook_url: "docs/runbook.md#trimastautopilotstuck"
+              runbook_url: "docs/guides/runbook.md#trimastautopilotstuck"
       - eval_time: 11m
         alertname: TrimastScrapesFail
         exp_alerts:
           - exp_labels: {severity: ticket, cluster: c, role: master}
             exp_annotations:
               summary: "Prometheus cannot scrape 1 masters of c that are running."
-              runbook_url: "docs/runbook.md#trimastscrapesfail"
+              runbook_url: "docs/guides/runbook.md#trimastscrapesfail"
   # A master was replaced, and Prometheus still has the old one as a target.
   - interval: 1m
     input_series:
@@ -610,7 +610,7 @@ tests:
           - exp_labels: {severity: ticket, cluster: c, role: master}
             exp_annotations:
               summary: "Prometheus cannot scrape 1 masters of c that are running."
-              runbook_url: "docs/runbook.md#trimastscrapesfail"
+              runbook_url: "docs/guides/runbook.md#trimastscrapesfail"
   - interval: 1m
     input_series:
       - {series: 'trimast_master_agents_connected{cluster="c", instance="h1"}', values: "3x20"}
@@ -622,7 +622,7 @@ tests:
           - exp_labels: {severity: ticket, cluster: c, role: agent}
             exp_annotations:
               summary: "Prometheus cannot scrape 2 agents of c that are running."
-              runbook_url: "docs/runbook.md#trimastscrapesfail"
+              runbook_url: "docs/guides/runbook.md#trimastscrapesfail"
   # A firewall hides the masters from Prometheus, but an agent is registered.
   - interval: 1m
     input_series:
@@ -637,7 +637,7 @@ tests:
           - exp_labels: {severity: ticket, cluster: c, role: master}
             exp_annotations:
               summary: "Prometheus cannot scrape 2 masters of c that are running."
-              runbook_url: "docs/runbook.md#trimastscrapesfail"
+              runbook_url: "docs/guides/runbook.md#trimastscrapesfail"
   - interval: 1m
     input_series:
       - {series: 'up{job="trimast", role="master", cluster="c", instance="h1"}', values: "1x5 stale"}
@@ -650,7 +650,7 @@ tests:
           - exp_labels: {severity: page, cluster: c}
             exp_annotations:
               summary: "Prometheus has discovered no master: all are down, or they refuse its certificate."
-              runbook_url: "docs/runbook.md#trimastnotargets"
+              runbook_url: "docs/guides/runbook.md#trimastnotargets"
   # The loss of a single agent never pages.
   - interval: 1m
     input_series:
@@ -675,21 +675,21 @@ tests:
           - exp_labels: {severity: ticket, cluster: c, role: master, instance: h1, master: m1, certificate: own}
             exp_annotations:
               summary: "The certificate of master m1 expires in 13d 23h 54m 0s."
-              runbook_url: "docs/runbook.md#trimastcertificateexpires"
+              runbook_url: "docs/guides/runbook.md#trimastcertificateexpires"
       - eval_time: 6m
         alertname: TrimastAuthorityExpires
         exp_alerts:
           - exp_labels: {severity: ticket, cluster: c}
             exp_annotations:
               summary: "The certificate authority of c expires in 29d 23h 59m 0s."
-              runbook_url: "docs/runbook.md#trimastauthorityexpires"
+              runbook_url: "docs/guides/runbook.md#trimastauthorityexpires"
       - eval_time: 6m
         alertname: TrimastScrapeCertificateExpires
         exp_alerts:
           - exp_labels: {severity: ticket, cluster: c}
             exp_annotations:
               summary: "The certificate with which Prometheus scrapes c expires in 13d 23h 59m 0s."
-              runbook_url: "docs/runbook.md#trimastscrapecertificateexpires"
+              runbook_url: "docs/guides/runbook.md#trimastscrapecertificateexpires"
       - {eval_time: 20m, alertname: TrimastExpiryImminent}
   - interval: 1m
     input_series:
@@ -706,26 +706,26 @@ tests:
           - exp_labels: {severity: ticket, cluster: c}
             exp_annotations:
               summary: "A token with which agents join c expires in 2d 23h 54m 0s."
-              runbook_url: "docs/runbook.md#trimastagenttokenexpires"
+              runbook_url: "docs/guides/runbook.md#trimastagenttokenexpires"
       - eval_time: 11m
         alertname: TrimastExpiryImminent
         exp_alerts:
           - exp_labels: {severity: page, cluster: c, certificate: agent_token}
             exp_annotations:
               summary: "A credential of c (agent_token) expires in 2d 23h 54m 0s."
-              runbook_url: "docs/runbook.md#trimastexpiryimminent"
+              runbook_url: "docs/guides/runbook.md#trimastexpiryimminent"
           - exp_labels: {severity: page, cluster: c, certificate: own}
             exp_annotations:
               summary: "A credential of c (own) expires in 2d 23h 54m 0s."
-              runbook_url: "docs/runbook.md#trimastexpiryimminent"
+              runbook_url: "docs/guides/runbook.md#trimastexpiryimminent"
           - exp_labels: {severity: page, cluster: c, certificate: scraper}
             exp_annotations:
               summary: "A credential of c (scraper) expires in 2d 23h 54m 0s."
-              runbook_url: "docs/runbook.md#trimastexpiryimminent"
+              runbook_url: "docs/guides/runbook.md#trimastexpiryimminent"
           - exp_labels: {severity: page, cluster: d, certificate: authority}
             exp_annotations:
               summary: "A credential of d (authority) expires in 6d 23h 54m 0s."
-              runbook_url: "docs/runbook.md#trimastexpiryimminent"
+              runbook_url: "docs/guides/runbook.md#trimastexpiryimminent"
   - interval: 1m
     input_series:
       - {series: 'trimast_master_job_failing{cluster="c", instance="h1", name="web", owner="ann", kind="crash_loop"}', values: "1x20"}
@@ -741,28 +741,28 @@ tests:
           - exp_labels: {severity: ticket, cluster: c, name: web, owner: ann}
             exp_annotations:
               summary: "Service web of c keeps crashing."
-              runbook_url: "docs/runbook.md#trimastservicecrashloops"
+              runbook_url: "docs/guides/runbook.md#trimastservicecrashloops"
       - eval_time: 2m
         alertname: TrimastServiceUpdateFailed
         exp_alerts:
           - exp_labels: {severity: ticket, cluster: c, name: api, owner: ann}
             exp_annotations:
               summary: "The rolling update of service api of c has failed."
-              runbook_url: "docs/runbook.md#trimastserviceupdatefailed"
+              runbook_url: "docs/guides/runbook.md#trimastserviceupdatefailed"
       - eval_time: 2m
         alertname: TrimastCronJobFails
         exp_alerts:
           - exp_labels: {severity: ticket, cluster: c, name: report, owner: ann}
             exp_annotations:
               summary: "The last run of cron job report of c has failed."
-              runbook_url: "docs/runbook.md#trimastcronjobfails"
+              runbook_url: "docs/guides/runbook.md#trimastcronjobfails"
       - eval_time: 2m
         alertname: TrimastCronJobSkipsRuns
         exp_alerts:
           - exp_labels: {severity: ticket, cluster: c, name: sync, owner: ann}
             exp_annotations:
               summary: "Cron job sync of c has skipped several runs in a row."
-              runbook_url: "docs/runbook.md#trimastcronjobskipsruns"
+              runbook_url: "docs/guides/runbook.md#trimastcronjobskipsruns"
   - interval: 1m
     input_series:
       - {series: 'trimast_master_agents_unavailable{cluster="c", instance="h1", reason="unhealthy"}', values: "2x10"}
@@ -774,7 +774,7 @@ tests:
           - exp_labels: {severity: ticket, cluster: c}
             exp_annotations:
               summary: "The health check fails on 2 agents of c."
-              runbook_url: "docs/runbook.md#trimastagentunhealthy"
+              runbook_url: "docs/guides/runbook.md#trimastagentunhealthy"
   - interval: 1m
     input_series:
       - {series: 'trimast_master_open_files_short{cluster="c", instance="h1"}', values: "0x2 1x5"}
@@ -787,7 +787,7 @@ tests:
           - exp_labels: {severity: ticket, cluster: c, instance: h1, master: m1}
             exp_annotations:
               summary: "Master m1 is running out of file descriptors."
-              runbook_url: "docs/runbook.md#trimastopenfilesshort"
+              runbook_url: "docs/guides/runbook.md#trimastopenfilesshort"
   - interval: 1m
     input_series:
       - {series: 'trimast_master_backup_only_local{cluster="c", instance="h1"}', values: "1x65"}
@@ -800,7 +800,7 @@ tests:
           - exp_labels: {severity: ticket, cluster: c}
             exp_annotations:
               summary: "The last backup of c is only on the disk of a master."
-              runbook_url: "docs/runbook.md#trimastbackupsonlylocal"
+              runbook_url: "docs/guides/runbook.md#trimastbackupsonlylocal"
   - interval: 1m
     input_series:
       - {series: 'trimast_master_backup_failing{cluster="c", instance="h1"}', values: "1x20"}
@@ -814,14 +814,14 @@ tests:
           - exp_labels: {severity: ticket, cluster: c}
             exp_annotations:
               summary: "The scheduled backups of c fail."
-              runbook_url: "docs/runbook.md#trimastbackupsfail"
+              runbook_url: "docs/guides/runbook.md#trimastbackupsfail"
       - eval_time: 6m
         alertname: TrimastRestoreOnHold
         exp_alerts:
           - exp_labels: {severity: ticket, cluster: c}
             exp_annotations:
               summary: "c was restored from a backup, and its work is still on hold."
-              runbook_url: "docs/runbook.md#trimastrestoreonhold"
+              runbook_url: "docs/guides/runbook.md#trimastrestoreonhold"
   - interval: 1m
     input_series:
       - {series: 'trimast_master_agents_foreign{cluster="c", instance="h1"}', values: "2x20"}
@@ -833,7 +833,7 @@ tests:
           - exp_labels: {severity: page, cluster: c}
             exp_annotations:
               summary: "Agents of another cluster connect to c. Its masters may have lost their data."
-              runbook_url: "docs/runbook.md#trimastforeignagents"
+              runbook_url: "docs/guides/runbook.md#trimastforeignagents"
   # The leader is hidden from minute 4 to 20. Only it knows of stalled agents.
   - interval: 1m
     input_series:
@@ -850,14 +850,14 @@ tests:
           - exp_labels: {severity: page, cluster: c}
             exp_annotations:
               summary: "Prometheus cannot scrape the leader of c, so some alerts cannot fire or resolve."
-              runbook_url: "docs/runbook.md#trimastleadernotscraped"
+              runbook_url: "docs/guides/runbook.md#trimastleadernotscraped"
       - eval_time: 19m
         alertname: TrimastAgentStalled
         exp_alerts:
           - exp_labels: {severity: ticket, cluster: c}
             exp_annotations:
               summary: "2 agents of c are connected, but cannot start tasks."
-              runbook_url: "docs/runbook.md#trimastagentstalled"
+              runbook_url: "docs/guides/runbook.md#trimastagentstalled"
       # This one was only pending.
       - {eval_time: 19m, alertname: TrimastRegistrationBacklog}
       - {eval_time: 22m, alertname: TrimastAgentStalled}
@@ -877,7 +877,7 @@ tests:
           - exp_labels: {severity: ticket, cluster: c, instance: h2, master: m2}
             exp_annotations:
               summary: "Master m2 is running out of file descriptors."
-              runbook_url: "docs/runbook.md#trimastopenfilesshort"
+              runbook_url: "docs/guides/runbook.md#trimastopenfilesshort"
       - {eval_time: 11m, alertname: TrimastOpenFilesShort}
   # A burst, as at a reboot, stays in the window of a quantile for five minutes after it has ended.
   - interval: 15s

@@ -6,7 +6,7 @@
 #       --file train.py -- sh rayrun.sh python3 train.py
 #
 # Instance 0 is the head. It runs the program once all nodes have joined, and exits with its exit code. The other
-# instances exit when the head has gone. See docs/python.md.
+# instances exit when the head has gone. See docs/guides/python.md.
 set -eu
 
 fail() {

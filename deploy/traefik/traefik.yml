@@ -1,4 +1,4 @@
-# Traefik finds all services of the cluster at a master, which answers as Nomad does. See docs/services.md.
+# Traefik finds all services of the cluster at a master, which answers as Nomad does. See docs/guides/services.md.
 #
 # Masters from `trimast init` require a certificate. As the user that runs Traefik, log in as a viewer and keep
 # `trimast proxy --port 5050` running. In a cluster without certificates, you can name a master instead.

@@ -7,7 +7,7 @@ OpenAPI description all follow from that declaration:
     async def show_job(self, call: Call, name: str, *, instance: int | None = None) -> JobDetails:
 
 Positional parameters come from the path, keyword-only ones from the query, and `body` from the JSON
-body. See docs/http-api.md for the conventions that all routes share.
+body. See docs/reference/http-api.md for the conventions that all routes share.
 """
 
 import asyncio

@@ -23,7 +23,7 @@ from trimast.replication.storage.identity import DataDirectoryRefused
 
 OLD_DATA: Final = (
     "has commands from before all masters ran release 1.2, which this release cannot replay; take a"
-    ' backup with release 1.2, and restore it (docs/compatibility.md, "Stored data")'
+    ' backup with release 1.2, and restore it (docs/reference/compatibility.md, "Stored data")'
 )
 OLD_BACKUP: Final = (
     "is from before all masters ran release 1.2; restore it with release 1.2, and take a new backup"

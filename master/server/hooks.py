@@ -1,4 +1,4 @@
-"""Runs the hooks of pools. docs/pools-reference.md has the contract."""
+"""Runs the hooks of pools. docs/reference/pools.md has the contract."""
 
 import asyncio
 import math

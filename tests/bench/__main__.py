@@ -1,4 +1,4 @@
-"""Runs the commands that docs/performance.md prints, and keeps their output: `make bench`."""
+"""Runs the commands of docs/explanations/performance.md, and keeps their output: `make bench`."""
 
 import re
 import sys
@@ -8,7 +8,7 @@ from tests.harness.sources import ROOT
 from tests.release_check.__main__ import main
 from tests.release_check.parts import Part
 
-PAGE: Final = ROOT / "docs" / "performance.md"
+PAGE: Final = ROOT / "docs" / "explanations" / "performance.md"
 
 
 def parse_parts(page: str) -> list[Part]:

@@ -1,4 +1,7 @@
-"""Checks what HTTP clients see of real masters under pairs of faults. See docs/testing.md."""
+"""Checks what HTTP clients see of real masters under pairs of faults.
+
+See docs/development/testing.md.
+"""
 
 import argparse
 import os

@@ -222,5 +222,5 @@ def test_the_packaged_chart_has_the_alerts_of_the_command(tmp_path: Path) -> Non
     url = "https://wiki.example.org/runbook"
     objects = render(*THREE, f"monitoring.runbookUrl={url}", chart=package)
     [rule] = select(objects, "PrometheusRule").values()
-    expected = RULES.read_text("utf-8").replace("docs/runbook.md", url)
+    expected = RULES.read_text("utf-8").replace("docs/guides/runbook.md", url)
     assert rule["spec"] == yaml.safe_load(expected)

@@ -48,7 +48,9 @@ def test_expressions_are_limited_to_one_cluster() -> None:
 def test_every_alert_has_a_test_and_a_section_in_the_runbook() -> None:
     alerts = re.findall(r"- alert: (\w+)", (PROMETHEUS / "rules.yml").read_text("utf-8"))
     tested = re.findall(r"^ +alertname: (\w+)", (PROMETHEUS / "rules_test.yml").read_text(), re.M)
-    explained = re.findall(r"^### (\w+)", (ROOT / "docs" / "runbook.md").read_text("utf-8"), re.M)
+    explained = re.findall(
+        r"^### (\w+)", (ROOT / "docs" / "guides" / "runbook.md").read_text("utf-8"), re.M
+    )
     assert len(alerts) == len(set(alerts))
     assert set(alerts) == set(tested)
     assert sorted(alerts) == sorted(explained)
@@ -70,7 +72,7 @@ def test_no_group_depends_on_the_default_interval() -> None:
 
 
 def test_the_guide_has_the_flags_for_victoria_metrics() -> None:
-    guide = (ROOT / "docs" / "operating-reference.md").read_text("utf-8")
+    guide = (ROOT / "docs" / "reference" / "operations.md").read_text("utf-8")
     for flags in VICTORIA_METRICS_FLAGS.values():
         assert [flag for flag in flags if flag not in guide] == []
 

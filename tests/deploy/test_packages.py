@@ -16,7 +16,7 @@ SETTINGS = {"/etc/trimast/agent.env", "/etc/trimast/master.env"}
 FILES = {
     "/opt/trimast/bin/trimast",
     "/opt/trimast/ssl/cert.pem",
-    "/usr/share/doc/trimast/docs/operating.md",
+    "/usr/share/doc/trimast/docs/guides/operating.md",
     "/usr/bin/trimast",
     "/usr/lib/systemd/system/trimast-agent.service",
     "/usr/lib/systemd/system/trimast-master.service",

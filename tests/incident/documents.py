@@ -49,7 +49,7 @@ def section(page: str, heading: str) -> Section:
 
 
 def remedy(alert: str) -> Section:
-    return section("runbook", alert).item("Remedy")
+    return section("guides/runbook", alert).item("Remedy")
 
 
 def fill_in(command: str, **values: object) -> str:

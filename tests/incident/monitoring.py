@@ -69,7 +69,7 @@ class Monitoring:
 
     def configure(self) -> None:
         """Write the configuration as documented, and then shorten its durations."""
-        self.machine.run(section("operating", "Monitoring").command("--alertmanager"))
+        self.machine.run(section("guides/operating", "Monitoring").command("--alertmanager"))
         settings = json.loads(self.machine.read(f"cat {_CONFIGURATION}"))
         settings["global"] = dict.fromkeys(settings["global"], f"{SCRAPE_INTERVAL_S}s")
         for discovery in settings["scrape_configs"][0]["http_sd_configs"]:

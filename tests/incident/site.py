@@ -18,7 +18,7 @@ AGENTS: Final = 3
 NO_LEADER: Final = 3
 """The exit code of `trimast status` without a leader."""
 
-SETUP: Final = section("deploying", "Machines with systemd")
+SETUP: Final = section("guides/deploying", "Machines with systemd")
 
 
 def in_parallel(act: Callable[[Machine], object], machines: Iterable[Machine]) -> None:
@@ -73,7 +73,7 @@ class Site:
 
     def status(self, machine: Machine | None = None) -> dict[str, Any]:
         """Return the output of `trimast status --json`, or {} if no master responds."""
-        command = section("operating", "Status").command("status")
+        command = section("guides/operating", "Status").command("status")
         result = (machine or self.laptop).try_to_run(f"{command} --json")
         status: dict[str, Any] = json.loads(result.out or "{}")
         expected = NO_LEADER if not status.get("quorum") else 0 if status["healthy"] else 1
@@ -105,7 +105,7 @@ class Site:
 
     def take_first_look(self, alert: str, **values: object) -> str:
         """Run each `trimast` command of the runbook's first look, and return all output."""
-        commands = section("runbook", alert).item("First look").commands()
+        commands = section("guides/runbook", alert).item("First look").commands()
         results = [
             self.laptop.run(fill_in(each, **values), code=None)
             for each in commands

@@ -25,7 +25,7 @@ pytestmark = [
 STORE = "s3://bucket/backups"
 S3_ENDPOINT = "http://s3.test:9000"
 DOWNLOAD = "http://files.test:8000/greeting"
-RESTORE = section("backup-and-recovery", "Restore: all masters are lost")
+RESTORE = section("guides/backup-and-recovery", "Restore: all masters are lost")
 
 # Only the proxy can resolve the names of the servers, which listen on its loopback interface.
 GATEWAY = f"""
@@ -127,7 +127,7 @@ def test_a_cluster_is_deployed_scraped_drilled_lost_and_restored(company: Compan
     bob = company.add_machine("bob")
     log_in(ann, servers[0], "ann --level admin")
     log_in(bob, servers[1], "bob --level developer")
-    ann.run(section("roles", "Restricting users to roles").command("--limit"))
+    ann.run(section("guides/roles", "Restricting users to roles").command("--limit"))
     check_download(bob)
 
     monitoring = Monitoring(ann, company.network.shared)

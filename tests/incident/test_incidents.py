@@ -26,9 +26,9 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(900), *needs_machines]
 
 DATA = "/var/lib/trimast/master/data"
 SIGNAL_MASTER = "kill -s {} $(grep -oP '\"pid\": *\\K\\d+' /var/lib/trimast/master/ready)"
-DISKS = section("changing-masters", "Lost and damaged disks")
-BACK_UP = section("backup-and-recovery", "Back up")
-RESTORE = section("backup-and-recovery", "Restore: all masters are lost")
+DISKS = section("guides/changing-masters", "Lost and damaged disks")
+BACK_UP = section("guides/backup-and-recovery", "Back up")
+RESTORE = section("guides/backup-and-recovery", "Restore: all masters are lost")
 
 
 def command_in(advice: str, words: str, **values: object) -> str:
@@ -56,7 +56,7 @@ def test_nothing_expires_on_day_31(sites: Sites) -> None:
 def test_root_on_any_master_gets_the_status_and_a_support_bundle(site: Site) -> None:
     last = site.masters[-1]
     assert site.status(last)["healthy"]
-    last.run(section("operating", "Status").command("debug --output"))
+    last.run(section("guides/operating", "Status").command("debug --output"))
     contents = last.read("tar -xzOf bundle.tar.gz")
     assert all(each.address in contents for each in (*site.masters, *site.agents))
     assert not re.search("PRIVATE KEY|AGE-SECRET|trimast1-|exec sleep", contents)
@@ -72,7 +72,7 @@ def test_the_leader_and_another_master_lose_power(site: Site) -> None:
     site.alerts.wait_for("TrimastQuorumAtRisk", severity="page")
     assert "failure tolerance 0" in site.take_first_look("TrimastQuorumAtRisk")
     advice = site.wait_for_problems(*(f"master {name} .* is down" for name in lost))
-    refusal = site.laptop.run(section("operating", "Drills").line("kill-leader"), code=1)
+    refusal = site.laptop.run(section("guides/operating", "Drills").line("kill-leader"), code=1)
     assert any(name in refusal.err for name in lost)
 
     first, second = lost.values()
@@ -84,7 +84,7 @@ def test_the_leader_and_another_master_lose_power(site: Site) -> None:
 
 
 def test_twenty_drills_in_a_row_lose_nothing_and_alert_nobody(site: Site) -> None:
-    drills = section("operating", "Drills")
+    drills = section("guides/operating", "Drills")
     site.laptop.run(drills.line("--times 20"))
     site.laptop.run(drills.line("freeze-leader"))
     site.settle()
@@ -117,7 +117,7 @@ def test_a_machine_that_is_gone_for_good_is_replaced(site: Site) -> None:
 
     site.masters.append(new := site.network.add_machine("master"))
     token = site.create_token("master")
-    replace = section("changing-masters", "Replace").command("join", TOKEN=token, ID=name)
+    replace = section("guides/changing-masters", "Replace").command("join", TOKEN=token, ID=name)
     assert replace.endswith(f"--replace {name}")
     assert command_in(advice, "join").endswith(f"--replace {name}")
     new.run(replace)
@@ -190,7 +190,7 @@ def test_a_rolling_upgrade_and_its_rollback_touch_no_task(site: Site, tmp_path: 
     with (site_packages(new) / "trimast" / "__init__.py").open("a") as source:
         source.write("# Another build.\n")
 
-    updates = section("deploying", "Updates")
+    updates = section("guides/deploying", "Updates")
     for installation in (new, old):
         before = site.status()["versions"]
         for machine in (*site.masters, *site.agents):
@@ -273,7 +273,9 @@ def test_three_of_five_masters_are_lost_for_good(site: Site) -> None:
     assert "recover plan" in advice, advice
     best = next(each for each in survivors if f"on {id_of(each)}:" in advice)
 
-    guide = section("backup-and-recovery", "Recover: a majority is lost, but one disk has survived")
+    guide = section(
+        "guides/backup-and-recovery", "Recover: a majority is lost, but one disk has survived"
+    )
     in_parallel(lambda each: each.run(guide.command("stop")), survivors)
     plan = guide.command("recover plan")
     assert plan == command_in(advice, "recover plan", DATA_DIR=DATA)
@@ -343,7 +345,7 @@ def test_all_masters_and_their_disks_are_destroyed(site: Site) -> None:
     assert re.search(r"^kill .*\bnewer\b", held, re.M)
     assert any(map(runs_newer_task, site.agents))
 
-    hold = section("backup-and-recovery", "The hold")
+    hold = section("guides/backup-and-recovery", "The hold")
     repeats_max = len(site.load.starts("batch")) - starts_before_backup + INSTANCES
     site.laptop.run(hold.command("cancel", NAME="once"))
     site.laptop.run(hold.command("hold release"))

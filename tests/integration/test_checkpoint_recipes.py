@@ -1,4 +1,4 @@
-"""The recipes of docs/checkpoints.md, run as printed, survive a move, a partition and a drain."""
+"""The printed recipes of docs/guides/checkpoints.md survive a move, a partition and a drain."""
 
 import json
 import os
@@ -19,7 +19,7 @@ from tests.harness.cluster.task_ports import TASK_PORTS
 from tests.harness.conditions import eventually
 
 TOOLS = Path(sys.executable).parent
-GUIDE = Path(__file__).parents[2] / "docs/checkpoints.md"
+GUIDE = Path(__file__).parents[2] / "docs/guides/checkpoints.md"
 HEADINGS = {
     "pytorch": "PyTorch",
     "torchrun": "torchrun",

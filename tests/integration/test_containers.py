@@ -144,7 +144,7 @@ def test_an_agent_of_the_chart_keeps_its_identity_from_tasks_and_across_pods(
 def test_the_chart_is_restored_after_the_loss_of_all_masters(
     podman: Podman, release: Release
 ) -> None:
-    """Follow docs/kubernetes.md."""
+    """Follow docs/guides/kubernetes.md."""
     release.trimast("m1", "submit", "--service", "--name", "long", "--", "sleep", "1000")
     assert eventually(
         lambda: states(release.trimast("m1", "tasks", "--json")) == {"long.0.0": "running"}

@@ -1,4 +1,4 @@
-"""Disks of masters and agents fill up, and operators do what docs/runbook.md says.
+"""Disks of masters and agents fill up, and operators do what docs/guides/runbook.md says.
 
 `test_short_of_space.py` and `test_full_agents.py` show what happens meanwhile.
 """

@@ -120,8 +120,8 @@ def test_every_path_of_a_master_is_described_and_no_other(ask: Ask, tmp_path: Pa
     command = [sys.executable, "-c", LIST_PATHS, str(tmp_path)]
     done = subprocess.run(command, capture_output=True, text=True, timeout=30, check=True)
     paths = set(done.stderr.split())
-    # docs/mesos-compatibility.md describes the Mesos API, which is also served below `/master`. It
-    # has the list of roles for all clients.
+    # docs/reference/mesos-compatibility.md describes the Mesos API, which is also served below
+    # `/master`. It has the list of roles for all clients.
     ours = {path for path in paths if path[:7] != "/master" and f"/master{path}" not in paths}
     ours -= {
         "/v1/services",

@@ -1,4 +1,4 @@
-"""A real master signs users on at imitations of the providers in docs/single-sign-on.md."""
+"""A real master signs users on at imitations of the providers in docs/guides/single-sign-on.md."""
 
 import json
 from collections.abc import Iterator

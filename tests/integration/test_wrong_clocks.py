@@ -1,4 +1,4 @@
-"""Clocks of masters and agents are wrong, and operators do what docs/runbook.md says."""
+"""Clocks of masters and agents are wrong, and operators do what docs/guides/runbook.md says."""
 
 import json
 import time

@@ -1,4 +1,4 @@
-"""The upgrade from the chart and image of the previous release, as in docs/kubernetes.md."""
+"""The upgrade from the chart and image of the previous release, as in docs/guides/kubernetes.md."""
 
 import json
 from collections.abc import Iterator

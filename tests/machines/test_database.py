@@ -50,7 +50,7 @@ wait
 """
 """Starts as root, writes to its root file system, and serves port 80 as another user.
 
-After SIGTERM, it finishes its requests, as docs/services.md asks.
+After SIGTERM, it finishes its requests, as docs/guides/services.md asks.
 """
 BAD_UPDATES: Final[dict[int, tuple[str, tuple[str, ...]]]] = {
     3: ("exit 1", ()),

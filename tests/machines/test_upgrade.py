@@ -1,4 +1,4 @@
-"""The upgrade from the package of each release, with the commands of docs/deploying.md."""
+"""The upgrade from the package of each release, with the commands of docs/guides/deploying.md."""
 
 import shutil
 from collections.abc import Iterator
@@ -19,7 +19,7 @@ from tests.upgrade.scenario import MASTERS, run_upgrade
 from tests.upgrade.workstation import Workstation
 from trimast.model.version import VERSION
 
-UPDATES: Final = section("deploying", "Updates")
+UPDATES: Final = section("guides/deploying", "Updates")
 
 
 class Machines:
@@ -58,7 +58,7 @@ class Machines:
         self._upgrade(self._first, "master")
 
     def roll_back_first_master(self) -> None:
-        guide = section("deploying", "Roll back a master")
+        guide = section("guides/deploying", "Roll back a master")
         commands = guide.command("apt-get", HOST=self._first.address)
         commands = commands.replace(PREVIOUS_RELEASE, self.old_version)
         self._first.run(f"cd {OUTSIDE}\n{commands}")
@@ -79,7 +79,7 @@ class Machines:
         for machine in self._masters:
             machine.run("systemctl disable --now trimast-master; rm -r /var/lib/trimast/master")
         shutil.copy(backup, self._bed.outside)
-        guide = section("backup-and-recovery", "Restore: all masters are lost")
+        guide = section("guides/backup-and-recovery", "Restore: all masters are lost")
         self._form_cluster(guide.command("--restore", KEY=key, FILE=f"{OUTSIDE}/{backup.name}"))
         return self._first.address
 

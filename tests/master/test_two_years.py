@@ -64,7 +64,7 @@ KEPT_ON_PURPOSE: Final = (
     *("retired_masters", "retired_hosts", "revoked_masters", "shut_out"),
     "unused_attempts",
 )
-"""What has an entry for each former user, master or job name; see docs/operating-reference.md."""
+"""What has an entry for each former user, master or job name; see docs/reference/operations.md."""
 BOUNDED_ELSEWHERE: Final = ("past_of", "bytes_of", "finished_of", "unstored")
 """Indexes of the job history, whose sizes vary with its content."""
 IDLE_ENTRIES_PER_DAY: Final = 100

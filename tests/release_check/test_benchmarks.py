@@ -1,4 +1,4 @@
-"""`make bench` runs the commands of docs/performance.md."""
+"""`make bench` runs the commands of docs/explanations/performance.md."""
 
 import runpy
 import shlex

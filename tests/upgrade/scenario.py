@@ -152,11 +152,11 @@ class _Scenario:
 
     def _restore(self, key: str) -> None:
         address = self._deployment.restore(self._backup, key)
-        guide = section("backup-and-recovery", "Restore: all masters are lost")
+        guide = section("guides/backup-and-recovery", "Restore: all masters are lost")
         for user in SECRETS:
             self._workstation.run(user, guide.command("login --address", ADDRESS=address))
         self._wait_for_versions(upgraded=len(MASTERS) + AGENTS)
-        hold = section("backup-and-recovery", "The hold")
+        hold = section("guides/backup-and-recovery", "The hold")
         for job in ("web", f"{DEVELOPER}/long", f"{DEVELOPER}/array"):
             self._workstation.run(ADMIN, hold.command("job cancel", NAME=job))
         self._workstation.run(ADMIN, hold.command("hold release"))
@@ -218,7 +218,7 @@ class _Scenario:
 
     def _back_up(self, path: Path) -> None:
         path.unlink(missing_ok=True)
-        guide = section("backup-and-recovery", "Back up")
+        guide = section("guides/backup-and-recovery", "Back up")
         self._workstation.run(ADMIN, guide.command("--out", FILE=path))
 
     def _read_versions(self, path: Path) -> set[int]:

@@ -1,4 +1,4 @@
-"""Runs Dask workers as Trimast jobs; see docs/python.md.
+"""Runs Dask workers as Trimast jobs; see docs/guides/python.md.
 
 with TrimastCluster(n_workers=4, cpus=2, memory="4G") as cluster, Client(cluster) as client:
     print(client.submit(sum, [1, 2]).result())

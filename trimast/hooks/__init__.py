@@ -1,1 +1,1 @@
-"""The hooks for pools that ship with Trimast; see docs/pools-reference.md."""
+"""The hooks for pools that ship with Trimast; see docs/reference/pools.md."""

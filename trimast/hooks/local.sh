@@ -1,5 +1,5 @@
 #!/bin/sh
-# A hook for pools that starts agents on this machine: local.sh create|delete ID. See docs/pools.md.
+# A hook for pools that starts agents on this machine: local.sh create|delete ID. See docs/guides/pools.md.
 set -eu
 umask 022
 root=${POOL_DIR:-${XDG_STATE_HOME:-$HOME/.local/state}/trimast/pools}

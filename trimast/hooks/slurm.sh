@@ -1,6 +1,6 @@
 #!/bin/sh
 # A hook for pools that runs each agent in a Slurm allocation: slurm.sh create|delete ID.
-# sbatch reads further options from variables such as SBATCH_PARTITION. See docs/pools.md.
+# sbatch reads further options from variables such as SBATCH_PARTITION. See docs/guides/pools.md.
 set -eu
 umask 077
 root=${POOL_DIR:-$HOME/.local/state/trimast/pools} # Shared by the masters and the nodes.

@@ -304,7 +304,7 @@ class JobFields(_CommonFields, total=False):
     replaces `{NAME}`, and is a variable. Example: `{"rate": [0.1, 0.01], "seed": "1-8"}`."""
     calls: int | None
     """Number of calls that all instances make together, as in `trimast.jobs.map`. Each instance
-    [counts its calls](python-reference.md#counting-calls-in-your-own-programs). Range: 1 to
+    [counts its calls](python-engines.md#counting-calls-in-your-own-programs). Range: 1 to
     1000000000."""
     gang: bool | None
     """Gang scheduling: start and restart all instances (at most 200) as a unit. Default:
@@ -340,7 +340,7 @@ class DaskFields(_CommonFields, total=False):
     with a main process that supervises the others. Default: `kill`."""
     calls: int | None
     """Number of calls that all instances make together, as in `trimast.jobs.map`. Each instance
-    [counts its calls](python-reference.md#counting-calls-in-your-own-programs). Range: 1 to
+    [counts its calls](python-engines.md#counting-calls-in-your-own-programs). Range: 1 to
     1000000000."""
     retries: int | Literal["always"] | None
     """Maximum number of retries of a failed instance, or `always`. Range: 0 to 1000. Default: `0`;

@@ -88,7 +88,7 @@ class Failure:
 
 @dataclass(frozen=True, slots=True)
 class Attempt:
-    """A finished attempt to run an instance. docs/results-reference.md describes the fields.
+    """A finished attempt to run an instance. docs/reference/results.md describes the fields.
 
     Attributes:
         is_deciding: Whether it is the result of its instance, which is done or has failed.
@@ -499,7 +499,7 @@ class Instance:
     def state(self) -> str:
         """Waiting, running, done, failed, cancelled, or a transient state.
 
-        See docs/jobs-reference.md.
+        See docs/reference/jobs.md.
         """
         return self.job._checked.instance(self.job.name, self.number)["state"]
 
@@ -594,7 +594,7 @@ def submit(
         masters: HTTP addresses; default: those that the command line would use.
         check_index: Submit only if the job still has this `modify_index`; with 0, only a new job.
         owner: The user whose job this updates, if it is not yours. Only operators may do that.
-        fields: The fields of the job. `trimast.jobs.fields.JobFields` and docs/jobs-reference.md
+        fields: The fields of the job. `trimast.jobs.fields.JobFields` and docs/reference/jobs.md
             give the type, unit and default of each. The most common ones follow.
 
     Keyword Args:

@@ -169,7 +169,7 @@ def add_process_routes(
 async def _help(_request: web.Request) -> web.StreamResponse:
     """Serve `/help`, where Mesos documents its endpoints."""
     return web.Response(
-        text="This is Trimast. Its docs/mesos-compatibility.md lists the endpoints of Mesos.\n"
+        text="This is Trimast. docs/reference/mesos-compatibility.md lists its Mesos endpoints.\n"
     )
 
 

@@ -343,7 +343,7 @@ class IdentityRecord(Value):
 
 
 class TemplateTerms(Value):
-    """The terms of a token that is a template. See `docs/templates.md`.
+    """The terms of a token that is a template. See `docs/guides/templates.md`.
 
     Attributes:
         key_id, sealed_key: The digest and the encrypted private half of the key that endorses the

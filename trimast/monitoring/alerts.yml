@@ -1,4 +1,4 @@
-# Alerts. rules_test.yml shows when each one fires, docs/runbook.md what to do about it.
+# Alerts. rules_test.yml shows when each one fires, docs/guides/runbook.md what to do about it.
 #
 # page: needs an operator at once, also at night. ticket: can wait until the next working day.
 #
@@ -48,7 +48,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "No master of {{ $labels.cluster }} leads: nothing is launched. Running tasks continue."
-          runbook_url: "docs/runbook.md#trimastnoleader"
+          runbook_url: "docs/guides/runbook.md#trimastnoleader"
       - record: trimast:problem
         labels: {alertname: TrimastCannotCommit}
         expr: >
@@ -60,7 +60,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.cluster }} has a leader, but too few masters can write: nothing is launched."
-          runbook_url: "docs/runbook.md#trimastcannotcommit"
+          runbook_url: "docs/guides/runbook.md#trimastcannotcommit"
       - alert: TrimastNoTargets
         expr: >
           absent(up{job="trimast", role="master"})
@@ -69,7 +69,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "Prometheus has discovered no master: all are down, or they refuse its certificate."
-          runbook_url: "docs/runbook.md#trimastnotargets"
+          runbook_url: "docs/guides/runbook.md#trimastnotargets"
       - alert: TrimastLeaderNotScraped
         expr: >
           max by (cluster) (trimast_log_has_leader or trimast_agent_link_up) == 1
@@ -78,7 +78,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "Prometheus cannot scrape the leader of {{ $labels.cluster }}, so some alerts cannot fire or resolve."
-          runbook_url: "docs/runbook.md#trimastleadernotscraped"
+          runbook_url: "docs/guides/runbook.md#trimastleadernotscraped"
       - record: trimast:problem
         labels: {alertname: TrimastTwoLeaders}
         expr: sum by (cluster) (trimast_master_leading) > 1
@@ -88,7 +88,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "{{ $value }} masters of {{ $labels.cluster }} claim to be the leader."
-          runbook_url: "docs/runbook.md#trimasttwoleaders"
+          runbook_url: "docs/guides/runbook.md#trimasttwoleaders"
       - record: trimast:problem
         labels: {alertname: TrimastQuorumAtRisk}
         # A restart takes less than five minutes, so a rolling upgrade does not page.
@@ -103,7 +103,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "If one more master of {{ $labels.cluster }} fails, quorum is lost."
-          runbook_url: "docs/runbook.md#trimastquorumatrisk"
+          runbook_url: "docs/guides/runbook.md#trimastquorumatrisk"
       - record: trimast:problem
         labels: {alertname: TrimastMasterDown}
         # This is the masters' view. Prometheus may still have masters that were replaced as targets.
@@ -116,7 +116,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "Master {{ $labels.master }} of {{ $labels.cluster }} is down, or does not keep up."
-          runbook_url: "docs/runbook.md#trimastmasterdown"
+          runbook_url: "docs/guides/runbook.md#trimastmasterdown"
       - record: trimast:problem
         labels: {alertname: TrimastMasterImpaired}
         # A full disk has its own alert, which fires earlier.
@@ -127,7 +127,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "Master {{ $labels.master }} of {{ $labels.cluster }} runs, but is impaired: {{ $labels.reason }}."
-          runbook_url: "docs/runbook.md#trimastmasterimpaired"
+          runbook_url: "docs/guides/runbook.md#trimastmasterimpaired"
       - record: trimast:problem
         labels: {alertname: TrimastAutopilotStuck}
         # The lack of a spare is left to TrimastMasterDown.
@@ -138,7 +138,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "The autopilot of {{ $labels.cluster }} cannot complete a change of the voters."
-          runbook_url: "docs/runbook.md#trimastautopilotstuck"
+          runbook_url: "docs/guides/runbook.md#trimastautopilotstuck"
       - record: trimast:problem
         labels: {alertname: TrimastScrapesFail}
         expr: >
@@ -156,7 +156,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "Prometheus cannot scrape {{ $value }} {{ $labels.role }}s of {{ $labels.cluster }} that are running."
-          runbook_url: "docs/runbook.md#trimastscrapesfail"
+          runbook_url: "docs/guides/runbook.md#trimastscrapesfail"
       - record: trimast:problem
         labels: {alertname: TrimastStateDiverged}
         expr: max by (cluster, master) (trimast_log_state_is_wrong) == 1
@@ -165,7 +165,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "Master {{ $labels.master }} of {{ $labels.cluster }} has diverged from the majority."
-          runbook_url: "docs/runbook.md#trimaststatediverged"
+          runbook_url: "docs/guides/runbook.md#trimaststatediverged"
       - record: trimast:problem
         labels: {alertname: TrimastStateDisputed}
         expr: >
@@ -177,7 +177,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "Two masters of {{ $labels.cluster }} have different states, and no majority can break the tie."
-          runbook_url: "docs/runbook.md#trimaststatedisputed"
+          runbook_url: "docs/guides/runbook.md#trimaststatedisputed"
       - record: trimast:problem
         labels: {alertname: TrimastInternalErrors}
         expr: >
@@ -188,7 +188,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "Master {{ $labels.master }} hit an internal error {{ $value | printf \"%.0f\" }} times in ten minutes."
-          runbook_url: "docs/runbook.md#trimastinternalerrors"
+          runbook_url: "docs/guides/runbook.md#trimastinternalerrors"
       - record: trimast:problem
         labels: {alertname: TrimastLeadershipFlaps}
         # Transfers and drills are planned. Prometheus extrapolates increases, so 4 may become 4.1.
@@ -200,7 +200,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "The leader of {{ $labels.cluster }} failed {{ $value | printf \"%.0f\" }} times in half an hour."
-          runbook_url: "docs/runbook.md#trimastleadershipflaps"
+          runbook_url: "docs/guides/runbook.md#trimastleadershipflaps"
       - record: trimast:problem
         labels: {alertname: TrimastFollowerBehind}
         expr: >
@@ -212,7 +212,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "Master {{ $labels.master }} is more than 1000 log entries behind."
-          runbook_url: "docs/runbook.md#trimastfollowerbehind"
+          runbook_url: "docs/guides/runbook.md#trimastfollowerbehind"
       - record: trimast:problem
         labels: {alertname: TrimastSlowDisk}
         expr: >
@@ -226,7 +226,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "Master {{ $labels.master }} waits {{ $value | humanizeDuration }} for its disk."
-          runbook_url: "docs/runbook.md#trimastslowdisk"
+          runbook_url: "docs/guides/runbook.md#trimastslowdisk"
       - record: trimast:problem
         labels: {alertname: TrimastMasterDiskNearlyFull}
         expr: >
@@ -238,7 +238,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "Master {{ $labels.master }} has {{ $value | humanize1024 }}B of disk left."
-          runbook_url: "docs/runbook.md#trimastmasterdisknearlyfull"
+          runbook_url: "docs/guides/runbook.md#trimastmasterdisknearlyfull"
       - record: trimast:problem
         labels: {alertname: TrimastMasterInodesShort}
         expr: >
@@ -250,7 +250,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "The disk of master {{ $labels.master }} has room for {{ $value }} more files."
-          runbook_url: "docs/runbook.md#trimastmasterinodesshort"
+          runbook_url: "docs/guides/runbook.md#trimastmasterinodesshort"
       - record: trimast:problem
         labels: {alertname: TrimastOpenFilesShort}
         expr: >
@@ -262,7 +262,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "Master {{ $labels.master }} is running out of file descriptors."
-          runbook_url: "docs/runbook.md#trimastopenfilesshort"
+          runbook_url: "docs/guides/runbook.md#trimastopenfilesshort"
       - record: trimast:problem
         labels: {alertname: TrimastSnapshotsFail}
         expr: >
@@ -273,7 +273,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "Master {{ $labels.master }} cannot write snapshots, and its log grows."
-          runbook_url: "docs/runbook.md#trimastsnapshotsfail"
+          runbook_url: "docs/guides/runbook.md#trimastsnapshotsfail"
       - record: trimast:problem
         labels: {alertname: TrimastUnknownPeers}
         # Masters that wait to be added, and removed ones, connect too.
@@ -286,7 +286,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "A process that is not a master of this cluster connects to the Raft port of {{ $labels.master }}."
-          runbook_url: "docs/runbook.md#trimastunknownpeers"
+          runbook_url: "docs/guides/runbook.md#trimastunknownpeers"
       - record: trimast:problem
         labels: {alertname: TrimastBackupTooOld}
         expr: >
@@ -300,7 +300,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.cluster }} has had no backup for more than two days."
-          runbook_url: "docs/runbook.md#trimastbackuptooold"
+          runbook_url: "docs/guides/runbook.md#trimastbackuptooold"
       - record: trimast:problem
         labels: {alertname: TrimastBackupsFail}
         expr: >
@@ -312,7 +312,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "The scheduled backups of {{ $labels.cluster }} fail."
-          runbook_url: "docs/runbook.md#trimastbackupsfail"
+          runbook_url: "docs/guides/runbook.md#trimastbackupsfail"
       - record: trimast:problem
         labels: {alertname: TrimastBackupsOnlyLocal}
         expr: >
@@ -324,7 +324,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "The last backup of {{ $labels.cluster }} is only on the disk of a master."
-          runbook_url: "docs/runbook.md#trimastbackupsonlylocal"
+          runbook_url: "docs/guides/runbook.md#trimastbackupsonlylocal"
       - record: trimast:problem
         labels: {alertname: TrimastRestoreOnHold}
         expr: >
@@ -336,7 +336,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.cluster }} was restored from a backup, and its work is still on hold."
-          runbook_url: "docs/runbook.md#trimastrestoreonhold"
+          runbook_url: "docs/guides/runbook.md#trimastrestoreonhold"
   - name: trimast-agents
     interval: 5s
     rules:
@@ -349,7 +349,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "Agents of another cluster connect to {{ $labels.cluster }}. Its masters may have lost their data."
-          runbook_url: "docs/runbook.md#trimastforeignagents"
+          runbook_url: "docs/guides/runbook.md#trimastforeignagents"
       - record: trimast:problem
         labels: {alertname: TrimastAgentUnreachable}
         # A master without a leader has an outdated registry.
@@ -362,7 +362,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $value }} agents of {{ $labels.cluster }} are unreachable, and so are their tasks."
-          runbook_url: "docs/runbook.md#trimastagentunreachable"
+          runbook_url: "docs/guides/runbook.md#trimastagentunreachable"
       - record: trimast:problem
         labels: {alertname: TrimastManyAgentsGone}
         expr: >
@@ -375,7 +375,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "{{ $value | humanizePercentage }} of the agents of {{ $labels.cluster }} are unreachable."
-          runbook_url: "docs/runbook.md#trimastmanyagentsgone"
+          runbook_url: "docs/guides/runbook.md#trimastmanyagentsgone"
       - record: trimast:problem
         labels: {alertname: TrimastAgentStopped}
         # A reboot takes less time.
@@ -388,7 +388,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $value }} agents of {{ $labels.cluster }} were shut down, and have not returned."
-          runbook_url: "docs/runbook.md#trimastagentstopped"
+          runbook_url: "docs/guides/runbook.md#trimastagentstopped"
       - record: trimast:problem
         labels: {alertname: TrimastResultsLost}
         expr: max by (cluster) (trimast_master_jobs_with_lost_results) > 0
@@ -398,7 +398,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $value }} finished jobs of {{ $labels.cluster }} have lost results."
-          runbook_url: "docs/runbook.md#trimastresultslost"
+          runbook_url: "docs/guides/runbook.md#trimastresultslost"
       - record: trimast:problem
         labels: {alertname: TrimastOrphanedWork}
         expr: max by (cluster) (trimast_master_orphans) > 0
@@ -408,7 +408,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $value }} jobs or frameworks of {{ $labels.cluster }} have no owner who may run them."
-          runbook_url: "docs/runbook.md#trimastorphanedwork"
+          runbook_url: "docs/guides/runbook.md#trimastorphanedwork"
       - record: trimast:problem
         labels: {alertname: TrimastFilesUnderreplicated}
         expr: max by (cluster) (trimast_master_jobs_with_underreplicated_files) > 0
@@ -418,7 +418,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $value }} jobs of {{ $labels.cluster }} have files with too few copies."
-          runbook_url: "docs/runbook.md#trimastfilesunderreplicated"
+          runbook_url: "docs/guides/runbook.md#trimastfilesunderreplicated"
       - record: trimast:problem
         labels: {alertname: TrimastBrakeEngaged}
         # The only agent of a cluster is left to TrimastAgentUnreachable.
@@ -431,7 +431,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "{{ $value }} agents of {{ $labels.cluster }} are unresponsive, and their tasks are not replaced."
-          runbook_url: "docs/runbook.md#trimastbrakeengaged"
+          runbook_url: "docs/guides/runbook.md#trimastbrakeengaged"
       - record: trimast:problem
         labels: {alertname: TrimastPoolPaused}
         expr: max by (cluster, pool) (trimast_master_pool_paused) > 0
@@ -441,7 +441,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "Pool {{ $labels.pool }} of {{ $labels.cluster }} is paused, because its machines fail."
-          runbook_url: "docs/runbook.md#trimastpoolpaused"
+          runbook_url: "docs/guides/runbook.md#trimastpoolpaused"
       - record: trimast:problem
         labels: {alertname: TrimastRegistrationBacklog}
         expr: max by (cluster) (trimast_master_registration_backlog) > 0
@@ -451,7 +451,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "{{ $value }} agents of {{ $labels.cluster }} wait for the leader to register them."
-          runbook_url: "docs/runbook.md#trimastregistrationbacklog"
+          runbook_url: "docs/guides/runbook.md#trimastregistrationbacklog"
       - record: trimast:problem
         labels: {alertname: TrimastLeaderOverloaded}
         expr: >
@@ -463,7 +463,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "The leader of {{ $labels.cluster }} is overloaded, and detects lost machines late."
-          runbook_url: "docs/runbook.md#trimastleaderoverloaded"
+          runbook_url: "docs/guides/runbook.md#trimastleaderoverloaded"
       - record: trimast:problem
         labels: {alertname: TrimastAgentStalled}
         expr: max by (cluster) (trimast_master_agents_stalled) > 0
@@ -473,7 +473,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $value }} agents of {{ $labels.cluster }} are connected, but cannot start tasks."
-          runbook_url: "docs/runbook.md#trimastagentstalled"
+          runbook_url: "docs/guides/runbook.md#trimastagentstalled"
       - record: trimast:problem
         labels: {alertname: TrimastAgentUnhealthy}
         expr: max by (cluster) (trimast_master_agents_unavailable{reason="unhealthy"}) > 0
@@ -483,7 +483,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "The health check fails on {{ $value }} agents of {{ $labels.cluster }}."
-          runbook_url: "docs/runbook.md#trimastagentunhealthy"
+          runbook_url: "docs/guides/runbook.md#trimastagentunhealthy"
       - record: trimast:problem
         labels: {alertname: TrimastAgentDiskFull}
         expr: trimast_agent_disk_full == 1
@@ -493,7 +493,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "The disk of agent {{ $labels.instance }} is out of space or inodes."
-          runbook_url: "docs/runbook.md#trimastagentdiskfull"
+          runbook_url: "docs/guides/runbook.md#trimastagentdiskfull"
       - record: trimast:problem
         labels: {alertname: TrimastAgentCutOff}
         expr: >
@@ -505,7 +505,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "Agent {{ $labels.instance }} runs, but is not registered with a leader."
-          runbook_url: "docs/runbook.md#trimastagentcutoff"
+          runbook_url: "docs/guides/runbook.md#trimastagentcutoff"
       - record: trimast:problem
         labels: {alertname: TrimastLauncherDown}
         expr: trimast_agent_launcher_up == 0
@@ -515,7 +515,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "Agent {{ $labels.instance }} has no launcher, and starts no tasks."
-          runbook_url: "docs/runbook.md#trimastlauncherdown"
+          runbook_url: "docs/guides/runbook.md#trimastlauncherdown"
       - record: trimast:problem
         labels: {alertname: TrimastGpuBroken}
         expr: trimast_agent_gpu_broken == 1
@@ -525,7 +525,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "GPU {{ $labels.gpu }} of agent {{ $labels.instance }} takes no tasks. `trimast agents` says why."
-          runbook_url: "docs/runbook.md#trimastgpubroken"
+          runbook_url: "docs/guides/runbook.md#trimastgpubroken"
       - record: trimast:problem
         labels: {alertname: TrimastReportsStuck}
         expr: >
@@ -537,7 +537,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "No master acknowledges the {{ $value }} task reports of agent {{ $labels.instance }}."
-          runbook_url: "docs/runbook.md#trimastreportsstuck"
+          runbook_url: "docs/guides/runbook.md#trimastreportsstuck"
   - name: trimast-cluster
     interval: 5s
     rules:
@@ -556,7 +556,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.cluster }} lost or could not start {{ $value | printf \"%.0f\" }} tasks in ten minutes."
-          runbook_url: "docs/runbook.md#trimasttaskslost"
+          runbook_url: "docs/guides/runbook.md#trimasttaskslost"
       - record: trimast:problem
         labels: {alertname: TrimastJobsWaitTooLong}
         expr: >
@@ -568,7 +568,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "A job of {{ $labels.cluster }} has been waiting for {{ $value | humanizeDuration }}."
-          runbook_url: "docs/runbook.md#trimastjobswaittoolong"
+          runbook_url: "docs/guides/runbook.md#trimastjobswaittoolong"
       - record: trimast:problem
         labels: {alertname: TrimastServiceCrashLoops}
         # An instance that has recovered leaves its crash loop after five minutes.
@@ -581,7 +581,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "Service {{ $labels.name }} of {{ $labels.cluster }} keeps crashing."
-          runbook_url: "docs/runbook.md#trimastservicecrashloops"
+          runbook_url: "docs/guides/runbook.md#trimastservicecrashloops"
       - record: trimast:problem
         labels: {alertname: TrimastServiceUpdateFailed}
         expr: >
@@ -593,7 +593,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "The rolling update of service {{ $labels.name }} of {{ $labels.cluster }} has failed."
-          runbook_url: "docs/runbook.md#trimastserviceupdatefailed"
+          runbook_url: "docs/guides/runbook.md#trimastserviceupdatefailed"
       - record: trimast:problem
         labels: {alertname: TrimastCronJobFails}
         expr: >
@@ -605,7 +605,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "The last run of cron job {{ $labels.name }} of {{ $labels.cluster }} has failed."
-          runbook_url: "docs/runbook.md#trimastcronjobfails"
+          runbook_url: "docs/guides/runbook.md#trimastcronjobfails"
       - record: trimast:problem
         labels: {alertname: TrimastCronJobSkipsRuns}
         expr: >
@@ -617,7 +617,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "Cron job {{ $labels.name }} of {{ $labels.cluster }} has skipped several runs in a row."
-          runbook_url: "docs/runbook.md#trimastcronjobskipsruns"
+          runbook_url: "docs/guides/runbook.md#trimastcronjobskipsruns"
       - record: trimast:problem
         labels: {alertname: TrimastCertificateExpires}
         expr: >
@@ -630,7 +630,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "The certificate of {{ $labels.role }} {{ or $labels.master $labels.instance }} expires in {{ $value | humanizeDuration }}."
-          runbook_url: "docs/runbook.md#trimastcertificateexpires"
+          runbook_url: "docs/guides/runbook.md#trimastcertificateexpires"
       - record: trimast:problem
         labels: {alertname: TrimastAuthorityExpires}
         expr: >
@@ -641,7 +641,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "The certificate authority of {{ $labels.cluster }} expires in {{ $value | humanizeDuration }}."
-          runbook_url: "docs/runbook.md#trimastauthorityexpires"
+          runbook_url: "docs/guides/runbook.md#trimastauthorityexpires"
       - record: trimast:problem
         labels: {alertname: TrimastScrapeCertificateExpires}
         expr: >
@@ -653,7 +653,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "The certificate with which Prometheus scrapes {{ $labels.cluster }} expires in {{ $value | humanizeDuration }}."
-          runbook_url: "docs/runbook.md#trimastscrapecertificateexpires"
+          runbook_url: "docs/guides/runbook.md#trimastscrapecertificateexpires"
       - record: trimast:problem
         labels: {alertname: TrimastAgentTokenExpires}
         expr: >
@@ -665,7 +665,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "A token with which agents join {{ $labels.cluster }} expires in {{ $value | humanizeDuration }}."
-          runbook_url: "docs/runbook.md#trimastagenttokenexpires"
+          runbook_url: "docs/guides/runbook.md#trimastagenttokenexpires"
       - record: trimast:problem
         labels: {alertname: TrimastExpiryImminent}
         expr: >
@@ -679,7 +679,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "A credential of {{ $labels.cluster }} ({{ $labels.certificate }}) expires in {{ $value | humanizeDuration }}."
-          runbook_url: "docs/runbook.md#trimastexpiryimminent"
+          runbook_url: "docs/guides/runbook.md#trimastexpiryimminent"
       - record: trimast:problem
         labels: {alertname: TrimastDiskFillsUp}
         expr: >
@@ -694,7 +694,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "The disk of {{ $labels.role }} {{ or $labels.master $labels.instance }} will be full in less than four hours."
-          runbook_url: "docs/runbook.md#trimastdiskfillsup"
+          runbook_url: "docs/guides/runbook.md#trimastdiskfillsup"
       - record: trimast:problem
         labels: {alertname: TrimastEventLoopLate}
         expr: >
@@ -708,7 +708,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "The {{ $labels.role }} {{ or $labels.master $labels.instance }} reacts {{ $value | humanizeDuration }} late."
-          runbook_url: "docs/runbook.md#trimasteventlooplate"
+          runbook_url: "docs/guides/runbook.md#trimasteventlooplate"
       - record: trimast:problem
         labels: {alertname: TrimastClockWrong}
         # The timestamp is that of Prometheus.
@@ -721,7 +721,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "The clock of {{ $labels.role }} {{ or $labels.master $labels.instance }} is wrong by {{ $value | humanizeDuration }}."
-          runbook_url: "docs/runbook.md#trimastclockwrong"
+          runbook_url: "docs/guides/runbook.md#trimastclockwrong"
       - record: trimast:problem
         labels: {alertname: TrimastMixedVersions}
         expr: count by (cluster) (count by (cluster, version) (trimast_build_info)) > 1
@@ -731,4 +731,4 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.cluster }} runs {{ $value }} versions."
-          runbook_url: "docs/runbook.md#trimastmixedversions"
+          runbook_url: "docs/guides/runbook.md#trimastmixedversions"

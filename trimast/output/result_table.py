@@ -1,6 +1,6 @@
 """Builds the table of a job's results, for the command line, Python and the web UI.
 
-docs/results-reference.md#the-table-of-results describes the rules to users.
+docs/reference/results.md#the-table-of-results describes the rules to users.
 """
 
 import json

@@ -1,1 +1,1 @@
-"""Translates requests that were written for Slurm; see docs/migrating-from-slurm.md."""
+"""Translates requests that were written for Slurm; see docs/guides/migrating-from-slurm.md."""

@@ -1,4 +1,4 @@
-"""Generates the tables of docs/migrating-from-slurm-reference.md.
+"""Generates the tables of docs/reference/slurm.md.
 
 Run it with `python -m trimast.slurm.guide`.
 """
@@ -11,7 +11,7 @@ from typing import Final
 from trimast.slurm.engines import DASK_NAMES, SNAKEMAKE_NAMES, SUBMITIT_NAMES
 from trimast.slurm.options import IRREGULAR_VARIABLES, OPTIONS, Option
 
-PAGE: Final = Path(__file__).parents[2] / "docs" / "migrating-from-slurm-reference.md"
+PAGE: Final = Path(__file__).parents[2] / "docs" / "reference" / "slurm.md"
 _MARKER: Final = "<!-- generated: options -->\n"
 _DIALECTS: Final = {
     "variable": IRREGULAR_VARIABLES,

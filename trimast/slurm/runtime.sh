@@ -243,7 +243,7 @@ _parse_step_options() {
     _long+=,kill-on-bad-exit::,label,mpi:,nodelist:,nodes:,ntasks:,ntasks-per-node:,open-mode:,output:,overlap,time:
     _long+=,cpu-bind:,cpu_bind:,exact,exclusive,mem:,mem-per-cpu:,mem-per-gpu:,unbuffered,wait:,jobid:
     _words=$(getopt -n option -o $_short -l "$_long" -- "$@" 2>&1) ||
-        _refuse "${_words%%$'\n'*}; see docs/migrating-from-slurm-reference.md for the supported options"
+        _refuse "${_words%%$'\n'*}; see docs/reference/slurm.md for the supported options"
     eval "set -- $_words"
     while [[ $1 != -- ]]; do
         _option=$1

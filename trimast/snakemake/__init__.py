@@ -1,1 +1,1 @@
-"""The implementation of `snakemake --executor trimast`; see docs/python.md."""
+"""The implementation of `snakemake --executor trimast`; see docs/guides/python.md."""

@@ -1,4 +1,4 @@
-# docs/kubernetes.md explains how to install and operate the chart.
+# docs/guides/kubernetes.md explains how to install and operate the chart.
 
 image:
   # Required: the repository to which you have pushed the image.
@@ -77,7 +77,7 @@ monitoring:
   labels: {}
   interval: 15s
   # The location of your copy of the runbook. Each alert links to its section.
-  runbookUrl: docs/runbook.md
+  runbookUrl: docs/guides/runbook.md
   # The peers that may scrape the HTTP ports, in the format of a NetworkPolicy.
   scrapers:
     - namespaceSelector:

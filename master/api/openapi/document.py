@@ -18,8 +18,8 @@ from trimast.net.errors import ADDRESSEE_HEADER, INDEX_HEADER, ErrorCode
 Schema = dict[str, Any]
 
 _ABOUT: Final = (
-    "The HTTP API of a master. docs/http-api.md describes its conventions, and the paths that are "
-    "not part of it: the Mesos API, probes, metrics and the event stream."
+    "The HTTP API of a master. docs/reference/http-api.md describes its conventions, and the "
+    "paths that are not part of it: the Mesos API, probes, metrics and the event stream."
 )
 _REFERENCE: Final = "#/components/schemas/{name}"
 _PLACEHOLDER: Final = re.compile(r"\{(\w+)(?::[^}]*)?\}")

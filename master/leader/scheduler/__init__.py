@@ -1,1 +1,1 @@
-"""The job scheduler. docs/scheduling.md explains its design."""
+"""The job scheduler. docs/explanations/scheduling.md explains its design."""

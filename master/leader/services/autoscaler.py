@@ -2,7 +2,7 @@
 
 The desired count is the total use divided by the target of one instance, as in the Horizontal Pod
 Autoscaler of Kubernetes. All measurements are in the leader's memory; see
-docs/services-reference.md.
+docs/reference/services.md.
 """
 
 import math

@@ -51,7 +51,8 @@ def validate_access(
     """Return an error if the user may not issue this command, or None.
 
     Commands that are not in `OWNED_COMMANDS` always pass. The result affects `apply`, so a change
-    here or to the levels in `trimast/model/access.py` is a rule change: see docs/checklists.md.
+    here or to the levels in `trimast/model/access.py` is a rule change: see
+    docs/development/checklists.md.
     """
     match command:
         case SubmitJob(info=info):

@@ -1,4 +1,4 @@
-"""The records of pools and of their machines; see docs/pools-reference.md."""
+"""The records of pools and of their machines; see docs/reference/pools.md."""
 
 from enum import StrEnum
 from typing import Final

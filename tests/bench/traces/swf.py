@@ -1,6 +1,7 @@
 """Replays a trace in the Standard Workload Format through the leader's core, beside EASY backfill.
 
-The Parallel Workloads Archive has such traces. See "Real workloads" in docs/performance.md.
+The Parallel Workloads Archive has such traces. See "Real workloads" in
+docs/explanations/performance.md.
 """
 
 import argparse

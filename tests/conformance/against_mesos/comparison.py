@@ -1,6 +1,7 @@
 """Finds the differences between two clusters, and which of them are on purpose.
 
-Those on purpose are in a table of `docs/mesos-compatibility.md`. Its first column names calls,
+Those on purpose are in a table of `docs/reference/mesos-compatibility.md`.
+Its first column names calls,
 endpoints and events, and the second one paths in their responses, or `PATH: additional` for what
 only Trimast has; `*` stands for anything.
 """
@@ -15,7 +16,7 @@ from typing import Any, Final, NamedTuple
 from tests.conformance.against_mesos.side import Response, Side
 from tests.conformance.against_mesos.structure import differences, structure_of
 
-PAGE: Final = Path(__file__).parents[3] / "docs" / "mesos-compatibility.md"
+PAGE: Final = Path(__file__).parents[3] / "docs" / "reference" / "mesos-compatibility.md"
 SECTION: Final = "## Differences from a real Mesos"
 OF_TRANSPORT: Final = {"Date", "Content-Length", "Server", "X-Content-Type-Options"}
 OF_MASTERS: Final = ("master/", "allocator/", "registrar/")

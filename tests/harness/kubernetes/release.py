@@ -1,4 +1,4 @@
-"""A release of the chart in a namespace of its own, operated as docs/kubernetes.md says.
+"""A release of the chart in a namespace of its own, operated as docs/guides/kubernetes.md says.
 
 The test process is the operator's workstation, with TLS and a login.
 """
@@ -25,7 +25,7 @@ from trimast.jobs import Job, submit
 from trimast.jobs.connections import connect
 from trimast.net.errors import ClusterError
 
-_GUIDE: Final = ROOT / "docs" / "kubernetes.md"
+_GUIDE: Final = ROOT / "docs" / "guides" / "kubernetes.md"
 _NAMESPACE: Final = re.compile(r"(?<=-n )trimast|(?<=namespace )trimast|trimast(?=\.svc)")
 
 

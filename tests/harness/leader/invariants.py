@@ -1,6 +1,6 @@
 """The invariants of job scheduling. They are computed from the tasks, without the scheduler's code.
 
-See docs/scheduling.md for their definitions.
+See docs/explanations/scheduling.md for their definitions.
 """
 
 from collections import Counter

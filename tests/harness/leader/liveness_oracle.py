@@ -1,7 +1,8 @@
 """Judges from messages and time alone whether a leader gives up on agents at the right moment.
 
-The times are those of docs/agents-reference.md, docs/jobs-reference.md and docs/failover.md. They
-are not imported, so that a change of the leader cannot move them.
+The times are those of docs/reference/agents.md, docs/reference/jobs.md and
+docs/explanations/failover.md. They are not imported, so that a change of the leader cannot
+move them.
 """
 
 from collections import Counter, defaultdict

@@ -1,1 +1,1 @@
-"""A test bed of machines with systemd and their own disks; see docs/testing.md."""
+"""A test bed of machines with systemd and their own disks; see docs/development/testing.md."""

@@ -48,7 +48,7 @@ def _format_resolver_settings(bed: Bed) -> str:
 def format_user_data(
     template: Path, package_url: str = "", package_sha256: str = "", join_options: str = ""
 ) -> str:
-    """Return the cloud-init file of `deploy/`, filled in as docs/templates.md says."""
+    """Return the cloud-init file of `deploy/`, filled in as docs/guides/templates.md says."""
     text = (ROOT / "deploy/cloud-init/user-data.yaml").read_text()
     text = text.replace("@PACKAGE_URL@", package_url)
     text = text.replace("@PACKAGE_SHA256@", package_sha256)

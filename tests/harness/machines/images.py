@@ -158,7 +158,7 @@ def find_addresses(cluster: MachineCluster, service: str = "web") -> list[str]:
 
 
 def enable_dns(cluster: MachineCluster) -> None:
-    """Set the masters up as docs/services/images.md says."""
+    """Set the masters up as docs/guides/images.md says."""
     for master in cluster.masters:
         _append(master, "/etc/systemd/system/trimast-master.service.d/dns.conf", _PORT_53)
         _append(master, "/etc/trimast/master.env", "TRIMAST_DNS_PORT=53")
@@ -169,7 +169,7 @@ def enable_dns(cluster: MachineCluster) -> None:
 def add_podman_agent(
     cluster: MachineCluster, disk: Path, registry: ImageRegistry, *, tier: str
 ) -> Machine:
-    """Return an agent with the attribute `tier`, set up as docs/services/images.md says."""
+    """Return an agent with the attribute `tier`, set up as docs/guides/images.md says."""
     machine = cluster.bed.add_container(disk)
     machine.runs_containers = True
     machine.variables.update(

@@ -18,7 +18,7 @@ DOMAIN = "batch.svc"
 
 
 class Release:
-    """A release of the chart, whose Secrets are created as docs/kubernetes.md says."""
+    """A release of the chart, whose Secrets are created as docs/guides/kubernetes.md says."""
 
     def __init__(self, podman: Podman, directory: Path) -> None:
         self._podman = podman

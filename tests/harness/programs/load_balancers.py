@@ -140,10 +140,10 @@ def nginx(
 
 @contextmanager
 def nginx_for_masters(cluster: ClusterFile, directory: Path) -> Iterator[int]:
-    """Run nginx in front of all masters as docs/web-page.md shows, and yield its port."""
+    """Run nginx in front of all masters as docs/guides/web-page.md shows, and yield its port."""
     directory.mkdir()
     [port] = free_ports(1, Random())
-    guide = (DEPLOY.parent / "docs" / "web-page.md").read_text(encoding="utf-8")
+    guide = (DEPLOY.parent / "docs" / "guides" / "web-page.md").read_text(encoding="utf-8")
     location = guide.partition("```nginx")[2].partition("```")[0].replace("https:", "http:")
     servers = " ".join(f"server {master.http};" for master in cluster.masters)
     site = f"upstream masters {{ {servers} }} server {{ listen 127.0.0.1:{port}; {location} }}"

@@ -1,10 +1,10 @@
-"""Every code of a defect or rule that comments cite is explained in `docs/pysyncobj-defects.md`."""
+"""`docs/development/pysyncobj-defects.md` explains each defect or rule that comments cite."""
 
 import re
 from pathlib import Path
 
 ROOT = Path(__file__).parents[3]
-PAGE = ROOT / "docs" / "pysyncobj-defects.md"
+PAGE = ROOT / "docs" / "development" / "pysyncobj-defects.md"
 CITING = ("replication", "tests/replication", "tests/simulation/raft")
 CODE = re.compile(r"(?<!noqa: )(?<!noqa: N80\d, )\b[SNR]\d{1,2}[a-g]?\b")
 

@@ -1,4 +1,4 @@
-"""The times that docs/failover.md promises, with the default settings."""
+"""The times that docs/explanations/failover.md promises, with the default settings."""
 
 from typing import Any, Final
 

@@ -101,7 +101,7 @@ def test_an_idle_cluster_replaces_its_leader_and_knows_why(
 def test_an_impairment_is_noticed_in_the_documented_time(
     fault_name: str, documented_s: float
 ) -> None:
-    """The times are those of docs/failover.md."""
+    """The times are those of docs/explanations/failover.md."""
     fault = LASTING_FAULTS[fault_name]
     with simulated(1) as world:
         fault.inject(settle(world))

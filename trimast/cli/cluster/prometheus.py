@@ -39,7 +39,7 @@ from trimast.net.client.enrollment import (
 
 RULES: Final = Path(monitoring.__file__).with_name("alerts.yml").resolve()
 """The alerting rules of `deploy/prometheus/`, which every installation includes."""
-RUNBOOK: Final = "docs/runbook.md"
+RUNBOOK: Final = "docs/guides/runbook.md"
 """The location of the runbook in the `runbook_url` of each rule."""
 VICTORIA_METRICS_FLAGS: Final = {
     "vmagent": (
@@ -49,7 +49,7 @@ VICTORIA_METRICS_FLAGS: Final = {
     "victoria-metrics": ("-search.latencyOffset=1s",),
     "vmalert": ("-rule.evalDelay=2s", "-remoteWrite.flushInterval=1s", "-datasource.queryStep=15s"),
 }
-"""The flags that each program needs beside the files. docs/operating-reference.md explains them."""
+"""The flags that each program needs beside the files; see docs/reference/operations.md."""
 
 
 @click.command()

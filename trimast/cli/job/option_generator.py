@@ -1,4 +1,4 @@
-"""Generates the CLI's options, the SDK's keyword types and docs/jobs-reference.md from `JobSpec`.
+"""Generates the CLI's options, the SDK's keyword types and docs/reference/jobs.md from `JobSpec`.
 
 Run `python -m trimast.cli.job.option_generator` after changing a field. The options are generated,
 and not derived at run time, because importing msgspec would slow `trimast submit` down by a sixth.
@@ -33,7 +33,7 @@ from trimast.model.jobs.spec import (
 )
 from trimast.model.specs import Field, Spec, fields_of
 
-PAGE: Final = Path(__file__).parents[3] / "docs" / "jobs-reference.md"
+PAGE: Final = Path(__file__).parents[3] / "docs" / "reference" / "jobs.md"
 KEYWORD_TYPES: Final = Path(__file__).parents[2] / "jobs" / "fields.py"
 _FIELD_LIST: Final = re.compile(r"(<!-- generated: (\w+) -->\n).*?(<!-- end -->)", re.DOTALL)
 _SPECS: Final[dict[str, type[Spec]]] = {
@@ -134,7 +134,7 @@ def _describe_option(field: Field) -> str:
 
 
 def render_page() -> str:
-    """Return docs/jobs-reference.md with current field lists."""
+    """Return docs/reference/jobs.md with current field lists."""
     page, count = _FIELD_LIST.subn(
         lambda found: found[1] + _render_fields(found[2]) + found[3],
         PAGE.read_text(encoding="utf-8"),

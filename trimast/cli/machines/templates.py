@@ -1,4 +1,7 @@
-"""Boots a machine from a template: waits for the cluster, or founds it. See `docs/templates.md`."""
+"""Boots a machine from a template: waits for the cluster, or founds it.
+
+See `docs/guides/templates.md`.
+"""
 
 import asyncio
 import secrets

@@ -2,5 +2,5 @@
 
 `sources` chooses the project and the requirements, `resolution` turns them into pins and wheels,
 `archives` packs and caches those, and `attachment` uploads them. Engines enter through `workers`.
-See docs/environments.md.
+See docs/guides/environments.md.
 """

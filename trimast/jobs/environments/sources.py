@@ -1,4 +1,4 @@
-"""Chooses the project and the requirements of a job, by the rule of docs/environments-reference.md.
+"""Chooses the project and the requirements of a job, by the rule of docs/reference/environments.md.
 
 Every submission passes through here, so slow modules are imported only for jobs that need them.
 """

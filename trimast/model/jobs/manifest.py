@@ -1,7 +1,7 @@
 """The manifest of a job, which tells a reader without a cluster which attempts count.
 
 It is JSON in gzip, whose checksum detects corruption.
-docs/results-reference.md describes the fields.
+docs/reference/results.md describes the fields.
 """
 
 import re

@@ -41,7 +41,8 @@ class ProcessOptions(Value):
     """The settings of an instance that a `TaskInfo` has no field for.
 
     The job stores them, `options_of` completes them, and they reach the agent's runtime as one
-    value. The defaults apply to the tasks of frameworks. See "A job field" in docs/checklists.md.
+    value. The defaults apply to the tasks of frameworks. See "A job field" in
+    docs/development/checklists.md.
 
     Attributes:
         has_stdin: Keep stdin open, so that a client can write to it.

@@ -1,4 +1,4 @@
-"""The rules that a role, or the whole cluster, sets for jobs; see docs/roles.md."""
+"""The rules that a role, or the whole cluster, sets for jobs; see docs/guides/roles.md."""
 
 from collections.abc import Iterator, Mapping
 from typing import Any, Final

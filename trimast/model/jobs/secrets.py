@@ -1,4 +1,4 @@
-"""The names of secrets, and how a job refers to them. See docs/secrets.md."""
+"""The names of secrets, and how a job refers to them. See docs/guides/secrets.md."""
 
 import re
 from typing import Final

@@ -2,7 +2,7 @@
 
 This is their only definition. Validation, defaults, the JSON schema in the OpenAPI document and the
 signature of `trimast.jobs.submit` derive from it at run time. The options of `trimast submit` and
-the field lists in docs/jobs-reference.md are generated: run
+the field lists in docs/reference/jobs.md are generated: run
 `python -m trimast.cli.job.option_generator` after a change.
 """
 
@@ -519,7 +519,7 @@ class JobSpec(Spec, frozen=True, kw_only=True):
         doc(
             "Number of calls that all instances make together, as in `trimast.jobs.map`. Each"
             " instance"
-            " [counts its calls](python-reference.md#counting-calls-in-your-own-programs).",
+            " [counts its calls](python-engines.md#counting-calls-in-your-own-programs).",
             option=None,
         ),
     ] = None

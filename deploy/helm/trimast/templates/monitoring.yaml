@@ -36,5 +36,5 @@ metadata:
     {{- end }}
 {{- /* The file is a symbolic link to the one copy of the alerts. `helm package` includes its contents. */}}
 {{- $rules := .Files.Get "files/alerts.yml" }}
-spec: {{- $rules | replace "\"docs/runbook.md#" (printf "\"%s#" .Values.monitoring.runbookUrl) | nindent 2 }}
+spec: {{- $rules | replace "\"docs/guides/runbook.md#" (printf "\"%s#" .Values.monitoring.runbookUrl) | nindent 2 }}
 {{- end }}

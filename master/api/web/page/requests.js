@@ -1,4 +1,4 @@
-// The requests to the HTTP API that each view needs. See docs/http-api.md.
+// The requests to the HTTP API that each view needs. See docs/reference/http-api.md.
 
 import { api } from "./api-path.js";
 import { accountingRequests } from "./accounting.js";

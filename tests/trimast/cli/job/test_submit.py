@@ -1,4 +1,4 @@
-"""Options and files of `trimast submit` become the fields of docs/jobs-reference.md."""
+"""Options and files of `trimast submit` become the fields of docs/reference/jobs.md."""
 
 import io
 from pathlib import Path

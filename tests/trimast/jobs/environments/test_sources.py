@@ -1,4 +1,4 @@
-"""A job gets the project and the requirements that docs/environments-reference.md promises."""
+"""A job gets the project and the requirements that docs/reference/environments.md promises."""
 
 import os
 from pathlib import Path
