@@ -93,7 +93,7 @@ class _Count(Struct):
         return "; ".join(reasons)
 
 
-class _Handover(Struct):
+class _FileTransfer(Struct):
     """The transfer of the files to the members of the next configuration.
 
     Attributes:
@@ -143,8 +143,8 @@ class ContentQuorum:
         self._leader = leader
         self._proposed: dict[object, Collection[str]] = {}
         """The files of each job that is on its way into the registry."""
-        self._handover: _Handover | None = None
-        self._has_handover = asyncio.Event()
+        self._transfer: _FileTransfer | None = None
+        self._has_transfer = asyncio.Event()
         gauge = LeaderGauge(
             "trimast_master_jobs_with_underreplicated_files",
             "Unfinished jobs with a file that no majority of the masters holds, so that one more "
@@ -157,7 +157,7 @@ class ContentQuorum:
     async def run(self) -> None:
         """Serve membership changes and count the copies, until cancelled."""
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self._serve_handovers())
+            tasks.create_task(self._serve_transfers())
             tasks.create_task(self._watch_copies())
 
     # New jobs.
@@ -178,7 +178,7 @@ class ContentQuorum:
             confirmed = required
         if self._leader() is not leader:
             raise LeaderChanged
-        # Nothing has awaited since the comparison. So a handover has either been taken into
+        # Nothing has awaited since the comparison. So a transfer has either been taken into
         # account, or will find the files here or in the registry.
         key = object()
         self._proposed[key] = names
@@ -193,9 +193,9 @@ class ContentQuorum:
 
     def _list_required(self) -> list[Configuration]:
         """Return the configurations in each of which a new job needs a majority."""
-        handover = self._find_handover()
-        if handover is not None and handover.is_joint:
-            return [self._configuration(), handover.configuration]
+        transfer = self._find_transfer()
+        if transfer is not None and transfer.is_joint:
+            return [self._configuration(), transfer.configuration]
         return [self._configuration()]
 
     async def _replicate(self, names: frozenset[str], members: Masters, deadline_s: float) -> None:
@@ -215,97 +215,97 @@ class ContentQuorum:
         """Return why this configuration may not begin yet; see `ReplicationConfig`."""
         if _disks_of(configuration) == _disks_of(self._configuration()):
             return None  # Only addresses change, and copies may be impossible until they have.
-        handover = self._find_handover()
-        if handover is None or handover.configuration != configuration:
-            handover = _Handover(self._status().term, configuration, time.monotonic())
-            self._handover = handover
-            self._has_handover.set()
-        handover.asked_s = time.monotonic()
-        if handover.is_complete:
-            handover.is_sealed = is_final
+        transfer = self._find_transfer()
+        if transfer is None or transfer.configuration != configuration:
+            transfer = _FileTransfer(self._status().term, configuration, time.monotonic())
+            self._transfer = transfer
+            self._has_transfer.set()
+        transfer.asked_s = time.monotonic()
+        if transfer.is_complete:
+            transfer.is_sealed = is_final
             return None
-        detail = f"too few of the next members hold the files of jobs: {handover.detail}"
-        return SealDelay(detail, handover.progress)
+        detail = f"too few of the next members hold the files of jobs: {transfer.detail}"
+        return SealDelay(detail, transfer.progress)
 
-    def _find_handover(self) -> _Handover | None:
-        """Return the handover of the membership change in progress, if there is one."""
-        handover = self._handover
-        if handover is None or handover.term != self._status().term:
+    def _find_transfer(self) -> _FileTransfer | None:
+        """Return the transfer of the membership change in progress, if there is one."""
+        transfer = self._transfer
+        if transfer is None or transfer.term != self._status().term:
             return None
-        if handover.configuration.number <= self._configuration().number:
+        if transfer.configuration.number <= self._configuration().number:
             return None
-        if not handover.is_sealed and time.monotonic() > handover.asked_s + ABANDONED_AFTER_S:
+        if not transfer.is_sealed and time.monotonic() > transfer.asked_s + ABANDONED_AFTER_S:
             return None
-        return handover
+        return transfer
 
-    async def _serve_handovers(self) -> None:
+    async def _serve_transfers(self) -> None:
         while True:
-            await self._has_handover.wait()
-            self._has_handover.clear()
-            handover = self._find_handover()
-            if handover is None:
+            await self._has_transfer.wait()
+            self._has_transfer.clear()
+            transfer = self._find_transfer()
+            if transfer is None:
                 continue
             # The first pass may take long, and delays no job. The second one covers the jobs that
-            # have arrived meanwhile. Both return early if the handover is over, which is final.
-            await self._hand_over_all(handover)
-            handover.is_joint = True
-            await self._hand_over_all(handover)
-            handover.is_complete = True
+            # have arrived meanwhile. Both return early if the transfer is over, which is final.
+            await self._hand_over_all(transfer)
+            transfer.is_joint = True
+            await self._hand_over_all(transfer)
+            transfer.is_complete = True
 
-    async def _hand_over_all(self, handover: _Handover) -> None:
+    async def _hand_over_all(self, transfer: _FileTransfer) -> None:
         proposed = set[str]().union(*self._proposed.values())
         references = await find_references(self._registry.jobs)
         for batch in split_names(proposed):
-            await self._hand_over(handover, batch)
+            await self._hand_over(transfer, batch)
         for batch in split_names(references.owners):
-            await self._hand_over(handover, batch)
+            await self._hand_over(transfer, batch)
         # Without one member, a copy of each file stays. Its successor then copies the optional ones
         # afterwards, so that they do not prolong the time without failure tolerance.
-        leaving = self._configuration().members.keys() - handover.configuration.members.keys()
+        leaving = self._configuration().members.keys() - transfer.configuration.members.keys()
         if len(leaving) > 1:
             for batch in split_names(references.optional):
-                await self._hand_over_optional(handover, batch)
+                await self._hand_over_optional(transfer, batch)
 
-    async def _hand_over_optional(self, handover: _Handover, names: frozenset[str]) -> None:
+    async def _hand_over_optional(self, transfer: _FileTransfer, names: frozenset[str]) -> None:
         """Hand over the files for rollbacks and retries that have not expired yet."""
         current = self._current_members
         count = await self._count(current, Survey(names))
-        await self._hand_over(handover, names - count.find_lost(current), is_optional=True)
+        await self._hand_over(transfer, names - count.find_lost(current), is_optional=True)
 
     async def _hand_over(
-        self, handover: _Handover, names: frozenset[str], *, is_optional: bool = False
+        self, transfer: _FileTransfer, names: frozenset[str], *, is_optional: bool = False
     ) -> None:
         """Wait until each of these files is on a majority of the next members, or is lost.
 
         Args:
             is_optional: Give up if a copy fails, since masters keep the files only if they fit.
         """
-        members = self._members_of(handover.configuration)
+        members = self._members_of(transfer.configuration)
         best = (-1, 0)
-        while self._find_handover() is handover:
+        while self._find_transfer() is transfer:
             count = await self._count(members, Survey(names, keep=True, copy=True))
             partial_bytes = sum(holdings.partial_bytes for holdings in count.responses.values())
             # A copy that fails and starts again must not look like progress.
             reached = (count.copies.total(), partial_bytes)
             if reached > best:
                 best = reached
-                handover.progress += 1
-            if not count.scarce or count.scarce <= self._find_hopeless(handover, count):
+                transfer.progress += 1
+            if not count.scarce or count.scarce <= self._find_hopeless(transfer, count):
                 return
             if is_optional and any(holdings.error for holdings in count.responses.values()):
                 return
-            handover.detail = count.explain()
+            transfer.detail = count.explain()
             await asyncio.sleep(POLL_S)
 
-    def _find_hopeless(self, handover: _Handover, count: _Count) -> frozenset[str]:
+    def _find_hopeless(self, transfer: _FileTransfer, count: _Count) -> frozenset[str]:
         """Return the lost files, which must not keep a dead master from being replaced."""
         now_s = time.monotonic()
         current = self._current_members
-        handover.unresponsive_since_s = {
-            master_id: handover.unresponsive_since_s.get(master_id, now_s)
+        transfer.unresponsive_since_s = {
+            master_id: transfer.unresponsive_since_s.get(master_id, now_s)
             for master_id in current.keys() - count.responses.keys()
         }
-        for since_s in handover.unresponsive_since_s.values():
+        for since_s in transfer.unresponsive_since_s.values():
             if now_s < since_s + GONE_AFTER_S:
                 return frozenset()
         return count.find_lost(current)
