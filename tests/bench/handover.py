@@ -1,6 +1,6 @@
 """Compares the orderly stop of a voter, and the failover after `kill -9`, with another build.
 
-python -m tests.bench.handover --against 10025cbe [--times 2]
+python -m tests.bench.handover [--against BUILD] [--times 2]
 
 Each round has a new cluster from `trimast init`, and the builds take turns. First, its leader is
 killed and restarted several times. Then a spare joins, and a voter gets SIGTERM while a client
@@ -100,15 +100,19 @@ def main() -> None:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--against", required=True, help=AGAINST)
+    parser.add_argument("--against", metavar="BUILD", help=AGAINST)
     parser.add_argument("--times", type=int, default=2)
     arguments = parser.parse_args()
     ours = Figures()
     theirs = Figures()
     with checkouts(arguments.against) as directories:
         for number in range(arguments.times):
-            for checkout, figures in zip(directories, (ours, theirs), strict=True):
+            for checkout, figures in zip(directories, (ours, theirs), strict=False):
                 measure(checkout, figures, stops_leader=number % 2 == 0)
+    if arguments.against is None:
+        print(f"SIGTERM to a voter: {sorted(round(time_s, 3) for time_s in ours.handovers_s)} s")
+        print(f"failed writes: {ours.failed_writes}")
+        return
     compare("SIGTERM to a voter", ours.handovers_s, theirs.handovers_s, HANDOVER_RATIO_MAX)
     compare("kill -9 of the leader", ours.failovers_s, theirs.failovers_s, FAILOVER_RATIO_MAX)
     print(f"failed writes: {ours.failed_writes}, and {theirs.failed_writes} in the other build")
