@@ -339,7 +339,7 @@ def test_only_the_tracker_and_the_brake_write_their_state() -> None:
 
 
 def test_the_messages_of_mesos_stay_in_their_directories() -> None:
-    # The SDK for frameworks is a client of the Mesos API, and version 1 of the link contained it.
+    # The SDK for frameworks is a client of the Mesos API.
     exceptions = ("trimast/framework/",)
     messages = {"trimast.protos.mesos", "trimast.mesos.codecs"}
 

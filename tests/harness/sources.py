@@ -14,6 +14,23 @@ def sources() -> list[Path]:
     return sorted(p for p in paths if not p.stem.endswith(("_pb2", "_pb2_grpc")))
 
 
+def list_repository_files() -> list[Path]:
+    """Return the files of the checkout, without links and what builds and tools have left."""
+    paths = []
+    for directory, subdirectories, names in ROOT.walk():
+        subdirectories[:] = [name for name in subdirectories if not _is_generated(directory / name)]
+        paths += [directory / name for name in names if name != ".git"]
+    return sorted(path for path in paths if path.is_file() and not path.is_symlink())
+
+
+def _is_generated(directory: Path) -> bool:
+    name = directory.name
+    if directory.parent == ROOT and name in {"build", "dist"}:
+        return True
+    is_hidden = name.startswith(".") and name != ".ci"
+    return is_hidden or name == "__pycache__" or name.endswith(".egg-info")
+
+
 def name_of(path: Path) -> str:
     return str(path.relative_to(ROOT))
 
