@@ -16,7 +16,7 @@ FUZZ_SECONDS ?= 60
 # Selects tests by name, and files by shard, such as 2/10.
 SELECTION = $(if $(ONLY),-k '$(ONLY)') $(if $(SHARD),--shard=$(SHARD))
 .DEFAULT_GOAL := help
-.PHONY: help help-all setup demo quick mutants test test-all test-rest lint types tidy rest-tier bytecode test-unprivileged test-long test-notebook test-torch test-with-pauses test-containers test-machines test-kubernetes test-cgroups-v2 test-pythons test-mesos test-upgrade check test-tools long-tools release-check release-table sim soak fuzz fuzz-api bench bench-table bench-part bench-setup docs dist lock pictures protos clean
+.PHONY: help help-all setup demo quick mutants test test-all test-rest lint types tidy rest-tier bytecode test-unprivileged test-long test-notebook test-torch test-with-pauses test-containers test-machines test-kubernetes test-cgroups-v2 test-pythons test-mesos test-upgrade check test-tools long-tools release-check release-table sim soak fuzz fuzz-api bench bench-table bench-part bench-setup docs references dist lock pictures protos clean
 
 help:
 	@echo "make demo      start a local cluster, run a job, and kill the leader halfway"
@@ -35,7 +35,6 @@ help-all: help
 	@echo "make release-table      the results of release-check so far"
 	@echo "make test-rest          what test-all adds to test"
 	@echo "make web-lint           lint and types of the web UI (needs npm)"
-	@echo "make findings           reproduce the surprises of other software in findings/ (ONLY=name)"
 	@echo "make test-long          the slow tests (ONLY=name, SHARD=2/10)"
 	@echo "make test-unprivileged  the tests that depend on privileges, as an ordinary user"
 	@echo "make test-with-pauses   the tests, while random processes are paused as on a busy machine"
@@ -57,7 +56,8 @@ help-all: help
 	@echo "make bench-setup        install the peers and tools of the benchmarks"
 	@echo "make pictures           retake the screenshots of the README and the site"
 	@echo "make lock               update the versions of dependencies in the image and the packages"
-	@echo "make protos             regenerate the Python code in protos/"
+	@echo "make references         regenerate the references of commands, settings, routes, metrics and Python"
+	@echo "make protos regenerate the Python code in protos/"
 
 setup: .venv/ready
 
@@ -323,7 +323,7 @@ bench-setup: setup .venv/pymesos/ready .venv/nomad
 	-micromamba create -qy -p $(CURDIR)/$@ -c conda-forge nomad=1.11
 
 # The site has its own copy of Mermaid, which draws the diagrams.
-MERMAID_VERSION := 11.12.1
+MERMAID_VERSION := 13.0.0
 MERMAID := .venv/mermaid/mermaid-$(MERMAID_VERSION).tgz
 $(MERMAID): | .venv/installed
 	@$(require_npm)
@@ -334,7 +334,6 @@ $(MERMAID): | .venv/installed
 docs: .venv/installed $(MERMAID)
 	tar -xzf $(MERMAID) -C .venv/mermaid --no-same-owner --strip-components=2 package/dist/mermaid.min.js
 	@$(call install,-e '.[docs]')
-	$(BIN)/python -m tests.reference_pages
 	$(BIN)/sphinx-build -q --fail-on-warning --fresh-env --doctree-dir build/doctrees docs build/site
 	@echo "Open build/site/index.html"
 
@@ -358,21 +357,6 @@ web-lint: .venv/installed
 	@rm -rf .venv/web/page && mkdir .venv/web/page && cp $(WEB_SCRIPTS) .venv/web/page
 	.venv/web/node_modules/.bin/tsc --project tests/web_lint
 
-# Not a part of CI: these scripts test other software. See docs/development/testing.md.
-FINDINGS = $(sort $(wildcard findings/*$(ONLY:.sh=)*.sh))
-.PHONY: findings
-findings:
-	@test -n "$(FINDINGS)" || { echo "No script in findings/ has '$(ONLY)' in its name."; exit 1; }
-	@summary=; failures=0; \
-	for script in $(FINDINGS); do \
-		echo "== $$script"; \
-		if $$script </dev/null; then result=passed; else result=FAILED; failures=$$((failures + 1)); fi; \
-		summary="$$summary $$result $$script"; \
-	done; \
-	echo; printf '%s  %s\n' $$summary; \
-	echo "$$failures of $(words $(FINDINGS)) failed."; \
-	test $$failures = 0
-
 # Selects the newest dependencies that pyproject.toml allows.
 lock: .venv/installed
 	$(BIN)/uv pip compile -q --system-certs --upgrade --python-version $(file <.python-version) --python-platform linux --extra results \
@@ -380,6 +364,9 @@ lock: .venv/installed
 
 pictures: setup test-tools
 	$(BIN)/python -m tests.pictures
+
+references: setup
+	$(BIN)/python -m tests.reference_pages
 
 protos: setup
 	$(BIN)/python -m trimast.protos.generate

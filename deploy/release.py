@@ -69,7 +69,6 @@ def download_dependencies(directory: Path, lock: Path = LOCK) -> None:
 
 def build_packages(output: Path, wheel: Path, dependencies: Path) -> None:
     """Build the Debian and RPM packages."""
-    _run(sys.executable, "-m", "tests.reference_pages")  # The packaged guides link to these pages.
     with tempfile.TemporaryDirectory(prefix="trimast-packages-") as name:
         directory = Path(name)
         _install_environment(directory / "environment", wheel, dependencies)

@@ -9,8 +9,7 @@ from trimast.model.version import VERSION
 
 project = "Trimast"
 release = VERSION
-extensions = ["myst_parser", "sphinx.ext.autodoc", "sphinx.ext.napoleon"]
-exclude_patterns = ["decisions/README.md"]  # reference/decisions.md is generated from it.
+extensions = ["myst_parser"]
 
 html_theme = "furo"
 html_show_copyright = False
@@ -20,12 +19,7 @@ html_static_path = ["diagrams.js", "site.css", "../.venv/mermaid/mermaid.min.js"
 
 # The pages are plain Markdown, which is also read in the repository.
 myst_heading_anchors = 4
-default_role = "literal"
 highlight_language = "none"
-
-autodoc_default_options = {"members": True, "undoc-members": True, "member-order": "bysource"}
-napoleon_use_ivar = True
-suppress_warnings = ["ref.python"]  # Many classes have attributes with the same name.
 
 
 def _name_repository_pages(_app: Any, page: str, source: list[str]) -> None:
@@ -63,14 +57,14 @@ def _add_diagram_scripts(
         app.add_js_file("diagrams.js")
 
 
-def _join_attribute_names(*arguments: Any) -> None:
-    """Write "a/b" for attributes with one description. Sphinx takes the "a" of "a, b" as a type."""
-    lines = arguments[-1]
-    lines[:] = [re.sub(r"^:ivar [^:]+", lambda it: it[0].replace(", ", "/"), x) for x in lines]
+def _add_decisions(_app: Any, page: str, source: list[str]) -> None:
+    """Put the decisions below their index, which is plain Markdown."""
+    if page == "decisions/README":
+        source[0] += "\n```{toctree}\n:glob:\n:hidden:\n\n0*\n```\n"
 
 
 def setup(app: Any) -> None:
     app.connect("source-read", _name_repository_pages)
     app.connect("source-read", _mark_diagrams)
     app.connect("html-page-context", _add_diagram_scripts)
-    app.connect("autodoc-process-docstring", _join_attribute_names, priority=600)  # After napoleon.
+    app.connect("source-read", _add_decisions)
