@@ -15,12 +15,12 @@ def sources() -> list[Path]:
 
 
 def list_repository_files() -> list[Path]:
-    """Return the files of the checkout, without links and what builds and tools have left."""
+    """Return the files of the checkout, without what builds and tools have left."""
     paths = []
     for directory, subdirectories, names in ROOT.walk():
         subdirectories[:] = [name for name in subdirectories if not _is_generated(directory / name)]
         paths += [directory / name for name in names if name != ".git"]
-    return sorted(path for path in paths if path.is_file() and not path.is_symlink())
+    return sorted(path for path in paths if path.is_file())
 
 
 def _is_generated(directory: Path) -> bool:
