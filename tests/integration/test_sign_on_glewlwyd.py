@@ -6,24 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.harness.cluster.joined_cluster import RECOVERY_KEY, TOKEN, JoinedCluster
-from tests.harness.programs.glewlwyd import CLIENT_SECRET, Glewlwyd, needs_glewlwyd
+from tests.harness.cluster.joined_cluster import RECOVERY_KEY, JoinedCluster
+from tests.harness.programs.glewlwyd import CLIENT_SECRET, Glewlwyd, needs_glewlwyd, sign_on
 
 pytestmark = [needs_glewlwyd, pytest.mark.long, pytest.mark.timeout(400)]
-
-
-def sign_on(cluster: JoinedCluster, provider: Glewlwyd, user: str) -> str:
-    """Return the output of `trimast login`."""
-    [address] = TOKEN.findall(cluster.run("auth", "sso", "show"))
-    with cluster.begin("login", address, user=user) as login:
-        try:
-            assert login.stderr is not None
-            line = login.stderr.readline()
-            assert line.startswith("Open "), line
-            provider.confirm(line.split()[1], user)
-            return "".join(login.communicate())
-        finally:
-            login.kill()
 
 
 def list_roles(cluster: JoinedCluster, user: str) -> list[str]:

@@ -13,6 +13,7 @@ import pytest
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 
+from tests.harness.cluster.joined_cluster import TOKEN, JoinedCluster
 from tests.harness.company_ca import create_private_tls
 from tests.harness.conditions import eventually
 from tests.harness.replication.real_cluster import free_ports
@@ -150,6 +151,20 @@ class Glewlwyd:
         )
         _send(opener, "POST", f"{self._api}/auth/", {"username": name, "password": PASSWORD})
         return opener
+
+
+def sign_on(cluster: JoinedCluster, provider: Glewlwyd, user: str) -> str:
+    """Return the output of `trimast login`."""
+    [address] = TOKEN.findall(cluster.run("auth", "sso", "show"))
+    with cluster.begin("login", address, user=user) as login:
+        try:
+            assert login.stderr is not None
+            line = login.stderr.readline()
+            assert line.startswith("Open "), line
+            provider.confirm(line.split()[1], user)
+            return "".join(login.communicate())
+        finally:
+            login.kill()
 
 
 def _send(opener: urllib.request.OpenerDirector, method: str, url: str, body: object) -> None:
