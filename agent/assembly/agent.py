@@ -362,13 +362,14 @@ class RunningAgent:
         self._work_dir.close()
 
     def _report_machine(self) -> MachineReport:
+        containerizer = self._execution.containerizer
+        problems = (self._gpu_problem, containerizer.podman.problem, containerizer.upgrade.problem)
         return MachineReport(
             usage=self._meter.usage,
-            no_limits_reason=self._execution.containerizer.no_isolation_reason,
+            no_limits_reason=containerizer.no_isolation_reason,
             starved_jobs=self._starvation.jobs,
             disk=self._execution.disk.report,
-            old_launcher_reason=self._execution.containerizer.upgrade.obstacle,
-            setup_problem=self._gpu_problem or self._execution.containerizer.podman.problem,
+            setup_problems=tuple(filter(None, problems)),
         )
 
     def _on_core_failed(self, event: ev.AgentEvent, error: Exception) -> None:

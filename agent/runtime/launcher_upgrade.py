@@ -50,6 +50,16 @@ class LauncherUpgrade:
         self._list_tasks = list_tasks
         self.obstacle = ""
 
+    @property
+    def problem(self) -> str:
+        """The entry for `MachineReport.setup_problems`, or "" if the launcher is up to date."""
+        if not self.obstacle:
+            return ""
+        return (
+            f"it still has the launcher of another version, because {self.obstacle}; "
+            "wait until that is over, or drain the agent"
+        )
+
     async def run(self) -> None:
         """Replace each outdated launcher. Start this once all recovered tasks are being watched."""
         delay_s = FIRST_CHECK_S

@@ -28,6 +28,7 @@ from trimast.net.grpc.messages import BadMessage, check_resource_count, check_te
 from trimast.protos.trimast.v1 import agent_link_pb2 as pb
 
 _PORT_MAX: Final = 65_535
+_SETUP_PROBLEMS_MAX: Final = 8
 _BROKEN_GPUS_MAX: Final = 256
 _INCARNATION_CHARS_MAX: Final = 64
 _GPU_CHARS_MAX: Final = 10
@@ -46,6 +47,10 @@ def _read_broken_gpus(messages: Sequence[pb.BrokenGpu]) -> tuple[BrokenGpu, ...]
         for message in messages[:_BROKEN_GPUS_MAX]
     }
     return tuple(BrokenGpu(gpu, reason) for gpu, reason in found.items())
+
+
+def _read_setup_problems(problems: Sequence[str]) -> tuple[str, ...]:
+    return tuple(map(_displayable, problems[:_SETUP_PROBLEMS_MAX]))
 
 
 def _displayable(reason: str) -> str:
@@ -98,8 +103,7 @@ _CHECKED: Final[Converters] = {
     "stall": Converter(str, _displayable),
     "health_error": Converter(str, _displayable),
     "machine_name": Converter(str, _displayable),
-    "old_launcher_reason": Converter(str, _displayable),
-    "setup_problem": Converter(str, _displayable),
+    "setup_problems": Converter(list, _read_setup_problems),
     "no_limits_reason": Converter(str, _displayable),
     float: Converter(float, _read_figure),
     tuple[BrokenGpu, ...]: Converter(_write_broken_gpus, _read_broken_gpus),

@@ -462,16 +462,15 @@ class MachineReport(Value):
         no_limits_reason: Why the agent enforces no limits on its tasks, or "".
         starved_jobs: The jobs that were most recently starved there, including finished ones.
         disk: Who uses its disk, or None if that is not known.
-        old_launcher_reason: Why the agent has not yet replaced a launcher of another build, or "".
-        setup_problem: Why its GPUs or containers may not work, a semicolon, and the remedy; or "".
+        setup_problems: Why some features may not work there. Each entry is a cause, a semicolon,
+            and the remedy.
     """
 
     usage: MachineUsage | None = None
     no_limits_reason: str = ""
     starved_jobs: tuple[StarvedJob, ...] = ()
     disk: DiskUse | None = None
-    old_launcher_reason: str = ""
-    setup_problem: str = ""
+    setup_problems: tuple[str, ...] = ()
 
 
 NO_MACHINE_REPORT: Final = MachineReport()

@@ -76,7 +76,7 @@ CAPABILITIES: Final = {
 """The first version with each flag that an agent sets in its `Hello`."""
 
 ADDED_RESPONSE_KEYS: Final = {
-    "AgentSummary": {"old_launchers", "setup_problems"},
+    "AgentSummary": {"setup_problems"},
     "ProviderSettings": {"domain", "groups_separator", "scopes"},
     "SignOnSettings": {"has_client_secret"},
 }

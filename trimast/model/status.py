@@ -237,9 +237,8 @@ class AgentSummary(Struct, frozen=True):
         without_disk_quotas: The number of agents whose disk users share without kernel quotas.
         failed_starts: Up to 20 agents that have lately failed to start an instance which another
             agent could start, each with the job and the error.
-        old_launchers: Up to 20 agents whose launcher is of another build, each with the reason.
-        setup_problems: Up to 20 agents whose GPUs or containers may not work, each with the cause
-            and the remedy.
+        setup_problems: Up to 20 agents on which some features may not work, such as GPUs or
+            containers. Each problem is a cause, a semicolon, and the remedy.
         omitted: The number of entries that each shortened attribute lacks, by its name.
     """
 
@@ -257,8 +256,7 @@ class AgentSummary(Struct, frozen=True):
     over_disk_share: dict[str, list[UserDiskUse]] = field(default_factory=dict)
     without_disk_quotas: int = 0
     failed_starts: dict[str, str] = field(default_factory=dict)
-    old_launchers: dict[str, str] = field(default_factory=dict)
-    setup_problems: dict[str, str] = field(default_factory=dict)
+    setup_problems: dict[str, list[str]] = field(default_factory=dict)
     omitted: dict[str, int] = field(default_factory=dict)
 
 

@@ -242,8 +242,7 @@ class StatusRoutes:
         distrusted: dict[str, str] = {}
         over_disk_share: dict[str, list[UserDiskUse]] = {}
         failed_starts: dict[str, str] = {}
-        old_launchers: dict[str, str] = {}
-        setup_problems: dict[str, str] = {}
+        setup_problems: dict[str, list[str]] = {}
         without_limits = 0
         without_disk_quotas = 0
         addresses = AgentAddresses()
@@ -262,10 +261,8 @@ class StatusRoutes:
             machine = machine_report_of(leader_state, agent.agent_id)
             if machine.no_limits_reason:
                 without_limits += 1
-            if machine.old_launcher_reason:
-                old_launchers[agent.agent_id] = machine.old_launcher_reason
-            if machine.setup_problem:
-                setup_problems[agent.agent_id] = machine.setup_problem
+            if machine.setup_problems:
+                setup_problems[agent.agent_id] = list(machine.setup_problems)
             disk = disk_use_of(leader_state, agent.agent_id)
             if disk.needs_quotas:
                 without_disk_quotas += 1
@@ -301,7 +298,6 @@ class StatusRoutes:
             copies=copies,
             over_disk_share=over_disk_share,
             failed_starts=failed_starts,
-            old_launchers=old_launchers,
             setup_problems=setup_problems,
         )
         missing = missing[:AGENTS_NAMED_MAX]
@@ -321,7 +317,6 @@ class StatusRoutes:
             without_disk_quotas=without_disk_quotas,
             failed_starts=dict(islice(failed_starts.items(), AGENTS_NAMED_MAX)),
             setup_problems=dict(islice(setup_problems.items(), AGENTS_NAMED_MAX)),
-            old_launchers=dict(islice(old_launchers.items(), AGENTS_NAMED_MAX)),
             omitted=omitted,
         )
 

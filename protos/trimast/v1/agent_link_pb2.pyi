@@ -1934,17 +1934,16 @@ class MachineReport(_message.Message):
     NO_LIMITS_REASON_FIELD_NUMBER: _builtins.int
     STARVED_JOBS_FIELD_NUMBER: _builtins.int
     DISK_FIELD_NUMBER: _builtins.int
-    SETUP_PROBLEM_FIELD_NUMBER: _builtins.int
-    OLD_LAUNCHER_REASON_FIELD_NUMBER: _builtins.int
+    SETUP_PROBLEMS_FIELD_NUMBER: _builtins.int
     no_limits_reason: _builtins.str
-    setup_problem: _builtins.str
-    old_launcher_reason: _builtins.str
     @_builtins.property
     def usage(self) -> Global___MachineReport.Usage: ...
     @_builtins.property
     def starved_jobs(self) -> _containers.RepeatedCompositeFieldContainer[Global___MachineReport.StarvedJob]: ...
     @_builtins.property
     def disk(self) -> Global___DiskUse: ...
+    @_builtins.property
+    def setup_problems(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     def __init__(
         self,
         *,
@@ -1952,12 +1951,11 @@ class MachineReport(_message.Message):
         no_limits_reason: _builtins.str = ...,
         starved_jobs: _abc.Iterable[Global___MachineReport.StarvedJob] | None = ...,
         disk: Global___DiskUse | None = ...,
-        setup_problem: _builtins.str = ...,
-        old_launcher_reason: _builtins.str = ...,
+        setup_problems: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["disk", b"disk", "usage", b"usage"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["disk", b"disk", "no_limits_reason", b"no_limits_reason", "old_launcher_reason", b"old_launcher_reason", "setup_problem", b"setup_problem", "starved_jobs", b"starved_jobs", "usage", b"usage"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["disk", b"disk", "no_limits_reason", b"no_limits_reason", "setup_problems", b"setup_problems", "starved_jobs", b"starved_jobs", "usage", b"usage"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

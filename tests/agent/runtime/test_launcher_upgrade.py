@@ -73,11 +73,11 @@ class Machine:
         return self.find(ProcessExited, key)[0].exit_code
 
     async def wait_for_obstacle(self, text):
-        await until(lambda: text in self.agent.upgrade.obstacle)
+        await until(lambda: text in self.agent.upgrade.problem)
 
     async def wait_for_replacement(self, launcher: int):
         await until(lambda: self.agent.link.pid not in (0, launcher))
-        await until(lambda: not self.agent.upgrade.obstacle)
+        await until(lambda: not self.agent.upgrade.problem)
         assert not self.agent.link.is_outdated
 
 

@@ -51,3 +51,9 @@ def test_a_master_accepts_only_finite_figures() -> None:
     sent = MachineReport(MachineUsage(2, math.nan, math.inf, 1, 1, 1, 1, None))
     received = MACHINE_REPORT.read(MACHINE_REPORT.write(sent))
     assert received.usage == MachineUsage(2, 0, 0, 1, 1, 1, 1, None)
+
+
+def test_a_master_bounds_the_setup_problems_of_an_agent() -> None:
+    sent = MachineReport(setup_problems=("no driver; install one", *["x" * 1000] * 100))
+    received = MACHINE_REPORT.read(MACHINE_REPORT.write(sent))
+    assert received.setup_problems == ("no driver; install one", *["x" * 200] * 7)

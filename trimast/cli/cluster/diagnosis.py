@@ -559,15 +559,10 @@ def _agent_problems(summary: ClusterSummary, *, is_local: bool) -> Iterator[Prob
             f"repair that on its machine; until then: trimast agent drain {agent_id}",
         )
     yield from mention_more(agents.failed_starts, "agents cannot start some work")
-    for agent_id, reason in list(agents.old_launchers.items())[:NAMED_MAX]:
-        yield Problem(
-            f"agent {agent_id} still has the launcher of another version: {reason}",
-            f"the agent replaces it as soon as that is over; or: trimast agent drain {agent_id}",
-        )
-    yield from mention_more(agents.old_launchers, "agents have the launcher of another version")
-    for agent_id, problem in list(agents.setup_problems.items())[:NAMED_MAX]:
-        cause, _, remedy = problem.partition("; ")
-        yield Problem(f"agent {agent_id} is not fully usable: {cause}", f"on its machine: {remedy}")
+    for agent_id, problems in list(agents.setup_problems.items())[:NAMED_MAX]:
+        for problem in problems:
+            cause, _, remedy = problem.partition("; ")
+            yield Problem(f"agent {agent_id} is not fully usable: {cause}", remedy)
     yield from mention_more(agents.setup_problems, "agents are not fully usable")
     for copied in agents.copies[:NAMED_MAX]:
         yield Problem(

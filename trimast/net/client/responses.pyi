@@ -88,8 +88,7 @@ class AgentSummary(TypedDict):
     over_disk_share: dict[str, list[UserDiskUse]]
     without_disk_quotas: int
     failed_starts: dict[str, str]
-    old_launchers: NotRequired[dict[str, str]]
-    setup_problems: NotRequired[dict[str, str]]
+    setup_problems: NotRequired[dict[str, list[str]]]
     omitted: dict[str, int]
 
 # trimast.master.api.results.sandbox_routes.AttemptFilePart

@@ -7,7 +7,7 @@ import pytest
 from msgspec import structs
 
 from trimast.cli.cluster.diagnosis import Diagnosis, diagnose
-from trimast.cli.cluster.problem import NAMED_MAX
+from trimast.cli.cluster.problem import NAMED_MAX, Problem
 from trimast.cli.cluster.status import diagnosis_to_json, format_diagnosis
 from trimast.model.autopilot import AutopilotStatus, MasterCondition, PilotedMaster, WaitReason
 from trimast.model.disk_use import UserDiskUse
@@ -394,6 +394,15 @@ def test_a_refused_copy_is_named_with_both_addresses() -> None:
     [found] = diagnose(reports(), structs.replace(SUMMARY, agents=agents), 0).problems
     assert "a1 at original:5051 has a copy at clone:5051" in found.problem
     assert found.remedy == "on the copy: trimast join"
+
+
+def test_each_setup_problem_of_an_agent_is_shown_with_its_remedy() -> None:
+    problems = {"a1": ["it has no driver; install one", "its launcher is old; wait"]}
+    agents = structs.replace(AGENTS, setup_problems=problems)
+    assert list(diagnose(reports(), structs.replace(SUMMARY, agents=agents), 0).problems) == [
+        Problem("agent a1 is not fully usable: it has no driver", "install one"),
+        Problem("agent a1 is not fully usable: its launcher is old", "wait"),
+    ]
 
 
 def test_the_former_agent_of_a_reinstalled_machine_is_to_be_removed() -> None:
