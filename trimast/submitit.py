@@ -141,13 +141,18 @@ class TrimastExecutor(core.Executor):  # type: ignore[misc]
     Args:
         folder: A directory that the agents share with this machine.
         max_num_timeout: How often a checkpointable call is requeued at its time limit.
+        python: The parameter of that name. Hydra's launcher passes it here, as it does for Slurm.
     """
 
     job_class = TrimastJob
 
-    def __init__(self, folder: str | Path, max_num_timeout: int = 3) -> None:
+    def __init__(
+        self, folder: str | Path, max_num_timeout: int = 3, python: str | None = None
+    ) -> None:
         super().__init__(folder)
         self.max_num_timeout = max_num_timeout
+        if python:
+            self.update_parameters(python=python)
 
     @classmethod
     def affinity(cls) -> int:

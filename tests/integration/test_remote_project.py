@@ -135,7 +135,7 @@ print(submitit.AutoExecutor("logs", cluster="trimast").submit(find_prefix).resul
 SWEEP = """
 import hydra
 
-@hydra.main(version_base=None)
+@hydra.main()
 def main(config):
     import embedder, sys
 

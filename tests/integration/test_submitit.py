@@ -82,7 +82,7 @@ else:
 SLURM_SWEEP = """
 import hydra
 
-@hydra.main(version_base=None)
+@hydra.main()
 def main(config):
     assert show_size() == ["0", "400", "hello"]
 
@@ -136,7 +136,7 @@ SWEEP = """
 import os, time, hydra
 from pathlib import Path
 
-@hydra.main(version_base=None)
+@hydra.main()
 def main(config):
     with open("starts", "a") as starts:
         print(config.x, os.environ["MESOS_SANDBOX"], file=starts)
@@ -193,6 +193,18 @@ def test_parameters_for_slurm_are_translated_or_refused(
     assert start(gpu_cluster, tmp_path, SHOW_SIZE + SLURM_SWEEP, "--multirun", *options).wait() == 0
 
 
+def test_a_sweep_runs_with_the_python_of_its_launcher(
+    shared_cluster: ClusterFile, tmp_path: Path
+) -> None:
+    python = tmp_path / "python"
+    python.write_text(f'#!/bin/sh\ntouch {tmp_path}/used\nexec {sys.executable} "$@"\n')
+    python.chmod(0o755)
+    program = "import hydra\nhydra.main()(lambda config: None)()"
+    options = ("--multirun", "hydra/launcher=trimast", f"hydra.launcher.python={python}")
+    assert start(shared_cluster, tmp_path, program, *options).wait() == 0
+    assert (tmp_path / "used").exists()
+
+
 def test_calls_resume_from_checkpoints_after_a_drain_and_a_time_limit(
     start_cluster: StartCluster, tmp_path: Path
 ) -> None:
@@ -238,7 +250,7 @@ def test_an_interrupted_sweep_cancels_its_runs(start_cluster: StartCluster, tmp_
 FAILING = """
 import hydra
 
-@hydra.main(version_base=None)
+@hydra.main()
 def main(config):
     raise [ValueError, KeyError][config.x]("bad")
 
