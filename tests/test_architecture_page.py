@@ -38,7 +38,7 @@ def test_each_name_in_the_tour_is_in_the_file_that_is_linked_before_it() -> None
 def list_mapped_directories() -> set[str]:
     """Return the directories at the start of the lines of the source tree."""
     tree = PAGE.partition("## Source tree")[2].split("```")[1]
-    directories = set()
+    directories: set[str] = set()
     parent = ""
     for indent, names in re.findall(r"(?m)^(  )?((?:[\w-]+/(?: |$))+)", tree):
         if indent:
