@@ -9,12 +9,14 @@ from ipaddress import IPv4Network
 from pathlib import Path
 from typing import Annotated, Final
 
+from msgspec import Meta
+
 from trimast.agent.core.limits import ImagePull, Isolation
 from trimast.agent.core.reconfiguration import Reconfiguration
 from trimast.agent.core.state import AgentRules
 from trimast.model.addresses import check_origins, split_host_port
 from trimast.model.attributes import attributes_from_text
-from trimast.model.bounds import AtLeast, Between, OneOf, check_bounds
+from trimast.model.bounds import OneOf, check_bounds, check_range
 from trimast.model.jobs.results import normalize_store
 from trimast.model.resource_syntax import resources_from_text
 from trimast.model.specs import field_errors
@@ -95,7 +97,7 @@ class AgentConfig:
     work_dir: Path
     """Directory for the agent's checkpoints and the sandboxes of its tasks. Each agent needs its
     own."""
-    disk_reserve_bytes: Annotated[int, AtLeast(0)] = 64 * MIB
+    disk_reserve_bytes: Annotated[int, Meta(ge=0)] = 64 * MIB
     """Free space in work_dir, in bytes, below which the agent rejects new tasks.
 
     It accepts them again once twice as much is free, or this much for 30 s. 0 disables the check.
@@ -120,7 +122,7 @@ class AgentConfig:
     Every host that reaches the HTTP server can then read all sandboxes. Use this only in a trusted
     network.
     """
-    http_port: Annotated[int, Between(0, 65_535)] = 5051
+    http_port: Annotated[int, Meta(ge=0, le=65_535)] = 5051
     """Port of the HTTP server; 0 picks a free one."""
     hostname: str = ""
     """Name or address at which other machines reach this one. Empty: the machine's own host
@@ -135,7 +137,7 @@ class AgentConfig:
     resources: str = ""
     """Resources for tasks, like cpus:4;mem:8192;disk:10240;ports:[31000-32000], with memory and
     disk in MiB. Empty: those of the machine, less 1 GiB of memory and 5 GiB of disk."""
-    agents_on_machine: Annotated[int, AtLeast(1)] = 1
+    agents_on_machine: Annotated[int, Meta(ge=1)] = 1
     """Number of agents that share this machine, used if `resources` is empty.
 
     Each offers its share of the memory, disk and cores, with at least one core. At least 1.
@@ -154,7 +156,7 @@ class AgentConfig:
     """Let tasks open GPUs that are assigned to other tasks, for monitoring or peer-to-peer
     transfers. By default the kernel denies this if the agent runs as root.
     """
-    gpu_check_ms: Annotated[int, AtLeast(0)] = 10_000
+    gpu_check_ms: Annotated[int, Meta(ge=0)] = 10_000
     """Interval between GPU health checks, in milliseconds.
 
     GPUs that are missing or report errors get no new tasks. 0 disables the checks.
@@ -174,7 +176,7 @@ class AgentConfig:
     reconfiguration: Annotated[str, OneOf(*Reconfiguration)] = Reconfiguration.ADDITIVE.value
     """Which changes of resources and attributes are allowed while tasks run. equal: none. additive:
     more resources and new attributes. any: all."""
-    kill_grace_ms: Annotated[int, AtLeast(0)] = _DEFAULTS.kill_grace_ms
+    kill_grace_ms: Annotated[int, Meta(ge=0)] = _DEFAULTS.kill_grace_ms
     """Time between SIGTERM and SIGKILL when a task is killed, in milliseconds.
 
     Tasks and kill requests can override it. Jobs have their own `kill_grace`.
@@ -183,64 +185,64 @@ class AgentConfig:
     """What SIGTERM does to tasks. keep: they keep running while the agent restarts. stop: the agent
     announces its exit and terminates them, as on SIGUSR1; for containers and Slurm allocations.
     """
-    stop_grace_ms: Annotated[int, AtLeast(0)] = _DEFAULTS.stop_grace_ms
+    stop_grace_ms: Annotated[int, Meta(ge=0)] = _DEFAULTS.stop_grace_ms
     """The longest grace period of a task that stops with its agent, in milliseconds."""
-    link_timeout_ms: Annotated[int, AtLeast(100)] = _DEFAULTS.link_timeout_ms
+    link_timeout_ms: Annotated[int, Meta(ge=100)] = _DEFAULTS.link_timeout_ms
     """How long the agent waits for a new master to register it before it tries again, in
     milliseconds. At least 100."""
-    resend_first_ms: Annotated[int, AtLeast(1)] = _DEFAULTS.resend_first_ms
+    resend_first_ms: Annotated[int, Meta(ge=1)] = _DEFAULTS.resend_first_ms
     """Time after which an unacknowledged status report is resent, in milliseconds.
 
     It doubles with each attempt.
     """
     resend_max_ms: int = _DEFAULTS.resend_max_ms
     """Longest time between two attempts to send a report, in milliseconds."""
-    stop_flush_ms: Annotated[int, AtLeast(0)] = _DEFAULTS.stop_flush_ms
+    stop_flush_ms: Annotated[int, Meta(ge=0)] = _DEFAULTS.stop_flush_ms
     """How long a stopping agent waits for a master to acknowledge its last reports, in
     milliseconds."""
-    executor_registration_ms: Annotated[int, AtLeast(1)] = _DEFAULTS.executor_registration_ms
+    executor_registration_ms: Annotated[int, Meta(ge=1)] = _DEFAULTS.executor_registration_ms
     """Time within which a new executor must subscribe before it is killed, in milliseconds.
 
     On a busy machine, a Python program may need minutes to start.
     """
-    executor_reregistration_ms: Annotated[int, AtLeast(1)] = _DEFAULTS.executor_reregistration_ms
+    executor_reregistration_ms: Annotated[int, Meta(ge=1)] = _DEFAULTS.executor_reregistration_ms
     """Time within which executors must subscribe again after a restart of the agent, in
     milliseconds."""
-    executor_shutdown_grace_ms: Annotated[int, AtLeast(0)] = _DEFAULTS.executor_shutdown_grace_ms
+    executor_shutdown_grace_ms: Annotated[int, Meta(ge=0)] = _DEFAULTS.executor_shutdown_grace_ms
     """Time between asking an executor to shut down and killing it, in milliseconds. Executors can
     set their own."""
-    executor_idle_ms: Annotated[int, AtLeast(0)] = _DEFAULTS.executor_idle_ms
+    executor_idle_ms: Annotated[int, Meta(ge=0)] = _DEFAULTS.executor_idle_ms
     """Time without tasks after which an executor is shut down, in milliseconds."""
     executor_token: bool = True
     """Require executors to send the token from their environment, unless they connect as the
     Unix user they run as. Without this, every client of the HTTP port can act as any executor.
     """
-    ended_max: Annotated[int, AtLeast(1)] = _DEFAULTS.ended_max
+    ended_max: Annotated[int, Meta(ge=1)] = _DEFAULTS.ended_max
     """Number of finished tasks that the agent remembers, so that a delayed order cannot start
     them again.
     """
-    sandboxes_max: Annotated[int, AtLeast(0)] = 10_000
+    sandboxes_max: Annotated[int, Meta(ge=0)] = 10_000
     """Number of sandboxes of finished tasks to keep, besides those of unfinished jobs.
 
     The user with the most sandboxes loses the oldest.
     """
-    sandbox_age_max_ms: Annotated[int, AtLeast(0)] = 7 * 24 * 60 * 60 * 1000
+    sandbox_age_max_ms: Annotated[int, Meta(ge=0)] = 7 * 24 * 60 * 60 * 1000
     """Maximum time to keep the sandbox of a finished task, in milliseconds. The default is a
     week.
     """
-    gc_disk_headroom: Annotated[float, Between(0, 1)] = 0.1
+    gc_disk_headroom: Annotated[float, Meta(ge=0, le=1)] = 0.1
     """Fraction of the disk to keep free by deleting from sandboxes of finished tasks, from 0 to 1.
 
     It applies to the space that is free or held by those sandboxes, not to what others use.
     """
     enforce_container_disk_quota: bool = False
     """Kill tasks whose sandbox exceeds the disk space that they requested."""
-    sandbox_bytes_max: Annotated[int, AtLeast(0)] = 0
+    sandbox_bytes_max: Annotated[int, Meta(ge=0)] = 0
     """Sandbox size limit for tasks that request less disk than this, in bytes.
 
     Tasks that exceed it are killed. 0: no limit. `trimast join` sets 10 GiB.
     """
-    container_disk_watch_interval_ms: Annotated[int, AtLeast(100)] = 15_000
+    container_disk_watch_interval_ms: Annotated[int, Meta(ge=100)] = 15_000
     """Interval between measurements of tasks and users while the disk has room, in milliseconds."""
     allow_exec: Annotated[str, OneOf(ONLY_ON_LOOPBACK, ALWAYS, NEVER)] = ONLY_ON_LOOPBACK
     """When `trimast task exec` and `job forward` may reach into tasks: always, never, or loopback,
@@ -250,12 +252,12 @@ class AgentConfig:
     """Local users, by name or uid, that may connect to the agent over loopback in addition to
     root and the agent's own user. The agent also trusts masters that these users run.
     """
-    log_bytes_max: Annotated[int, AtLeast(65_536)] = 10 * MIB
+    log_bytes_max: Annotated[int, Meta(ge=65_536)] = 10 * MIB
     """Size in bytes beyond which the stdout and stderr files of a task are rotated. At least
     65536."""
-    log_files_max: Annotated[int, AtLeast(0)] = 5
+    log_files_max: Annotated[int, Meta(ge=0)] = 5
     """Number of rotated files to keep per stream, of which stdout.rotated.1 is the newest."""
-    journal_bytes_max: Annotated[int, AtLeast(65_536)] = 4 * 1024 * 1024
+    journal_bytes_max: Annotated[int, Meta(ge=65_536)] = 4 * 1024 * 1024
     """Size in bytes beyond which the checkpoint journal is compacted. At least 65536."""
     isolation: Annotated[str, OneOf(*Isolation)] = Isolation.AUTO.value
     """How tasks are limited to their resources. cgroup: by cgroup v2 or v1. process: not at all.
@@ -267,12 +269,12 @@ class AgentConfig:
 
     Tasks that set their own limit keep it.
     """
-    job_memory_limit_mib: Annotated[int, AtLeast(0)] = 0
+    job_memory_limit_mib: Annotated[int, Meta(ge=0)] = 0
     """Memory limit for the tasks of jobs that name neither `memory` nor `memory_limit`, in MiB.
 
     0: they may use what the machine has left, and are killed first when it has none.
     """
-    pids_max: Annotated[int, AtLeast(0)] = 4_096
+    pids_max: Annotated[int, Meta(ge=0)] = 4_096
     """Number of processes and threads that a task may have; 0: unlimited."""
     share_dev_shm: bool = False
     """Let tasks use the machine's /dev/shm, which they need to share memory with other tasks or
@@ -312,19 +314,19 @@ class AgentConfig:
     """
     allow_new_privileges: bool = False
     """Let setuid programs like sudo work in tasks."""
-    fetcher_bytes_max: Annotated[int, AtLeast(1)] = 4096 * MIB
+    fetcher_bytes_max: Annotated[int, Meta(ge=1)] = 4096 * MIB
     """Largest file that a task may fetch, in bytes."""
-    fetcher_unpacked_bytes_max: Annotated[int, AtLeast(1)] = 16_384 * MIB
+    fetcher_unpacked_bytes_max: Annotated[int, Meta(ge=1)] = 16_384 * MIB
     """Largest total size of the files in a fetched archive, in bytes."""
-    fetcher_entries_max: Annotated[int, AtLeast(1)] = 100_000
+    fetcher_entries_max: Annotated[int, Meta(ge=1)] = 100_000
     """Largest number of files, directories and links in a fetched archive."""
-    fetcher_stall_ms: Annotated[int, AtLeast(1)] = 60_000
+    fetcher_stall_ms: Annotated[int, Meta(ge=1)] = 60_000
     """Time without data from a server after which a download and its task fail, in milliseconds."""
-    fetcher_timeout_ms: Annotated[int, AtLeast(1)] = 900_000
+    fetcher_timeout_ms: Annotated[int, Meta(ge=1)] = 900_000
     """Time limit for fetching all URIs of a task, in milliseconds."""
-    fetcher_parallel_max: Annotated[int, AtLeast(1)] = 32
+    fetcher_parallel_max: Annotated[int, Meta(ge=1)] = 32
     """Maximum number of tasks whose URIs are fetched concurrently. One user gets half."""
-    fetcher_cache_bytes_max: Annotated[int, AtLeast(0)] = 8192 * MIB
+    fetcher_cache_bytes_max: Annotated[int, Meta(ge=0)] = 8192 * MIB
     """Size of the cache for fetched files, in bytes. The least recently used files are removed
     first."""
     fetcher_file_roots: tuple[str, ...] = ()
@@ -337,11 +339,11 @@ class AgentConfig:
     or pip is configured with on this machine, unless it has private credentials. If this is set,
     all users can read its credentials, and those in the agent's variables for proxies and for uv.
     """
-    build_timeout_ms: Annotated[int, AtLeast(1)] = 1_800_000
+    build_timeout_ms: Annotated[int, Meta(ge=1)] = 1_800_000
     """Time limit for building the environment of a job, in milliseconds."""
-    build_memory_mib: Annotated[int, AtLeast(32)] = 2048
+    build_memory_mib: Annotated[int, Meta(ge=32)] = 2048
     """Memory limit for building the environment of a job, in MiB. At least 32."""
-    user_cache_bytes_max: Annotated[int, AtLeast(MIB)] = 20_480 * MIB
+    user_cache_bytes_max: Annotated[int, Meta(ge=MIB)] = 20_480 * MIB
     """Size of the cache and the environments of one user together, in bytes. At least 1 MiB."""
     result_stores: tuple[str, ...] = ()
     """URLs of the result stores that jobs may use, besides the masters' default, and of the buckets
@@ -350,7 +352,7 @@ class AgentConfig:
     Empty: all buckets that the agent has credentials for. Only tasks that run as the agent's own
     user, and without an image, can then name a directory.
     """
-    upload_timeout_ms: Annotated[int, AtLeast(1)] = 86_400_000
+    upload_timeout_ms: Annotated[int, Meta(ge=1)] = 86_400_000
     """Time without progress after which an upload of results and its attempt fail."""
     podman: str = "podman"
     """The podman program, which runs tasks with an image: a path, or a name to search for in PATH.
@@ -366,7 +368,7 @@ class AgentConfig:
     optionally restricted to one value, like group-add=audio. For volumes, the value is the
     volume name: volume=models. Empty: none.
     """
-    podman_start_timeout_ms: Annotated[int, AtLeast(1)] = 60_000
+    podman_start_timeout_ms: Annotated[int, Meta(ge=1)] = 60_000
     """Time limit for starting a container after its image was pulled, in milliseconds."""
     image_pull: Annotated[str, OneOf(*ImagePull)] = ImagePull.IF_NOT_PRESENT.value
     """When images are pulled: if-not-present, always or never. With if-not-present, a task can
@@ -374,12 +376,12 @@ class AgentConfig:
     image_auth_dir: Path | None = None
     """Directory with the registry credentials of single users, in files named USER.json as
     `podman login --authfile` writes them. Other users pull with the agent's own credentials."""
-    image_keep_ms: Annotated[int, AtLeast(0)] = 86_400_000
+    image_keep_ms: Annotated[int, Meta(ge=0)] = 86_400_000
     """How long an image that the agent has pulled stays after its last use, in milliseconds.
 
     It stays for ten minutes at least, and no longer if the disk is short of space. 0: forever.
     """
-    image_pull_timeout_ms: Annotated[int, AtLeast(1)] = 900_000
+    image_pull_timeout_ms: Annotated[int, Meta(ge=1)] = 900_000
     """Time limit for pulling an image, in milliseconds."""
     volume_host_roots: tuple[str, ...] = ()
     """Directories of this machine that containers may mount, with everything below them. Every task
@@ -390,7 +392,7 @@ class AgentConfig:
     The agent logs the value when the masters ask for it. It is valid for one move. The value
     "anywhere" confirms all moves, for platforms that move disks by themselves.
     """
-    user_calls_max: Annotated[int, AtLeast(1)] = 100
+    user_calls_max: Annotated[int, Meta(ge=1)] = 100
     """Maximum number of concurrent HTTP requests per user, except for operators.
 
     Applies only with certificates.
@@ -432,7 +434,7 @@ class AgentConfig:
     def __post_init__(self) -> None:
         """Raise ValueError, naming the setting and its valid values, if a setting is invalid."""
         check_bounds(self)
-        AtLeast(self.resend_first_ms).check("resend_max_ms", self.resend_max_ms)
+        check_range("resend_max_ms", self.resend_max_ms, Meta(ge=self.resend_first_ms))
         self._check_network()
         self._check_resources()
         self._check_task_settings()

@@ -4,6 +4,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated, Final
 
+from msgspec import Meta
+
 from trimast.model.addresses import (
     check_origins,
     is_host,
@@ -11,14 +13,14 @@ from trimast.model.addresses import (
     is_wildcard,
     parse_ip_and_port,
 )
-from trimast.model.bounds import AtLeast, Between, OneOf
+from trimast.model.bounds import OneOf, check_range
 from trimast.model.identity import is_name
 from trimast.model.policy import CREDENTIALS, DEFAULTS, ClusterPolicy
 from trimast.net.server.listen_policy import check_may_listen
 from trimast.process.settings import LOG_LEVELS
 
 SUPERVISORS = ("systemd", "external", "self")
-_PORT = Between(0, 65_535)
+_PORT = Meta(ge=0, le=65_535)
 
 OPTION_GROUPS: Final = {
     "General": "--config --id --data-dir --cluster --zone",
@@ -134,13 +136,13 @@ class MasterConfig(ClusterPolicy):
     the log keeps the list. Without peers, the masters are those in the identity directory, or this
     is a single master.
     """
-    election_timeout_min_ms: Annotated[int, AtLeast(300)] = 450
+    election_timeout_min_ms: Annotated[int, Meta(ge=300)] = 450
     """How long followers wait for a heartbeat before they start an election. At least 300."""
     election_timeout_max_ms: int = 800
     """Maximum election timeout. Masters stagger their timeouts up to this, to avoid split votes."""
-    snapshot_after_bytes: Annotated[int, AtLeast(65_536)] = 64 * 1024 * 1024
+    snapshot_after_bytes: Annotated[int, Meta(ge=65_536)] = 64 * 1024 * 1024
     """Size of the log that triggers a snapshot and compaction. At least 65536."""
-    disk_reserve_bytes: Annotated[int, AtLeast(0)] = 64 * 1024 * 1024
+    disk_reserve_bytes: Annotated[int, Meta(ge=0)] = 64 * 1024 * 1024
     """Refuse new log entries while less disk space than this is free; 0 disables the check."""
     backup_dir: Path | None = None
     """Directory into which this master writes scheduled backups while it leads.
@@ -189,8 +191,11 @@ class MasterConfig(ClusterPolicy):
             raise ValueError(f"local_dir is only for masters on loopback, not on {self.host}")
         check_origins("jsonp_origins", self.jsonp_origins)
         self.check()
-        above_minimum = AtLeast(self.election_timeout_min_ms + 1)
-        above_minimum.check("election_timeout_max_ms", self.election_timeout_max_ms)
+        check_range(
+            "election_timeout_max_ms",
+            self.election_timeout_max_ms,
+            Meta(ge=self.election_timeout_min_ms + 1),
+        )
         if self.backup_url and self.backup_dir is None:
             raise ValueError("backup_store needs backup_dir, where backups are written first")
         _ = self.dns_server  # Raises if it is invalid.

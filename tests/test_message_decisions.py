@@ -16,6 +16,7 @@ TRANSLATORS = {
     "agent/runtime/podman/error_messages.py": "Podman",
     "agent/sandbox/error_line.py": "the programs of tasks",
     "master/recovery/encryption.py": "pyrage",
+    "master/registry/jobs/history.py": "stored errors of updates",
     "master/migrations/records.py": "older snapshots",
     "replication/transport/tls_channel.py": "OpenSSL, between masters",
     "trimast/mesos/protocol_messages.py": "the protocol of Mesos",

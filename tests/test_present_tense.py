@@ -19,7 +19,7 @@ RELEASE = re.compile(
     """,
     re.VERBOSE | re.IGNORECASE,
 )
-BARE_VERSION = re.compile(r"SINCE\b.*= \d|Since\(\d|(rules|command)_version [<>=]=? \d")
+BARE_VERSION = re.compile(r"SINCE\b.*= \d|Since\(\d|(rules|command)_version ([<>]=?|==) \d")
 
 
 def list_source_files():

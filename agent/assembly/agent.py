@@ -54,15 +54,12 @@ from trimast.model.ids import JOBS
 from trimast.net.errors import CannotListen
 from trimast.net.grpc.leader_finder import LeaderFinder
 from trimast.net.server.metrics import new_registry
+from trimast.process.background_tasks import BackgroundTasks
 from trimast.process.clock import monotonic_ms
 from trimast.process.core_runner import CoreRunner
 from trimast.process.event_loop import LoopWatch
 from trimast.process.fair_threads import share_default_threads
-from trimast.process.fatal import (
-    abort_after_failure,
-    make_failed_asserts_fatal,
-    start_critical_task,
-)
+from trimast.process.fatal import abort_after_failure, make_failed_asserts_fatal
 from trimast.process.readiness import SystemdNotify, write_ready_file
 
 log = structlog.get_logger()
@@ -125,6 +122,7 @@ class RunningAgent:
     ) -> None:
         self._config = config
         self._work_dir = work_dir
+        self._background_tasks = BackgroundTasks()
         self._is_closing = False
         self._is_stop_expected = False
         self.ended: asyncio.Future[int] = asyncio.get_running_loop().create_future()
@@ -264,40 +262,38 @@ class RunningAgent:
         for effect in self._first_effects:
             self._performer.perform(effect)
         self._execution.containerizer.end_unknown()
-        self._background_tasks = [
-            start_critical_task(self._execution.containerizer.upgrade.run()),
-            start_critical_task(self._health_check.keep_checking()),
-            start_critical_task(self._storage.disk_space.run_checks()),
-            start_critical_task(self._stall_monitor.run()),
-            start_critical_task(self._gpus.keep_checking()),
-            start_critical_task(self._gpus.keep_measuring()),
-            start_critical_task(self._meter.keep_measuring()),
-            start_critical_task(
-                self._starvation.keep_examining(
-                    lambda: self._meter.usage, self._execution.containerizer.find_main_pids
-                )
-            ),
-            start_critical_task(self._execution.disk.run(held)),
-            start_critical_task(self._execution.containerizer.images.keep_collecting()),
-            start_critical_task(self._storage.result_checker.record_missing()),
-            start_critical_task(self._storage.cache_collector.keep_collecting()),
-            start_critical_task(self._storage.checkpoints.retention.keep_collecting()),
-            start_critical_task(self._storage.logs.keep_rotating()),
-            start_critical_task(
-                self._execution.usage.keep_sampling(self._execution.containerizer.usage)
-            ),
-            start_critical_task(
-                self._storage.sampler.keep_measuring(
-                    self._execution.containerizer.usage,
-                    self._execution.has_cgroups,
-                    self._execution.containerizer.find_main_pids,
-                )
-            ),
-        ]
+        self._background_tasks.start(self._execution.containerizer.upgrade.run())
+        self._background_tasks.start(self._health_check.keep_checking())
+        self._background_tasks.start(self._storage.disk_space.run_checks())
+        self._background_tasks.start(self._stall_monitor.run())
+        self._background_tasks.start(self._gpus.keep_checking())
+        self._background_tasks.start(self._gpus.keep_measuring())
+        self._background_tasks.start(self._meter.keep_measuring())
+        self._background_tasks.start(
+            self._starvation.keep_examining(
+                lambda: self._meter.usage, self._execution.containerizer.find_main_pids
+            )
+        )
+        self._background_tasks.start(self._execution.disk.run(held))
+        self._background_tasks.start(self._execution.containerizer.images.keep_collecting())
+        self._background_tasks.start(self._storage.result_checker.record_missing())
+        self._background_tasks.start(self._storage.cache_collector.keep_collecting())
+        self._background_tasks.start(self._storage.checkpoints.retention.keep_collecting())
+        self._background_tasks.start(self._storage.logs.keep_rotating())
+        self._background_tasks.start(
+            self._execution.usage.keep_sampling(self._execution.containerizer.usage)
+        )
+        self._background_tasks.start(
+            self._storage.sampler.keep_measuring(
+                self._execution.containerizer.usage,
+                self._execution.has_cgroups,
+                self._execution.containerizer.find_main_pids,
+            )
+        )
         if self._access.identity is not None:
             from trimast.net.client.renewal import keep_renewed  # See `agent/auth/guard.py`.
 
-            self._background_tasks.append(start_critical_task(keep_renewed(self._access.identity)))
+            self._background_tasks.start(keep_renewed(self._access.identity))
         log.info(
             "agent_started",
             agent_id=self._state.agent_id,
@@ -339,8 +335,7 @@ class RunningAgent:
         self._loop_watch.stop()
         self._systemd.stop()
         self._runner.stop()
-        for task in self._background_tasks:
-            task.cancel()
+        self._background_tasks.cancel()
         self._execution.disk.close()
         stopping = self._state.stopping
         if stopping is not None and not stopping.end_tasks:

@@ -1,7 +1,7 @@
 """Performs the effects about checkpoints, and delays the exit of an agent that has any."""
 
 import asyncio
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -24,9 +24,9 @@ from trimast.auth.principal import current_user, working_for
 from trimast.model.agent_link import CheckpointCopied, CopyCheckpoint, LinkId
 from trimast.model.jobs.checkpoints import CheckpointId, CopyOutcome, TakenCheckpoint
 from trimast.model.strings import printable
+from trimast.process.background_tasks import BackgroundTasks
 from trimast.process.clock import monotonic_ms
 from trimast.process.fair_threads import FairThreads
-from trimast.process.fatal import start_critical_task
 
 log = structlog.get_logger()
 
@@ -64,7 +64,7 @@ class CheckpointService:
         self._threads = FairThreads("checkpoint", THREADS_PER_USER, current_user=current_user)
         self._copies: dict[CheckpointId, LinkId] = {}
         """The copies in progress, and the link on which each was last ordered."""
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks = BackgroundTasks()
 
     def take(self, order: TakeCheckpoint, sandbox: Path, owner: str, bytes_max: int | None) -> None:
         """Begin to take a checkpoint. One `CheckpointTaken` follows."""
@@ -74,7 +74,7 @@ class CheckpointService:
             self._submit(CheckpointTaken(order.key, order.fence, taken))
 
         with working_for(owner):
-            self._start(take_and_report())
+            self._tasks.start(take_and_report())
 
     def fetch(self, effect: FetchCheckpoint) -> None:
         """Begin to copy a checkpoint, unless that is in progress. `CheckpointCopied` follows."""
@@ -86,7 +86,7 @@ class CheckpointService:
 
         if checkpoint_id not in self._copies:
             with working_for(effect.order.owner):
-                self._start(copy_and_respond())
+                self._tasks.start(copy_and_respond())
         self._copies[checkpoint_id] = effect.link_id
 
     def call_after_handoff(self, exit_agent: Callable[[], None]) -> None:
@@ -103,18 +103,11 @@ class CheckpointService:
                 log.error("checkpoints_left_behind", remedy="start this agent, and drain it")
             exit_agent()
 
-        self._start(wait_and_exit())
+        self._tasks.start(wait_and_exit())
 
     async def close(self) -> None:
         """Abandon all work without an event. It is repeated after a restart."""
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
-
-    def _start(self, work: Coroutine[None, None, None]) -> None:
-        task = start_critical_task(work)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+        await self._tasks.close()
 
     async def _take(
         self, order: TakeCheckpoint, sandbox: Path, bytes_max: int | None

@@ -14,6 +14,7 @@ from trimast.agent.results.uploader import DaemonThreads
 from trimast.agent.sandbox.fetcher.job_inputs import check_listed, find_listed
 from trimast.model.agent_link import ManifestWritten, WriteManifest
 from trimast.model.jobs.manifest import manifest_key
+from trimast.process.background_tasks import BackgroundTasks
 from trimast.process.fair_slots import FairSlots
 from trimast.stores.result_store import FILE_SCHEME, open_bucket
 
@@ -64,19 +65,15 @@ class ManifestWriter:
         self._stores = stores
         self._slots = FairSlots("manifests", THREADS_MAX, per_user_max=THREADS_PER_STORE)
         self._threads = DaemonThreads()
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks = BackgroundTasks()
 
     def start(self, effect: StoreManifest, account: str, respond: _Respond) -> None:
         """Begin a write, and call `respond` when it has succeeded or failed."""
-        task = asyncio.create_task(self._execute(effect, account, respond))
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+        self._tasks.add(asyncio.create_task(self._execute(effect, account, respond)))
 
     async def close(self) -> None:
         """Abandon all writes without a response."""
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await self._tasks.close()
 
     async def _execute(self, effect: StoreManifest, account: str, respond: _Respond) -> None:
         order = effect.order

@@ -9,7 +9,7 @@ import json
 import os
 import shlex
 import subprocess
-from collections.abc import Callable, Coroutine, Iterable
+from collections.abc import Callable, Iterable
 from pathlib import Path
 from threading import Lock
 from typing import Any, Final
@@ -31,7 +31,7 @@ from trimast.agent.runtime.containerizer import ContainerEvent
 from trimast.agent.runtime.podman.records import container_name, owner_of
 from trimast.model.container import PortMapping
 from trimast.model.ids import LaunchId
-from trimast.process.fatal import start_critical_task
+from trimast.process.background_tasks import BackgroundTasks
 
 log = structlog.get_logger()
 
@@ -56,7 +56,7 @@ class Bridges:
         self._on_event = on_event
         self._known: set[str] = set()
         self._unknown: set[str] = set()
-        self._releasing: set[asyncio.Task[None]] = set()
+        self._releasing = BackgroundTasks()
 
     def open(self) -> None:
         """Load the records from before a restart. Raises OSError."""
@@ -111,7 +111,7 @@ class Bridges:
             self._known.discard(name)
             if isinstance(event, ProcessExited | ProcessVanished):
                 self._on_event(ExitObserved(*run))
-            self._spawn(self._release(name, event))
+            self._releasing.start(self._release(name, event))
 
     @property
     def has_unknown(self) -> bool:
@@ -128,7 +128,7 @@ class Bridges:
             return
         running = {container_name(launch, self._owner) for launch in live}
         for name in self._unknown - running:
-            self._spawn(self._release(name))
+            self._releasing.start(self._release(name))
         self._unknown &= running
 
     def forget(self, run: LaunchId) -> None:
@@ -145,9 +145,8 @@ class Bridges:
         """
         if end:
             for name in (*self._known, *self._unknown):
-                self._spawn(self._release(name))
-        if self._releasing:
-            await asyncio.wait(self._releasing)
+                self._releasing.start(self._release(name))
+        await self._releasing.wait()
 
     async def _release(self, name: str, end: ContainerEvent | None = None) -> None:
         """Release a task's address and ports.
@@ -177,11 +176,6 @@ class Bridges:
 
     def _name(self, run: LaunchId) -> str:
         return container_name(run, self._owner)
-
-    def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
-        task = start_critical_task(work)
-        self._releasing.add(task)
-        task.add_done_callback(self._releasing.discard)
 
 
 # The firewall rules cover the whole subnet. The CNI plugins could add rules for each task, but they

@@ -47,9 +47,9 @@ from trimast.model.status_update import (
     WAITING_TO_START,
     RunSummary,
 )
+from trimast.process.background_tasks import BackgroundTasks
 from trimast.process.durable_files import DISK_FULL_ERRNOS
 from trimast.process.fair_threads import FairThreads
-from trimast.process.fatal import start_critical_task
 from trimast.stores.errors import StoreError
 
 BATCH_SIZE_MAX: Final = 32
@@ -88,8 +88,8 @@ class LaunchPreparerPool:
         self._waiting: dict[str, deque[StartProcess]] = {}
         self._batch_counts = Counter[str]()
         self._threads = FairThreads("prepare", _THREADS_PER_USER, current_user=current_user)
-        self._in_progress: set[asyncio.Task[None]] = set()
-        self._with_volumes: set[asyncio.Task[None]] = set()
+        self._in_progress = BackgroundTasks()
+        self._with_volumes = BackgroundTasks()
         self._is_closed = False
 
     def add(self, order: StartProcess) -> None:
@@ -106,7 +106,7 @@ class LaunchPreparerPool:
         Handing a volume over takes time for each of its files. If the self-test waited for that,
         one user could make the agent count as stalled, and so move the work of all others.
         """
-        if short_batches := self._in_progress - self._with_volumes:
+        if short_batches := set(self._in_progress).difference(self._with_volumes):
             await asyncio.wait(short_batches)
         with working_for(_SELF_TEST):
             await self._threads.run(function)
@@ -115,8 +115,7 @@ class LaunchPreparerPool:
         """Finish the current batches, without calling `on_prepared`."""
         self._is_closed = True
         self._waiting.clear()
-        if self._in_progress:
-            await asyncio.wait(self._in_progress)
+        await self._in_progress.wait()
 
     def _find_user(self, order: StartProcess) -> str:
         """Return whose share a launch uses. A framework without an owner counts as a user."""
@@ -133,12 +132,9 @@ class LaunchPreparerPool:
         batch = [waiting.popleft() for _ in range(min(BATCH_SIZE_MAX, len(waiting)))]
         if not waiting:
             del self._waiting[user]
-        task = start_critical_task(self._prepare(user, batch))
-        self._in_progress.add(task)
-        task.add_done_callback(self._in_progress.discard)
+        task = self._in_progress.start(self._prepare(user, batch))
         if any(order.options.mounts or volumes_in(order.task.resources) for order in batch):
             self._with_volumes.add(task)
-            task.add_done_callback(self._with_volumes.discard)
 
     async def _prepare(self, user: str, batch: list[StartProcess]) -> None:
         with working_for(user):
@@ -209,7 +205,7 @@ class LaunchFetcher:
         self._on_fetched = on_fetched
         self._on_postponed = on_postponed
         self._in_progress: dict[LaunchId, asyncio.Task[Prepared | StartFailed]] = {}
-        self._waiters: set[asyncio.Task[None]] = set()
+        self._waiters = BackgroundTasks()
 
     def has_work(self, order: StartProcess) -> bool:
         """Return whether a launch needs `begin`."""
@@ -220,9 +216,7 @@ class LaunchFetcher:
         run = LaunchId(order.key, order.fence)
         fetch = asyncio.get_running_loop().create_task(self._fetch(order, prepared))
         self._in_progress[run] = fetch
-        owner = start_critical_task(self._wait(run, fetch, prepared))
-        self._waiters.add(owner)
-        owner.add_done_callback(self._waiters.discard)
+        self._waiters.start(self._wait(run, fetch, prepared))
 
     def cancel(self, run: LaunchId) -> bool:
         """Cancel the fetch of a launch. Return False if none is in progress."""
@@ -232,8 +226,7 @@ class LaunchFetcher:
     async def close(self) -> None:
         for fetch in list(self._in_progress.values()):
             fetch.cancel()
-        if self._waiters:
-            await asyncio.wait(self._waiters)
+        await self._waiters.wait()
 
     async def _wait(
         self, run: LaunchId, fetch: asyncio.Task[Prepared | StartFailed], prepared: Prepared

@@ -17,7 +17,7 @@ import asyncio
 import contextlib
 import os
 import threading
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable
 from concurrent.futures import Future
 from pathlib import Path
 from typing import Final
@@ -35,9 +35,9 @@ from trimast.model.agent import HeldVolume, VolumeRecord
 from trimast.model.jobs.process_options import VolumeMount
 from trimast.model.jobs.volumes import VOLUME_ROLE, parse_volume_id
 from trimast.model.resource_kind import VolumeName, locate_volume
+from trimast.process.background_tasks import BackgroundTasks
 from trimast.process.durable_files import DISK_FULL_ERRNOS, replace_file, sync_directory
 from trimast.process.fair_threads import FairThreads
-from trimast.process.fatal import start_critical_task
 from trimast.process.user_paths import (
     change_owners,
     make_directory,
@@ -88,7 +88,7 @@ class Volumes:
         self._find_former_uids = find_former_uids
         self._root = root
         self._on_event = on_event
-        self._reports: set[asyncio.Task[None]] = set()
+        self._reports = BackgroundTasks()
         self._lock = threading.Lock()
         """Held for one short change, because volumes share parent directories and a draft file."""
         self._last_changes: dict[tuple[str, str], _Change] = {}
@@ -114,7 +114,7 @@ class Volumes:
                 self._last_changes[volume.role, volume.persistence_id] = change
                 if record.is_doomed:
                     self._destroying.add(volume)
-                self._start_report(self._complete_change(record, change))
+                self._reports.start(self._complete_change(record, change))
 
     def reconcile_now(self, records: tuple[VolumeRecord, ...]) -> tuple[HeldVolume, ...]:
         """Reconcile in a worker thread, and return the volumes that were destroyed."""
@@ -215,20 +215,14 @@ class Volumes:
     def link_soon(self, sandbox: Path, order: LinkVolumes, user: str) -> None:
         """Link volumes into the sandbox of a user's executor, which may then write to them."""
         with working_for(user):
-            self._start_report(self._report_link(sandbox, order))
+            self._reports.start(self._report_link(sandbox, order))
 
     def close(self) -> None:
         """Finish the current changes. The masters repeat the others after a restart."""
-        for report in self._reports:
-            report.cancel()
+        self._reports.cancel()
         self._removing.cancel_submitted()
         self._changing.cancel_submitted()
         self._changing.shutdown()
-
-    def _start_report(self, report: Coroutine[None, None, None]) -> None:
-        task = start_critical_task(report)
-        self._reports.add(task)
-        task.add_done_callback(self._reports.discard)
 
     async def _complete_change(self, record: VolumeRecord, change: _Change) -> None:
         """Await a change. Repeat a deletion until it has freed the space, and then report it."""

@@ -17,6 +17,7 @@ from msgspec import Struct
 from trimast.agent.server.standby_notice import Call, StandbyNotice
 from trimast.model.backoff import retry_delay_ms
 from trimast.net.grpc.leader_finder import LeaderFinder
+from trimast.process.background_tasks import BackgroundTasks
 from trimast.process.fatal import start_critical_task
 from trimast.protos.trimast.v1 import agent_link_pb2, agent_link_pb2_grpc
 
@@ -90,7 +91,7 @@ class StandbyStreams:
         self._accept = accept
         self._on_denied = on_denied
         self._tasks: dict[str, asyncio.Task[None]] = {}
-        self._cancelled: set[asyncio.Task[None]] = set()
+        self._cancelled = BackgroundTasks()
         self._waiting_at: dict[str, str] = {}
         self._changed = asyncio.Event()
         self._refusals: dict[str, _Refusal] = {}
@@ -127,7 +128,6 @@ class StandbyStreams:
         if (task := self._tasks.pop(address, None)) is not None:
             task.cancel()
             self._cancelled.add(task)
-            task.add_done_callback(self._cancelled.discard)
         self.start()
 
     async def stop(self) -> None:

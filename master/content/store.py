@@ -30,10 +30,10 @@ from trimast.model.policy import ClusterPolicy
 from trimast.model.units import MIB, format_mib
 from trimast.net.grpc.content import PIECE_BYTES
 from trimast.net.server.call_limits import is_limited, usable_limit
+from trimast.process.background_tasks import BackgroundTasks
 from trimast.process.durable_files import sync_directory, write_all
 from trimast.process.fair_slots import FairSlots
 from trimast.process.fair_threads import FairThreads
-from trimast.process.fatal import start_critical_task
 
 log = structlog.get_logger()
 
@@ -195,7 +195,7 @@ class ContentStore:
         # A frozen file system blocks all writes, but its files can still be served.
         self._readers = FairThreads("content-read", THREADS, current_user=current_user)
         self._writers = FairThreads("content-write", THREADS, current_user=current_user)
-        self._cleanups: set[asyncio.Task[None]] = set()
+        self._cleanups = BackgroundTasks()
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         sync_directory(directory.parent)
         for partial_path in directory.glob(".*"):  # Partial uploads left by a crash.
@@ -310,10 +310,7 @@ class ContentStore:
         return {name: _size_of((self._directory / name).stat()) for name in present}
 
     def _discard(self, file: _PartialFile) -> asyncio.Task[None]:
-        cleanup = start_critical_task(self._writers.run(file.discard))
-        self._cleanups.add(cleanup)
-        cleanup.add_done_callback(self._cleanups.discard)
-        return cleanup
+        return self._cleanups.start(self._writers.run(file.discard))
 
     def has(self, name: str) -> bool:
         """Return whether the file is stored, without asking the disk."""

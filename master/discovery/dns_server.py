@@ -13,6 +13,7 @@ from trimast.master.discovery.catalog import AddressReader
 from trimast.master.discovery.dns_resolver import Forwarder, HostAddresses, QueryHandler
 from trimast.model.addresses import join_host_port
 from trimast.net.errors import CannotListen, reason_of
+from trimast.process.background_tasks import BackgroundTasks
 from trimast.process.event_loop import Throttle
 
 log = structlog.get_logger()
@@ -49,7 +50,7 @@ class DnsServer:
         self._handler = handler
         self._connections_max = connections_max
         self._throttle = Throttle(slice_s=SLICE_S)
-        self._queries: set[asyncio.Task[None]] = set()
+        self._queries = BackgroundTasks()
         self._connections: dict[asyncio.StreamWriter, None] = {}
         """Ordered by the time of the last query, oldest first."""
         self._udp_bytes: Tally[str] = Tally()
@@ -91,8 +92,7 @@ class DnsServer:
             self._tcp.close()
         if self._udp is not None:
             self._udp.close()
-        for task in self._queries:
-            task.cancel()
+        self._queries.cancel()
         for writer in list(self._connections):
             writer.close()
 
@@ -101,9 +101,7 @@ class DnsServer:
         if len(self._queries) >= QUERIES_MAX:
             self._dropped.inc()
             return
-        task = asyncio.create_task(self._reply(query, client))
-        self._queries.add(task)
-        task.add_done_callback(self._queries.discard)
+        self._queries.add(asyncio.create_task(self._reply(query, client)))
 
     async def _reply(self, query: bytes, client: tuple[Any, ...]) -> None:
         host = client[0]

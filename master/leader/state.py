@@ -23,7 +23,7 @@ from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.pools.memory import PoolMemory
 from trimast.master.leader.presence import FrameworkPresence, StreamId
 from trimast.master.leader.results.memory import RetentionMemory
-from trimast.master.leader.scheduler.memory.queue import JobQueue
+from trimast.master.leader.scheduler.memory.queue import JobQueue, QueuePolicy
 from trimast.master.leader.scheduler.state import JobScheduler
 from trimast.master.leader.scheduler.user_limits import find_user_headroom
 from trimast.master.leader.settings import LeaderSettings
@@ -146,7 +146,7 @@ class LeaderState:
         self.brake = Brake(self.registry, self.agents)
         self.allocator.order = RoleTree(roles=self.registry.roles)
         self.jobs = JobScheduler(self.registry.jobs)
-        self.jobs.queue = JobQueue(self.settings.job_order)
+        self.jobs.queue = JobQueue(QueuePolicy(self.settings.job_order))
         self.allocator.reserved_quota = self.jobs.reservations.quota_against
         self.allocator.admits = partial(admits_framework, self.registry)
         self.allocator.user_headroom = self._find_headroom_of_framework

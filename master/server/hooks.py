@@ -23,8 +23,8 @@ from trimast.model.identity import IdentityKind
 from trimast.model.join_token import JoinToken
 from trimast.model.strings import printable
 from trimast.model.units import duration_text
+from trimast.process.background_tasks import BackgroundTasks
 from trimast.process.cpu_priority import reset_priority
-from trimast.process.fatal import start_critical_task
 from trimast.process.system_calls import memfd_create, spawn_session
 
 log = structlog.get_logger()
@@ -54,7 +54,7 @@ class HookRunner:
         self._registry = registry
         self._directory = directory
         self._submit = submit
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks = BackgroundTasks()
         self._calls = Counter(
             "trimast_master_pool_hook_calls_total",
             "Calls of the hooks of pools. For the cause of failures, see trimast pool list.",
@@ -63,14 +63,11 @@ class HookRunner:
         )
 
     def start(self, call: RunHook) -> None:
-        task = start_critical_task(self._run(call))
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+        self._tasks.start(self._run(call))
 
     def stop_all(self) -> None:
         """Kill the running hooks, because the next leader calls them again."""
-        for task in self._tasks:
-            task.cancel()
+        self._tasks.cancel()
 
     async def _run(self, call: RunHook) -> None:
         machine = call.machine

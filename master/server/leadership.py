@@ -14,7 +14,7 @@ refuse the request that caused the error (`RefusedRequests`).
 import asyncio
 from collections import deque
 from collections.abc import Callable
-from dataclasses import dataclass, field, replace
+from dataclasses import asdict, dataclass, field, replace
 from time import perf_counter
 from typing import Final, Protocol
 from uuid import uuid4
@@ -28,7 +28,6 @@ from trimast.master.leader.dispatch import Leader
 from trimast.master.leader.effects import LeaderEffect, Propose, RespondToOperator
 from trimast.master.leader.events import DeadlinePassed, LeaderEvent
 from trimast.master.leader.requests import request_digest, request_number
-from trimast.master.leader.scheduler.memory.queue import QueuePolicy
 from trimast.master.leader.settings import FIXED_PER_EPOCH, LeaderSettings
 from trimast.master.leader.state import LeaderState
 from trimast.master.leader.takeover import take_over
@@ -50,7 +49,6 @@ from trimast.model.releases import COMMAND_VERSION, OLDEST_DATA_VERSION
 from trimast.process.clock import monotonic_ms, wall_ms
 from trimast.process.core_runner import CoreRunner
 from trimast.process.fatal import abort_after_failure
-from trimast.process.settings import derive_settings
 from trimast.replication.replicated_log import (
     Committed,
     OutcomeUnknown,
@@ -276,12 +274,7 @@ class Leadership:
     def obey(self, policy: ClusterPolicy) -> None:
         """Pass a changed policy to the leader, and to all later ones."""
         before = self.settings
-        self.settings = derive_settings(
-            LeaderSettings,
-            policy,
-            job_order=QueuePolicy(policy.job_order),
-            token_key=before.token_key,
-        )
+        self.settings = LeaderSettings(**asdict(policy), token_key=before.token_key)
         if self.leader is None:
             return
         state = self.leader.state

@@ -22,6 +22,7 @@ from trimast.model.backoff import exponential_delay_ms
 from trimast.model.identity import IdentityKind
 from trimast.model.releases import PEER_TOO_OLD
 from trimast.net.server.listener import open_listener
+from trimast.process.background_tasks import BackgroundTasks
 from trimast.protos.trimast.v1 import raft_link_pb2 as pb
 from trimast.replication.config import PeerAddress, ReplicationConfig
 from trimast.replication.observer import LogObserver
@@ -625,7 +626,7 @@ class Listener:
         self._new_protocol = new_protocol
         self._backlog = backlog
         self._listener: socket.socket | None = None
-        self._accepting: set[asyncio.Task[object]] = set()
+        self._accepting = BackgroundTasks()
 
     def start(self, host: str, port: int) -> None:
         """Start listening. Raises `CannotListen` on failure."""
@@ -640,7 +641,7 @@ class Listener:
 
     async def wait_stopped(self) -> None:
         """Wait until no connection is being accepted."""
-        await asyncio.gather(*self._accepting, return_exceptions=True)
+        await self._accepting.wait()
 
     def _accept(self) -> None:
         assert self._listener is not None
@@ -660,7 +661,6 @@ class Listener:
             loop.connect_accepted_socket(self._new_protocol, connection)
         )
         self._accepting.add(task)
-        task.add_done_callback(self._accepting.discard)
 
     def _resume(self) -> None:
         if self._listener is not None:

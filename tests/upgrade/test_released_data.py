@@ -77,7 +77,7 @@ def read_files(directory: Path) -> dict[Path, bytes]:
 def test_an_offline_recovery_refuses_an_old_log(cluster: Path) -> None:
     findings = inspect_directory(cluster / "m1").findings
     assert findings.log is not None
-    with pytest.raises(Failed, match=r"run release 1\.2 on all masters"):
+    with pytest.raises(Failed, match=r"take a backup with release 1\.2"):
         registry_after(findings, findings.log.last_index)
 
 

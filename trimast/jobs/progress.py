@@ -2,46 +2,48 @@
 
 import sys
 import time
-from typing import Final, Self
+from typing import TYPE_CHECKING, Final, Self
+
+if TYPE_CHECKING:
+    from rich.progress import Progress
 
 DELAY_S: Final = 0.5
-INTERVAL_S: Final = 0.1
-_WIDTH: Final = 24
-_CLEAR_LINE: Final = "\r\033[K"
 
 
 class TransferBar:
-    """A line on stderr that appears after `DELAY_S`, and is erased at the end of the block."""
+    """A bar on stderr that appears after `DELAY_S`, so that a quick transfer never imports rich."""
 
     def __init__(self, label: str, total_bytes: int) -> None:
         self._label = label
-        self._total_bytes = max(1, total_bytes)
+        self._total_bytes = total_bytes
         self._done_bytes = 0
         self._is_terminal = sys.stderr is not None and sys.stderr.isatty()
-        self._is_shown = False
         self._due_s = time.monotonic() + DELAY_S
+        self._bar: Progress | None = None
 
     def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
-        if self._is_shown:
-            _replace_line("")
+        if self._bar is not None:
+            self._bar.stop()
 
     def advance(self, more_bytes: int) -> None:
         self.move_to(self._done_bytes + more_bytes)
 
     def move_to(self, done_bytes: int) -> None:
         self._done_bytes = min(done_bytes, self._total_bytes)
-        if not self._is_terminal or time.monotonic() < self._due_s:
-            return
-        self._due_s = time.monotonic() + INTERVAL_S
-        self._is_shown = True
-        bar = "#" * (_WIDTH * self._done_bytes // self._total_bytes)
-        amounts = f"{self._done_bytes / 2**20:.1f} of {self._total_bytes / 2**20:.1f} MiB"
-        _replace_line(f"{self._label} [{bar:-<{_WIDTH}}] {amounts}")
+        if self._bar is None and self._is_terminal and time.monotonic() >= self._due_s:
+            self._bar = self._show()
+        if self._bar is not None:
+            self._bar.update(self._bar.task_ids[0], completed=self._done_bytes)
 
+    def _show(self) -> Progress:
+        from rich.console import Console
+        from rich.progress import BarColumn, DownloadColumn, Progress
 
-def _replace_line(text: str) -> None:
-    sys.stderr.write(_CLEAR_LINE + text)
-    sys.stderr.flush()
+        columns = (self._label, BarColumn(), DownloadColumn(binary_units=True))
+        bar = Progress(*columns, console=Console(stderr=True), transient=True)
+        bar.add_task(self._label, total=self._total_bytes)
+        bar.start()
+        return bar

@@ -215,4 +215,10 @@ def _describe(job_url: str, manifest: JobManifest) -> JobRow:
         calls=None,
         mixed_inputs=list(manifest.job.mixed_inputs),
         done_on_full_disk=manifest.job.done_on_full_disk,
+        key=directory.name,
+        has_checkpoints=False,
+        is_shared=False,
+        resources="",
+        command="",
+        error="",
     )

@@ -2,30 +2,7 @@
 
 import typing
 
-from msgspec import Struct
-
-
-class AtLeast(Struct, frozen=True):
-    """The lowest valid value of a setting, as in `retries: Annotated[int, AtLeast(0)]`."""
-
-    minimum: int
-
-    def check(self, name: str, value: float) -> None:
-        if value < self.minimum:
-            raise ValueError(f"{name} must be at least {self.minimum}, not {value}")
-
-
-class Between(Struct, frozen=True):
-    """The lowest and the highest valid value of a setting."""
-
-    minimum: int
-    maximum: int
-
-    def check(self, name: str, value: float) -> None:
-        if not self.minimum <= value <= self.maximum:
-            raise ValueError(
-                f"{name} must be between {self.minimum} and {self.maximum}, not {value}"
-            )
+from msgspec import Meta, ValidationError, convert
 
 
 class OneOf:
@@ -45,10 +22,23 @@ class OneOf:
 
 
 def check_bounds(config: object) -> None:
-    """Raise ValueError if a field violates the `AtLeast`, `Between` or `OneOf` in its type."""
+    """Raise ValueError if a field violates the `Meta(ge=, le=)` or the `OneOf` in its type."""
     for name, hint in typing.get_type_hints(type(config), include_extras=True).items():
         value = getattr(config, name)
-        if value is not None and typing.get_origin(hint) is typing.Annotated:
-            _, *bounds = typing.get_args(hint)
-            for bound in bounds:
-                bound.check(name, value)
+        if value is None:
+            continue
+        for mark in typing.get_args(hint):
+            if isinstance(mark, OneOf):
+                mark.check(name, value)
+            elif isinstance(mark, Meta):
+                check_range(name, value, mark)
+
+
+def check_range(name: str, value: float, bounds: Meta) -> None:
+    try:
+        convert(value, typing.Annotated[float, bounds])
+    except ValidationError:
+        expected = f"at least {bounds.ge}"
+        if bounds.le is not None:
+            expected = f"between {bounds.ge} and {bounds.le}"
+        raise ValueError(f"{name} must be {expected}, not {value}") from None

@@ -9,7 +9,9 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass
 from typing import Annotated, Final, Self, get_args
 
-from trimast.model.bounds import AtLeast, OneOf, check_bounds
+from msgspec import Meta
+
+from trimast.model.bounds import OneOf, check_bounds
 from trimast.model.jobs.additions import Since
 from trimast.model.jobs.results import NO_STORE, normalize_store
 from trimast.model.passwords import Passwords, parse_passwords
@@ -50,7 +52,7 @@ class ClusterPolicy:
     know it.
     """
 
-    content_bytes_max: Annotated[int, AtLeast(MIB)] = 16 * 1024 * MIB
+    content_bytes_max: Annotated[int, Meta(ge=MIB)] = 16 * 1024 * MIB
     """Disk space for the projects and files of jobs, in bytes; at least 1 MiB. One job, and all
     jobs of one user, may take a quarter.
     """
@@ -59,13 +61,13 @@ class ClusterPolicy:
 
     It may be any store that results can use, and needs backup_dir.
     """
-    backup_interval_ms: Annotated[int, AtLeast(1_000)] = 3_600_000
+    backup_interval_ms: Annotated[int, Meta(ge=1_000)] = 3_600_000
     """Interval between scheduled backups. At least 1000."""
-    backups_kept: Annotated[int, AtLeast(1)] = 24
+    backups_kept: Annotated[int, Meta(ge=1)] = 24
     """Number of scheduled backups to keep in backup_dir, and in backup_store."""
-    offer_timeout_ms: Annotated[int, AtLeast(1_000)] = 30_000
+    offer_timeout_ms: Annotated[int, Meta(ge=1_000)] = 30_000
     """How long a framework may hold an offer before it is rescinded. At least 1000."""
-    agent_ping_ms: Annotated[int, AtLeast(50)] = 2_000
+    agent_ping_ms: Annotated[int, Meta(ge=50)] = 2_000
     """Interval between pings to an agent; at least 50, and 5 for each agent of the cluster. A ping
     that is unanswered for 4 s, or for this interval if it is longer, closes the link.
     """
@@ -73,19 +75,19 @@ class ClusterPolicy:
     """Silence after which an agent is unreachable. At least twice agent_ping_ms. It grows by 5 ms
     for each agent of the cluster, and does not count while the leader is overloaded.
     """
-    agent_reregister_timeout_ms: Annotated[int, AtLeast(0)] = 30_000
+    agent_reregister_timeout_ms: Annotated[int, Meta(ge=0)] = 30_000
     """How long a new leader waits for agents to reconnect before it marks them unreachable. It
     grows by 5 ms for each agent, and does not count while agents wait to be registered.
     """
-    agent_retention_ms: Annotated[int, AtLeast(1_000)] = 14 * DAY_MS
+    agent_retention_ms: Annotated[int, Meta(ge=1_000)] = 14 * DAY_MS
     """Time after which an unreachable or stopped agent is forgotten, unless it has volumes or
     needed results. At least 1000; the default is 14 days.
     """
-    history_retention_ms: Annotated[int, AtLeast(604_800_000)] = 150 * DAY_MS
+    history_retention_ms: Annotated[int, Meta(ge=604_800_000)] = 150 * DAY_MS
     """Time after which finished jobs, tasks and frameworks are forgotten, unless their results are
     needed. At least 604800000, which is a week; the default is 150 days.
     """
-    framework_reregister_timeout_ms: Annotated[int, AtLeast(0)] = 60_000
+    framework_reregister_timeout_ms: Annotated[int, Meta(ge=0)] = 60_000
     """Minimum time that a new leader waits for frameworks to reconnect, whatever their failover
     timeout.
     """
@@ -101,7 +103,7 @@ class ClusterPolicy:
     The victims are jobs of its role whose priority is lower by at least 10, and jobs of other roles
     while its own role is below its guarantee. Preempted instances are restarted later.
     """
-    share_half_life_ms: Annotated[int, AtLeast(0)] = 7 * DAY_MS
+    share_half_life_ms: Annotated[int, Meta(ge=0)] = 7 * DAY_MS
     """Half-life of past usage in fair sharing (7 days by default).
 
     With 0, only current usage counts.
@@ -111,35 +113,35 @@ class ClusterPolicy:
 
     It applies to jobs that are submitted from now on, except services.
     """
-    jobs_max: Annotated[int, AtLeast(1)] = 100_000
+    jobs_max: Annotated[int, Meta(ge=1)] = 100_000
     """Maximum number of unfinished jobs. The last 10% are reserved for operators."""
-    job_bytes_max: Annotated[int, AtLeast(1)] = 1024 * MIB
+    job_bytes_max: Annotated[int, Meta(ge=1)] = 1024 * MIB
     """Maximum memory for job descriptions on each master. The last 10% are reserved for
     operators.
     """
-    user_jobs_max: Annotated[int, AtLeast(1)] = 10_000
+    user_jobs_max: Annotated[int, Meta(ge=1)] = 10_000
     """Maximum number of unfinished jobs per user, except for operators."""
-    user_job_bytes_max: Annotated[int, AtLeast(1)] = 256 * MIB
+    user_job_bytes_max: Annotated[int, Meta(ge=1)] = 256 * MIB
     """Maximum memory for one user's job descriptions on each master, except for operators."""
-    user_frameworks_max: Annotated[int, AtLeast(1)] = 100
+    user_frameworks_max: Annotated[int, Meta(ge=1)] = 100
     """Maximum number of frameworks per user, including disconnected ones, except for operators."""
-    user_task_bytes_max: Annotated[int, AtLeast(1)] = 1024 * MIB
+    user_task_bytes_max: Annotated[int, Meta(ge=1)] = 1024 * MIB
     """Maximum memory on each master for the tasks of one user's frameworks, until their terminal
     status is acknowledged. A small task takes 1000 bytes.
     """
-    user_reserved_percent_max: Annotated[int, AtLeast(0)] = 50
+    user_reserved_percent_max: Annotated[int, Meta(ge=0)] = 50
     """Maximum percentage of each resource in the cluster that one user's frameworks may reserve,
     except for operators. 100 means no limit.
     """
-    user_calls_max: Annotated[int, AtLeast(1)] = 300
+    user_calls_max: Annotated[int, Meta(ge=1)] = 300
     """Maximum number of open calls and streams per user at each master, except for operators."""
-    heartbeat_ms: Annotated[int, AtLeast(50)] = 2_000
+    heartbeat_ms: Annotated[int, Meta(ge=50)] = 2_000
     """Interval between heartbeats to a framework. At least 50."""
-    agents_max: Annotated[int, AtLeast(1)] = 20_000
+    agents_max: Annotated[int, Meta(ge=1)] = 20_000
     """Maximum number of connected agents. A low limit of open files lowers it."""
-    frameworks_max: Annotated[int, AtLeast(1)] = 2_000
+    frameworks_max: Annotated[int, Meta(ge=1)] = 2_000
     """Maximum number of subscribed frameworks, separately for gRPC and for HTTP."""
-    operator_calls_max: Annotated[int, AtLeast(1)] = 1_000
+    operator_calls_max: Annotated[int, Meta(ge=1)] = 1_000
     """Maximum number of concurrent calls from the command line."""
 
     @classmethod

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any, Final, NoReturn
 
 import click
+import msgspec
 
 from trimast.model.strings import correct_typo
 from trimast.process.option_groups import GroupedCommand, OptionGroups
@@ -194,30 +195,21 @@ def _refuse_unknown(where: str, key: str, hints: Mapping[str, Any]) -> NoReturn:
     raise click.UsageError(f"{where}: unknown setting {key!r}; {hint}")
 
 
+_FORMS_IN_FILES: Final[Mapping[Any, tuple[Any, str]]] = {
+    tuple: (str | list[str], 'a list of strings, or a string like "a,b"'),
+    bool: (bool, "true or false"),
+    int: (int, "an integer"),
+    float: (float, "a number"),
+}
+"""The type that a file must have for each type of setting, with its description."""
+
+
 def _check_type(where: str, key: str, value: Any, kind: Any) -> None:
-    if typing.get_origin(kind) is tuple:
-        is_valid = _is_string_list(value)
-        what = 'a list of strings, or a string like "a,b"'
-    elif kind is bool:
-        is_valid = isinstance(value, bool)
-        what = "true or false"
-    elif kind is int:
-        is_valid = isinstance(value, int) and not isinstance(value, bool)
-        what = "an integer"
-    elif kind is float:
-        is_valid = isinstance(value, int | float) and not isinstance(value, bool)
-        what = "a number"
-    else:
-        is_valid = isinstance(value, str)
-        what = "a quoted string"
-    if not is_valid:
-        raise click.UsageError(f"{where}: {key} must be {what}, not {value!r}")
-
-
-def _is_string_list(value: Any) -> bool:
-    return isinstance(value, str) or (
-        isinstance(value, list) and all(isinstance(item, str) for item in value)
-    )
+    form, what = _FORMS_IN_FILES.get(typing.get_origin(kind) or kind, (str, "a quoted string"))
+    try:
+        msgspec.convert(value, form)
+    except msgspec.ValidationError:
+        raise click.UsageError(f"{where}: {key} must be {what}, not {value!r}") from None
 
 
 @cache

@@ -6,6 +6,8 @@ from typing import Any
 
 from msgspec import Struct
 
+from trimast.process.background_tasks import BackgroundTasks
+
 
 class _Call[T](Struct):
     task: asyncio.Task[T]
@@ -23,7 +25,7 @@ class SharedCalls[T]:
     def __init__(self, *, cancels_abandoned: bool = True) -> None:
         self._cancels_abandoned = cancels_abandoned
         self._calls: dict[Hashable, _Call[T]] = {}
-        self._tasks: set[asyncio.Task[T]] = set()
+        self._tasks = BackgroundTasks()
 
     def __contains__(self, key: Hashable) -> bool:
         return key in self._calls
@@ -42,7 +44,6 @@ class SharedCalls[T]:
             call = _Call(asyncio.create_task(work()))
             self._calls[key] = call
             self._tasks.add(call.task)
-            call.task.add_done_callback(self._tasks.discard)
             call.task.add_done_callback(lambda _: self._release(key, call))
         return self._calls[key].task
 
@@ -72,5 +73,4 @@ class SharedCalls[T]:
 
     async def drain(self) -> None:
         """Wait until the calls that have lost their callers have cleaned up."""
-        if self._tasks:
-            await asyncio.wait(self._tasks)
+        await self._tasks.wait()

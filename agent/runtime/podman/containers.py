@@ -64,7 +64,7 @@ from trimast.agent.runtime.preparation import ContainerSpec
 from trimast.agent.sandbox.fetcher.settings import FetchFailed, NoSpace, Unavailable
 from trimast.auth.principal import working_for
 from trimast.model.ids import JOBS, LaunchId
-from trimast.process.fatal import start_critical_task
+from trimast.process.background_tasks import BackgroundTasks
 
 log = structlog.get_logger()
 
@@ -134,7 +134,7 @@ class Containers:
         self._start_timeout_s = start_timeout_s
         self._containers: dict[LaunchId, _Container] = {}
         self._pulls: dict[LaunchId, asyncio.Task[ContainerSpec]] = {}
-        self._background_tasks: set[asyncio.Task[None]] = set()
+        self._background_tasks = BackgroundTasks()
 
     def open(self) -> None:
         """Load the records from before a restart. Raises OSError."""
@@ -186,7 +186,7 @@ class Containers:
         run = start.launch
         with working_for(wanted.user):
             self._pulls[run] = asyncio.create_task(self._resolve(run, wanted))
-            self._spawn(self._finish_pull(start, on_ready, on_failed))
+            self._background_tasks.start(self._finish_pull(start, on_ready, on_failed))
 
     def cancel(self, run: LaunchId) -> bool:
         """Stop a task that has not started yet. Return False if there is no such task."""
@@ -222,7 +222,9 @@ class Containers:
             event = with_user_hint(event, container.record)
         container.events.put_nowait(event)
         if container.event_handler is None:
-            container.event_handler = self._spawn(self._handle_events(run, container))
+            container.event_handler = self._background_tasks.start(
+                self._handle_events(run, container)
+            )
 
     def terminate(self, run: LaunchId, number: signal.Signals, *, passes_shell: bool) -> None:
         """Resume and signal the container if `podman run` cannot forward the launcher's signal.
@@ -237,10 +239,12 @@ class Containers:
             self.pause(run, paused=False)
         if container.record.is_split:
             name = number.name.removeprefix("SIG")
-            self._spawn(self._signal(run, self._podman.signal(container.record.name, name)))
+            self._background_tasks.start(
+                self._signal(run, self._podman.signal(container.record.name, name))
+            )
         if passes_shell:
             for pid in self._records.read_pids([container.record]).values():
-                self._spawn(asyncio.to_thread(signal_below_shell, pid, number))
+                self._background_tasks.start(asyncio.to_thread(signal_below_shell, pid, number))
 
     def is_paused_by_podman(self, run: LaunchId) -> bool:
         """Return whether podman must pause the task, because it is in no cgroup of the launcher."""
@@ -250,7 +254,7 @@ class Containers:
         )
 
     def pause(self, run: LaunchId, *, paused: bool) -> None:
-        self._spawn(self._pause(run, paused))
+        self._background_tasks.start(self._pause(run, paused))
 
     def end_unknown(self) -> None:
         """Remove the containers of tasks that the agent does not know."""
@@ -261,7 +265,7 @@ class Containers:
         ]
         for run, _ in unknown:
             del self._containers[run]
-        self._spawn(self._remove_unknown([container for _, container in unknown]))
+        self._background_tasks.start(self._remove_unknown([container for _, container in unknown]))
 
     def forget(self, run: LaunchId) -> None:
         container = self._containers.pop(run, None)
@@ -276,8 +280,7 @@ class Containers:
         """
         for task in (*self._pulls.values(), *self._background_tasks):
             task.cancel()
-        if self._background_tasks:
-            await asyncio.wait(self._background_tasks)
+        await self._background_tasks.wait()
         if end:
             records = self._records.all()  # This includes unknown tasks.
             await asyncio.gather(*map(self._drop, records))
@@ -412,7 +415,7 @@ class Containers:
                     address = await self._complete_network(container.record)
                     self._on_event(replace(event, address=address))
                     if container.record.is_unpinned and run.key.framework_id == JOBS:
-                        self._spawn(self._report_image(run, container))
+                        self._background_tasks.start(self._report_image(run, container))
             elif isinstance(event, ProcessPaused):
                 container.is_paused = event.paused
                 self._on_event(event)
@@ -601,12 +604,6 @@ class Containers:
         if container is None:
             return ""
         return container.record.name
-
-    def _spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        task = start_critical_task(work)
-        self._background_tasks.add(task)
-        task.add_done_callback(self._background_tasks.discard)
-        return task
 
 
 async def _back_off(tries: int) -> None:

@@ -18,6 +18,7 @@ from trimast.master.registry.jobs.volumes import volumes_of_task
 from trimast.master.registry.records import TaskRecord
 from trimast.model.ids import JOBS, AgentId, TaskKey
 from trimast.model.jobs.info import InstanceId, JobInfo
+from trimast.model.jobs.start_error import StartError
 from trimast.model.status_update import StatusUpdate
 from trimast.model.task_lifecycle import NEXT_STATES, TaskState
 
@@ -34,6 +35,8 @@ def judge_failed_start(
     """Return the report to commit: a declined start, or a failure if enough agents were tried."""
     if update.start_error is None or not update.start_error.may_depend_on_machine:
         return update
+    if update.start_error is StartError.MACHINE:  # Users know this cause as `other`.
+        update = replace(update, start_error=StartError.OTHER)
     job = state.registry.jobs.records.get(task.instance_id.job)
     if job is None or TaskState.DROPPED not in NEXT_STATES[task.state]:
         return update

@@ -189,7 +189,7 @@ def test_an_inventory_and_a_pong_are_converted() -> None:
     assert sole_message(Pong(LINK)).WhichOneof("what") == "pong"
 
 
-def test_messages_have_the_bytes_that_release_1_2_has_sent() -> None:
+def test_messages_have_the_bytes_that_are_recorded() -> None:
     executor = ExecutorKey(FrameworkId("f"), ExecutorId("x"))
     messages: list[AgentMessage] = [
         Hello(LINK, AGENT, INFO, b"digest", 3, is_short_of_space=True),

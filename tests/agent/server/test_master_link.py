@@ -13,7 +13,6 @@ from structlog.testing import capture_logs
 
 from tests.harness.agent.fake_master import CLUSTER_UUID, FakeMaster
 from tests.harness.agent.one_agent import AGENT, FINISHED, INFO, RUNNING, STARTING
-from tests.harness.conditions import until
 from trimast.agent.core.events import LinkClosed, LinkOpened, OrderReceived, UnreadableOrder
 from trimast.agent.server import master_link, standby_streams
 from trimast.agent.server.master_link import LinkEvent, MasterLink
@@ -221,18 +220,6 @@ def test_a_master_that_cancels_a_call_as_it_stops_is_not_reported_as_unusable(
     with capture_logs() as logs:
         tell(story)
     assert "master_unusable" not in [entry["event"] for entry in logs]
-
-
-def test_a_leader_from_before_release_1_2_is_refused_with_the_remedy() -> None:
-    async def story(master: FakeMaster, agent: Agent) -> None:
-        await until(lambda: any(entry["event"] == "master_unusable" for entry in logs))
-        assert agent.events == []
-        master.cluster_uuid = CLUSTER_UUID
-        await agent.until_welcome(1)
-
-    with capture_logs() as logs:
-        tell(story, cluster_uuid="")
-    assert "upgrade them, or run this agent on 1.2" in str(logs)
 
 
 def test_a_message_without_an_epoch_closes_the_link() -> None:

@@ -44,7 +44,7 @@ AGENT_INFO = AgentInfo("host-1", 5051, TWO_CORES, boot_id="boot-1")
 FRAMEWORK_INFO = FrameworkInfo(
     "test", user="nobody", failover_timeout_ms=10_000, capabilities=frozenset({"PARTITION_AWARE"})
 )
-SETTINGS = LeaderSettings()
+SETTINGS = LeaderSettings(share_half_life_ms=0)
 WALL_OFFSET_MS = 1_000_000
 
 

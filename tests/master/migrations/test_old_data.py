@@ -47,7 +47,7 @@ def test_new_directories_are_accepted(tmp_path: Path) -> None:
 def test_the_newest_snapshot_decides_about_a_directory(tmp_path: Path) -> None:
     store_snapshot(tmp_path, 9, OLDEST_DATA_VERSION - 1)
     before = contents(tmp_path)
-    with pytest.raises(DataDirectoryRefused, match="have them take a snapshot"):
+    with pytest.raises(DataDirectoryRefused, match="take a backup with release"):
         check_data_directory(tmp_path)
     assert contents(tmp_path) == before
     store_snapshot(tmp_path, 16, OLDEST_DATA_VERSION)

@@ -425,8 +425,8 @@ def test_the_leader_obeys_a_changed_policy_and_begins_an_epoch_only_if_it_must()
     async def tell(master: OneMaster) -> None:
         master.lead()
         for policy, epoch, order in (
-            (ClusterPolicy(share_half_life_ms=0, jobs_max=7), 1, QueuePolicy.SHARE),
-            (ClusterPolicy(share_half_life_ms=0, jobs_max=8, job_order="age"), 2, QueuePolicy.AGE),
+            (ClusterPolicy(jobs_max=7), 1, QueuePolicy.SHARE),
+            (ClusterPolicy(jobs_max=8, job_order="age"), 2, QueuePolicy.AGE),
         ):
             master.leadership.obey(policy)
             await asyncio.sleep(0)

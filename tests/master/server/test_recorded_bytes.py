@@ -5,6 +5,7 @@ from dataclasses import is_dataclass
 from pathlib import Path
 from typing import Any, Final, get_args, get_type_hints
 
+import pytest
 from msgspec import Raw, Struct, msgpack
 from msgspec.structs import replace
 
@@ -81,6 +82,7 @@ from trimast.master.registry.results.manifests import describe_job
 from trimast.master.registry.services.surges import SurgeInstances, SurgeStep
 from trimast.master.registry.snapshot import RegistrySnapshot, capture
 from trimast.master.registry.state import RegistryState
+from trimast.master.server import registry_codec
 from trimast.master.server.agent_service import messages_from_orders
 from trimast.master.server.registry_codec import (
     SnapshotDecoder,
@@ -409,8 +411,9 @@ def test_snapshots() -> None:
     assert decoder.state == state
 
 
-def test_records_from_before_the_rules_of_release_1_2_are_written_as_they_were_read() -> None:
+def test_old_records_change_only_by_their_migration(monkeypatch: pytest.MonkeyPatch) -> None:
     """They lack later fields, and stay in the registry for any time. Never record them again."""
+    monkeypatch.setattr(registry_codec, "complete_record", lambda _section, record: record)
     lines = (RECORDED / "snapshot-of-old-rules").read_text(encoding="ascii").splitlines()
     records = [(section, bytes.fromhex(digits)) for section, digits in map(str.split, lines)]
     decoder = SnapshotDecoder()

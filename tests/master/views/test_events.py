@@ -10,6 +10,7 @@ from tests.harness.leader.led_cluster import (
     a_cluster_with_agent_and_framework,
     a_report,
 )
+from trimast.master.migrations.records import complete_record
 from trimast.master.registry.cluster.agents import AdmitAgent, RecordAgentCopy
 from trimast.master.registry.cluster.pool_records import PoolInfo, PoolMachine, PoolRecord
 from trimast.master.registry.jobs.submission import JobAction
@@ -150,7 +151,8 @@ def test_a_backoff_is_an_event_of_the_command_that_caused_it(
     entry = next(entry for entry in cluster.log if isinstance(entry.command, AdmitAgent))
     registry = cluster.registry
     info = PoolInfo("cpu", "local", an_agent().resources)
-    registry.pools["cpu"] = PoolRecord(info, 1, error, failed_at_ms=entry.at_ms - ago_ms)
+    stored = PoolRecord(info, 1, error, failed_at_ms=entry.at_ms - ago_ms)
+    registry.pools["cpu"] = complete_record("pools", stored)
     registry.pool_machines[agent_id] = PoolMachine(agent_id, "cpu", info.shape_of(agent_id), 0, 0)
     events = log_events(registry, 1, entry, APPLIED)
     assert [event.state for event in events if event.subject is Subject.POOL] == states

@@ -105,3 +105,20 @@ def test_files_that_could_not_be_removed_are_removed_later() -> None:
         write(world, a, 80)
         world.run(1.0)
         assert log_bytes(a.disk) < 60 * 5_000
+
+
+def test_a_wanted_snapshot_is_taken_once() -> None:
+    wanted = [0]
+    with simulated(1, "a", find_snapshot_index=lambda: wanted[0]) as world:
+        a = world.elect("a")
+
+        def list_snapshots() -> list[str]:
+            world.run(1.0)
+            return [name for name in a.disk.names() if name.endswith(".snapshot")]
+
+        write(world, a, 3)
+        assert list_snapshots() == []
+        wanted[0] = 3
+        [snapshot] = list_snapshots()
+        write(world, a, 3)
+        assert list_snapshots() == [snapshot]

@@ -111,7 +111,7 @@ def go_on(disk: SimDisk) -> None:
     write_base_snapshot(disk, NEXT, CapturedCommands(COMMANDS))
 
 
-def lost_power(disk: SimDisk, operations: int, work) -> bool:  # type: ignore[no-untyped-def]
+def lost_power(disk: SimDisk, operations: int, work) -> bool:
     left = operations
 
     def fault(_name: str) -> None:

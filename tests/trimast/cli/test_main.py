@@ -35,8 +35,8 @@ def test_help_imports_little() -> None:
 
 
 HEAVY = {
-    *("aiohttp", "asyncio", "cronsim", "cryptography", "ctypes", "email", "google.protobuf"),
-    *("grpc", "http.client", "logging", "msgspec", "rich", "structlog", "trimast.model.jobs.info"),
+    *("aiohttp", "asyncio", "cronsim", "cryptography", "ctypes", "google.protobuf"),
+    *("grpc", "logging", "msgspec", "rich", "structlog", "trimast.model.jobs.info"),
     "urllib.request",
 }
 """Modules that take long to import. Short commands are called in loops."""

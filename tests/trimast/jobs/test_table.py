@@ -120,7 +120,7 @@ def test_an_unchanged_input_is_never_shown(served: ServedCluster, outputs: list[
 
 
 def check_old_release_is_named(served: ServedCluster) -> None:
-    with pytest.raises(ResultsMissing, match=r"before 1\.2; submit the job again"):
+    with pytest.raises(ResultsMissing, match=r"has not recorded that; submit the job again"):
         JOB.table()
     assert "a" not in read_everywhere(served)[0]
 

@@ -26,6 +26,7 @@ from trimast.net.client.responses import JobDetails
 from trimast.net.client.sessions import create_session
 from trimast.net.errors import reason_of
 from trimast.net.tunnel import MESSAGE_BYTES_MAX, Streams, Tunnel
+from trimast.process.background_tasks import BackgroundTasks
 from trimast.process.logs import set_up_logs
 
 LOOPBACK: Final = "127.0.0.1"
@@ -150,12 +151,10 @@ class ServicePort:
                     raise Failed(f"{self._name}: {detail_in(await response.read())}")
 
     async def _listen(self, session: aiohttp.ClientSession, port: int) -> None:
-        connections: set[asyncio.Task[None]] = set()
+        connections = BackgroundTasks()
 
         def on_connected(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            connection = asyncio.create_task(self._accept(session, reader, writer))
-            connections.add(connection)
-            connection.add_done_callback(connections.discard)
+            connections.add(asyncio.create_task(self._accept(session, reader, writer)))
 
         try:
             server = await asyncio.start_server(on_connected, LOOPBACK, port)
@@ -169,9 +168,7 @@ class ServicePort:
             await asyncio.Future()
         finally:
             server.close()
-            for connection in connections:
-                connection.cancel()
-            await asyncio.gather(*connections, return_exceptions=True)
+            await connections.close()
 
     async def _accept(
         self,

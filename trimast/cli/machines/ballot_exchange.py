@@ -16,6 +16,7 @@ import msgspec
 from trimast.cli.machines.founder_election import Ballot
 from trimast.model.addresses import split_host_port
 from trimast.net.server.listener import open_listener
+from trimast.process.background_tasks import BackgroundTasks
 
 TIMEOUT_S: Final = 2.0
 _GREETING: Final = b"trimast ballot 1"
@@ -36,13 +37,11 @@ async def serve_ballot(
                 body = msgspec.json.encode(current())
                 writer.write(b"%s %s\n" % (_sign(secret, request, body), body))
 
-    responses: set[asyncio.Task[None]] = set()
+    responses = BackgroundTasks()
 
     def on_connected(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         # If asyncio owned the task, it would log its cancellation at the end of the election.
-        response = asyncio.create_task(respond(reader, writer))
-        responses.add(response)
-        response.add_done_callback(responses.discard)
+        responses.add(asyncio.create_task(respond(reader, writer)))
 
     listener = open_listener("the master", host, port, backlog=128)
     return await asyncio.start_server(on_connected, sock=listener)

@@ -23,6 +23,7 @@ from trimast.cli.task.lookup import framework_option, locate_task
 from trimast.jobs.description import check_description
 from trimast.net.client.http_peer import HttpPeer
 from trimast.net.client.sessions import create_session
+from trimast.process.background_tasks import BackgroundTasks
 
 PIECE_BYTES: Final = 32 * 1024
 LINE_BYTES_MAX: Final = 256 * 1024
@@ -194,12 +195,10 @@ async def _open_socket(
 
 async def _connect(agent: aiohttp.ClientWebSocketResponse) -> dict[str, Any]:
     loop = asyncio.get_running_loop()
-    resizing: set[asyncio.Task[None]] = set()
+    resizing = BackgroundTasks()
 
     def on_resized() -> None:
-        task = asyncio.create_task(agent.send_str(json.dumps(_size())))
-        resizing.add(task)
-        task.add_done_callback(resizing.discard)
+        resizing.add(asyncio.create_task(agent.send_str(json.dumps(_size()))))
 
     loop.add_signal_handler(signal.SIGWINCH, on_resized)
     showing = asyncio.create_task(_forward_output(agent))

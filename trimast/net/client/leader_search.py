@@ -5,7 +5,7 @@ not delay the first rounds, but an overloaded or distant leader must be found in
 waits only briefly once some master has responded, and later rounds are more patient.
 
 This module uses no clock and no I/O. `LeaderFinder` runs the rounds over gRPC, and `MasterLocator`
-over HTTP. See docs/decisions/0133-one-leader-search-and-h11.md for why their paces differ.
+over HTTP. See docs/decisions/0133-one-leader-search.md for why their paces differ.
 """
 
 import math

@@ -1,26 +1,21 @@
-"""A minimal HTTP client for short-lived commands.
+"""A blocking HTTP client for short-lived commands, which cannot afford to import aiohttp.
 
-`http.client` and `urllib` take longer to import than such a command may run. h11 implements the
-protocol, and this module adds the socket.
+`http.client` implements the protocol. This module adds the socket, and never reconnects by itself.
 """
 
+import http.client
+import io
 import select
 import socket
+import ssl
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import ExitStack
-from typing import TYPE_CHECKING, Final, NamedTuple, Self, cast
-
-import h11
+from contextlib import ExitStack, suppress
+from typing import Final, NamedTuple, Self, cast
 
 from trimast.model.addresses import split_host_port
 
-if TYPE_CHECKING:  # Most commands need no certificates.
-    import ssl
-
 CHUNK_BYTES_MAX: Final = 256 * 1024
-HEAD_BYTES_MAX: Final = 256 * 1024
 READ_BYTES: Final = 128 * 1024
-FIRST_WRITE_BYTES: Final = 65_536
 
 
 class HttpResponse(NamedTuple):
@@ -53,7 +48,7 @@ def open_socket(
                 failure = error
                 continue
             if context is not None:  # The error of another address must not hide a bad certificate.
-                cast("ssl.SSLSocket", connection).do_handshake()
+                cast(ssl.SSLSocket, connection).do_handshake()
             on_failure.pop_all()
             return connection
     raise failure
@@ -67,6 +62,16 @@ def _create_socket(family: int, context: ssl.SSLContext | None, server_name: str
         return context.wrap_socket(
             plain, server_hostname=server_name, do_handshake_on_connect=False
         )
+
+
+class _WholeLines(io.BufferedReader):
+    """Makes a truncated head or trailer an error, which `http.client` takes for a complete one."""
+
+    def readline(self, size: int | None = -1, /) -> bytes:
+        line = super().readline(size)
+        if not line.endswith(b"\n") and len(line) != size:
+            raise ConnectionError("the connection closed before the end of the response")
+        return line
 
 
 class ShortConnection:
@@ -89,9 +94,8 @@ class ShortConnection:
         self.authorization = ""
         self._has_responded = False
         self._socket = open_socket(address, context, server_name, timeout_s)
-        self._exchange = h11.Connection(h11.CLIENT)
-        self._body_bytes = 0  # Of the latest response; 0 if the size is not known.
-        self._will_close = False
+        self._method = ""
+        self._response: http.client.HTTPResponse | None = None
 
     def __enter__(self) -> Self:
         return self
@@ -100,11 +104,14 @@ class ShortConnection:
         self.close()
 
     def close(self) -> None:
+        if self._response is not None:
+            self._response.close()
         self._socket.close()
 
     def is_closed(self) -> bool:
         """Return whether the server has closed this idle connection, or has said that it will."""
-        return self._will_close or self.is_readable(0)
+        will_close = self._response is not None and self._response.will_close
+        return will_close or self.is_readable(0)
 
     def ask(self, method: str, path: str, body: bytes = b"", *, timeout_s: float) -> HttpResponse:
         """Send a request and return the response.
@@ -131,18 +138,15 @@ class ShortConnection:
     ) -> None:
         """Send a request, with any additional headers; see `ask`."""
         self.set_timeout(timeout_s)
-        head = self._begin_request(method, path, len(body), headers or {})
-        # A small request is one write, and a large body is not copied.
-        self._socket.sendall(head + body[:FIRST_WRITE_BYTES])
-        if len(body) > FIRST_WRITE_BYTES:
-            self._socket.sendall(memoryview(body)[FIRST_WRITE_BYTES:])
+        self._send_head(method, path, len(body), headers or {})
+        self._socket.sendall(body)
 
     def post_chunks(
         self, path: str, chunks: Iterable[bytes], size: int, *, timeout_s: float
     ) -> None:
         """Send a body of `size` bytes, with a timeout for each chunk. An early response ends it."""
         self.set_timeout(timeout_s)
-        self._socket.sendall(self._begin_request("POST", path, size, {}))
+        self._send_head("POST", path, size, {})
         for chunk in chunks:
             # Before the first response, the session tickets of TLS make the socket readable too.
             if self._has_responded and self.is_readable(0):
@@ -153,24 +157,23 @@ class ShortConnection:
         """Set the timeout of each further read and write."""
         self._socket.settimeout(timeout_s)
 
-    def _begin_request(
-        self, method: str, path: str, size: int, headers: Mapping[str, str]
-    ) -> bytes:
-        """Prepare for the response to a request, and return the head of that request."""
-        fields = [("Host", self._address), ("Content-Length", str(size))]
+    def _send_head(self, method: str, path: str, size: int, headers: Mapping[str, str]) -> None:
+        self._method = method
+        request = http.client.HTTPConnection("")
+        request.sock = self._socket
+        try:
+            request.putrequest(method, path, skip_host=True, skip_accept_encoding=True)
+        except http.client.InvalidURL as error:
+            raise ValueError(f"the request is not valid HTTP: {error}") from error
+        request.putheader("Host", self._address)
+        request.putheader("Content-Length", str(size))
         for name, value in headers.items():
             if not value.isprintable():
                 raise ValueError(f"the header {name} has a control character")
-            fields.append((name, value.strip()))
+            request.putheader(name, value.strip())
         if self.authorization:
-            fields.append(("Authorization", self.authorization))
-        # A body of a known size needs no framing, so it bypasses h11. Since h11 then never sees the
-        # end of a request, each request has its own state machine.
-        self._exchange = h11.Connection(h11.CLIENT, max_incomplete_event_size=HEAD_BYTES_MAX)
-        try:
-            return self._exchange.send(h11.Request(method=method, target=path, headers=fields))
-        except h11.LocalProtocolError as error:
-            raise ValueError(f"the request is not valid HTTP: {error}") from error
+            request.putheader("Authorization", self.authorization)
+        request.endheaders()
 
     def is_readable(self, timeout_s: float) -> bool:
         """Wait until a response begins or the server closes the connection."""
@@ -185,23 +188,19 @@ class ShortConnection:
 
     def receive_head(self) -> tuple[int, Mapping[str, str]]:
         """Read the status and the headers of a response; see `ask`."""
-        head = self._next_event()
-        while isinstance(head, h11.InformationalResponse):
-            head = self._next_event()
-        assert isinstance(head, h11.Response)
+        response = http.client.HTTPResponse(self._socket, method=self._method)
+        response.fp = _WholeLines(response.fp.detach())
+        self._response = response
+        try:
+            response.begin()
+        except http.client.HTTPException as error:
+            raise ValueError(f"the response is not valid HTTP: {error!r}") from error
         self._has_responded = True
-        headers = {name.decode(): value.decode("latin-1") for name, value in head.headers}
-        has_result = head.status_code < 300 and head.status_code != 204
-        if has_result and headers.keys().isdisjoint({"content-length", "transfer-encoding"}):
+        if response.status < 300 and response.length is None and not response.chunked:
             raise ValueError(
                 "the response has no length, so it may be truncated; a proxy must use HTTP/1.1"
             )
-        self._body_bytes = 0
-        if "transfer-encoding" not in headers:
-            self._body_bytes = int(headers.get("content-length", 0))
-        options = [value.lower() for name, value in head.headers if name == b"connection"]
-        self._will_close = head.http_version < b"1.1" or b"close" in b",".join(options)
-        return head.status_code, headers
+        return response.status, {name.lower(): value for name, value in response.getheaders()}
 
     def receive_body(self) -> Iterator[bytes]:
         """Yield the body that follows the head, in chunks that are not empty; see `ask`."""
@@ -226,32 +225,11 @@ class ShortConnection:
 
     def _receive_parts(self) -> Iterator[tuple[bytes, bool]]:
         """Yield the parts of the body as they arrive, and whether each completes an HTTP chunk."""
-        left_bytes = 0
-        while isinstance(event := self._next_event(), h11.Data):
-            yield event.data, event.chunk_end
-            if self._body_bytes > len(event.data):
-                left_bytes = self._body_bytes - len(event.data)
-                break
-        # h11 has validated the size and emptied its buffer. It would only copy the rest twice.
-        while left_bytes:
-            part = self._socket.recv(min(left_bytes, READ_BYTES))
-            if not part:
-                raise ConnectionError("the connection closed in the middle of the response")
-            left_bytes -= len(part)
-            yield part, False
-
-    def _next_event(self) -> object:
-        """Read until h11 has parsed the next part of the response; see `ask`."""
-        is_head = self._exchange.their_state is h11.SEND_RESPONSE
-        is_closed = False
-        try:
-            while (event := self._exchange.next_event()) is h11.NEED_DATA:
-                data = self._socket.recv(READ_BYTES)
-                is_closed = not data
-                self._exchange.receive_data(data)
-        except h11.RemoteProtocolError as error:
-            if not is_closed:
-                raise ValueError(f"the response is not valid HTTP: {error}") from error
-            position = "before" if is_head else "in the middle of"
-            raise ConnectionError(f"the connection closed {position} the response") from error
-        return event
+        response = self._response
+        assert response is not None
+        with response, suppress(http.client.IncompleteRead):
+            while part := response.read1(READ_BYTES):
+                yield part, response.chunk_left == 0
+            if not response.length:
+                return
+        raise ConnectionError("the connection closed in the middle of the response")

@@ -12,6 +12,7 @@ from typing import Final
 import structlog
 
 from trimast.net.server.listener import open_listener
+from trimast.process.background_tasks import BackgroundTasks
 from trimast.process.fatal import start_critical_task
 
 log = structlog.get_logger()
@@ -40,7 +41,7 @@ class TlsListener:
         self._listener: socket.socket | None = None
         self._accepting: asyncio.Task[None] | None = None
         self._pending: dict[asyncio.Task[None], None] = {}
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks = BackgroundTasks()
 
     def start(self, host: str, port: int) -> int:
         """Start listening and return the port; 0 picks a free one. Raises CannotListen."""
@@ -69,10 +70,8 @@ class TlsListener:
                 log.error("accept_failed", port=self._name, error=str(error))
                 await asyncio.sleep(_PAUSE_S)
                 continue
-            task = start_critical_task(self._handle_connection(connection, str(address[0])))
-            self._tasks.add(task)
+            task = self._tasks.start(self._handle_connection(connection, str(address[0])))
             self._pending[task] = None
-            task.add_done_callback(self._tasks.discard)
             task.add_done_callback(self._forget_pending)
             if len(self._pending) > self._pending_max:
                 next(iter(self._pending)).cancel()

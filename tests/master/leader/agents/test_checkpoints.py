@@ -254,11 +254,8 @@ def test_an_attempt_that_is_stopped_before_it_saves_displaces_no_checkpoint() ->
     assert list_kept(training) == [0, 1, 3]
 
 
-@pytest.mark.parametrize("is_upgraded", [True, False])
-def test_each_member_of_a_gang_is_told_the_changes_of_all(is_upgraded: bool) -> None:
+def test_each_member_of_a_gang_is_told_the_changes_of_all() -> None:
     training = Training(A1, A2, gang=True, count=3, strategy="spread")
-    for link in training.leader.state.agents.links.values():
-        link.merges_checkpoints = is_upgraded
     training.stop()
     for number, changes_bytes in enumerate((7, 0, 9)):
         details = {"changes_digest": b"x", "changes_bytes": changes_bytes}
@@ -266,7 +263,7 @@ def test_each_member_of_a_gang_is_told_the_changes_of_all(is_upgraded: bool) -> 
     training.work(2)
     for number in range(3):
         changes = training.plan_of(f"job.{number}.1").changes
-        expected = [(0, 7), (2, 9)] if is_upgraded else []
+        expected = [(0, 7), (2, 9)]
         assert [(member.id.number, member.size_bytes) for member in changes] == expected
         assert training.may_read(A1, number)
         assert training.may_read(A2, number)

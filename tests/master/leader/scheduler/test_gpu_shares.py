@@ -148,14 +148,6 @@ def test_a_broken_gpu_gets_no_further_share() -> None:
     assert slots(cluster) == {"first.0.0": 1, "next.0.0": 2, "next.1.0": 2}
 
 
-def test_an_agent_of_release_1_2_gets_no_share() -> None:
-    cluster = a_cluster(gpus=2)
-    cluster.leader.state.agents.link_of[AGENT].shares_gpus = False
-    cluster.submit(name="share", gpus=0.5)
-    cluster.submit(name="whole", gpus=1)
-    assert cluster.all_running == ["whole.0.0"]
-
-
 def test_masters_of_release_1_2_get_no_share() -> None:
     def since(gpus: float) -> int:
         return SubmitJob(job_from_fields({"name": "a", "command": ["x"], "gpus": gpus})).since

@@ -36,19 +36,13 @@ def test_unchanged_logs_are_good() -> None:
 
 
 def test_a_partial_log_is_never_called_complete() -> None:
-    of_release_1_2 = reply(5)
-    del of_release_1_2["is_partial"]
     replies: dict[str, AuditCheck] = {
         "m1": {**reply(3), "is_partial": True},
         "m2": {**reply(5), "is_partial": True, "copy_error": "it is copying"},
         "m3": reply(5),
-        "m4": of_release_1_2,
     }
     assert verdict(replies, None, {}) == Verdict(
-        (
-            "m1: unchanged but partial, 3 entries, log index 3 to 9; others are missing",
-            "m4: unchanged, 3 entries, log index 5 to 9",
-        ),
+        ("m1: unchanged but partial, 3 entries, log index 3 to 9; others are missing",),
         ("m2: PARTIAL: it is copying", "m3: PARTIAL: other masters have earlier entries"),
     )
 

@@ -73,12 +73,8 @@ def test_other_addresses_are_wrong_usage() -> None:
     assert CliRunner().invoke(health, ["file:///etc/passwd"]).exit_code == 2
 
 
-def test_the_quorum_is_judged_by_an_upgraded_master(monkeypatch: pytest.MonkeyPatch) -> None:
-    reports: dict[str, dict[str, object]] = {"127.0.0.1:1": {"is_leader": True}}
+def test_the_quorum_is_judged_by_the_leader(monkeypatch: pytest.MonkeyPatch) -> None:
+    reports = {"127.0.0.1:1": {"is_leader": False}, "127.0.0.1:2": {"is_leader": True}}
     monkeypatch.setenv("TRIMAST_MASTERS", "127.0.0.1:1")
     monkeypatch.setattr(ApiClient, "poll_masters", lambda _self: reports)
-    result = CliRunner().invoke(health, ["--quorum", "--wait", "0"])
-    assert (result.exit_code, "no master of release 2.0 responds" in result.output) == (1, True)
-
-    reports["127.0.0.1:2"] = {"is_leader": False, "ignored_settings": {}}
     assert "127.0.0.1:2" in CliRunner().invoke(health, ["--quorum", "--wait", "0"]).output
