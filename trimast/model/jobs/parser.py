@@ -30,7 +30,7 @@ from trimast.model.jobs.info import (
     has_writable_volume,
 )
 from trimast.model.jobs.names import ANY_END
-from trimast.model.jobs.parameter_uses import check_spelling, protect_values
+from trimast.model.jobs.parameter_uses import check_columns, check_spelling, protect_values
 from trimast.model.jobs.patterns import normalize_output
 from trimast.model.jobs.placeholders import has_placeholder
 from trimast.model.jobs.process_options import Environment, ProcessOptions
@@ -82,6 +82,8 @@ def job_from_fields(fields: Mapping[str, Any], default_store: str = "") -> JobIn
     """
     spec = load_spec(JobSpec, fields)
     grid = Grid(spec.items or (), spec.grid)
+    if spec.items and not grid.values and spec.command in ("{}", ["{}"]):
+        spec = replace(spec, command=["/bin/sh", "-c", "{}"])  # The items are commands.
     if grid.values and fields.get("cpus") is None:
         spec = replace(spec, cpus=1)
     with field_errors("volumes"):
@@ -108,17 +110,23 @@ def job_from_fields(fields: Mapping[str, Any], default_store: str = "") -> JobIn
         policy = replace(policy, strategy=Strategy.BALANCE)
     cwd = spec.cwd or ""
     paths = (cwd, spec.output, spec.error, *outputs)
+    # A single command may use `{}` for itself, as `find -exec` does.
+    is_filled_in = bool(grid.values) or (is_array and has_placeholder(template.command, *paths))
     if grid.values:
-        check_spelling((template.command.value, *template.command.arguments, *paths), grid.values)
+        texts = (template.command.value, *template.command.arguments, *paths)
+        check_spelling(texts, grid.values)
+        if spec.items:
+            check_columns(texts, grid.values)
         _check_collisions(spec, grid)
-        template = replace(template, command=protect_values(template.command, grid.values))
+    if is_filled_in:
+        command = protect_values(template.command, grid.values or {"": items})
+        template = replace(template, command=command)
     run = JobRun(
         template=template,
         options=_build_options(spec),
         items=items,
         parameters=tuple(grid.values),
-        # A single command may use `{}` for itself, as `find -exec` does.
-        is_filled_in=bool(grid.values) or (is_array and has_placeholder(template.command, *paths)),
+        is_filled_in=is_filled_in,
         cwd=cwd,
         ports=spec.ports + _list_host_ports(container).count(0),
         health_port=health_port,

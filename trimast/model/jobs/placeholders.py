@@ -21,7 +21,7 @@ def has_placeholder(command: CommandInfo, *paths: str) -> bool:
 def substitute_item(command: CommandInfo, item: str, /, **parameters: str) -> CommandInfo:
     """Return the command with its placeholders replaced. In a shell command, the item is quoted.
 
-    Parameters need no quotes, because the command has passed `protect_values`.
+    Nothing else needs quotes, because the command has passed `protect_values`.
     """
     values = {"": item, **parameters}
     command_item = quote(item) if command.shell else item

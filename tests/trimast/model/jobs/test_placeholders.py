@@ -1,5 +1,8 @@
 """The item of an instance stands in its command."""
 
+import os
+import subprocess
+
 import pytest
 
 from trimast.model.command import CommandInfo
@@ -37,3 +40,48 @@ def test_jobs_of_older_logs_keep_their_braces() -> None:
     ]
     assert values == ["echo 1", "echo {}"]
     assert not job.runs_like(old)
+
+
+ITEMS = ["My File.txt", "a b; echo hi", "$(echo hi)`echo hi`", 'it\'s "so" \\ *', "a\necho hi"]
+
+
+def execute(command: str | list[str], items: list[str]) -> list[str]:
+    job = job_from_fields({"name": "job", "command": command, "items": items})
+    outputs = []
+    for number in range(job.count):
+        task = run_info(job, number, 0, task_of(job, number, 0, job.run.template.agent_id)).command
+        words = ["sh", "-c", task.value] if task.shell else task.arguments
+        variables = {**os.environ, **dict(task.environment)}
+        outputs.append(subprocess.check_output(words, env=variables, text=True))
+    return outputs
+
+
+@pytest.mark.parametrize("shell", [[], ["sh", "-c"], ["env", "bash", "-ec"]])
+@pytest.mark.parametrize(
+    "code",
+    [
+        "printf '[%s]' {}",
+        "printf %s '[{}]'",
+        ': "a case to let"; printf %s "[{}]" # {}',
+        'printf "[%s]" "$(printf %s {})"',
+        'x=`printf %s {}`; printf "[%s]" "$x"',
+        "n=$((1 + (2))); eval true; case {} in *) printf '[%s]' {};; esac",
+    ],
+)
+def test_an_item_stays_text_in_any_quotes(shell: list[str], code: str) -> None:
+    assert execute([*shell, code] if shell else code, ITEMS) == [f"[{item}]" for item in ITEMS]
+
+
+@pytest.mark.parametrize(
+    "command",
+    ["eval echo {}", "cat <<E\n{}\nE", "echo $(({}))", "echo ${}", ["ssh", "host", "ls", "{}"]],
+)
+def test_an_item_that_a_shell_would_interpret_is_refused(command: str | list[str]) -> None:
+    job_from_fields({"name": "job", "command": command, "items": ["plain"]})
+    with pytest.raises(ValueError, match=r'use the variable "\$TRIMAST_ITEM"'):
+        job_from_fields({"name": "job", "command": command, "items": ITEMS})
+
+
+@pytest.mark.parametrize("command", ["{}", ["{}"], ["bash", "-c", "{}"]])
+def test_a_command_that_is_only_the_placeholder_runs_the_items(command: str | list[str]) -> None:
+    assert execute(command, ["echo a; echo 'b  c'"]) == ["a\nb  c\n"]
