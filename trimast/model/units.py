@@ -12,11 +12,15 @@ DAY_MS: Final = 86_400_000
 NS_PER_MS: Final = 1_000_000
 
 _UNIT_MS: Final = {"ms": 1, "s": 1_000, "m": 60_000, "h": 3_600_000, "d": DAY_MS}
-_PART: Final = r"([0-9]{1,9}(?:\.[0-9]{1,3})?)(ms|s|m|h|d)"
+_UNIT: Final = (
+    "ms|[Ss](?:ec(?:ond)?s?|EC(?:OND)?S?)?|[Mm](?:in(?:ute)?s?|IN(?:UTE)?S?)?"
+    "|[Hh](?:(?:ou)?rs?|(?:OU)?RS?)?|[Dd](?:ays?|AYS?)?"
+)
+_PART: Final = rf"([0-9]{{1,9}}(?:\.[0-9]{{1,3}})?) ?({_UNIT})"
 _SIXTIETHS: Final = "(?::[0-5]?[0-9])"
 _CLOCK: Final = f"[0-9]{{1,9}}(?:{_SIXTIETHS}{{1,2}}|-[0-9]{{1,2}}{_SIXTIETHS}{{0,2}})"
 """The forms of Slurm: M:S, H:M:S, D-H, D-H:M and D-H:M:S."""
-DURATION_PATTERN: Final = f"(?:(?:{_PART}){{1,5}}|{_CLOCK})"
+DURATION_PATTERN: Final = f"(?:{_PART}(?: ?{_PART}){{0,4}}|{_CLOCK})"
 
 
 @lru_cache(16)  # Every submission has the same defaults.
@@ -28,6 +32,8 @@ def duration_ms(text: str) -> int:
     """
     if re.fullmatch(DURATION_PATTERN, text.strip()) is None:
         raise ValueError(f"{text[:40]!r} is not a valid duration (examples: 90s, 1h30m, 2:00:00)")
+    if re.fullmatch("[0-9. ]*M *", text):
+        raise ValueError(f"{text[:40]!r} may mean minutes or months (examples: 30m, 30d)")
     if ":" in text or "-" in text:
         numbers = re.split("[-:]", text)
         if "-" in text:
@@ -37,7 +43,10 @@ def duration_ms(text: str) -> int:
         return sum(
             int(number) * _UNIT_MS[unit] for number, unit in zip(numbers, units, strict=True)
         )
-    return sum(round(float(number) * _UNIT_MS[unit]) for number, unit in re.findall(_PART, text))
+    return sum(
+        round(float(number) * (_UNIT_MS.get(unit) or _UNIT_MS[unit[0].lower()]))
+        for number, unit in re.findall(_PART, text)
+    )
 
 
 def duration_text(milliseconds: int) -> str:

@@ -23,13 +23,18 @@ from trimast.model.units import (
         ("20ms", 20),
         ("1h30m", 5_400_000),
         ("1m5ms", 60_005),
+        ("2H", 7_200_000),
+        ("90min", 5_400_000),
+        ("1h 30m", 5_400_000),
+        ("1H30M", 5_400_000),
+        (" 2 days 5 Seconds", 172_805_000),
     ],
 )
 def test_durations_have_a_unit(text: str, milliseconds: int) -> None:
     assert duration_ms(text) == milliseconds
 
 
-@pytest.mark.parametrize("text", ["", "5", "5 min", "-1s", "1w", "s", "1h30"])
+@pytest.mark.parametrize("text", ["", "5", "5 months", "-1s", "1w", "s", "1h30"])
 def test_other_texts_are_refused(text: str) -> None:
     with pytest.raises(ValueError, match=r"is not a valid duration \(examples: 90s, 1h30m, "):
         duration_ms(text)
@@ -71,3 +76,8 @@ def test_timestamps_are_in_utc() -> None:
 
 def test_a_timestamp_beyond_the_calendar_is_shown_as_a_number() -> None:
     assert format_timestamp(2**63) == f"{2**63} ms"
+
+
+def test_a_capital_m_alone_is_not_guessed() -> None:
+    with pytest.raises(ValueError, match="minutes or months"):
+        duration_ms("3M")

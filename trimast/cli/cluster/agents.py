@@ -157,7 +157,8 @@ def _parse_at_ms(text: str) -> int:
     try:
         return max(0, round(1000 * parse_planned_time(text, now).timestamp()))
     except ValueError, OverflowError:
-        message = f"{text!r} is not a valid time (examples: 18:00, 'Fri 18:00', 2027-01-08T18:00)"
+        examples = "18:00, 'Fri 18:00', 2027-01-08T18:00, or 2027-01-08T18:00-05:00 with a zone"
+        message = f"{text!r} is not a valid time (examples: {examples})"
         raise click.BadParameter(message, param_hint="--at") from None
 
 
