@@ -4,7 +4,6 @@ Every function returns what it has read together with the gaps, and the caller d
 gap is an error. An instance is either complete or has a gap.
 """
 
-import csv
 import os
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -25,6 +24,7 @@ from trimast.output.errors import HiddenByCache, ReadError
 from trimast.output.protocol import STREAMS, Attempts, Entry, FileQuery
 from trimast.output.reader import Reader
 from trimast.output.result_table import column_of_parameter
+from trimast.output.spreadsheet import write_csv
 from trimast.output.stored_job import StoredJob, wait_for_cache
 
 PARALLEL_AGENTS_MAX: Final = 16
@@ -232,11 +232,11 @@ def _list_existing(found: JobLocations, directory: Path) -> Iterator[tuple[str, 
 
 
 def _write_items(items: JobItems, path: Path) -> None:
+    rows = [["number", *map(column_of_parameter, items.parameters or ["item"])]]
+    for number, item in enumerate(items.items):
+        rows.append([str(number), *(items.strings_of(number).values() or [item])])
     with path.open("w", encoding="utf-8", newline="") as file:
-        writer = csv.writer(file, lineterminator="\n")
-        writer.writerow(["number", *map(column_of_parameter, items.parameters or ["item"])])
-        for number, item in enumerate(items.items):
-            writer.writerow([number, *(items.strings_of(number).values() or [item])])
+        write_csv(file, rows)
 
 
 def _prepare_target(root: Path, path: str) -> Path:

@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from itertools import chain
 from typing import Any, Final
 
-from trimast.model.jobs.items import Parameter
+from trimast.model.jobs.items import JobItems, Parameter
 from trimast.model.jobs.patterns import escape_pattern
 from trimast.model.jobs.sandbox_paths import RESULT_FILE, list_result_paths
 from trimast.output.errors import ReadError
@@ -73,6 +73,14 @@ class ResultTable:
         """Return rows that all have every column, with None in the empty cells."""
         empty = dict.fromkeys(self.columns)
         return [empty | row for row in self.rows]
+
+    def spell_parameters(self, items: JobItems) -> None:
+        """Replace each parameter that is a float by its text as it was typed, such as 1e-3."""
+        for row in self.rows:
+            for name, text in items.strings_of(row["number"]).items():
+                column = column_of_parameter(name)
+                if isinstance(row.get(column), float) and repr(row[column]) != text:
+                    row[column] = text
 
     def add(self, outcome: InstanceOutcome, state: str, file: ResultFile | None) -> str | None:
         """Append a row. Return why it has no values although the instance is decided, or None."""

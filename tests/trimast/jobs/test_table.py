@@ -180,3 +180,30 @@ def test_other_users_get_no_parameters_or_values(served: ServedCluster) -> None:
     served.caller = EVE
     for route in ("results", "outcomes"):
         assert "eve" in get(served, f"/v1/jobs/job/{route}")["error"]
+
+
+def test_text_that_looks_like_a_number_stays_as_typed(served: ServedCluster) -> None:
+    grid = {"ubuntu": "22.10", "v": "0.1,0.10", "id": "2310009E13", "rate": "1e-3"}
+    served.core.submit(grid=grid)
+    for number in range(2):
+        write(served, f"job.{number}.0", "{}")
+        served.finish(f"job.{number}.0")
+    typed = [["22.10", v, "2310009E13", "1e-3"] for v in ("0.1", "0.10")]
+    for rows in (JOB.table(), read_everywhere(served)):
+        assert [[row[name] for name in grid] for row in rows] == [[*t[:3], 0.001] for t in typed]
+    for options, separator in ((["--csv"], ","), ([], None)):
+        lines = run("results", "job", *options).stdout.splitlines()[1:]
+        assert [line.split(separator)[1:5] for line in lines] == typed
+
+
+def test_no_formula_reaches_a_spreadsheet(served: ServedCluster, tmp_path: Path) -> None:
+    served.core.submit(grid={"a": ["=1+1"], "b": "-0.5"})
+    values = {"=x": "@SUM(A1)", "c": "-1+2", "d": -1e-9, "e": "\t+A1"}
+    write(served, "job.0.0", json.dumps(values))
+    served.finish("job.0.0")
+    [row] = csv.DictReader(io.StringIO(run("results", "job", "--csv").stdout))
+    cells = [row[name] for name in ("a", "b", "'=x", "c", "d", "e")]
+    assert cells == ["'=1+1", "-0.5", "'@SUM(A1)", "'-1+2", "-1e-09", "'\t+A1"]
+    assert (values | {"a": "=1+1"}).items() <= read_everywhere(served)[0].items()
+    run("fetch", "job", tmp_path / "to")
+    assert (tmp_path / "to/instances.csv").read_text() == "number,a,b\n0,'=1+1,-0.5\n"

@@ -1,6 +1,5 @@
 """`trimast usage`: past resource usage."""
 
-import csv
 import sys
 from datetime import datetime
 from typing import Any, Final
@@ -13,6 +12,7 @@ from trimast.cli.output import Row, json_option, print_rows
 from trimast.model.strings import printable
 from trimast.model.units import duration_ms
 from trimast.net.client.responses import UsageRow
+from trimast.output.spreadsheet import write_csv
 
 HOURS: Final = ("cpu_hours", "mem_gib_hours", "gpu_hours")
 _GROUPINGS: Final = click.Choice(["role", "user", "job", "day", "month"])
@@ -66,9 +66,8 @@ def usage(
         rows = [{**row, **dict(zip(by, row["group"], strict=True))} for row in found]
         columns = (*by, *HOURS)
     if as_csv:
-        writer = csv.writer(sys.stdout, lineterminator="\n")
-        writer.writerow(columns)
-        writer.writerows([printable(str(row[name])) for name in columns] for row in rows)
+        cells = ([printable(str(row[name])) for name in columns] for row in rows)
+        write_csv(sys.stdout, [columns, *cells])
         return
     print_rows(rows, columns, as_json=as_json, empty_message="nothing was used in this period")
     if rows and not as_json:

@@ -1,6 +1,5 @@
 """`trimast job results`: prints the parameters and the values of all instances as one table."""
 
-import csv
 import json
 import sys
 from typing import Final
@@ -18,6 +17,7 @@ from trimast.jobs.outputs import confirm_job
 from trimast.jobs.table import read_table
 from trimast.model.strings import printable
 from trimast.output.result_table import ResultTable, to_strict_json
+from trimast.output.spreadsheet import write_csv
 
 CELL_CHARS_MAX: Final = 60
 
@@ -46,6 +46,8 @@ def results(
             client.wait([found.job["name"]])
             found = locate(client, found.job["name"], number)
         table, gaps = read_table(client, found)
+        if not as_json and table.parameters:
+            table.spell_parameters(client.items(found.job["name"]))
         confirm_job(client, found)
         gaps.merge(found.undecided)
         print_caveats(found)
@@ -64,13 +66,12 @@ def results(
 
 
 def _print_csv(table: ResultTable) -> None:
-    writer = csv.writer(sys.stdout, lineterminator="\n")
     is_terminal = sys.stdout.isatty()
     for values in (table.columns, *(row.values() for row in table.list_full_rows())):
         cells = [_format_exactly(value) for value in values]
         if is_terminal:
             cells = [printable(cell) for cell in cells]
-        writer.writerow(cells)
+        write_csv(sys.stdout, [cells])
 
 
 def _print_aligned(table: ResultTable) -> None:

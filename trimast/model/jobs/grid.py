@@ -9,7 +9,7 @@ from typing import Final
 
 from trimast.model.encodable import is_encodable
 from trimast.model.jobs.arrays import INDEXES_MAX
-from trimast.model.jobs.items import ITEMS_BYTES_MAX, Parameter, spell
+from trimast.model.jobs.items import ITEMS_BYTES_MAX, Parameter, parse_decimal, spell
 from trimast.model.specs import field_errors
 
 PARAMETERS_MAX: Final = 100
@@ -26,8 +26,6 @@ _RANGE: Final = re.compile("(-?[0-9]{1,15})-(-?[0-9]{1,15})(?::([0-9]{1,15}))?")
 _MONTH: Final = re.compile("[0-9]{4}-[0-9]{2}")
 _RANGE_LIKE: Final = re.compile(r"-?[0-9.]{1,20}(-|\.\.)-?[0-9.]{1,20}(:[0-9.]{1,20})?")
 _NUMBER: Final = re.compile(r"-?(0|[1-9][0-9]{0,14})(\.[0-9]{1,30})?([eE][-+]?[0-9]{1,2})?")
-_VERSION: Final = re.compile(r"[1-9]\.[1-9]0")
-"""Matches 3.10, which must not turn into 3.1."""
 _QUOTING: Final = "to use it as it is, put it in double quotes"
 
 Columns = dict[str, list[str]]
@@ -192,7 +190,13 @@ def _expand_range(text: str) -> list[str]:
 
 def _encode_column(values: list[str]) -> list[str]:
     """Return each value as JSON: as a number or a boolean if all are one, and else as a string."""
-    are_numbers = all(map(_NUMBER.fullmatch, values)) and not any(map(_VERSION.fullmatch, values))
-    if are_numbers or {"true", "false"}.issuperset(values):
+    distinct = set(values)
+    if all(map(_is_number, distinct)) or distinct <= {"true", "false"}:
         return values
     return list(map(json.JSONEncoder(ensure_ascii=False).encode, values))
+
+
+def _is_number(text: str) -> bool:
+    if not _NUMBER.fullmatch(text) or text == "-0":
+        return False
+    return text.removeprefix("-").isdigit() or isinstance(parse_decimal(text), float)

@@ -4,14 +4,33 @@ The command line needs them, so this file imports little.
 """
 
 import json
+import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 from shlex import quote
 from typing import Final
 
-ITEMS_BYTES_MAX: Final = 900 * 1024
+ITEMS_BYTES_MAX: Final = 3 * 1024 * 1024
+FIELDS_BYTES_MAX: Final = 1024 * 1024
+"""The limit of all other fields of a job. Every master accepts a body of this size."""
 Parameter = str | int | float | bool
 _SPELLINGS: Final = json.JSONDecoder(parse_int=str, parse_float=str)
+_QUANTITY: Final = r"-?(0\.0000[0-9]{0,10}[1-9]|[1-9](\.[0-9]{0,13}[1-9])?(e|[eE][-+])[0-9]{1,2})"
+"""Numbers such as 1e-3 and 0.00001, which Python spells differently but which are never labels."""
+
+
+def parse_decimal(text: str) -> float | str:
+    """Return a number with a fraction or an exponent, or its text if a float would lose anything.
+
+    The version 22.10 must not turn into 22.1, nor the id 2310009E13 into 2.310009e+19.
+    """
+    number = float(text)
+    if repr(number) == text or re.fullmatch(_QUANTITY, text):
+        return number
+    return text
+
+
+_VALUES: Final = json.JSONDecoder(parse_float=parse_decimal)
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,7 +50,7 @@ class JobItems:
         """Return the parameters of an instance. Each has one JSON type throughout the job."""
         if not self.parameters or number >= len(self.items):
             return {}
-        return dict(zip(self.parameters, json.loads(self.items[number]), strict=True))
+        return dict(zip(self.parameters, _VALUES.decode(self.items[number]), strict=True))
 
     def strings_of(self, number: int) -> dict[str, str]:
         """Return the parameters of an instance as its process gets them."""

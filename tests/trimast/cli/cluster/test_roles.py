@@ -79,11 +79,11 @@ def test_the_usage_of_a_month_is_printed_as_csv() -> None:
     async def story() -> None:
         async with FakeMaster() as master:
             numbers = {"cpu_hours": 48.0, "mem_gib_hours": 0.0, "gpu_hours": 1.5}
-            master.api.responses["GET /v1/usage"] = [{"group": ["bio", "cho"], **numbers}]
+            master.api.responses["GET /v1/usage"] = [{"group": ["=1+1", "cho"], **numbers}]
             options = ("--from=2026-12-01", "--to=2026-12-31", "--by=role,user", "--csv")
             result = await invoke("usage", *options, "--master", master.http)
         dates = {"first_date": "2026-12-01", "last_date": "2026-12-31"}
         assert master.api.received[1].query.items() >= dates.items()
-        assert result.out == "role,user,cpu_hours,mem_gib_hours,gpu_hours\nbio,cho,48.0,0.0,1.5\n"
+        assert result.out == "role,user,cpu_hours,mem_gib_hours,gpu_hours\n'=1+1,cho,48.0,0.0,1.5\n"
 
     run(story())

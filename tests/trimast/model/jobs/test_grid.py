@@ -36,7 +36,7 @@ def execute(command: CommandInfo) -> str:
     [
         ("1-3,7", ["1", "2", "3", "7"], 1),
         ("-2-2:2", ["-2", "0", "2"], -2),
-        ("1e-3, -1,0.10", ["1e-3", "-1", "0.10"], 0.001),
+        ("1e-3, -1,0.1", ["1e-3", "-1", "0.1"], 0.001),
         ("007,08-10", ["007", "08", "09", "10"], "007"),
         ("3.9,3.10", ["3.9", "3.10"], "3.9"),
         ("2026-01-05,2026-12,b-1", ["2026-01-05", "2026-12", "b-1"], "2026-01-05"),
@@ -83,7 +83,8 @@ def test_no_shell_interprets_a_value(shell: list[str]) -> None:
 
 
 @pytest.mark.parametrize(
-    "code", ["eval echo {v}", "sh -c 'echo {v}'", "cat <<E\n{v}\nE", "echo $(({v}))", "echo `{v}`"]
+    "code",
+    ["eval echo {v}", "sh -c 'echo {v}'", "cat <<E\n{v}\nE", "echo $(({v}))", "echo `\\$ {v}`"],
 )
 def test_only_plain_values_may_be_where_quotes_do_not_protect_them(code: str) -> None:
     assert command_of(a_job(code, grid={"v": 7})).value == code.replace("{v}", "7")
@@ -116,7 +117,7 @@ def test_an_escaped_string_arrives_unchanged() -> None:
         ({"grid": {"v": "0.1-0.5"}}, "not a range of integers"),
         ({"grid": {"v": "1..8"}}, "not a range of integers"),
         ({"grid": {"v": "1-1000", "w": "1-1000"}}, "more than 100000"),
-        ({"grid": {"v": "1-1000", "w": "x" * 1000}}, "exceed"),
+        ({"grid": {"v": "1-1000", "w": "x" * 4000}}, "exceed"),
         ({"grid": {"v": ["\0"]}}, "without NUL"),
         ({"grid": {"PATH": "a"}}, "such as path"),
         ({"grid": {"a-b": "a"}}, "must be a letter"),

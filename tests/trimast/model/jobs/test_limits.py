@@ -55,7 +55,7 @@ def names(count: int) -> list[str]:
             lambda count: dict.fromkeys(names(count), 1),
             {},
         ),
-        ("items", ITEMS_BYTES_MAX // 16, lambda size: ["x" * size] * 16, {}),
+        ("items", ITEMS_BYTES_MAX // 64, lambda size: ["x" * size] * 64, {}),
         (
             "items",
             validation.EXPANSION_CHARS_MAX // 32,
