@@ -13,6 +13,8 @@ from trimast.replication.membership import PeerAddress as PeerAddress
 from trimast.replication.membership import SealCheck
 
 STATE_FORMAT_CHARS_MAX: Final = 64
+COMMAND_BYTES_MAX: Final = 7 * MIB // 4
+"""An append of 2 MiB must exceed an entry, and fit into a frame of 4 MiB together with one."""
 ID_PATTERN: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
 
 
@@ -151,7 +153,7 @@ class ReplicationConfig(Struct, frozen=True, kw_only=True):
     pending_bytes_max: int = 64 * MIB
     """The maximum total size of pending commands. Further proposals are refused as `OVERLOADED`."""
 
-    command_bytes_max: int = MIB
+    command_bytes_max: int = COMMAND_BYTES_MAX
     """The maximum size of a command, at most 1 MiB. Larger ones are refused as `TOO_LARGE`."""
 
     entry_weight_max: int = 4096
@@ -247,7 +249,11 @@ class ReplicationConfig(Struct, frozen=True, kw_only=True):
         _check(self.change_timeout_ms >= 1000, "change_timeout_ms", self.change_timeout_ms)
         _check(self.proposal_deadline_ms >= 100, "proposal_deadline_ms", self.proposal_deadline_ms)
         _check(self.pending_proposals_max >= 1, "pending_proposals_max", self.pending_proposals_max)
-        _check(1 <= self.command_bytes_max <= MIB, "command_bytes_max", self.command_bytes_max)
+        _check(
+            1 <= self.command_bytes_max <= COMMAND_BYTES_MAX,
+            "command_bytes_max",
+            self.command_bytes_max,
+        )
         _check(self.inflight_entries_max >= 1, "inflight_entries_max", self.inflight_entries_max)
         _check(
             self.pending_bytes_max >= self.command_bytes_max,

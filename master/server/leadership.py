@@ -45,10 +45,11 @@ from trimast.model.encodable import validate_storable
 from trimast.model.ids import MasterId
 from trimast.model.policy import ClusterPolicy
 from trimast.model.refusal import RefusalReason, Refused
-from trimast.model.releases import COMMAND_VERSION, OLDEST_DATA_VERSION
+from trimast.model.releases import COMMAND_VERSION, OLDEST_DATA_VERSION, Rule
 from trimast.process.clock import monotonic_ms, wall_ms
 from trimast.process.core_runner import CoreRunner
 from trimast.process.fatal import abort_after_failure
+from trimast.replication.config import COMMAND_BYTES_MAX
 from trimast.replication.replicated_log import (
     Committed,
     OutcomeUnknown,
@@ -537,8 +538,9 @@ class Leadership:
                 return
             self._decided(leader, effect, *_verdict(outcome))
 
+        compresses_jobs = self.registry_log.state.follows(Rule.LARGE_JOBS)
         try:
-            data = command_to_bytes(effect.entry)
+            data = command_to_bytes(effect.entry, compresses_jobs=compresses_jobs)
         except (ValueError, TypeError, OverflowError) as error:
             self._decided(leader, effect, 0, _refuse_unencodable(effect.entry, error))
             return
@@ -577,7 +579,8 @@ def _refuse_unencodable(entry: Entry, error: Exception) -> Refused:
 def _verdict(outcome: Committed | ProposalRefused) -> tuple[int, Outcome]:
     if isinstance(outcome, ProposalRefused):
         if outcome.cause is RefusalCause.TOO_LARGE:
-            return 0, refused(RefusalReason.INVALID, "the command is too large for the log")
+            reason = f"the command is too large for the log, which takes {COMMAND_BYTES_MAX} bytes"
+            return 0, refused(RefusalReason.INVALID, reason)
         if outcome.cause is RefusalCause.DISK_FULL:
             return 0, refused(RefusalReason.OVERLOADED, "the leader's disk is full")
         return 0, refused(RefusalReason.OVERLOADED, f"the masters are overloaded: {outcome.cause}")

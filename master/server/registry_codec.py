@@ -4,6 +4,7 @@ The classes are the format: a command is identified by the name of its class, an
 position. See docs/decisions/0043-msgspec-for-stored-formats.md.
 """
 
+import zlib
 from collections.abc import Iterable, Iterator
 from functools import lru_cache, reduce
 from itertools import chain
@@ -29,6 +30,7 @@ from trimast.master.registry.commands import COMMANDS
 from trimast.master.registry.frameworks.tasks import LaunchGroup, LaunchTask, UpdateTaskStatus
 from trimast.master.registry.jobs.records import Instance, JobRecord
 from trimast.master.registry.jobs.reports import UpdateInstanceStatuses
+from trimast.master.registry.jobs.retries import RetryWithVersion
 from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.jobs.submission import SubmitJob
 from trimast.master.registry.records import AutopilotRecord, ClusterIdentity, IdCounter, TaskRecord
@@ -39,6 +41,7 @@ from trimast.model.jobs.provenance import intern_provenance
 from trimast.model.resources import Resources
 from trimast.model.status_update import StatusUpdate
 from trimast.model.task import TaskInfo
+from trimast.model.units import MIB
 from trimast.model.value import Value
 from trimast.net.grpc.messages import BadMessage
 
@@ -47,6 +50,8 @@ _CHUNK_BYTES: Final = 64 * 1024
 _SHARED_VALUES_MAX: Final = 10_000
 _CACHED_RESOURCES_MAX: Final = 1_024
 _CACHED_NAME_CHARS_MAX: Final = 1_024
+_ZLIB_START: Final = b"\x78"
+"""The first byte of a compressed entry. Any other entry starts with the header of an array."""
 
 # Masters compare digests of their snapshots, so sets must be written in sorted order.
 _encode: Final = msgpack.Encoder(order="deterministic").encode
@@ -66,16 +71,23 @@ class _StoredEntry(Entry):
 _decode_entry: Final = msgpack.Decoder(_StoredEntry).decode
 
 
-def command_to_bytes(entry: Entry) -> bytes:
+def command_to_bytes(entry: Entry, *, compresses_jobs: bool = False) -> bytes:
     """Return the bytes of an entry in the log.
+
+    Args:
+        compresses_jobs: All masters can read a large job that is compressed to fit into the log.
 
     Raises:
         OverflowError: An integer does not fit into 64 bits.
         UnicodeEncodeError: A string has a lone surrogate.
     """
+    has_job = isinstance(entry.command, SubmitJob | RetryWithVersion)
     if isinstance(entry.command, SubmitJob):
         entry = replace(entry, command=flatten_submission(entry.command))
-    return _encode(entry)
+    data = _encode(entry)
+    if compresses_jobs and has_job and len(data) > MIB:
+        return zlib.compress(data, zlib.Z_BEST_SPEED)
+    return data
 
 
 def command_from_bytes(data: bytes) -> Entry:
@@ -85,8 +97,10 @@ def command_from_bytes(data: bytes) -> Entry:
         BadMessage: The data is not a command that this release knows.
     """
     try:
+        if data[:1] == _ZLIB_START:
+            data = zlib.decompress(data)
         entry = Entry(*astuple(_decode_entry(data)))
-    except ValueError as error:
+    except (ValueError, zlib.error) as error:
         raise BadMessage(f"not a registry command: {error}") from error
     _deduplicate_command(entry.command)
     if isinstance(entry.command, FlatSubmitJob):

@@ -31,7 +31,7 @@ def test_settings_have_valid_defaults() -> None:
         ("proposal_deadline_ms", 0),
         ("pending_proposals_max", 0),
         ("pending_bytes_max", 1),
-        ("command_bytes_max", 2**20 + 1),
+        ("command_bytes_max", 7 * 2**18 + 1),
         ("entry_weight_max", 0),
         ("apply_batch_commands_max", 0),
         ("segment_bytes_max", 1),

@@ -1,11 +1,12 @@
 """The job routes of the HTTP API, for the command line and for `trimast.jobs`."""
 
+import json
 import os
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
-from trimast.jobs.description import check_description
+from trimast.jobs.description import BadDescription, check_description
 from trimast.jobs.environments.sources import adopt_launcher_options, choose_for_command
 from trimast.jobs.environments.summary import Summary
 from trimast.jobs.environments.summary_text import warn_about_differences
@@ -19,7 +20,7 @@ from trimast.jobs.shared_steps import run_once
 from trimast.jobs.uploads import upload_plan
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import JobName
-from trimast.model.jobs.items import JobItems
+from trimast.model.jobs.items import FIELDS_BYTES_MAX, JobItems
 from trimast.model.jobs.names import LAST
 from trimast.net.client.api_client import (
     ABSENT_AGENT_STATES,
@@ -88,6 +89,7 @@ class JobApi:
             BadDescription: The job is invalid. It was not submitted.
         """
         body, summary = self.prepare(job)
+        body = fit_body(body)
         notify(summary)
         submission: Submission = self.api.write(
             "POST", "/v1/jobs", body, check_index=check_index, owner=owner
@@ -386,3 +388,15 @@ def _path(name: str, number: int | None = None) -> str:
     if number is None:
         return job_path
     return f"{job_path}/instances/{number}"
+
+
+def fit_body(job: dict[str, Any]) -> dict[str, Any]:
+    """Return a prepared job in a form that fits into a request. Raises BadDescription."""
+    if len(json.dumps(job)) <= FIELDS_BYTES_MAX:
+        return job
+    from trimast.model.jobs.bodies import pack_job  # Few jobs are this large.
+
+    try:
+        return pack_job(job)
+    except ValueError as error:
+        raise BadDescription(str(error)) from None

@@ -5,7 +5,7 @@ from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Seq
 from concurrent.futures import ThreadPoolExecutor, wait
 from typing import Any, Final
 
-from trimast.jobs.api import JobApi
+from trimast.jobs.api import JobApi, fit_body
 from trimast.jobs.environments.summary import Summary
 from trimast.jobs.environments.summary_text import warn_about_differences
 from trimast.jobs.request import JobRequest
@@ -88,6 +88,7 @@ class _Submitter:
         try:
             with sharing_steps(self._steps):
                 body, summary = self._client.prepare(job)
+            body = fit_body(body)
         except (ClusterError, ValueError) as error:
             self._note_outage(error)
             return error

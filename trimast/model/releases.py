@@ -64,6 +64,7 @@ class Rule:
     SPREAD_SERVICES: Final = _RELEASE_2_0
     USE_HOME_OF_ACCOUNTS: Final = _RELEASE_2_0
 
+    LARGE_JOBS: Final = _RELEASE_2_1
     PROVIDER_OPTIONS: Final = _RELEASE_2_1
 
 

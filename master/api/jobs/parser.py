@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from trimast.model.encodable import validate_storable
 from trimast.model.ids import ID_CHARS_MAX, AgentId
+from trimast.model.jobs.bodies import unpack_job
 from trimast.model.jobs.choices import Strategy
 from trimast.model.jobs.info import JobInfo, options_of, run_info, task_of
 from trimast.model.jobs.launch_rules import check_launch
@@ -38,6 +39,10 @@ def parse_job(
         raise ValueError(f"the description is not valid JSON: {error}") from None
     if not isinstance(given, dict):
         raise ValueError("the description must be a JSON object")
+    try:
+        given = unpack_job(given)
+    except RecursionError:
+        raise ValueError("the description is nested too deeply") from None
     given |= {name: value for name, value in defaults.items() if given.get(name) is None}
     job = job_from_fields(given, default_store)
     check_launchable(job)

@@ -78,6 +78,7 @@ from trimast.model.policy import ClusterPolicy
 from trimast.model.refusal import Refused
 from trimast.model.releases import Rule
 from trimast.net.errors import ErrorReason
+from trimast.net.server.http_server import BODY_BYTES_MAX
 from trimast.net.server.large_input import read_input
 from trimast.process.event_loop import Slice, rest, run_in_slices
 
@@ -203,7 +204,7 @@ class JobRoutes:
             details=details,
         )
 
-    @route("POST", "/v1/jobs", Verb.RUN, replay=replay_submission)
+    @route("POST", "/v1/jobs", Verb.RUN, replay=replay_submission, body_bytes_max=BODY_BYTES_MAX)
     async def submit_job(
         self,
         call: Call,
@@ -216,6 +217,9 @@ class JobRoutes:
 
         The same job never runs twice under one name. The name of a finished job is refused with
         409 until that job is forgotten, unless the request only adds instances to it.
+
+        The body may have 4 MiB. Instead of `items`, it may have `packed_items`: CSV, compressed
+        with zlib, in Base64. Its first row names the parameters, or is empty for plain items.
 
         Args:
             check_index: Respond with 412 unless the job has this `modify_index`. With 0, the job

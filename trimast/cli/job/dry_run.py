@@ -9,6 +9,7 @@ from trimast.cli.errors import InvalidUsage, cli_errors
 from trimast.jobs.api import JobApi, has_finished
 from trimast.jobs.environments.summary_text import describe_summary
 from trimast.jobs.request import JobRequest
+from trimast.model.jobs.bodies import unpack_job
 from trimast.model.strings import printable
 from trimast.net.client.api_client import ApiClient, Document
 from trimast.net.client.uploads import Upload
@@ -60,7 +61,7 @@ def _check_job(job: Mapping[str, Any]) -> None:
     from trimast.model.jobs.parser import job_from_fields  # It is slow to import.
 
     try:
-        job_from_fields(json.loads(json.dumps(job)))
+        job_from_fields(unpack_job(json.loads(json.dumps(job))))
     except ValueError as error:
         raise InvalidUsage(str(error)) from None
 

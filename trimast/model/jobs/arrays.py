@@ -16,6 +16,8 @@ def parse_array(text: str) -> tuple[list[int], int | None]:
     Raises:
         ValueError: the string is malformed, or has too many indexes.
     """
+    if re.search("[0-9]{10}", text):
+        raise ValueError(f"must have at most {INDEXES_MAX} indexes, each of at most 9 digits")
     if re.fullmatch(ARRAY_PATTERN, text) is None:
         raise ValueError(
             f"{text[:40]!r} is not a list of indexes (examples: 1-30,45 or 0-100:10 or 1-30%4)"
