@@ -13,6 +13,7 @@ from trimast.agent.server.journal import read_journal
 from trimast.auth.identity_directory import CERTIFICATE_FILE, TlsFilesRefused, write_identity
 from trimast.model.join_token import BadToken, JoinToken, parse_token
 from trimast.net.client.enrollment import CannotEnroll, Enrolled, join, load_or_create_key
+from trimast.process.text_files import read_file
 
 log = structlog.get_logger()
 
@@ -67,4 +68,4 @@ def _read_agent_id(journal: Path) -> str:
 def _read_token(token_or_file: str) -> str:
     if "@" in token_or_file:
         return token_or_file
-    return Path(token_or_file).read_text(encoding="ascii")
+    return read_file(token_or_file)

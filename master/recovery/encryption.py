@@ -13,6 +13,7 @@ import click
 import pyrage
 
 from trimast.auth.recovery_key import KEY_PATTERN
+from trimast.process.text_files import read_file, read_stream
 from trimast.replication.recovery.backup_file import BackupRefused
 
 STANDARD_INPUT: Final = "-"
@@ -119,11 +120,11 @@ def read_keys(backup: str, key_file: str) -> list[object]:
         )
     try:
         if key_file != STANDARD_INPUT:
-            text = Path(key_file).read_text(encoding="utf-8")
+            text = read_file(key_file)
         elif sys.stdin.isatty():
             text = click.prompt("Recovery key", hide_input=True, err=True)
         else:
-            text = sys.stdin.read()
+            text = read_stream(sys.stdin.buffer)
     except (OSError, ValueError) as error:
         raise BackupRefused(f"cannot read the recovery key from {key_file}: {error}") from error
     keys = re.findall(KEY_PATTERN, text)

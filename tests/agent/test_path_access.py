@@ -17,7 +17,7 @@ _FUNCTIONS: Final = {
 }
 REVIEWED: Final = {
     "It uses only /proc, /sys, /dev and the agent's own files.": """
-        auth/guard server/join checkpoints/segments checkpoints/storage
+        auth/guard checkpoints/segments checkpoints/storage
         launcher/bridge launcher/cgroups/detection launcher/cgroups/files
         launcher/cgroups/v1 launcher/cgroups/v2 launcher/exec launcher/journal launcher/keeper
         launcher/fork:reset_oom_score launcher/fork:is_protected_from_oom launcher/log

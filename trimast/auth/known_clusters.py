@@ -23,6 +23,7 @@ from trimast.auth.identity_directory import (
     write_masters,
 )
 from trimast.model.addresses import host_in, join_host_port, local_host, split_host_port
+from trimast.process.text_files import load_toml, read_file
 
 if TYPE_CHECKING:  # See `trimast/net/client/http_peer.py`.
     from trimast.auth.own_identity import OwnIdentity
@@ -156,9 +157,7 @@ def master_in(directory: Path) -> KnownCluster | None:
 
 def read_settings(path: Path, kind: str) -> dict[str, Any]:
     """Return the settings of a "master" or an "agent" in a file. Raises OSError, ValueError."""
-    import tomllib  # Only commands on a master or an agent need it.
-
-    document = tomllib.loads(path.read_text(encoding="utf-8"))
+    document = load_toml(read_file(path))
     return {**document, **document.get(kind, {})}
 
 

@@ -9,6 +9,7 @@ from msgspec import msgpack
 
 from trimast.auth.identity_directory import write_private
 from trimast.model.policy import SettingValues
+from trimast.process.text_files import decode_text
 
 FIRST_POLICY_FILE: Final = "first-policy"
 """The values of `--set`, in the founder's identity directory until the registry has them."""
@@ -34,9 +35,9 @@ def read_credentials(path: Path) -> str:
             raise CredentialsRefused(f"{path} is not a regular file")
         if mode & _OTHERS:
             raise CredentialsRefused(f"{path} is readable by other users: chmod 600 {path}")
-        return os.read(file, _BYTES_MAX).decode("utf-8")
-    except UnicodeDecodeError:
-        raise CredentialsRefused(f"{path} is not UTF-8 text") from None
+        return decode_text(os.read(file, _BYTES_MAX))
+    except ValueError as error:
+        raise CredentialsRefused(f"{path}: {error}") from None
     finally:
         os.close(file)
 

@@ -1,6 +1,8 @@
 """Finds the script that a job runs among the files of this machine."""
 
 import os
+import re
+from codecs import BOM_UTF8
 from collections.abc import Sequence
 from itertools import takewhile
 from typing import Final
@@ -8,6 +10,7 @@ from typing import Final
 from trimast.jobs.description import BadDescription
 from trimast.jobs.request import JobRequest
 from trimast.model.jobs.choices import BATCH_ENTRY
+from trimast.process.text_files import decode_text
 
 DIRECTIVE: Final = "#SBATCH"
 BATCH_SUFFIXES: Final = (".sbatch", ".slurm")
@@ -61,16 +64,31 @@ def find_script(command: Sequence[str]) -> int:
 
 def read_script(path: str) -> str:
     """Return the beginning of a text file, or "" for anything else."""
-    try:
-        if not os.path.isfile(path):
-            return ""
-        with open(path, "rb") as file:
-            head = file.read(_HEAD_BYTES)
-    except OSError:
-        return ""
+    head = read_head(path)
     if b"\0" in head:
         return ""
+    if needs_conversion(head):
+        return decode_text(head, errors="surrogateescape")
     return head.decode(errors="surrogateescape")
+
+
+def needs_conversion(script: bytes) -> bool:
+    """Return whether a script has a BOM, or line endings that a shell does not know.
+
+    The first line decides, because a carriage return elsewhere may be a part of the code.
+    """
+    return script.startswith(BOM_UTF8) or re.match(rb"[^\r\n]*+\r", script) is not None
+
+
+def read_head(path: str) -> bytes:
+    """Return the beginning of a regular file, or b"" for anything else."""
+    try:
+        if not os.path.isfile(path):
+            return b""
+        with open(path, "rb") as file:
+            return file.read(_HEAD_BYTES)
+    except OSError:
+        return b""
 
 
 def find_copied_script(job: JobRequest) -> str:

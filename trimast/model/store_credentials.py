@@ -1,5 +1,6 @@
 """The keys of a bucket, under the names of the environment variables that usually hold them."""
 
+import re
 from collections.abc import Mapping
 from typing import Final
 
@@ -33,15 +34,24 @@ def parse_credentials(text: str) -> dict[str, str]:
         if not line or line.startswith("#"):
             continue
         variable, _, value = line.removeprefix("export ").partition("=")
+        variable = variable.strip().upper()
+        value = _parse_value(value)
         if variable not in known or not value:
             # Do not quote the line: it may contain a secret.
             raise ValueError(
                 f"line {number}: expected VARIABLE=value, with one of {', '.join(known)}"
             )
-        variables[variable] = value.strip("\"'")
+        variables[variable] = value
     if not variables:
         raise ValueError("the file has no variables")
     return variables
+
+
+def _parse_value(text: str) -> str:
+    """Return a value without its quotes and without a comment, which follows whitespace."""
+    if quoted := re.fullmatch(r"""(["'])(.*?)\1(?:\s++#.*)?""", text.strip()):
+        return quoted[2]
+    return re.split(r"\s#", text, maxsplit=1)[0].strip().strip("\"'")
 
 
 def select_options(url: str, variables: Mapping[str, str]) -> dict[str, str]:

@@ -8,6 +8,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from trimast.process.text_files import read_file
+
 FILE_VARIABLES: Final = (
     *("HOME", "XDG_CONFIG_HOME", "XDG_CONFIG_DIRS"),
     *("PIP_CONFIG_FILE", "UV_CONFIG_FILE"),
@@ -60,7 +62,7 @@ def read_uv_settings(environ: Mapping[str, str]) -> str:
     contents: list[str] = []
     for path in paths:
         with suppress(OSError, ValueError):
-            contents.append(path.read_text(encoding="utf-8"))
+            contents.append(read_file(path))
     return max(contents, key=_has_index, default="")
 
 
@@ -98,8 +100,8 @@ def _read_pip_settings(environ: Mapping[str, str]) -> dict[str, str]:
     """Return the settings of `pip install`, by the names of its options."""
     parser = configparser.RawConfigParser()
     for path in _list_pip_files(environ):
-        with suppress(configparser.Error, ValueError):
-            parser.read(path, encoding="utf-8")
+        with suppress(configparser.Error, OSError, ValueError):
+            parser.read_string(read_file(path))
     settings: list[tuple[str, str]] = []
     for section in filter(parser.has_section, ("global", "install")):
         settings += parser.items(section)

@@ -3,7 +3,6 @@
 import ast
 import dataclasses
 import inspect
-import tomllib
 import types
 import typing
 from collections.abc import Callable, Mapping
@@ -18,6 +17,7 @@ import msgspec
 from trimast.model.strings import correct_typo
 from trimast.process.option_groups import GroupedCommand, OptionGroups
 from trimast.process.service_account import MASTER_ACCOUNT, is_controlled_by_master_account
+from trimast.process.text_files import load_toml, read_file
 
 ENVIRONMENT_PREFIX: Final = "TRIMAST_"
 LOG_LEVELS: Final = ("debug", "info", "warning", "error")
@@ -171,7 +171,7 @@ def _read_file(ctx: click.Context, path: Path | None, name: str, hints: Mapping[
             "these settings; use trimast start, or run this command as that account"
         )
     try:
-        document = tomllib.loads(path.read_text(encoding="utf-8"))
+        document = load_toml(read_file(path))
     except (OSError, ValueError) as error:
         raise click.UsageError(f"{path} cannot be read: {error}") from error
     table = document.get(name, {})

@@ -54,7 +54,10 @@ def read_directives(script: str, path: str, warnings: list[str]) -> Iterator[Ter
         if is_header and line.endswith("\r"):
             raise Untranslatable(f"{place}: has a DOS line break; convert the file with dos2unix")
         if is_header and line.startswith(DIRECTIVE):
-            yield from read_options(line.removeprefix(DIRECTIVE), place)
+            options = line.removeprefix(DIRECTIVE)
+            if re.match(r"""[^#"'\\]*+(?<=\S)#""", options):
+                warnings.append(f"{place}: # starts a comment, as in sbatch; quote the value")
+            yield from read_options(options, place)
         elif line.lstrip().startswith(DIRECTIVE):
             warnings.append(f"{place}: is indented or follows a command, so sbatch ignores it too")
         elif not is_comment_or_empty(line):

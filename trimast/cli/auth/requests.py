@@ -18,6 +18,7 @@ from trimast.model.token_limits import TOKEN_LIMITS
 from trimast.model.units import DAY_MS
 from trimast.net.client.api_client import Document, quote_name
 from trimast.net.client.responses import Access
+from trimast.process.text_files import read_file, read_first_line
 
 FIRST_AGENTS = TOKEN_LIMITS[IdentityKind.AGENT].uses_default
 """How many agents can join with the token that `trimast init` prints."""
@@ -126,9 +127,9 @@ def read_secret(path: Path) -> bytes:
     """
     try:
         if str(path) == "-":
-            text = sys.stdin.readline()
+            text = read_first_line(sys.stdin.buffer)
         else:
-            text = path.read_text(encoding="ascii")
+            text = read_file(path)
         secret = bytes.fromhex(text.strip())
     except (OSError, ValueError) as error:
         raise InvalidUsage(f"cannot read a secret from {path}: {error}") from error

@@ -15,6 +15,7 @@ from trimast.model.identity import IdentityKind
 from trimast.model.join_token import JoinToken
 from trimast.net.client.api_client import quote_name
 from trimast.net.client.responses import SignOnSettings
+from trimast.process.text_files import read_file, read_stream
 
 
 @click.group()
@@ -90,14 +91,16 @@ def _read_client_secret(path: Path) -> str:
     """Return the secret. No error shows the path, which may be the secret itself by mistake."""
     try:
         if str(path) != "-":
-            content = path.read_bytes()
+            content = read_file(path)
         elif sys.stdin.isatty():
-            content = click.prompt("Client secret", hide_input=True, err=True).encode()
+            content = click.prompt("Client secret", hide_input=True, err=True)
         else:
-            content = sys.stdin.buffer.read()
+            content = read_stream(sys.stdin.buffer)
     except OSError as error:
         raise InvalidUsage(f"cannot read --client-secret-file: {error.strerror}") from None
-    secret = content.strip().decode("latin-1")
+    except ValueError as error:
+        raise InvalidUsage(f"cannot read --client-secret-file: {error}") from None
+    secret = content.strip()
     if not (secret and secret.isascii() and secret.isprintable()):
         raise InvalidUsage(
             "--client-secret-file must contain only the secret, as one line of ASCII"

@@ -2,49 +2,165 @@
 
 import csv
 import io
-from typing import BinaryIO
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import islice
+from typing import BinaryIO, Final, NamedTuple
+
+import click
 
 from trimast.cli.errors import InvalidUsage
-from trimast.jobs.description import FILE_NAME_HINT, validate_utf8
+from trimast.model.jobs.arrays import INDEXES_MAX
+from trimast.model.jobs.choices import COUNT_MAX
+from trimast.model.jobs.items import ITEMS_BYTES_MAX
+from trimast.model.strings import printable
+from trimast.process.text_files import FILE_BYTES_MAX, decode_text
+
+_DELIMITERS: Final = ",;\t|"
+_TITLE_LINES_MAX: Final = 20
+_HEADER_CHARS_MAX: Final = 64 * 1024
 
 
-def read_rows(file: BinaryIO) -> list[dict[str, str]]:
-    """Read a CSV file in UTF-8, whose first row names the parameters. Blank lines are skipped."""
-    try:
-        text = file.read().decode("utf-8-sig")
-        reader = csv.reader(io.StringIO(text, newline=""), strict=True, skipinitialspace=True)
-        lines = [(reader.line_num, cells) for cells in reader if cells]
-    except (UnicodeDecodeError, csv.Error) as error:
-        raise InvalidUsage(f"{file.name} is not a CSV file in UTF-8: {error}") from None
-    if len(lines) < 2:
-        raise InvalidUsage(f"{file.name} needs a row of names, and a row for each instance")
-    (_, header), *rows = lines
-    names = [name.strip() for name in header]
-    if len(set(names)) < len(names) or not all(map(str.isidentifier, names)):
-        raise InvalidUsage(
-            f"the first row of {file.name} must have distinct names between commas, such as"
-            f" learning_rate,seed; not {','.join(names)[:80]!r}"
-        )
-    for number, cells in rows:
-        if len(cells) != len(names):
-            raise InvalidUsage(
-                f"line {number} of {file.name} must have {len(names)} values, not {len(cells)};"
-                " put a value with commas in double quotes"
-            )
-    return [dict(zip(names, cells, strict=True)) for _, cells in rows]
+class _Header(NamedTuple):
+    """A line that may have the names of the columns.
+
+    Attributes:
+        position: The number of lines above it.
+        names: Its cells that are not empty.
+    """
+
+    position: int
+    delimiter: str
+    names: list[str]
 
 
 def read_lines(file: BinaryIO) -> list[str]:
-    """Read lines as UTF-8 regardless of the locale, so that tasks get the same bytes.
-
-    Only LF and CR LF terminate a line.
-    """
-    data = file.read()
-    if not data:
+    """Return the lines that are not blank: an empty item turns `rm -r out/{}` into `rm -r out/`."""
+    lines = [line for line in _read(file, COUNT_MAX).split("\n") if line.strip()]
+    if not lines:
         raise InvalidUsage(f"{file.name} has no lines, so there is nothing to do")
-    stripped = (line.removesuffix(b"\r") for line in data.removesuffix(b"\n").split(b"\n"))
-    lines = [line.decode(errors="surrogateescape") for line in stripped]
-    for number, line in enumerate(lines, 1):
-        if error := validate_utf8(line):
-            raise InvalidUsage(f"line {number} of {file.name}: {error}; {FILE_NAME_HINT}")
+    if len(lines) > COUNT_MAX:
+        raise _refuse_size(file, COUNT_MAX)
     return lines
+
+
+def read_rows(file: BinaryIO, placeholders: Iterable[str] = ()) -> list[dict[str, str]]:
+    """Read a CSV file whose header names the parameters. A title and empty rows are skipped.
+
+    Args:
+        placeholders: The words that the job has in braces. A column takes the spelling of its word.
+    """
+    lines = io.StringIO(_read(file, INDEXES_MAX)).readlines()
+    words = set(placeholders)
+    spellings = {_normalize(word): word for word in sorted(words)}
+    header = _find_header(lines, spellings)
+    try:
+        records = list(islice(_parse_records(lines, header), INDEXES_MAX + 2))
+    except csv.Error as error:
+        raise InvalidUsage(f"{file.name} is not a valid CSV file: {error}") from None
+    if len(records) < 2:
+        raise InvalidUsage(f"{file.name} needs a row of names, and a row for each instance")
+    (_, titles), *rows = records
+    if len(rows) > INDEXES_MAX:
+        raise _refuse_size(file, INDEXES_MAX)
+    names = [title.strip() for title in titles]
+    if words.isdisjoint(names) or len(set(map(_normalize, names))) == len(set(names)):
+        names = [name if name in words else spellings.get(_normalize(name), name) for name in names]
+    named = list(filter(None, names))
+    if len(set(named)) < len(named) or not all(map(str.isidentifier, named)):
+        raise InvalidUsage(
+            f"the first row of {file.name} must have distinct names, such as learning_rate,seed;"
+            f" not {header.delimiter.join(titles)[:80]!r}"
+        )
+    if title := "".join(lines[: header.position]).strip(f'{_DELIMITERS}" \n'):
+        note = f"skipped the title of {file.name}: {title[:80]}"
+        click.echo(f"trimast: {printable(note)}", err=True)
+    for number, cells in rows:
+        if error := _validate_row(cells, titles):
+            raise InvalidUsage(f"line {number} of {file.name} {error}")
+    return [
+        {name: cell for name, cell in zip(names, cells, strict=False) if name} for _, cells in rows
+    ]
+
+
+def _read(file: BinaryIO, lines_max: int) -> str:
+    data = file.read(FILE_BYTES_MAX + 1)
+    if len(data) > FILE_BYTES_MAX:
+        raise _refuse_size(file, lines_max)
+    try:
+        return decode_text(data)
+    except ValueError as error:
+        raise InvalidUsage(f"{file.name}: {error}") from None
+
+
+def _refuse_size(file: BinaryIO, lines_max: int) -> InvalidUsage:
+    return InvalidUsage(
+        f"{file.name} is too large: a job may have {lines_max:,} rows, whose values take at most"
+        f" {ITEMS_BYTES_MAX >> 20} MiB; split the file, and submit several jobs"
+    )
+
+
+def _normalize(name: str) -> str:
+    return re.sub("[ -]", "_", name.lower())
+
+
+def _find_header(lines: Sequence[str], spellings: Mapping[str, str]) -> _Header:
+    """Return the line that names most placeholders, or else the first line that is not a title."""
+
+    def count_placeholders(header: _Header) -> int:
+        return len(spellings.keys() & map(_normalize, header.names))
+
+    splits = (_split_header(*line) for line in enumerate(lines[:_TITLE_LINES_MAX]))
+    candidates = [header for header in splits if header.names]
+    if not candidates:
+        return _Header(0, ",", [])
+    best = max(candidates, key=count_placeholders)
+    if count_placeholders(best):
+        return best
+    if candidates[0].names[0].isidentifier():
+        return candidates[0]
+    return next((header for header in candidates if len(header.names) > 1), candidates[0])
+
+
+def _split_header(position: int, line: str) -> _Header:
+    """Split a line at its most frequent delimiter. A valid name contains none of them."""
+    line = line[:_HEADER_CHARS_MAX]
+    delimiter = max(_DELIMITERS, key=line.count)
+    cells = next(csv.reader([line], delimiter=delimiter, skipinitialspace=True))
+    return _Header(position, delimiter, [cell.strip() for cell in cells if cell.strip()])
+
+
+def _parse_records(lines: list[str], header: _Header) -> Iterator[tuple[int, list[str]]]:
+    """Yield the line number and the cells of each row that is not empty, from the header on."""
+    start = header.position
+    reader = csv.reader(
+        lines[start:], delimiter=header.delimiter, strict=True, skipinitialspace=True
+    )
+    for padded in reader:
+        end = header.position + reader.line_num
+        source = "".join(lines[start:end])
+        start = end
+        cells = [_strip_unquoted(cell, source) for cell in padded]
+        if any(cells):
+            yield end, cells
+
+
+def _strip_unquoted(cell: str, source: str) -> str:
+    stripped = cell.strip()
+    if stripped != cell and '"{}"'.format(cell.replace('"', '""')) in source:
+        return cell
+    return stripped
+
+
+def _validate_row(cells: list[str], titles: list[str]) -> str | None:
+    if cells == titles:
+        return "repeats the row of names; remove it"
+    if any(titles[len(cells) :]) or any(cells[len(titles) :]):
+        return (
+            f"must have {len(titles)} values, not {len(cells)};"
+            " put a value with commas in double quotes"
+        )
+    for column, (title, cell) in enumerate(zip(titles, cells, strict=False), 1):
+        if cell and not title:
+            return f"has a value in column {column}, which has no name; name or remove that column"
+    return None

@@ -3,10 +3,12 @@
 import os
 import re
 import shlex
+from codecs import BOM_UTF16_BE, BOM_UTF16_LE
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+from trimast.jobs.description import validate_utf8
 from trimast.jobs.environments.launchers import split_shell_words
 from trimast.jobs.environments.layout import find_sandbox_path, find_task_path
 from trimast.jobs.environments.programs import is_on_path, names_python
@@ -14,12 +16,17 @@ from trimast.jobs.environments.sources import Sources, choose_for_command, choos
 from trimast.jobs.request import JobRequest, parse_job
 from trimast.jobs.script_files import (
     BATCH_SUFFIXES,
+    SHELLS,
     find_script,
     has_directives,
+    needs_conversion,
+    read_head,
     read_job_script,
     read_script,
 )
 from trimast.model.jobs.braces import count_placeholders
+from trimast.model.strings import validate_argument
+from trimast.process.text_files import NOT_UTF8
 from trimast.slurm.batch import BatchJob, Script, describe_array
 from trimast.slurm.request import Layout, Request
 from trimast.slurm.terms import Term
@@ -29,6 +36,21 @@ _ITEM_VARIABLES: Final = ("TRIMAST_ITEM", "TRIMAST_TASK_NUMBER")
 _FOREIGN_LIST: Final = re.compile(r"[\[(].*,.*[\])]|-?[0-9.e-]{1,20}(:-?[0-9.e-]{1,20}){2}")
 """Lists and ranges as other tools write them, such as `[1,2]` and `0.1:1:0.1`."""
 _SUFFIXES: Final = (".sh", *BATCH_SUFFIXES)
+_INTERPRETERS: Final = {
+    **dict.fromkeys(_SUFFIXES, "/bin/sh"),
+    ".bash": "bash",
+    ".jl": "julia",
+    ".js": "node",
+    ".pl": "perl",
+    ".py": "python3",
+    ".r": "Rscript",
+    ".rb": "ruby",
+}
+_REMEDIES: Final = {
+    ".ipynb": "run a notebook with its interpreter: jupyter execute --inplace {}",
+    **dict.fromkeys((".json", ".yaml", ".yml"), "job files are TOML, as in job.toml"),
+    ".toml": "pass a job file to `trimast submit`, without arguments",
+}
 
 
 class PreparedJob(NamedTuple):
@@ -62,6 +84,7 @@ def prepare_job(
     command = given.words or [""]
     position = find_script(command)
     path = command[position]
+    _check_program(path, given, has_interpreter=position > 0)
     script = Script(path, read_job_script(path, given.cwd))
     is_wrapped = any(term.option.name == "wrap" for term in terms)
     reads_index = _ARRAY_INDEX in script.text and given.is_array
@@ -73,7 +96,7 @@ def prepare_job(
             # make no library believe that it runs under Slurm.
             job = job._replace(env={**describe_array(request.fields), **job.env})
         # A Python script with a project or an environment is sent together with those.
-        if read_script(command[0]) and choose_for_command(job).script_position is None:
+        if read_script(path) and choose_for_command(job).script_position is None:
             job = with_script(job)
         output = request.fields.get("output", "")
         return PreparedJob(job, request.warnings, output)
@@ -91,6 +114,44 @@ def prepare_job(
     else:
         job = batch.wrap(with_script(job), script_position=None)
     return PreparedJob(job, batch.warnings, batch.fields.get("output", ""), batch.waits)
+
+
+def _check_program(path: str, job: JobRequest, *, has_interpreter: bool) -> None:
+    """Raise ValueError if the command is a file of this machine that no agent could run."""
+    head = read_head(path)
+    if not head or is_on_path(path) or job.uris:
+        return
+    if head.startswith((BOM_UTF16_LE, BOM_UTF16_BE)):
+        raise ValueError(f"{path} {NOT_UTF8}")
+    suffix = _suffix_of(path)
+    if has_interpreter or not suffix or _is_script(path, read_script(path)):
+        return
+    if suffix in _REMEDIES or not (b"\0" in head or os.access(path, os.X_OK)):
+        remedy = _REMEDIES.get(suffix, "put its interpreter before it, or give it a #! line")
+        raise ValueError(f"{path} is not a program; {remedy.format(shlex.quote(path))}")
+
+
+def _suffix_of(path: str) -> str:
+    return os.path.splitext(path)[1].lower()
+
+
+def _is_script(path: str, text: str) -> bool:
+    return text.startswith("#!") or _suffix_of(path) in _INTERPRETERS or has_directives(text)
+
+
+def _convert_script(interpreter: list[str], path: str, job: JobRequest) -> list[str]:
+    """Return the words before a script. A shell gets a converted copy if it cannot read the file.
+
+    Raises:
+        ValueError: The script would not work as an argument of `-c`.
+    """
+    is_shell = not SHELLS.isdisjoint(map(os.path.basename, " ".join(interpreter).split()))
+    if not is_shell or not needs_conversion(read_head(path)):
+        return interpreter
+    text = read_script(path)
+    if "BASH_SOURCE" in text or validate_utf8(text) or validate_argument(text):
+        raise ValueError(f"{path} has a BOM or DOS line breaks; convert the file with dos2unix")
+    return [*interpreter, "-c", job.escape(text)]
 
 
 def _select_unsent(words: Sequence[str], job: JobRequest) -> list[str]:
@@ -122,12 +183,12 @@ def with_script(job: JobRequest) -> JobRequest:
 
     The script need not be executable, and is uploaded if the task would not find it.
     """
+    if position := find_script(job.words):
+        shell = _convert_script(job.words[:position], job.words[position], job)
+        return job._replace(command=[*shell, *job.words[position:]])
     program, *arguments = job.words
     text = read_script(program)
-    is_script = (
-        text.startswith("#!") or program.endswith((*_SUFFIXES, ".py")) or has_directives(text)
-    )
-    if not text or not is_script or is_on_path(program):
+    if not text or not _is_script(program, text) or is_on_path(program):
         return job
     in_cwd = os.path.join(job.cwd, program)
     if os.path.exists(in_cwd) and not os.path.samefile(in_cwd, program):
@@ -135,7 +196,7 @@ def with_script(job: JobRequest) -> JobRequest:
     if not job.inherits_environment and _may_exist_on_agent(program, job):
         return job
     sources = choose_from_fields(job)
-    interpreter = _choose_interpreter(program, text, sources)
+    interpreter = _convert_script(_choose_interpreter(program, text, sources), program, job)
     if job.inherits_environment:
         is_elsewhere = job.cwd or job.stays_in_sandbox
         script = os.path.abspath(program) if is_elsewhere else program
@@ -160,9 +221,7 @@ def _choose_interpreter(program: str, text: str, sources: Sources) -> list[str]:
         if shebang:
             # Like Linux, pass everything after the interpreter as a single argument.
             return shebang.split(maxsplit=1)
-    if program.endswith(".py"):
-        return ["python3"]
-    return ["/bin/sh"]
+    return [_INTERPRETERS.get(_suffix_of(program), "/bin/sh")]
 
 
 def _may_exist_on_agent(program: str, job: JobRequest) -> bool:

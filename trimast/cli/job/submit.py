@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing, suppress
@@ -14,7 +15,6 @@ from trimast.cli.connection import Masters, Target, masters_options, resolve_mas
 from trimast.cli.errors import Failed, InvalidUsage, cli_errors, interrupt_on_signals
 from trimast.cli.job.dry_run import print_dry_run
 from trimast.cli.job.help_text import RUN_EXAMPLES, SUBMIT_EXAMPLES
-from trimast.cli.job.item_files import read_lines, read_rows
 from trimast.cli.job.option_table import JOB_OPTIONS
 from trimast.cli.job.progress import JobWatch
 from trimast.cli.job.result_files import describe_result_files
@@ -40,15 +40,19 @@ from trimast.jobs.environments.summary import Summary
 from trimast.jobs.environments.summary_text import describe_news
 from trimast.jobs.request import JobRequest, parse_job
 from trimast.model.jobs.arrays import parse_array
+from trimast.model.jobs.items import parse_decimal
 from trimast.model.jobs.names import validate_job_name
 from trimast.model.strings import printable, printable_lines
 from trimast.net.client.responses import Submission
 from trimast.output.agent_client import ConnectionPool
+from trimast.process.text_files import TOO_DEEP, check_depth, load_toml, read_file, read_stream
 from trimast.slurm.request import Layout, Request, format_warning
 from trimast.slurm.terms import Untranslatable, read_keyword
 
 _NOT_FOR_RUN: Final = ("service", "update", "scale", "cron")
 """Fields of services and cron jobs, which `trimast run` cannot wait for."""
+_JOB_LINES_MAX: Final = 100_000
+_JOB_LINES_BYTES_MAX: Final = 64 * 1024 * 1024
 _MAPPINGS: Final = {
     option.parent or option.field
     for option in JOB_OPTIONS
@@ -150,7 +154,7 @@ def submit(
     such as --mem, --time
     and -e, are accepted too, and override the #SBATCH lines of a script.
     """
-    if len(command) == 1 and (command[0] == "-" or command[0].endswith(".jsonl")):
+    if len(command) == 1 and (command[0] == "-" or command[0].lower().endswith(".jsonl")):
         given = (options["name"], each_line, each_row, check_index, owner)
         if waits or any(value is not None for value in given):
             raise InvalidUsage(
@@ -161,18 +165,14 @@ def submit(
         return
     if "/" in (options["name"] or ""):
         owner, _, options["name"] = options["name"].rpartition("/")
-    is_job_file = len(command) == 1 and command[0].endswith(".toml")
+    is_job_file = len(command) == 1 and command[0].lower().endswith(".toml")
     if is_job_file:
         with cli_errors():
             fields = _from_file(Path(command[0]), options)
     else:
         fields = build_job_fields(command, options)
-    if each_line is not None:
-        if each_row is not None or "grid" in fields:
-            raise InvalidUsage("--each-line cannot be combined with parameters; use --each-row")
-        fields["items"] = read_lines(each_line)
-    if each_row is not None:
-        fields["items"] = read_rows(each_row)
+    if each_line is not None or each_row is not None:
+        fields["items"] = _read_items(fields, each_line, each_row)
     if waits and "cron" in fields:
         raise InvalidUsage("a cron job never finishes: submit it without --wait")
     masters = resolve_masters(target, waits=waits)
@@ -205,6 +205,19 @@ def submit(
         sys.exit(watch.wait())
 
 
+def _read_items(
+    fields: Mapping[str, Any], each_line: BinaryIO | None, each_row: BinaryIO | None
+) -> Sequence[object]:
+    from trimast.cli.job.item_files import read_lines, read_rows  # Few jobs need them.
+
+    if each_line is not None:
+        if each_row is not None or "grid" in fields:
+            raise InvalidUsage("--each-line cannot be combined with parameters; use --each-row")
+        return read_lines(each_line)
+    assert each_row is not None
+    return read_rows(each_row, re.findall(r"(?<![${])\{(\w{1,64})\}", str(fields)))
+
+
 def _submit_lines(
     masters: Masters, path: str, options: Mapping[str, Any], *, is_dry_run: bool
 ) -> None:
@@ -235,24 +248,33 @@ def _read_job_lines(
 ) -> dict[str, JobRequest]:
     """Return the job on each line that is not blank, by its place such as `jobs.jsonl:7`."""
     try:
-        data = sys.stdin.buffer.read() if path == "-" else Path(path).read_bytes()
-    except OSError as error:
+        if path == "-":
+            text = read_stream(sys.stdin.buffer, _JOB_LINES_BYTES_MAX)
+        else:
+            text = read_file(path, _JOB_LINES_BYTES_MAX)
+    except (OSError, ValueError) as error:
         raise InvalidUsage(f"{path} cannot be read: {error}") from None
     source = "stdin" if path == "-" else path
+    if text.count("\n", 0, -1) >= _JOB_LINES_MAX:
+        raise InvalidUsage(f"{source} has more than {_JOB_LINES_MAX:,} lines; split it")
     jobs: dict[str, JobRequest] = {}
-    for number, line in enumerate(data.splitlines(), 1):
+    for number, line in enumerate(text.split("\n"), 1):
         if not line.strip():
             continue
         place = f"{source}:{number}"
         try:
             fields = json.loads(line)
+            check_depth(fields)
             if not isinstance(fields, dict):
                 raise ValueError('must be a JSON object such as {"command": "date"}')
+            fields |= _select_values(json.loads(line, parse_float=parse_decimal))
             fields = _apply_options(fields, Path(source), options)
             jobs[place] = parse_job(fields, is_local=is_local)
         except json.JSONDecodeError as error:
             problem = f"invalid JSON in column {error.colno}: {error.msg}"
             raise InvalidUsage(f"{place}: {problem}; no job was submitted") from None
+        except RecursionError:
+            raise InvalidUsage(f"{place}: {TOO_DEEP}; no job was submitted") from None
         except ValueError as error:
             raise InvalidUsage(f"{place}: {error}; no job was submitted") from None
     if not jobs:
@@ -342,13 +364,18 @@ def _note_numbering(name: str, array: object) -> None:
 
 def _from_file(path: Path, options: Mapping[str, Any]) -> dict[str, Any]:
     """Load a job file, and apply the command line options to it."""
-    import tomllib
-
     try:
-        fields = tomllib.loads(path.read_text(encoding="utf-8"))
+        text = read_file(path)
+        fields = load_toml(text)
     except (OSError, ValueError) as error:
         raise InvalidUsage(f"{path} cannot be read: {error}") from None
+    fields |= _select_values(load_toml(text, parse_float=parse_decimal))
     return _apply_options(fields, path, options)
+
+
+def _select_values(fields: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the fields in which a number such as 22.10 must keep its spelling."""
+    return {name: fields[name] for name in ("items", "grid") if name in fields}
 
 
 def _apply_options(

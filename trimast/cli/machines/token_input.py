@@ -1,12 +1,12 @@
 """Reads join tokens without exposing them to other Unix users."""
 
 import sys
-from pathlib import Path
 
 import click
 
 from trimast.cli.errors import InvalidUsage
 from trimast.model.join_token import BadToken, JoinToken, parse_token
+from trimast.process.text_files import read_file, read_first_line
 
 STANDARD_INPUT = "-"
 
@@ -20,17 +20,17 @@ def read_token(given: str) -> JoinToken:
     Raises:
         InvalidUsage: The token is unreadable or malformed.
     """
-    if "@" in given:
-        text = given
-    elif given != STANDARD_INPUT:
-        try:
-            text = Path(given).read_text(encoding="utf-8")
-        except (OSError, ValueError) as error:
-            raise InvalidUsage(f"cannot read a token from {given}: {error}") from error
-    elif sys.stdin.isatty():
-        text = click.prompt("Token", hide_input=True, err=True)
-    else:
-        text = sys.stdin.readline()
+    try:
+        if "@" in given:
+            text = given
+        elif given != STANDARD_INPUT:
+            text = read_file(given)
+        elif sys.stdin.isatty():
+            text = click.prompt("Token", hide_input=True, err=True)
+        else:
+            text = read_first_line(sys.stdin.buffer)
+    except (OSError, ValueError) as error:
+        raise InvalidUsage(f"cannot read a token from {given}: {error}") from error
     try:
         return parse_token(text)
     except BadToken as error:

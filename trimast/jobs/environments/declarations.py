@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple, Self
 
 from trimast.jobs.description import NONE, BadDescription
+from trimast.process.text_files import load_toml
 
 LOCK: Final = "uv.lock"
 PYPROJECT: Final = "pyproject.toml"
@@ -91,11 +92,9 @@ def read_toml(path: Path) -> dict[str, Any]:
 
 
 def parse_toml(text: str, origin: Path) -> dict[str, Any]:
-    import tomllib  # Most submissions read no TOML.
-
     try:
-        return tomllib.loads(text)
-    except tomllib.TOMLDecodeError as error:
+        return load_toml(text)
+    except ValueError as error:
         raise CannotDescribe(f"{origin} has invalid TOML: {error}") from None
 
 

@@ -65,13 +65,13 @@ def test_a_variable_without_a_value_is_passed_on(monkeypatch: pytest.MonkeyPatch
 
 def test_lines_are_utf8_and_end_only_at_line_breaks() -> None:
     text = "é\u2028b\x0b\r\n\na\fb\rc\n"
-    assert read_lines(io.BytesIO(text.encode())) == ["é\u2028b\x0b", "", "a\fb\rc"]
+    assert read_lines(io.BytesIO(text.encode())) == ["é\u2028b\x0b", "a\fb", "c"]
 
 
 @pytest.mark.parametrize(
     ("text", "told"),
     [
-        (b"a\n\xe9\n", r"line 2 of {path}: '\xe9' is not valid UTF-8; if it is the name of a file"),
+        (b"a\n\xe9\n", "{path}: line 2 is not UTF-8 text; save the file as UTF-8"),
         (b"", "{path} has no lines"),
     ],
 )

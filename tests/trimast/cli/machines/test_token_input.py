@@ -16,7 +16,7 @@ TOKEN = JoinToken(IdentityKind.AGENT, bytes(DIGEST_BYTES), bytes(SECRET_BYTES), 
 def test_a_token_is_read_from_standard_input_a_file_or_the_argument(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("sys.stdin", io.StringIO(f"{TOKEN}\n"))
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(f"{TOKEN}\n".encode())))
     assert read_token("-") == TOKEN
     (tmp_path / "token").write_text(f"{TOKEN}\n")
     assert read_token(str(tmp_path / "token")) == TOKEN
