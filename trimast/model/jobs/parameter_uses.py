@@ -23,6 +23,7 @@ _ITEM: Final = "TRIMAST_ITEM"
 _SHELLS: Final = ("sh", "ash", "bash", "dash", "ksh", "zsh")
 _OTHER_SHELLS: Final = ("csh", "tcsh", "fish", "ssh", "su")
 """Programs that run their arguments in another syntax, or without the variables of the task."""
+_WRAPPERS: Final = ("env", "nice", "nohup", "sshpass", "sudo", "time", "timeout")
 _CODE_OPTION: Final = re.compile("-[a-zA-Z]{0,9}c[a-zA-Z]{0,9}")
 _NAMED: Final = re.compile(r"(?<![$\{])\{(\w{1,64})\}")
 _TOKEN: Final = re.compile(
@@ -104,7 +105,8 @@ def protect_values(command: CommandInfo, values: Mapping[str, Sequence[str]]) ->
     arguments = list(command.arguments)
     for position in _find_shell_code(command.arguments):
         arguments[position] = _refer_to_variables(arguments[position], special)
-    if basename(command.value) in _OTHER_SHELLS:
+    programs = arguments if basename(command.value) in _WRAPPERS else [command.value]
+    if any(basename(program) in _OTHER_SHELLS for program in programs):
         for name in special:
             if count_placeholders(" ".join(arguments), [name]):
                 raise _refuse(name)

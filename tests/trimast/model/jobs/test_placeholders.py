@@ -74,7 +74,14 @@ def test_an_item_stays_text_in_any_quotes(shell: list[str], code: str) -> None:
 
 @pytest.mark.parametrize(
     "command",
-    ["eval echo {}", "cat <<E\n{}\nE", "echo $(({}))", "echo ${}", ["ssh", "host", "ls", "{}"]],
+    [
+        "eval echo {}",
+        "cat <<E\n{}\nE",
+        "echo $(({}))",
+        "echo ${}",
+        ["ssh", "host", "ls", "{}"],
+        ["timeout", "5", "ssh", "host", "ls", "{}"],
+    ],
 )
 def test_an_item_that_a_shell_would_interpret_is_refused(command: str | list[str]) -> None:
     job_from_fields({"name": "job", "command": command, "items": ["plain"]})
