@@ -23,6 +23,7 @@ from trimast.master.registry.frameworks.tasks import (
     LaunchTask,
     UpdateTaskStatus,
 )
+from trimast.master.registry.jobs.submission import SubmitJob
 from trimast.master.server.registry_codec import command_from_bytes, command_to_bytes
 from trimast.master.server.registry_log import RegistryLog
 from trimast.mesos.codecs.tasks import task_info_from_proto, task_info_to_proto
@@ -30,6 +31,7 @@ from trimast.model.checks import Check, HealthCheck, Probe, ProbeKind
 from trimast.model.command import CommandInfo
 from trimast.model.framework import FrameworkInfo
 from trimast.model.ids import ExecutorId, FrameworkId, MasterId, TaskId
+from trimast.model.jobs.parser import job_from_fields
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.resources import Resources
 from trimast.model.status_update import StatusReason
@@ -194,3 +196,12 @@ def test_decoded_launches_share_ids_and_resources() -> None:
     assert first.framework_id is second.framework_id
     assert first.task.agent_id is second.task.agent_id
     assert first.task.resources is second.task.resources
+
+
+@pytest.mark.parametrize(("count", "is_compressed"), [(10, False), (100, True)])
+def test_only_a_large_job_is_compressed(count: int, is_compressed: bool) -> None:
+    job = job_from_fields({"name": "job", "command": "true", "items": ["x" * 20_000] * count})
+    entry = Entry(epoch=1, at_ms=2, command=SubmitJob(job))
+    data = command_to_bytes(entry, compresses_jobs=True)
+    assert (data != command_to_bytes(entry)) is is_compressed
+    assert command_from_bytes(data) == entry
