@@ -17,6 +17,7 @@ from trimast.cli.job.scripts import prepare_job
 from trimast.cli.machines.token_input import read_token
 from trimast.model.identity import IdentityKind
 from trimast.model.jobs.info import run_info, task_of
+from trimast.model.jobs.secrets import to_variable
 from trimast.model.join_token import JoinToken
 from trimast.model.store_credentials import parse_credentials
 from trimast.slurm.terms import read_directives
@@ -195,3 +196,7 @@ def test_a_hash_in_a_directive_starts_a_comment_as_in_slurm(text: str, value: st
     warnings: list[str] = []
     [term] = read_directives(f"#SBATCH --error={text}\n", "job.sh", warnings)
     assert (term.value, bool(warnings)) == (value, value == "run")
+
+
+def test_a_secret_from_notepad_is_a_clean_variable() -> None:
+    assert to_variable(b"\xef\xbb\xbfhunter2\r\n") == "hunter2"

@@ -76,8 +76,8 @@ def read_rows(file: BinaryIO, placeholders: Iterable[str] = ()) -> list[dict[str
         note = f"skipped the title of {file.name}: {title[:80]}"
         click.echo(f"trimast: {printable(note)}", err=True)
     for number, cells in rows:
-        if error := _validate_row(cells, titles):
-            raise InvalidUsage(f"line {number} of {file.name} {error}")
+        if problem := _validate_row(cells, titles):
+            raise InvalidUsage(f"line {number} of {file.name} {problem}")
     return [
         {name: cell for name, cell in zip(names, cells, strict=False) if name} for _, cells in rows
     ]

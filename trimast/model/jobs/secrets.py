@@ -32,10 +32,10 @@ def validate_variable(name: str) -> str | None:
 
 
 def to_variable(value: bytes) -> str | None:
-    """Return a value without its final line breaks, or None if no variable can hold it."""
+    """Return a value without a BOM or final line breaks, or None if no variable can hold it."""
     if b"\0" in value:
         return None
     try:
-        return value.decode().rstrip("\r\n")
+        return value.decode("utf-8-sig").rstrip("\r\n")
     except UnicodeDecodeError:
         return None
