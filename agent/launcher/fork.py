@@ -147,6 +147,8 @@ class Forker:
         _move_fd(open_task_file(order.stdout, output), 1)
         _move_fd(open_task_file(order.stderr, output), 2)
         adopt_context(order.cwd or order.directory, order.restrictions, order.user)
+        if order.umask is not None:
+            os.umask(order.umask)
 
 
 def explain_missing_program(order: StartTask, mounts: Mounts, error: OSError) -> OSError:

@@ -153,6 +153,7 @@ class StartTask(Value, tag=True):
         passwd: A file to mount as /etc/passwd if possible, or "" for none.
         read_only: Directories of the agent to mount read-only if possible.
         mounts_sandbox: True to mount `directory` on `FIXED_SANDBOX`; see `Greeting`.
+        umask: None for the launcher's.
     """
 
     launch: LaunchId
@@ -180,6 +181,7 @@ class StartTask(Value, tag=True):
     passwd: str = ""
     read_only: tuple[str, ...] = ()
     mounts_sandbox: bool = False
+    umask: int | None = None
 
     @property
     def survives_oom(self) -> bool:

@@ -150,6 +150,8 @@ class Spawner:
         yield _set_limit(resource.RLIMIT_NOFILE, *self._limits)
         directory = order.cwd or order.directory
         yield Step("chdir", (*encode_strings([directory]),), path=directory)
+        if order.umask is not None:
+            yield Step("umask", (order.umask,))
 
 
 def _write_file(path: str, data: bytes, on_error: OnError = OnError.ABORT) -> Iterator[Step]:

@@ -32,6 +32,7 @@ from trimast.agent.runtime.command_line import (
     runs_as_image_user,
     user_of,
 )
+from trimast.agent.runtime.context import apply_context
 from trimast.agent.runtime.isolation import IsolationSettings
 from trimast.agent.runtime.job_size import NO_SIZE, JobSize, size_of
 from trimast.agent.runtime.podman.command import SANDBOX, USER_CACHE, mount_option
@@ -225,7 +226,7 @@ class LaunchPreparer:
         needs_fixed_path = order.checkpoint is not None and not has_image(order.task)
         mounts_sandbox = needs_fixed_path and self._can_mount_sandbox()
         mount_point = FIXED_SANDBOX if mounts_sandbox else ""
-        variables = environment(order, sandbox, user, mount_point)
+        variables, umask = apply_context(environment(order, sandbox, user, mount_point))
         if home := _find_home(order, user):
             variables["HOME"] = home
         cache = self._acquire_cache(order, sandbox, user)
@@ -271,6 +272,7 @@ class LaunchPreparer:
             oom_score_adj=job_size.oom_score_adj,
             cwd=mount_point,
             mounts_sandbox=mounts_sandbox,
+            umask=None if has_image(order.task) else umask,
         )
         if self._has_cgroups():
             start = replace(start, cgroup=cgroup_name(launch), bounds=bounds)

@@ -21,6 +21,12 @@ from trimast.model.agent_link import LinkId, RunTask, TaskSecret
 from trimast.model.framework import DEFAULT_ROLE
 from trimast.model.ids import TaskKey
 from trimast.model.jobs.checkpoints import CheckpointPlan
+from trimast.model.jobs.context import (
+    COMMIT_VARIABLE,
+    CONTEXT_VARIABLE,
+    DEFAULT_LOCALE,
+    encode_context,
+)
 from trimast.model.jobs.info import (
     JOBS,
     JobInfo,
@@ -30,7 +36,9 @@ from trimast.model.jobs.info import (
     run_info,
     task_id_of,
 )
+from trimast.model.jobs.names import cron_job_of
 from trimast.model.jobs.process_options import ProcessOptions, VolumeMount
+from trimast.model.jobs.provenance import find_commit
 from trimast.model.jobs.results import ResultPlan, attempt_prefix
 from trimast.model.task import TaskInfo, has_image
 
@@ -101,6 +109,7 @@ def _order_for_job(state: LeaderState, link_id: LinkId, task: TaskRecord) -> Run
     task_info = run_info(version, number, instance_id.attempt, pinned, peers)
     task_info = with_slurm_ids(task_info, job, number)
     task_info = _with_account(state.registry, job, task_info)
+    task_info = _with_defaults(state.registry, job, version, task_info)
     options = options_of(version, number, task_info, peers)
     options = pin_local_image(state.registry, job, task, options)
     return RunTask(
@@ -130,6 +139,28 @@ def _with_account(registry: RegistryState, job: JobRecord, task: TaskInfo) -> Ta
         return task
     variables = (*task.command.environment, (ACCOUNT_VARIABLE, account.login))
     return replace(task, command=replace(task.command, environment=variables))
+
+
+def _with_defaults(
+    registry: RegistryState, job: JobRecord, version: JobInfo, task: TaskInfo
+) -> TaskInfo:
+    """Add the commit, and the context of a service or a cron job, unless the job sets them.
+
+    They are not stored with the tasks, so a change of them restarts nothing.
+    """
+    defaults = {}
+    if version.provenance and (commit := find_commit(version.provenance)):
+        defaults[COMMIT_VARIABLE] = commit
+    if (job.is_run or version.policy.is_service) and not has_image(task):
+        context = {"LANG": DEFAULT_LOCALE}
+        parent = registry.jobs.records.get(cron_job_of(version.name)) if job.is_run else None
+        if parent is not None and parent.info.policy.cron is not None:
+            context["TZ"] = parent.info.policy.cron.time_zone
+        defaults[CONTEXT_VARIABLE] = encode_context(context)
+    if not defaults:
+        return task
+    variables = defaults | dict(task.command.environment)
+    return replace(task, command=replace(task.command, environment=tuple(variables.items())))
 
 
 def _plan_checkpoint(state: LeaderState, job: JobRecord, task: TaskRecord) -> CheckpointPlan | None:

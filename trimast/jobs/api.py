@@ -6,6 +6,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
+from trimast.jobs.context import add_context
 from trimast.jobs.description import BadDescription, check_description
 from trimast.jobs.environments.sources import adopt_launcher_options, choose_for_command
 from trimast.jobs.environments.summary import Summary
@@ -96,16 +97,23 @@ class JobApi:
         )
         return submission
 
-    def prepare(self, job: JobRequest | Mapping[str, Any]) -> tuple[dict[str, Any], Summary]:
+    def prepare(
+        self, job: JobRequest | Mapping[str, Any], *, may_ask: bool = True
+    ) -> tuple[dict[str, Any], Summary]:
         """Plan and upload a job. Return it as the masters take it. Raises BadDescription."""
         check_description(job.to_fields() if isinstance(job, JobRequest) else job)
         if not isinstance(job, JobRequest):
             job = parse_job(job, is_local=self.is_local)
         refuse_directives(job)
         job = adopt_launcher_options(job)
-        plan = upload_plan(self.api, make_plan(job, choose_for_command(job)))
+        plan = make_plan(job, choose_for_command(job))
+        if not job.inherits_environment:
+            from trimast.jobs.needs.settlement import settle_needs  # It is slow to import.
+
+            plan = settle_needs(plan, may_ask=may_ask)
+        plan = upload_plan(self.api, plan)
         summary = plan.summarize()
-        body = plan.job.to_body()
+        body = add_context(plan.job).to_body()
         if body.get("provenance") is None:  # An engine has collected its own.
             runs_in_place = job.inherits_environment and not job.cwd
             provenance = run_once(

@@ -4,6 +4,7 @@ import os
 import stat
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
+from hashlib import sha256
 from pathlib import Path
 from typing import Any, Final
 
@@ -20,12 +21,14 @@ from trimast.jobs.mentions import list_mentioned_names, walk_mentioned
 from trimast.jobs.packs import Entry, count_bytes
 from trimast.jobs.progress import TransferBar
 from trimast.jobs.project_files import (
+    TEMPLATE_SUFFIXES,
     ProjectWalk,
     describe_empty_directory,
     find_fullest,
     format_largest,
     is_clutter,
     is_excluded,
+    is_secret,
     select_implicit,
     warn_once,
 )
@@ -67,9 +70,12 @@ def upload_files(
         entries = selection.entries
         try:
             if has_project or count_bytes(entries) > packs.PACK_BYTES:
-                return _upload_packs(api, entries, may_recall=attempt == 1), selection
-            # Keep these bytes and this name: others would update a running service.
-            return [_describe_uri(api.upload(packs.compress(entries)), "files.tar.gz")], selection
+                uris, digest = _upload_packs(api, entries, may_recall=attempt == 1)
+            else:
+                # Keep these bytes and this name: others would update a running service.
+                archive, digest = packs.compress(entries)
+                uris = [_describe_uri(api.upload(archive), "files.tar.gz")]
+            return uris, selection._replace(content_digest=digest)
         except ContentChanged:
             continue
         except OSError as error:
@@ -88,18 +94,21 @@ def _describe_error(error: OSError) -> BadDescription:
 
 def _upload_packs(
     api: ApiClient, entries: Sequence[Entry], *, may_recall: bool
-) -> list[dict[str, Any]]:
+) -> tuple[list[dict[str, Any]], str]:
+    """Return the `uris` of the packs, and the digest of their contents."""
     _check_size(api, entries)
     with TransferBar("reading files", count_bytes(entries)) as bar:
-        uploads = [
+        prepared = [
             packs.prepare_pack(pack, bar.advance, may_recall=may_recall)
             for pack in packs.divide(entries)
         ]
+    uploads = [pack.upload for pack in prepared]
     with TransferBar("uploading", sum(upload.size for upload in uploads)) as bar:
         api.upload_all(uploads, bar.move_to)
-    return [
+    uris = [
         _describe_uri(upload.uri, f"files-{number}.tar") for number, upload in enumerate(uploads)
     ]
+    return uris, sha256("".join(pack.content_digest for pack in prepared).encode()).hexdigest()
 
 
 def _describe_uri(value: str, name: str) -> dict[str, Any]:
@@ -163,7 +172,7 @@ def _select(
             given = None  # The program opens its `files` by their paths from the current directory.
         links = {Path(entry.path) for entry in project.entries if entry.link}
         paths = {_bypass_links(path, links) for path in paths}
-    named = _collect_named(sorted(paths, key=str), given, exclude)
+    named, secrets = _collect_named(sorted(paths, key=str), given, exclude)
     names = _SandboxNames(job)
     for entry in named:
         if problem := names.validate(entry):
@@ -171,6 +180,7 @@ def _select(
     names.add_files(named)
     entries: dict[str, Entry] = {}
     omissions = _subtract_named(project.omissions, paths)
+    omissions += [secret for secret in secrets if secret not in omissions]
     for entry in project.entries:
         problem = names.validate(entry)
         if problem is None:
@@ -194,9 +204,11 @@ def _select(
         used = {path for path in ignored if os.path.basename(path) in mentioned}
         omissions = [each._replace(is_mentioned=each.path in used) for each in omissions]
     selection = Selection(list(entries.values()), omissions)
+    given_paths = set(map(str, paths))
     if checkpoint := entries.get(find_checkpoint_path(job, given)):
         selection = _without_checkpoint(selection, checkpoint, paths)
-    return redact_files(selection, declarations, {entry.name for entry in named})
+    direct = {entry.name for entry in named if entry.path in given_paths}
+    return redact_files(selection, declarations, direct)
 
 
 def _list_ignored_directories(omissions: Iterable[Omission]) -> list[str]:
@@ -259,9 +271,10 @@ def _bypass_links(path: Path, links: set[Path]) -> Path:
 
 def _collect_named(
     paths: Sequence[Path], project: Path | None, exclude: Sequence[str]
-) -> list[Entry]:
-    """Return the entries of `files`, following links."""
+) -> tuple[list[Entry], list[Omission]]:
+    """Return the entries of `files`, following links, and the secrets that stay here."""
     entries: dict[str, Entry] = {}
+    secrets: list[Omission] = []
     sources: dict[str, str] = {}  # The path on this machine of each name at the top of the sandbox.
     for path in paths:
         base = find_base(path, project)
@@ -269,6 +282,9 @@ def _collect_named(
         if not (stat.S_ISREG(info.st_mode) or stat.S_ISDIR(info.st_mode)):
             raise BadDescription(f"files: {path} is neither a regular file nor a directory")
         for entry in _walk(str(path.relative_to(base)), str(path), info, exclude, frozenset()):
+            if isinstance(entry, Omission):
+                secrets.append(entry)
+                continue
             top = entry.name.partition("/")[0]
             source = os.path.join(base, top)
             other = sources.setdefault(top, source)
@@ -279,7 +295,8 @@ def _collect_named(
                 )
             entries.setdefault(entry.name, entry)
             _check_count(entries.values())
-    return list(entries.values())
+    sent = {entry.path for entry in entries.values()}
+    return list(entries.values()), [secret for secret in secrets if secret.path not in sent]
 
 
 def _walk(
@@ -288,17 +305,28 @@ def _walk(
     top_info: os.stat_result,
     exclude: Sequence[str],
     parents: frozenset[tuple[int, int]],
-) -> Iterator[Entry]:
-    """Yield an entry and everything below it. `parents` has the devices and inodes above it."""
+) -> Iterator[Entry | Omission]:
+    """Yield an entry and everything below it, except for secrets, which need their own names.
+
+    Args:
+        parents: The devices and inodes above the entry.
+    """
     if top_name != ".":
         yield Entry.from_stat(top_name, top_path, top_info)
     if not stat.S_ISDIR(top_info.st_mode):
         return
     parents |= {(top_info.st_dev, top_info.st_ino)}
-    for child in sorted(os.listdir(top_path)):
-        name = os.path.normpath(f"{top_name}/{child}")
-        path = os.path.join(top_path, child)
+    named = Path(top_path, "x").parents[len(parents) - 1]
+    wants_secrets = _is_private(str(named), is_directory=True)
+    for child in sorted(os.scandir(top_path), key=lambda child: child.name):
+        name = os.path.normpath(f"{top_name}/{child.name}")
+        path = child.path
         if is_excluded(name, exclude):
+            continue
+        places = (path, os.path.realpath(path)) if child.is_symlink() else (path,)
+        is_private = any(_is_private(place, is_directory=child.is_dir()) for place in places)
+        if is_private and not wants_secrets:
+            yield Omission(path, Cause.SECRET)
             continue
         if os.path.exists(path):
             info = os.stat(path)
@@ -312,6 +340,13 @@ def _walk(
             yield from _walk(name, path, info, exclude, parents)
         else:
             warn_once(f"{name} is not sent: it is a socket, a pipe or a device")
+
+
+def _is_private(path: str, *, is_directory: bool) -> bool:
+    """Return whether a path is a secret, or a repository, with its history and its remotes."""
+    if path.endswith(TEMPLATE_SUFFIXES):
+        return False
+    return path.endswith("/.git") or is_secret(path, is_directory=is_directory)
 
 
 def _check_count(entries: Collection[Entry]) -> None:

@@ -276,7 +276,8 @@ class _CommonFields(TypedDict, total=False):
     """Version of Python for `requirements`. Example: `"3.12"`. Default: that of the script or the
     project."""
     clean: bool | None
-    """On a local cluster, run in the sandbox and without your environment. Default: `false`."""
+    """Send only the variables of `env`, and run in the sandbox on a local cluster too. Default:
+    `false`."""
 
 
 class JobFields(_CommonFields, total=False):

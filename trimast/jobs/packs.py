@@ -78,6 +78,18 @@ class Entry(NamedTuple):
         return Entry.from_stat(self.name, self.path, os.stat(self.path))
 
 
+class Pack(NamedTuple):
+    """An archive for the masters.
+
+    Attributes:
+        content_digest: It covers what Git keeps of files: neither times, nor directories, nor
+            permissions other than the one to execute.
+    """
+
+    upload: Upload
+    content_digest: str
+
+
 def count_bytes(entries: Iterable[Entry]) -> int:
     return sum(entry.size for entry in entries)
 
@@ -109,16 +121,16 @@ def _halve(entries: list[Entry], hashes: Mapping[str, int], depth: int) -> list[
 
 def prepare_pack(
     entries: Sequence[Entry], on_read: Callable[[int], None], *, may_recall: bool
-) -> Upload:
-    """Find the digest and the size of a pack. Raises OSError, ContentChanged.
+) -> Pack:
+    """Find the digests and the size of a pack. Raises OSError, ContentChanged.
 
     Args:
         on_read: Receives the size of each part that is done.
         may_recall: Use the result of an earlier call, if no file has changed since.
     """
-    if may_recall and (upload := _recall(entries)):
-        on_read(upload.size)
-        return upload
+    if may_recall and (pack := _recall(entries)):
+        on_read(pack.upload.size)
+        return pack
     current: list[Entry] = []
 
     def refresh() -> Iterator[Entry]:
@@ -129,17 +141,19 @@ def prepare_pack(
 
     settled_ns = time.time_ns() - SETTLED_NS
     digest = hashlib.sha256()
+    content = hashlib.sha256()
     size = 0
-    for part in _generate_parts(refresh()):
+    for part in _generate_parts(refresh(), content.update):
         digest.update(part)
         size += len(part)
         on_read(len(part))
     upload = Upload(digest.hexdigest(), size, partial(_read_again, current))
+    pack = Pack(upload, content.hexdigest())
     is_settled = all(entry.stamp[0] < settled_ns for entry in current if entry.size)
     if is_settled and size >= REMEMBERED_BYTES_MIN:
         with suppress(OSError):  # The cache only saves time.
-            _remember(current, upload)
-    return upload
+            _remember(current, pack)
+    return pack
 
 
 def _read_again(entries: Sequence[Entry]) -> Iterator[bytes]:
@@ -157,13 +171,25 @@ def _read_again(entries: Sequence[Entry]) -> Iterator[bytes]:
         yield bytes(chunk)
 
 
-def _generate_parts(entries: Iterable[Entry]) -> Iterator[bytes]:
+def _generate_parts(
+    entries: Iterable[Entry], on_content: Callable[[bytes], None] = lambda _data: None
+) -> Iterator[bytes]:
     for entry in entries:
         yield _header_of(entry).tobuf()
+        on_content(_describe_content(entry))
         if entry.size:
-            yield from _read_file(entry)
+            for data in _read_file(entry):
+                on_content(data)
+                yield data
             yield bytes(-entry.size % _BLOCK_BYTES)
     yield _END_OF_ARCHIVE
+
+
+def _describe_content(entry: Entry) -> bytes:
+    """Return what precedes the bytes of an entry in a `content_digest`."""
+    if entry.is_directory:
+        return b""
+    return os.fsencode(f"{entry.name}\0{entry.link}\0{entry.mode & stat.S_IXUSR} {entry.size}\0")
 
 
 def _read_file(entry: Entry) -> Iterator[bytes]:
@@ -196,12 +222,16 @@ def _header_of(entry: Entry) -> tarfile.TarInfo:
     return header
 
 
-def compress(entries: Iterable[Entry]) -> bytes:
-    """Return one compressed archive of a few files. Raises OSError, ContentChanged."""
+def compress(entries: Iterable[Entry]) -> tuple[bytes, str]:
+    """Return one compressed archive of a few files, and its `content_digest`.
+
+    Raises OSError, ContentChanged.
+    """
     import gzip
     import tarfile
 
     archive = io.BytesIO()
+    content = hashlib.sha256()
     with (
         gzip.GzipFile(fileobj=archive, mode="wb", compresslevel=1, mtime=0) as packed,
         tarfile.open(fileobj=packed, mode="w") as tar,
@@ -209,27 +239,29 @@ def compress(entries: Iterable[Entry]) -> bytes:
         for entry in map(Entry.refreshed, entries):
             data = b"".join(_read_file(entry)) if entry.size else b""
             tar.addfile(_header_of(entry), io.BytesIO(data))
-    return archive.getvalue()
+            content.update(_describe_content(entry) + data)
+    return archive.getvalue(), content.hexdigest()
 
 
 def _locate_note(entries: Sequence[Entry]) -> Path:
-    """Return the path of the link whose target has the digest and the size of this pack."""
+    """Return the path of the link whose target has the digests and the size of this pack."""
     return locate_cache_entry("packs", ascii(entries))
 
 
-def _recall(entries: Sequence[Entry]) -> Upload | None:
+def _recall(entries: Sequence[Entry]) -> Pack | None:
     try:
-        sha256, size = os.readlink(_locate_note(entries)).split()
-        return Upload(sha256, int(size), partial(_read_again, entries))
+        sha256, size, content_digest = os.readlink(_locate_note(entries)).split()
+        return Pack(Upload(sha256, int(size), partial(_read_again, entries)), content_digest)
     except OSError, ValueError:
         return None
 
 
-def _remember(entries: Sequence[Entry], upload: Upload) -> None:
+def _remember(entries: Sequence[Entry], pack: Pack) -> None:
     note = _locate_note(entries)
     note.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     note.unlink(missing_ok=True)
-    note.symlink_to(f"{upload.sha256} {upload.size}")  # Unlike a file, a link is never partial.
+    # Unlike a file, a link is never partial.
+    note.symlink_to(f"{pack.upload.sha256} {pack.upload.size} {pack.content_digest}")
     if len(os.listdir(note.parent)) > REMEMBERED_MAX:
         notes = sorted(note.parent.iterdir(), key=lambda path: path.lstat().st_mtime)
         for oldest in notes[: REMEMBERED_MAX // 2]:

@@ -45,7 +45,7 @@ class Plan(NamedTuple):
         archive: Its resolved environment, or None.
         shims: See `plan_shims`.
         is_engine: Whether it runs the workers of an engine; see `select_files`.
-        unsent: See `Summary`.
+        unsent, notices: See `Summary`.
         key: Plans with the same key send the same files and packages; see `run_once`.
     """
 
@@ -57,6 +57,7 @@ class Plan(NamedTuple):
     selection: Selection = Selection()
     unsent: Sequence[str] = ()
     key: str = ""
+    notices: Sequence[str] = ()
 
     @property
     def sends_files(self) -> bool:
@@ -74,15 +75,17 @@ class Plan(NamedTuple):
         )
 
     def with_files(self) -> Plan:
-        """Return the plan with its `selection`. Raises BadDescription."""
+        """Return the plan with its `selection` and `unsent`. Raises BadDescription."""
         selection = run_once(("select", self.key), self.select_files)
         if self.sends_files and not self.job.inherits_environment:
             _warn_about_archives(self.job, self.sources.project)
-        return self._replace(selection=selection)
+        plan = self._replace(selection=selection)
+        return plan._replace(unsent=_list_unsent_arguments(plan))
 
     def summarize(self) -> Summary:
         """Return what the job gets, and how that differs from the user's own environment."""
-        return run_once(("summarize", self.key), self._summarize)._replace(unsent=self.unsent)
+        summary = run_once(("summarize", self.key), self._summarize)
+        return summary._replace(unsent=self.unsent, notices=self.notices)
 
     def _summarize(self) -> Summary:
         project = self.sources.project
@@ -131,8 +134,7 @@ def make_plan(job: JobRequest, sources: Sources) -> Plan:
             _warn_about_launchers(job.command or (), sources.project)
             shims = plan_shims(command, sources.project)
             planned = planned._replace(command=put_shims_on_path(command, shims))
-    plan = Plan(planned, sources, archive, shims, key=_make_key(planned, sources)).with_files()
-    return plan._replace(unsent=_list_unsent_arguments(plan))
+    return Plan(planned, sources, archive, shims, key=_make_key(planned, sources)).with_files()
 
 
 def _make_key(job: JobRequest, sources: Sources) -> str:

@@ -17,7 +17,7 @@ from trimast.jobs.gitignore import IgnoreRules, TrackedFiles, read_outer_rules
 from trimast.jobs.packs import Entry
 from trimast.jobs.project import can_be_project
 from trimast.jobs.receipts import RECEIPT, REPLACED, Copy, read_receipt
-from trimast.jobs.selection import Cause, Omission, Selection
+from trimast.jobs.selection import ANSWERS, Cause, Omission, Selection
 from trimast.model.units import MIB, format_mib
 
 IMPLICIT_BYTES_MAX: Final = 256 * MIB
@@ -30,14 +30,26 @@ SOURCES_ENTRIES_MAX: Final = 5_000
 _SECRET_NAMES: Final = frozenset(
     (
         *(".aws", ".azure", ".gnupg", ".kube", ".ssh"),
-        *(".git-credentials", ".netrc", ".npmrc", ".pgpass", ".pypirc"),
+        *(".git-credentials", ".netrc", ".npmrc", ".pgpass", ".pypirc", "_netrc"),
+        *(".Renviron", ".boto", ".dockercfg", ".htpasswd", ".httr-oauth", ".my.cnf", ".s3cfg"),
+        *(".terraformrc", ".vault-token", "kaggle.json", "kubeconfig", "rclone.conf"),
+        *(".secrets", "secrets.json", "secrets.toml", "secrets.yaml", "secrets.yml"),
     )
 )
+_SECRET_PATHS: Final = (
+    *("/.docker/config.json", "/.config/gcloud", "/.config/gh", "/.cargo/credentials.toml"),
+    *("/huggingface/token", "/.huggingface/token", "/huggingface/stored_tokens"),
+)
+_SECRET_JSON: Final = ("credentials", "service-account", "service_account", "client_secret")
+"""The beginnings and ends of the names under which cloud consoles save keys."""
 _SECRET_PREFIXES: Final = (".env", "id_dsa", "id_ecdsa", "id_ed25519", "id_rsa")
-_SECRET_SUFFIXES: Final = (".env", ".key", ".p12", ".pem", ".pfx")
+_SECRET_SUFFIXES: Final = (
+    *(".env", ".jks", ".key", ".keytab", ".kubeconfig", ".p12", ".pem", ".pfx", ".ppk"),
+    *(".tfstate", ".tfstate.backup"),
+)
 _CACHE_MARKERS: Final = ("CACHEDIR.TAG", "conda-meta", "pyvenv.cfg")
 """A directory with one of these is a cache or an environment."""
-_TEMPLATE_SUFFIXES: Final = (".dist", ".example", ".sample", ".template")
+TEMPLATE_SUFFIXES: Final = (".dist", ".example", ".sample", ".template")
 _CLUTTER_NAMES: Final = frozenset(
     (
         *(".DS_Store", ".idea", ".ipynb_checkpoints", ".vscode", "Thumbs.db"),
@@ -142,14 +154,12 @@ class ProjectWalk:
             may_be_source = child.is_dir(follow_symlinks=False) or name.endswith(".py")
             if not may_be_source or child.name.startswith("."):
                 return False
-        if child.name in (".git", "__pycache__", RECEIPT, REPLACED):
+        if child.name in (".git", "__pycache__", RECEIPT, REPLACED, ANSWERS):
             return False
         if is_excluded(name, self.exclude):
             return False
         may_be_directory = child.is_symlink() or child.is_dir()
-        if may_be_directory and _is_setuptools_output(child.path):
-            return False
-        return not (may_be_directory and any(_has(child, marker) for marker in _CACHE_MARKERS))
+        return not (may_be_directory and is_cache(child.path))
 
     def _classify(
         self, name: str, child: os.DirEntry[str], scope: _Scope
@@ -237,6 +247,12 @@ def is_clutter(name: str) -> bool:
     return name == "__pycache__" or name in _CLUTTER_NAMES or name.endswith(_CLUTTER_SUFFIXES)
 
 
+def is_cache(directory: str) -> bool:
+    """Return whether a directory is a cache, an environment or the output of setuptools."""
+    has_marker = any(os.path.exists(f"{directory}/{marker}") for marker in _CACHE_MARKERS)
+    return has_marker or _is_setuptools_output(directory)
+
+
 def _is_fetched(child: os.DirEntry[str], scope: _Scope) -> bool:
     """Return whether a file or a whole tree is an unchanged copy of results, and not committed."""
     if not child.is_dir(follow_symlinks=False):
@@ -251,14 +267,23 @@ def _is_fetched(child: os.DirEntry[str], scope: _Scope) -> bool:
 
 
 def _may_be_secret(child: os.DirEntry[str], tracked: TrackedFiles) -> bool:
-    name = child.name
+    if not is_secret(child.path, is_directory=child.is_dir(follow_symlinks=False)):
+        return False
+    # Secrets are committed by mistake, so being tracked clears only a template.
+    return not (child.name.endswith(TEMPLATE_SUFFIXES) and child.path in tracked)
+
+
+def is_secret(path: str, *, is_directory: bool) -> bool:
+    """Return whether an absolute path is a usual place of credentials."""
+    name = path.rpartition("/")[2]
     if name.startswith(_SECRET_PREFIXES) or name.endswith(_SECRET_SUFFIXES):
-        # Secrets are committed by mistake, so being tracked clears only a template.
-        return not (name.endswith(_TEMPLATE_SUFFIXES) and child.path in tracked)
-    if name in _SECRET_NAMES:
         return True
-    is_directory = child.is_dir(follow_symlinks=False)
-    return is_directory and all(_has(child, file) for file in _IDENTITY_FILES)
+    if name in _SECRET_NAMES or path.endswith(_SECRET_PATHS):
+        return True
+    if is_directory:
+        return all(os.path.exists(f"{path}/{file}") for file in _IDENTITY_FILES)
+    stem = name.removesuffix(".json")
+    return stem != name and (stem.startswith(_SECRET_JSON) or stem.endswith(_SECRET_JSON))
 
 
 def _has(directory: os.DirEntry[str], name: str) -> bool:

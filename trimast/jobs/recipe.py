@@ -38,6 +38,7 @@ class Recipe(NamedTuple):
         slurm_script: The path of the script of which the job has a copy, or "".
         script_digest, header_digest: Those of that script; see `digest_header`.
         newest_mtime_s: The latest modification time of the files that were sent.
+        content_digest: That of those files, by which masters recognize the same job; see `Pack`.
     """
 
     directory: str
@@ -50,6 +51,7 @@ class Recipe(NamedTuple):
     script_digest: str
     header_digest: str
     newest_mtime_s: float
+    content_digest: str | None = None
 
     def encode(self) -> str:
         return json.dumps(self._asdict())
@@ -89,6 +91,7 @@ def record_recipe(job: JobRequest, sources: Sources, summary: Summary, slurm_scr
         script_digest=digest_text(script),
         header_digest=digest_header(script),
         newest_mtime_s=max((file.mtime_s for file in summary.files), default=0.0),
+        content_digest=summary.content_digest,
     )
     return recipe.encode()
 

@@ -1,7 +1,7 @@
 """Parses the fields of a job into the value with which the client plans its submission.
 
-A submission takes four steps: `parse_job`, `make_plan`, `upload_plan` and `JobApi.submit`. Only the
-first one reads the mapping that the user has written.
+A submission takes five steps: `parse_job`, `make_plan`, `settle_needs`, `upload_plan` and
+`JobApi.submit`. Only the first one reads the mapping that the user has written.
 """
 
 import os

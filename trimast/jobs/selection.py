@@ -2,10 +2,13 @@
 
 from collections.abc import Sequence
 from enum import Enum
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 if TYPE_CHECKING:  # Every submission imports this module, and that one is slow to import.
     from trimast.jobs.packs import Entry
+
+ANSWERS: Final = ".trimast-answers"
+"""The file in which a project keeps what to send and to omit; see `answers.py`."""
 
 
 class Cause(Enum):
@@ -40,7 +43,9 @@ class Selection(NamedTuple):
 
     Attributes:
         omissions: They include neither caches nor what the user has excluded.
+        content_digest: That of the entries, once they are uploaded; see `Pack`.
     """
 
     entries: Sequence[Entry] = ()
     omissions: Sequence[Omission] = ()
+    content_digest: str = ""

@@ -206,10 +206,10 @@ class BatchJob:
         if "ALL" in map(str.upper, entries):
             if not job.clean:
                 fields["env"] = self.job.inherit_variables()
-        elif inherits:
-            fields["clean"] = True
-            if not job.stays_in_sandbox:
-                fields.setdefault("cwd", os.getcwd())
+            return
+        fields["clean"] = True
+        if inherits and not job.stays_in_sandbox:
+            fields.setdefault("cwd", os.getcwd())
 
     def _shares_directory(self) -> bool:
         """Return whether the job sees the current directory. Otherwise its sandbox stands in."""

@@ -29,6 +29,7 @@ from trimast.master.api.jobs.responses import (
     replay_action,
     replay_submission,
 )
+from trimast.master.api.jobs.same_job import keep_stored_command
 from trimast.master.api.jobs.stored_files import HoldFiles, require_files, share_holds
 from trimast.master.api.jobs.waiters import wait_for_jobs
 from trimast.master.api.pages import ITEMS_MAX, Listing, PageRequest
@@ -273,6 +274,8 @@ class JobRoutes:
             job = bind_names(call, job.with_policy(role=role), key)
             job = bind_stored_files(call.registry, job, principal.uploader)
             if known := call.registry.jobs.records.get(job.name):
+                for stored in filter(None, (known.rejected, known.info)):
+                    job = keep_stored_command(job, stored)
                 job = await keep_stored_grace(job, known.info, body)
                 job = await keep_stored_strategy(job, known.info, body)
             command = SubmitJob(job, call.request_id, check_index=check_index, owner=owner)

@@ -9,6 +9,7 @@ from trimast.master.registry.jobs.images import current_image, find_pin, pinned_
 from trimast.master.registry.jobs.records import JobRecord, VersionRecord
 from trimast.model.ids import JobName
 from trimast.model.jobs.choices import COUNT_MAX, KILL_GRACE_S, OomPolicy
+from trimast.model.jobs.context import CONTEXT_VARIABLE
 from trimast.model.jobs.image_reference import is_tag
 from trimast.model.jobs.info import JobInfo, JobPolicy, items_of
 from trimast.model.jobs.names import name_of
@@ -199,7 +200,7 @@ def _describe_command(info: JobInfo) -> dict[str, Any]:
         "provenance": decode_provenance(info.provenance),
         "cwd": info.run.cwd,
         "stdin": info.run.options.has_stdin,
-        "env": sorted(name for name, _ in command.environment),
+        "env": sorted(name for name, _ in command.environment if name != CONTEXT_VARIABLE),
         "secrets": [
             {"name": use.name, "env": use.variable or None, "file": use.file or None}
             for use in info.run.secrets

@@ -87,7 +87,8 @@ def test_links_are_followed_only_by_name(root: Path) -> None:
     assert send(root) == {"latest": "-> v1"}
     sent = send(root, files=["away", "latest/.env"])
     assert sent == {"away": "x", "latest": "-> v1", "v1/.env": "x"}
-    assert send(root, files=["latest"]) == {"latest/.env": "x"}
+    write("v1/model")
+    assert send(root, files=["latest"]) == {"latest/model": "x", "v1/model": "x"}
 
 
 @pytest.mark.parametrize("name", ["stdout", "other", "other/below", "fetched"])

@@ -15,6 +15,7 @@ from trimast.jobs.environments.summary import Summary
 from trimast.jobs.environments.summary_text import describe_news
 from trimast.jobs.receipts import RECEIPT
 from trimast.jobs.request import parse_job
+from trimast.jobs.selection import ANSWERS
 
 
 @pytest.fixture(autouse=True)
@@ -42,6 +43,7 @@ def summarize(line: str, *, is_local: bool = False) -> Summary:
     ],
 )
 def test_an_unsent_file_gets_a_hint(line: str, path: str) -> None:
+    Path(ANSWERS).write_text("omit data\nomit fit.sh\nomit results")
     hint = f"not sent with the job: {path}; to send a file, pass --file {path}"
     for _ in range(2):
         assert describe_news(summarize(line))[-1] == hint
@@ -70,6 +72,7 @@ def test_a_file_that_the_job_may_have_gets_no_hint(line: str, is_local: bool) ->
 
 def test_a_batch_script_travels_with_its_job() -> None:
     Path("fit.sh").write_text("#!/bin/sh\n#SBATCH -t 10\ntrue\n")
+    Path(ANSWERS).write_text("omit data")
     assert summarize("fit.sh data/a.csv").unsent == ["data/a.csv"]
 
 
@@ -104,7 +107,7 @@ def test_an_ignored_directory_that_the_code_names_is_always_reported() -> None:
 def test_the_python_path_inside_a_project_travels(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PYTHONPATH", f"/opt/tools:{Path.cwd()}/data")
     job = prepare_submission("--requirements=none", "--project=.", "true", is_local=False).job
-    assert JobApi(UploadSink()).prepare(job)[0]["env"] == {"PYTHONPATH": "data"}
+    assert JobApi(UploadSink()).prepare(job)[0]["env"]["PYTHONPATH"] == "data"
 
 
 @pytest.mark.parametrize("directory", ["svm", "."])

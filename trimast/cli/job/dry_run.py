@@ -1,6 +1,7 @@
 """`--dry-run`: prepares a job as a submission does, and prints it instead of sending anything."""
 
 import json
+import os
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
@@ -37,7 +38,7 @@ class _ReadOnlyClient(ApiClient):
 def print_dry_run(masters: Masters, request: JobRequest) -> None:
     """Print the summary of a job, all its files and packages, and the job itself. Raises Failed."""
     with cli_errors(), masters.api() as api:
-        job, summary = JobApi(_ReadOnlyClient(api)).prepare(request)
+        job, summary = JobApi(_ReadOnlyClient(api)).prepare(request, may_ask=False)
         _check_job(job)
         target = _describe_target(JobApi(api.limited_to(LOOKUP_TIMEOUT_S)), job["name"])
     lines = [
@@ -49,9 +50,15 @@ def print_dry_run(masters: Masters, request: JobRequest) -> None:
         lines += ["", "files to send:", *(f"  {file.name}" for file in summary.files)]
     if summary.packages:
         lines += ["", "packages to install:", *(f"  {package}" for package in summary.packages)]
+    # The variables of the shell may hold secrets, and this output is likely to be shared.
     if request.inherits_environment:
-        # The variables of the shell may hold secrets, and this output is likely to be shared.
         job["env"] = dict.fromkeys(job["env"], "(inherited)") | dict(request.env)
+    else:
+        from trimast.jobs.needs.variables import Treatment, classify_variable
+
+        for name in (job.get("env", {}).keys() & os.environ.keys()) - request.env.keys():
+            if classify_variable(name, os.environ[name]) is Treatment.ASK:
+                job["env"][name] = "(inherited)"
     print("\n".join(map(printable, lines)))
     print(f"\njob:\n{json.dumps(job, indent=2)}")
 

@@ -503,7 +503,7 @@ JOB_OPTIONS: Final = (
     JobOption(
         "--clean",
         "clean",
-        "On a local cluster, run in the sandbox and without your environment.",
+        "Send only the variables of env, and run in the sandbox on a local cluster too.",
         kind="flag",
     ),
 )

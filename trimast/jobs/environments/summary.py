@@ -32,6 +32,8 @@ class Summary(NamedTuple):
         comparison: The differences from the user's own environment, if one was found.
         unsent: The arguments that name files of this machine which the job will not find.
         lacks_declaration: The project has Python code, and nothing says which packages it needs.
+        content_digest: See `Selection`.
+        notices: A line for each further thing that the code names, and the job lacks.
     """
 
     project: Path | None = None
@@ -45,6 +47,8 @@ class Summary(NamedTuple):
     comparison: Comparison | None = None
     unsent: Sequence[str] = ()
     lacks_declaration: bool = False
+    content_digest: str = ""
+    notices: Sequence[str] = ()
 
     def compared_with(self, environments: Iterable[Path]) -> Summary:
         """Return the summary with a comparison to the first of these environments that exists."""
@@ -63,7 +67,9 @@ class Summary(NamedTuple):
 def summarize(sources: Sources, selection: Selection, archive: Archive | None) -> Summary:
     """Return the summary of a job for which these files and this environment were uploaded."""
     files = sorted(entry for entry in selection.entries if not entry.is_directory)
-    summary = Summary(sources.project, files, selection.omissions)
+    summary = Summary(
+        sources.project, files, selection.omissions, content_digest=selection.content_digest
+    )
     if archive is None:
         return summary
     requirements = [_shorten(entry) for entry in sources.requirements or ()]

@@ -34,7 +34,7 @@ _COMMANDS: Final = {
 
 
 def describe_summary(summary: Summary, limit: int | None = NAMES_SHOWN) -> list[str]:
-    """Return up to four lines: the files, the packages, what is left out, and what is missed.
+    """Return a line each for the files, the packages, what is left out, and what is missed.
 
     Args:
         limit: The number of names in each list, or None for all.
@@ -86,7 +86,7 @@ def _list_notices(summary: Summary, limit: int | None) -> list[_Notice]:
         notices.append(_Notice(line, None if is_broken or is_mentioned else summary.omissions))
     if summary.unsent:
         notices.append(_Notice(_describe_unsent(summary.unsent, limit)))
-    return notices
+    return [*notices, *map(_Notice, summary.notices)]
 
 
 def _describe_unsent(paths: Sequence[str], limit: int | None) -> str:
@@ -103,7 +103,7 @@ def warn_about_differences(summary: Summary) -> None:
         lines.append(_describe_packages(summary, NAMES_SHOWN, is_python=True))
     if summary.omissions:
         lines.append(_describe_omissions(summary, NAMES_SHOWN, is_python=True))
-    for line in lines:
+    for line in [*lines, *summary.notices]:
         warnings.warn(printable(line), JobDiffers, stacklevel=_find_user_level())
 
 

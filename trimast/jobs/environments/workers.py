@@ -15,6 +15,8 @@ from trimast.jobs.environments.inputs import OWN_PYTHON, Request
 from trimast.jobs.environments.programs import MainProgram, find_main_program, is_installed
 from trimast.jobs.environments.sources import choose_for_engine
 from trimast.jobs.environments.summary_text import warn_about_differences
+from trimast.jobs.needs.answers import Undecided
+from trimast.jobs.needs.settlement import settle_needs
 from trimast.jobs.plan import Plan
 from trimast.jobs.project_files import warn_once
 from trimast.jobs.provenance import collect_engine_provenance
@@ -93,7 +95,10 @@ def prepare_workers(
         archive = _obtain_optional(request) if is_optional else obtain_archive(request)
 
     try:
-        plan = attach_files(cluster.api, Plan(job, sources, archive, is_engine=True).with_files())
+        plan = settle_needs(Plan(job, sources, archive, is_engine=True).with_files())
+        plan = attach_files(cluster.api, plan)
+    except Undecided:
+        raise
     except (BadDescription, InvalidRequest) as error:
         if sources.project is None or job.has_project:
             raise

@@ -1,6 +1,6 @@
 """The provenance of a job: the commit, the files and the packages that its client has reported.
 
-Masters decide nothing by it, so they store it as compressed JSON, which equal jobs share.
+The registry decides nothing by it, so masters store it as compressed JSON, which equal jobs share.
 See docs/decisions/0138-provenance.md.
 """
 
@@ -12,7 +12,7 @@ import zlib
 from functools import lru_cache
 from typing import Annotated, Any, Final
 
-from msgspec import Meta, json
+from msgspec import DecodeError, Meta, Struct, json
 from msgspec.structs import replace
 
 from trimast.model.command import CommandInfo
@@ -84,6 +84,28 @@ def decode_provenance(stored: bytes) -> dict[str, Any] | None:
     if not stored:
         return None
     return json.decode(zlib.decompress(stored), type=dict[str, Any])
+
+
+@lru_cache(256)
+def find_commit(stored: bytes) -> str:
+    """Return the commit of a job, or ""."""
+    commit: str = (decode_provenance(stored) or {}).get("commit", "")
+    return commit if commit.isalnum() else ""
+
+
+class _Contents(Struct):
+    """The part of a recipe that masters read. It is there because all masters accept a recipe."""
+
+    content_digest: str = ""
+
+
+def find_content_digest(stored: bytes) -> str:
+    """Return the digest of a job's files without their times, or ""."""
+    recipe = (decode_provenance(stored) or {}).get("recipe", "")
+    try:
+        return json.decode(recipe, type=_Contents).content_digest
+    except DecodeError, RecursionError:
+        return ""
 
 
 @lru_cache(256)

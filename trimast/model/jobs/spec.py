@@ -692,5 +692,6 @@ class ClientJobSpec(JobSpec, frozen=True, kw_only=True):
         ),
     ] = None
     clean: Annotated[
-        bool, doc("On a local cluster, run in the sandbox and without your environment.")
+        bool,
+        doc("Send only the variables of `env`, and run in the sandbox on a local cluster too."),
     ] = False

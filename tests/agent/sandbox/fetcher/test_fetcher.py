@@ -240,7 +240,7 @@ def test_uploaded_files_keep_their_modes_and_times(
 
     async def story(rig: Rig) -> None:
         for pack in divide(select_files(parse_job({"files": str(source)}), None).entries):
-            upload = prepare_pack(pack, lambda _: None, may_recall=False)
+            upload = prepare_pack(pack, lambda _: None, may_recall=False).upload
             rig.content[upload.sha256] = b"".join(upload.read())
             await rig.fetch(Uri(upload.uri, output_file="a.tar", cache=True))
         assert describe(rig.box / "source") == describe(source)

@@ -1,0 +1,38 @@
+"""Recognizes a stored job in a submission from another clone or machine.
+
+This happens before the commit, so the registry still compares jobs for plain equality.
+"""
+
+import re
+from typing import Final
+
+from msgspec.structs import replace
+
+from trimast.model.command import CommandInfo
+from trimast.model.jobs.context import CONTEXT_VARIABLE
+from trimast.model.jobs.info import JobInfo
+from trimast.model.jobs.provenance import find_content_digest
+
+_MACHINE_VARIABLES: Final = (CONTEXT_VARIABLE, "SLURM_SUBMIT_HOST")
+_PACK_NAME: Final = re.compile(r"files-[0-9]+\.tar|files\.tar\.gz")
+
+
+def keep_stored_command(job: JobInfo, stored: JobInfo) -> JobInfo:
+    """Return a job with the stored command, if only the context or the times of files differ."""
+    digest = find_content_digest(job.provenance)
+    has_same_files = bool(digest) and digest == find_content_digest(stored.provenance)
+    command = stored.run.template.command
+    submitted = _reduce(job.run.template.command, drops_packs=has_same_files)
+    if submitted != _reduce(command, drops_packs=has_same_files):
+        return job
+    kept = job.with_run(template=replace(job.run.template, command=command))
+    # A job that differs in another way is a new version, which gets the files that were sent.
+    return kept if kept.runs_like(stored) else job
+
+
+def _reduce(command: CommandInfo, *, drops_packs: bool) -> CommandInfo:
+    variables = (pair for pair in command.environment if pair[0] not in _MACHINE_VARIABLES)
+    uris = command.uris
+    if drops_packs:
+        uris = tuple(uri for uri in uris if not (uri.is_stored and _PACK_NAME.fullmatch(uri.path)))
+    return replace(command, environment=tuple(sorted(variables)), uris=uris)

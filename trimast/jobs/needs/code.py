@@ -1,0 +1,264 @@
+"""Follows a command to the code that it runs, and collects what that code names.
+
+Other files of the project are not read: what they name would cause needless questions.
+"""
+
+import glob
+import json
+import os
+import re
+import sys
+from collections import deque
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from functools import cache, cached_property, partial
+from itertools import islice
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from trimast.jobs.needs.syntax import (
+    Mention,
+    list_modules,
+    list_variables,
+    scan_program,
+    scan_settings,
+    scan_shell,
+)
+from trimast.jobs.project import can_be_project
+from trimast.jobs.script_files import read_script
+from trimast.jobs.shared_steps import run_once
+
+COMMAND: Final = "the command"
+_PROGRAMS: Final = (
+    *(".py", ".ipynb", ".R", ".r", ".Rmd", ".qmd", ".jl", ".m", ".do", ".smk", "Snakefile", ".nf"),
+    *(".js", ".mjs", ".ts", ".pl", ".rb", ".lua", ".java", ".go", ".rs", ".c", ".cpp", ".sql"),
+)
+_SHELL: Final = (".sh", ".bash", ".zsh", ".sbatch", ".slurm", ".mk", "akefile", "justfile")
+_SETTINGS: Final = (".yaml", ".yml", ".toml", ".json", ".ini", ".cfg", ".conf", ".gin")
+_DEFAULT_FILES: Final = {
+    "make": ("Makefile", "makefile", "GNUmakefile"),
+    "just": ("justfile",),
+    "snakemake": ("Snakefile", "workflow/Snakefile"),
+    "nextflow": ("main.nf",),
+    "dvc": ("dvc.yaml",),
+    "npm": ("package.json",),
+    "pytest": ("**/test_*.py", "**/conftest.py"),
+    "Rscript": (".Rprofile",),
+}
+"""The files that programs read without being told to."""
+_FILES_MAX: Final = 2_000
+_FILE_BYTES_MAX: Final = 1024 * 1024
+_NOTEBOOK_BYTES_MAX: Final = 64 * _FILE_BYTES_MAX
+_MATCHES_MAX: Final = 20_000
+
+
+class NamedPath(NamedTuple):
+    """A path or a pattern in the code, with absolute paths of this machine.
+
+    Attributes:
+        prefix: Its part before the first wildcard.
+        source: The file that names it, or `COMMAND`.
+    """
+
+    prefix: str
+    matches: Sequence[str]
+    source: str
+    is_absolute: bool
+
+
+class CodeReader:
+    """Reads the code of one job.
+
+    Args:
+        root: The project, or else the current directory.
+        files: The paths of the files that travel, among which modules are found by their names.
+
+    Attributes:
+        paths: What the code names and may read, as far as it exists.
+        variables: The source that reads each variable.
+    """
+
+    def __init__(self, root: Path, files: Iterable[str]) -> None:
+        self.paths: list[NamedPath] = []
+        self.variables: dict[str, str] = {}
+        self._root = str(root)
+        self._cwd = os.getcwd()
+        self._files = files
+        self._seen: set[str] = set()
+        self._pending = deque[str]()
+        self._list_names = cache(_list_names)
+        self._glob = cache(_glob)
+
+    def read_command(self, words: Sequence[str]) -> None:
+        """Read a command, and all code that it leads to."""
+        text = " ".join(words)
+        phrases = [Mention(word) for word in words[1:] if " " in word]
+        # The first word is a program on the PATH, even if a directory has its name.
+        arguments = re.sub(r"^[\w-]+(?= |$)", "", text)
+        self._note(text, [*scan_shell(arguments), *phrases], COMMAND, is_shell=True)
+        for word in words[:1]:
+            if os.path.isfile(word):
+                self._add_file(os.path.abspath(word))
+        self._read_pending()
+
+    def read_program(self, files: Iterable[str], cells: Iterable[str]) -> None:
+        """Read the files and the notebook cells of a running program, and what they lead to."""
+        for file in files:
+            self._add_file(file)
+        for cell in cells:
+            self._note(cell, scan_program(cell), "the notebook", is_shell=False)
+        self._read_pending()
+
+    def _add_file(self, path: str) -> None:
+        if path not in self._seen and len(self._seen) < _FILES_MAX:
+            self._seen.add(path)
+            self._pending.append(path)
+
+    def _read_pending(self) -> None:
+        while self._pending:
+            path = self._pending.popleft()
+            text = run_once(("code", path), partial(_read_code, path))
+            names_program = re.match(r"#!.*(python|Rscript|julia|node|perl|ruby|uv )", text)
+            if path.endswith((*_PROGRAMS, ".Rprofile")) or names_program:
+                self._note(text, scan_program(text), path, is_shell=False)
+            elif path.endswith(_SETTINGS):
+                self._note(text, scan_settings(text), path, is_shell=False)
+            else:
+                self._note(text, scan_shell(text), path, is_shell=True)
+
+    def _note(self, text: str, mentions: Iterable[Mention], source: str, *, is_shell: bool) -> None:
+        bases = self._list_bases(source)
+        for name in list_variables(text, is_shell=is_shell):
+            self.variables.setdefault(name, source)
+        modules = [*list_modules(text), *re.findall(r"(?:-m +|module\(.)([\w.]+)", text)]
+        if is_shell:
+            for program in dict.fromkeys(re.findall(r"[\w-]+", text)):
+                modules += self._entry_points.get(program, ())
+                for pattern in _DEFAULT_FILES.get(program, ()):
+                    self._add_files(self._glob(pattern, self._cwd))
+        for mention in mentions:
+            if re.fullmatch(r"\w+(\.\w+)*[.:](\w+|\*)", mention.pattern):
+                modules.append(mention.pattern.partition(":")[0])
+            self._note_path(mention, bases, source)
+        for module in dict.fromkeys(modules):
+            self._add_module(module, bases)
+
+    def _list_bases(self, source: str) -> list[str]:
+        """Return the directories at which the relative paths of a file may start."""
+        parents = Path(source).parents if os.path.isabs(source) else ()
+        inside = [str(parent) for parent in parents if parent.is_relative_to(self._root)]
+        return list(dict.fromkeys([self._cwd, *inside, *map(str, parents[:1])]))
+
+    def _note_path(self, mention: Mention, bases: Sequence[str], source: str) -> None:
+        pattern = mention.pattern
+        if not re.search(r"[^\W_]", pattern):
+            return
+        # A path may continue one that the code computes, as in `ROOT + "/data"` or `$ROOT/data`.
+        patterns = {pattern, pattern.removeprefix("*/")}
+        if re.search(r"(\+ *|paste0\(.*, *)$", mention.before) and pattern.startswith("/"):
+            patterns = {pattern.lstrip("/")}
+        for base in bases:
+            for variant in sorted(patterns):
+                if (matches := self._find(variant, base)) and mention.may_be_input:
+                    fixed = re.sub(r"[^/]*[*?\[].*", "", os.path.expanduser(variant))
+                    prefix = os.path.normpath(os.path.join(base, fixed))
+                    self.paths.append(NamedPath(prefix, matches, source, variant[0] in "/~"))
+                    self._add_matches(matches, is_exact=matches == [prefix])
+        if pattern.endswith((*_PROGRAMS, *_SHELL)) and not any(
+            self._find(pattern, b) for b in bases
+        ):
+            self._add_files(self._find_anywhere(pattern.removeprefix("*/").removeprefix("./")))
+
+    def _find(self, pattern: str, base: str) -> list[str]:
+        first = pattern.partition("/")[0]
+        if glob.has_magic(first):
+            return (
+                self._glob(pattern, base)
+                if can_be_project(Path(base)) or "/" not in pattern
+                else []
+            )
+        if first in ("", "~"):  # Searching all of the file system would take too long.
+            path = os.path.expanduser(re.sub(r"[^/]*[*?\[].*", "", pattern))
+            return [os.path.normpath(path)] if os.path.exists(path) else []
+        if first in (".", "..") or first in self._list_names(base):
+            return self._glob(pattern, base)
+        return []
+
+    def _add_matches(self, matches: Sequence[str], *, is_exact: bool) -> None:
+        """Read the code among what a path names. JSON files that match a wildcard are data."""
+        if not is_exact:
+            self._add_files(
+                path for path in matches if path.endswith((*_PROGRAMS, *_SHELL, ".yaml"))
+            )
+            return
+        path = matches[0]
+        if os.path.isfile(path):
+            self._add_file(path)
+        elif re.fullmatch(r"conf(igs?)?|R", os.path.basename(path)):
+            self._add_matches(self._glob("**/*", path), is_exact=False)
+
+    def _add_files(self, paths: Iterable[str]) -> None:
+        for path in paths:
+            self._add_file(path)
+
+    def _add_module(self, name: str, bases: Sequence[str]) -> None:
+        """Read a module and its packages. The nearest one of that name hides the others."""
+        parts = list(filter(None, name.split(".")))
+        stems = ["/".join(parts[:count]) for count in range(1, len(parts) + 1)]
+        names = [stem + end for stem in stems for end in (".py", "/__init__.py")]
+        names += [f"{stem}/__main__.py" for stem in stems[-1:]]
+        found = [path for base in bases for name in names for path in self._find(name, base)]
+        if parts and not found and parts[0] not in sys.stdlib_module_names:
+            found = [path for name in names for path in self._find_anywhere(name)]
+        self._add_files(found)
+
+    def _find_anywhere(self, name: str) -> list[str]:
+        paths = self._paths_by_name.get(name.rpartition("/")[2], ())
+        return [path for path in paths if path.endswith(f"/{name}")]
+
+    @cached_property
+    def _paths_by_name(self) -> dict[str, list[str]]:
+        paths: dict[str, list[str]] = {}
+        for path in self._files:
+            paths.setdefault(path.rpartition("/")[2], []).append(path)
+        return paths
+
+    @cached_property
+    def _entry_points(self) -> dict[str, list[str]]:
+        """The module of each program that the project installs."""
+        text = "".join(
+            read_script(f"{self._root}/{name}") for name in ("pyproject.toml", "setup.py")
+        )
+        found = re.findall(r"""([\w-]+)"? *= *["']?([\w.]+):\w""", text) if text else []
+        return {program: [module] for program, module in found}
+
+
+def _list_names(directory: str) -> frozenset[str]:
+    try:
+        return frozenset(os.listdir(directory))
+    except OSError:
+        return frozenset()
+
+
+def _glob(pattern: str, base: str) -> list[str]:
+    matches: Iterator[str] = glob.iglob(pattern, root_dir=base, recursive=True)
+    return [os.path.normpath(os.path.join(base, path)) for path in islice(matches, _MATCHES_MAX)]
+
+
+def _read_code(path: str) -> str:
+    """Return the text of a program, a script or a file of settings, and "" for any other file."""
+    with suppress(OSError, ValueError, LookupError, TypeError, RecursionError):
+        size = os.path.getsize(path)
+        if path.endswith(".ipynb") and size <= _NOTEBOOK_BYTES_MAX:
+            cells = json.loads(Path(path).read_bytes())["cells"]
+            return "\n".join(
+                "".join(cell["source"]) for cell in cells if cell["cell_type"] == "code"
+            )
+        if path.endswith((*_PROGRAMS, *_SHELL, ".Rprofile")) and os.path.isfile(path):
+            with open(path, encoding="utf-8", errors="surrogateescape") as file:
+                return file.read(_FILE_BYTES_MAX)
+        text = read_script(path)
+        is_settings = path.endswith(_SETTINGS) and len(text) >= size // 2
+        if is_settings or text.startswith(("#!", "#SBATCH")):
+            return text
+    return ""

@@ -1,0 +1,208 @@
+"""Gives a job the data and the variables that its code names, as far as its user agrees.
+
+Every submission passes through here, so slow modules are imported only for jobs that need them.
+"""
+
+import os
+import sys
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+from trimast.jobs.description import BadDescription, validate_utf8
+from trimast.jobs.environments.programs import find_main_program, is_installed
+from trimast.jobs.environments.sources import sends_local_code
+from trimast.jobs.needs.answers import ask, describe_questions, read_answers
+from trimast.jobs.needs.code import COMMAND, CodeReader, NamedPath
+from trimast.jobs.needs.variables import Treatment, classify_variable
+from trimast.jobs.plan import Plan
+from trimast.jobs.project import find_project_root
+from trimast.jobs.selection import Cause
+from trimast.model.jobs.sandbox_paths import is_within
+
+
+def settle_needs(plan: Plan, *, may_ask: bool = True) -> Plan:
+    """Return a plan with what its code names.
+
+    Args:
+        may_ask: If False, an open question becomes a notice.
+
+    Raises:
+        BadDescription: The user must decide, and there is no terminal.
+    """
+    job = plan.job
+    if job.inherits_environment:
+        return plan
+    try:
+        here = Path.cwd()
+    except FileNotFoundError:
+        return plan
+    root = plan.sources.project or here
+    code = _read_code(plan, root)
+    paths = code.paths if _takes_local_data(plan) else []
+    names = {} if job.clean else code.variables
+    variables = {name: source for name, source in names.items() if _is_withheld(plan, name)}
+    if not (paths or variables):
+        return plan
+    if not paths and plan.sources.project is None:
+        root = find_project_root(root) or root
+    answers = read_answers(root)
+    questions = _ask_about_data(plan, root, paths, answers)
+    for name, source in variables.items():
+        is_open = f"${name}" not in answers and not job.is_long_lived
+        if is_open and classify_variable(name, os.environ[name]) is Treatment.ASK:
+            questions[f"${name}"] = _shorten(source)
+    if questions:
+        can_exclude = _can_exclude(plan, list(questions))
+        if may_ask:
+            ask(questions, root, can_exclude=can_exclude)
+            answers = read_answers(root)
+        else:
+            problem = describe_questions(questions, root, can_exclude=can_exclude)
+            plan = plan._replace(notices=[f"the submission would ask, because {problem}"])
+    plan = _add_data(plan, root, paths, answers)
+    return _add_variables(_note_unsendable(plan, root, paths), list(variables), answers)
+
+
+def _read_code(plan: Plan, root: Path) -> CodeReader:
+    files = (entry.path for entry in plan.selection.entries if not entry.is_directory)
+    code = CodeReader(root, files)
+    if not plan.is_engine:
+        code.read_command(plan.job.words)
+        return code
+    main = find_main_program()
+    if main is not None and main.script is not None:
+        code.read_program([str(main.script)], ())
+        return code
+    if "snakemake" in sys.modules and main is None:
+        code.read_command(["snakemake", *sys.argv[1:]])
+    # A notebook, or an installed program, has imported the user's modules already.
+    modules = (each for name, each in sys.modules.copy().items() if not name.startswith("trimast"))
+    loaded = (str(getattr(module, "__dict__", {}).get("__file__")) for module in modules)
+    own = [file for file in loaded if file.startswith(f"{root}/") and not is_installed(Path(file))]
+    cells = getattr(sys.modules["__main__"], "In", ())
+    code.read_program(own, cells if isinstance(cells, list) else ())
+    return code
+
+
+def _takes_local_data(plan: Plan) -> bool:
+    """Return whether the relative paths in a job's code mean the files of this machine."""
+    if plan.sources.project is not None:
+        return True
+    return not plan.is_engine and sends_local_code(plan.job)
+
+
+def _is_withheld(plan: Plan, name: str) -> bool:
+    job = plan.job
+    is_provided = name in job.env or name in job.secret_names or name in job.parameters
+    return name in os.environ and not is_provided
+
+
+def _shorten(source: str) -> str:
+    return os.path.relpath(source) if os.path.isabs(source) else source
+
+
+def _ask_about_data(
+    plan: Plan, root: Path, paths: Sequence[NamedPath], answers: Mapping[str, bool]
+) -> dict[str, str]:
+    missing = _find_missing(plan, root, paths, [str(root / subject) for subject in answers])
+    return {path: _shorten(source) for path, source in missing.items()}
+
+
+def _find_missing(
+    plan: Plan, root: Path, paths: Sequence[NamedPath], answered: Sequence[str]
+) -> dict[str, str]:
+    """Return the source that names each missing path, by that path from the root."""
+    sent = {entry.path for entry in plan.selection.entries if entry.size}
+    relative = [path for path in paths if not (path.is_absolute or sent.issuperset(path.matches))]
+    if not relative:
+        return {}
+    from trimast.jobs.needs.data import MissingData
+
+    data = MissingData(plan, root, answered)
+    missing: dict[str, str] = {}
+    unique = {(named.prefix, *named.matches): named for named in reversed(relative)}
+    for named in unique.values():
+        missing |= {os.path.relpath(path, root): named.source for path in data.find(named)}
+    tops = (path for path in missing if not any(str(p) in missing for p in Path(path).parents))
+    return {path: missing[path] for path in sorted(tops)}
+
+
+def _can_exclude(plan: Plan, subjects: Sequence[str]) -> bool:
+    from trimast.jobs.project_files import is_excluded
+
+    patterns = [*subjects, *(f"{subject}/*" for subject in subjects)]
+    files = (entry.name for entry in plan.selection.entries if entry.size)
+    return plan.sources.project is not None and not any(is_excluded(f, patterns) for f in files)
+
+
+def _add_data(
+    plan: Plan, root: Path, paths: Sequence[NamedPath], answers: Mapping[str, bool]
+) -> Plan:
+    """Add the missing paths that the user wants to send. The most specific answer counts."""
+    wanted = [subject for subject, is_sent in answers.items() if is_sent]
+    if not wanted:
+        return plan
+    files = set()
+    for path in _find_missing(plan, root, paths, ()):
+        lineage = (path, *map(str, Path(path).parents))
+        if next((answers[each] for each in lineage if each in answers), False):
+            files.add(path)
+        inner = (subject for subject in wanted if is_within(subject, path))
+        files.update(subject for subject in inner if (root / subject).exists())
+    if not files:
+        return plan
+    omitted = (subject for subject, is_sent in answers.items() if not is_sent)
+    exclude = [subject for subject in omitted if any(is_within(subject, file) for file in files)]
+    job = plan.job._replace(
+        files=[*plan.job.files, *(str(root / file) for file in sorted(files))],
+        exclude=[*plan.job.exclude, *exclude],
+    )
+    return plan._replace(job=job, key=repr((plan.key, job.files, exclude))).with_files()
+
+
+def _note_unsendable(plan: Plan, root: Path, paths: Sequence[NamedPath]) -> Plan:
+    """Name the secrets that the code names, and the data that cannot keep its path in a sandbox."""
+    matches = {match for named in paths for match in named.matches}
+    omissions = plan.selection.omissions
+    secrets = [each.path for each in omissions if each.cause is Cause.SECRET]
+    home = os.path.join(os.path.expanduser("~"), "")
+    outside = []
+    for named in paths:
+        if named.source == COMMAND or root.is_relative_to(named.prefix):
+            continue  # See `Summary.unsent`.
+        if named.is_absolute and named.prefix.startswith((home, f"{root}/")):
+            outside.append(named.prefix)
+        elif not (named.is_absolute or Path(named.prefix).is_relative_to(root)):
+            outside.append(os.path.relpath(named.prefix))
+    notices = [
+        f"{os.path.relpath(path)} may be secret, and stays here; pass it with --secret or --file"
+        for path in secrets
+        if path in matches
+    ]
+    notices += [
+        f"the code names {path}, which is not sent; unless the agents share it, move it into"
+        f" {root}, and name it by a relative path"
+        for path in dict.fromkeys(outside)
+    ]
+    return plan._replace(notices=[*plan.notices, *notices])
+
+
+def _add_variables(plan: Plan, names: Sequence[str], answers: Mapping[str, bool]) -> Plan:
+    job = plan.job
+    added = {}
+    notices = list(plan.notices)
+    for name in sorted(names):
+        value = os.environ[name]
+        treatment = classify_variable(name, value)
+        answer = answers.get(f"${name}")
+        if treatment is Treatment.IGNORE or answer is False:
+            continue
+        if treatment is Treatment.KEEP_SECRET:
+            notices.append(f"${name} may be secret, and stays here; pass it with --secret {name}")
+        elif job.is_long_lived and not answer:
+            notices.append(f"${name} stays here, as for any service or cron job; pass --env {name}")
+        elif answer or treatment is Treatment.SEND:
+            if error := validate_utf8(value):
+                raise BadDescription(f"env.{name}: {error}")
+            added[name] = job.escape(value)
+    return plan._replace(job=job._replace(env={**job.env, **added}), notices=notices)
