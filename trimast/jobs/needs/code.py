@@ -28,7 +28,7 @@ from trimast.jobs.project import can_be_project
 from trimast.jobs.script_files import read_script
 from trimast.jobs.shared_steps import run_once
 
-COMMAND: Final = "the command"
+_COMMAND: Final = "the command"
 _PROGRAMS: Final = (
     *(".py", ".ipynb", ".R", ".r", ".Rmd", ".qmd", ".jl", ".m", ".do", ".smk", "Snakefile", ".nf"),
     *(".js", ".mjs", ".ts", ".pl", ".rb", ".lua", ".java", ".go", ".rs", ".c", ".cpp", ".sql"),
@@ -43,7 +43,7 @@ _DEFAULT_FILES: Final = {
     "dvc": ("dvc.yaml",),
     "npm": ("package.json",),
     "pytest": ("**/test_*.py", "**/conftest.py"),
-    "Rscript": (".Rprofile",),
+    "Rscript": (".Rprofile", ".Renviron"),
 }
 """The files that programs read without being told to."""
 _FILES_MAX: Final = 2_000
@@ -57,7 +57,7 @@ class NamedPath(NamedTuple):
 
     Attributes:
         prefix: Its part before the first wildcard.
-        source: The file that names it, or `COMMAND`.
+        source: The path of the file that names it, or a phrase such as "the command".
     """
 
     prefix: str
@@ -95,7 +95,7 @@ class CodeReader:
         phrases = [Mention(word) for word in words[1:] if " " in word]
         # The first word is a program on the PATH, even if a directory has its name.
         arguments = re.sub(r"^[\w-]+(?= |$)", "", text)
-        self._note(text, [*scan_shell(arguments), *phrases], COMMAND, is_shell=True)
+        self._note(text, [*scan_shell(arguments), *phrases], _COMMAND, is_shell=True)
         for word in words[:1]:
             if os.path.isfile(word):
                 self._add_file(os.path.abspath(word))
@@ -110,7 +110,8 @@ class CodeReader:
         self._read_pending()
 
     def _add_file(self, path: str) -> None:
-        if path not in self._seen and len(self._seen) < _FILES_MAX:
+        is_new = path not in self._seen and "/site-packages/" not in path
+        if is_new and len(self._seen) < _FILES_MAX:
             self._seen.add(path)
             self._pending.append(path)
 
@@ -135,7 +136,9 @@ class CodeReader:
             for program in dict.fromkeys(re.findall(r"[\w-]+", text)):
                 modules += self._entry_points.get(program, ())
                 for pattern in _DEFAULT_FILES.get(program, ()):
-                    self._add_files(self._glob(pattern, self._cwd))
+                    self._note_path(Mention(pattern), [self._cwd], source)
+        if "dotenv" in text:
+            self._note_path(Mention(".env"), bases, source)
         for mention in mentions:
             if re.fullmatch(r"\w+(\.\w+)*[.:](\w+|\*)", mention.pattern):
                 modules.append(mention.pattern.partition(":")[0])

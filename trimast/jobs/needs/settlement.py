@@ -12,7 +12,7 @@ from trimast.jobs.description import BadDescription, validate_utf8
 from trimast.jobs.environments.programs import find_main_program, is_installed
 from trimast.jobs.environments.sources import sends_local_code
 from trimast.jobs.needs.answers import ask, describe_questions, read_answers
-from trimast.jobs.needs.code import COMMAND, CodeReader, NamedPath
+from trimast.jobs.needs.code import CodeReader, NamedPath
 from trimast.jobs.needs.variables import Treatment, classify_variable
 from trimast.jobs.plan import Plan
 from trimast.jobs.project import find_project_root
@@ -168,7 +168,7 @@ def _note_unsendable(plan: Plan, root: Path, paths: Sequence[NamedPath]) -> Plan
     home = os.path.join(os.path.expanduser("~"), "")
     outside = []
     for named in paths:
-        if named.source == COMMAND or root.is_relative_to(named.prefix):
+        if not os.path.isabs(named.source) or root.is_relative_to(named.prefix):
             continue  # See `Summary.unsent`.
         if named.is_absolute and named.prefix.startswith((home, f"{root}/")):
             outside.append(named.prefix)

@@ -15,28 +15,33 @@ _CONTEXT_CHARS: Final = 200
 _PATH_CHARS_MAX: Final = 300
 
 # These patterns are compiled at their first use, which most commands never reach.
-_PLACEHOLDER: Final = r"\$?\{[^{}]*\}|\$\w+|%[\d.]*[sdif]"
+_PLACEHOLDER: Final = r"(?:\$?\{[^{}]*\}|\$\w+|%[\d.]*[sdif])+"
 _JOINT: Final = r"\)?\s*(?:([/,])\s*(?:([\w.]+)\s*\1\s*)?|\.(joinpath|r?glob)\()[rf]*"
 _JOINING_CALL: Final = r"(?:^|\.)(?:join|joinpath|path|here|\w*Path|fullfile)$"
 _NEUTRAL_CALL: Final = r"(?:^|\.)(?:paste0?|sprintf|glue|str|format|abspath|c)$"
-_WRITING_CALL: Final = (
+_NOT_READING_CALL: Final = (
     r"(?i)(?:^|\.)(?:to_[a-z]+|\w*(?:save|write)[\w.]*|makedirs|mkdir|create|dump|rmtree|unlink"
     r"|pdf|png|sink|print|println|message|cat|stop|exit|debug|info|warn|warning|\w*error)$"
+    r"|^re\.\w+$|^g?sub$|^grepl?$|\.(?:replace|r?split|startswith)$"
 )
 _WRITTEN: Final = r"""\)*(?:,\s*(?:mode=)?["'][wax]|\.(?:mkdir|write_\w+|touch)\(|\.open\(["']w)"""
 _KEY_BEFORE: Final = r"(?:[\w\])]\[|[=!]=\s*|\.get\(|attr\(\w+,\s*|\b(?:dest|name|label)\s*=\s*)$"
 _KEY_AFTER: Final = r":\s|\s*[=!]=|\s+(?:not )?in\s"
-_SHELL_OUTPUT: Final = r"\b(?:echo|printf|mkdir|rm|touch|tee) [^;|&\n`(*<]*(?=[;|&\n]|$)|>+ *\S+"
+_SHELL_OUTPUT: Final = (
+    r"\b(?:echo|printf|mkdir|rm|touch|tee) [^;|&\n`(*<]*(?=[;|&\n]|$)|>+ *\S+"
+    r"|! -d \S+(?= \]+\s*(?:;?\s*then|&&)\s*mkdir)"
+)
+_LISTING: Final = r"""(?:dir|walk|files)\((?:["']\./?["']|os\.getcwd|getwd|pattern|\))"""
 _CONFIG_KEY: Final = r"""(?m)^[ \t-]*[\w.-]+ *[:=](?=\s)|"[^"\n]*" *:|^\[.*\]$"""
 _IMPORT: Final = r"""(?m)(?:^|[;:"'])[ \t]*(?:from +([\w.]+) +)?import +(\([^)]*\)|[\w., *]+)"""
 _READ_VARIABLE: Final = (
-    r"""(?:environ(?:\.get|\.setdefault|\.pop)?|[gG]etenv|LookupEnv|ENV(?:\.fetch)?|env::var)"""
+    r"""(?:\benv(?:iron)?(?:\.get|\.setdefault|\.pop)?|[gG]etenv|LookupEnv|ENV(?:\.fetch)?|env::var)"""
     r"""\s*[\[({,]\s*(?:(?:x|key) *= *)?(?:c\()?((?:\\?["']\w+\\?["'](?:, *(?=["'][A-Z]))?)+)"""
     r"""(?!\] *=[^=])|["'](\w+)["'] +(?:not +)?in +(?:os\.)?environ"""
-    r"""|(?:process\.env\.|\$ENV\{|\$\{(?:oc\.)?env:|printenv +)(\w+)"""
+    r"""|(?:process\.env\.|\$ENV\{|\$\{(?:oc\.)?env:|printenv +|\[ -v +|envvar=.)(\w+)"""
 )
 _SHELL_VARIABLE: Final = (
-    r"\$[{(]?[#!]?([A-Za-z_]\w*)|\b([A-Za-z_]\w*) *\?="
+    r"(?:\$\{(?=\w+:?[-=+?])|\b(?=\w+ *\?=))([A-Za-z_]\w*)|\$[{(]?[#!]?([A-Za-z_]\w*)"
     r"|(?<![\w/.-])([A-Za-z_]\w*)(?:=| +:?= )(?![^\n;]*\$[{(]?\3\b)|\b(?:for|read(?: -r)?) +(\w+)"
 )
 
@@ -51,7 +56,7 @@ class Mention(NamedTuple):
     @property
     def may_be_input(self) -> bool:
         """Whether the code does anything but write to it, print it, or use it as a key."""
-        if re.search(_WRITING_CALL, _find_call(self.before, skips_joins=True)):
+        if re.search(_NOT_READING_CALL, _find_call(self.before, skips_joins=True)):
             return False
         if re.match(_WRITTEN, self.after) or re.search(r"\bhelp *= *\(?f?$", self.before):
             return False
@@ -74,7 +79,7 @@ def scan_program(text: str) -> Iterator[Mention]:
         after = text[end : end + _CONTEXT_CHARS]
         pattern = _to_pattern(string)
         if after.lstrip(" ").startswith("+") or line.endswith("paste0("):
-            pattern += "*"
+            pattern = pattern.removesuffix("*") + "*"
         if line.endswith("rglob("):
             pattern = f"**/{pattern}"
         if pending is not None and (separator := _find_separator(gap, pending.before)):
@@ -88,18 +93,26 @@ def scan_program(text: str) -> Iterator[Mention]:
         if " " in string:  # It may be a command or a query.
             words = (word for word in scan_shell(string) if re.search(r"\w[./]", word.pattern))
             yield from (word._replace(before=pending.before) for word in words)
-        if (suffix := re.fullmatch(r"(?:\.\*|\*)?\\*(\.\w+)\$?", string)) and "pattern" in line:
-            depth = "**/" if "recursive" in line + after else ""
-            if not re.search("[\"']", line):  # R's `list.files` has no other directory.
-                yield Mention(f"{depth}*{suffix[1]}")
     if pending is not None:
         yield pending
+    yield from _scan_listings(text)
+
+
+def _scan_listings(text: str) -> Iterator[Mention]:
+    """Yield patterns for code that lists its own directory, and selects files by their suffix."""
+    for listing in re.finditer(_LISTING, text):
+        code = text[listing.start() : listing.end() + _CONTEXT_CHARS]
+        depth = "**/" if re.search("walk|recursive", code.partition("\n")[0]) else ""
+        for suffix in re.findall(r"""["'][.*\\]*(\.\w+|\w+(?=\$))\$?["']""", code):
+            yield Mention(f"{depth}*{suffix}")
 
 
 def scan_shell(text: str) -> Iterator[Mention]:
     """Yield the words of a shell script, except for what it only prints, creates or removes."""
     text = re.sub(_SHELL_OUTPUT, " ", _SHELL_COMMENT.sub("", text))
     text = re.sub(r"\$\{\w+:?[-=]([^{}]*)\}", r" \1", text)
+    text = re.sub(r"""(\bfind +(?:\. |(?=-))[^\n|;]*?-i?name +["']?)""", r"\1**/", text)
+    text = re.sub(r"""[)`]"?/""", " */", text)  # As in `$(dirname "$0")/data`.
     phrases = re.findall(r"""["']([^"'\n]* [^"'\n]*)["']""", text)
     text = re.sub(_PLACEHOLDER, "*", text).replace('"/', "/").replace('/"', "/")
     words = re.findall(r"""[^\s;&|()<>"'`=,:\\]+""", text)
@@ -165,7 +178,9 @@ def list_variables(text: str, *, is_shell: bool) -> Iterator[str]:
     # In arithmetic, a variable needs no dollar sign.
     text = re.sub(r"\(\(.*?\)\)", lambda found: re.sub(r"\b(?=[A-Z])", "$", found[0]), text)
     assigned = set[str]()
-    for read, optional, *written in re.findall(_SHELL_VARIABLE, text):
+    for with_default, read, *written in re.findall(_SHELL_VARIABLE, text):
         assigned.update(filter(None, written))
-        if (name := read or optional) and name not in assigned:
-            yield name
+        if with_default:
+            yield with_default
+        elif read and read not in assigned:
+            yield read
