@@ -17,8 +17,8 @@ MODULES_MAX: Final = {
     "cancel": 148,
     "job wait": 148,
     "jobs": 92,
-    "run": 161,
-    "submit": 161,
+    "run": 163,
+    "submit": 163,
     "agent": 556,
     "master": 860,
 }

@@ -80,6 +80,10 @@ def test_a_batch_job_gets_the_context_and_the_commit(clone: Clone, options: str)
     assert output.split() == ["1", "1799136000", "600", commit]
 
 
+def test_a_job_keeps_the_c_locale_of_its_user(clone: Clone) -> None:
+    assert clone.run("LANG=C trimast run -- sh -c 'printf é | wc -m'") == "2\n"
+
+
 def test_data_and_variables_give_the_results_of_this_machine(clone: Clone) -> None:
     assert "--file data" in clone.run("trimast run total.py", code=2)
     assert clone.run("echo send data > .trimast-answers; trimast run total.py") == "42\n"

@@ -6,7 +6,6 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
-from trimast.jobs.context import add_context
 from trimast.jobs.description import BadDescription, check_description
 from trimast.jobs.environments.sources import adopt_launcher_options, choose_for_command
 from trimast.jobs.environments.summary import Summary
@@ -101,6 +100,8 @@ class JobApi:
         self, job: JobRequest | Mapping[str, Any], *, may_ask: bool = True
     ) -> tuple[dict[str, Any], Summary]:
         """Plan and upload a job. Return it as the masters take it. Raises BadDescription."""
+        from trimast.jobs.context import add_context  # Only submissions need it.
+
         check_description(job.to_fields() if isinstance(job, JobRequest) else job)
         if not isinstance(job, JobRequest):
             job = parse_job(job, is_local=self.is_local)

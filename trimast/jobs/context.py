@@ -7,6 +7,7 @@ from typing import Final
 from trimast.jobs.request import JobRequest
 from trimast.model.jobs.context import (
     CONTEXT_VARIABLE,
+    DEFAULT_LOCALE,
     UMASK,
     ZONE_RULE,
     encode_context,
@@ -33,9 +34,18 @@ def _read_locale(job: JobRequest) -> dict[str, str]:
     if "LANG" in job.env:
         return {}
     locale = {name: value for name, value in os.environ.items() if is_locale_variable(name)}
+    if locale.get("LC_CTYPE") == DEFAULT_LOCALE and _is_coerced():
+        del locale["LC_CTYPE"]
     if locale.get("LC_ALL") and any(map(is_locale_variable, job.env)):
         return {"LANG": locale["LC_ALL"]}
     return {name: value for name, value in locale.items() if value.isascii()}
+
+
+def _is_coerced() -> bool:
+    """Return whether Python has set LC_CTYPE itself, as it does in the C locale (PEP 538)."""
+    with suppress(OSError), open("/proc/self/environ", "rb") as file:
+        return f"LC_CTYPE={DEFAULT_LOCALE}".encode() not in file.read().split(b"\0")
+    return False
 
 
 def _read_zone() -> dict[str, str]:

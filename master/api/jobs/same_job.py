@@ -13,7 +13,8 @@ from trimast.model.jobs.context import CONTEXT_VARIABLE
 from trimast.model.jobs.info import JobInfo
 from trimast.model.jobs.provenance import find_content_digest
 
-_MACHINE_VARIABLES: Final = (CONTEXT_VARIABLE, "SLURM_SUBMIT_HOST")
+_MACHINE_VARIABLES: Final = (CONTEXT_VARIABLE, "SLURM_SUBMIT_HOST", "TRIMAST_SLURM_RUNTIME")
+"""The variables that depend on the user's machine, or on the client that is installed there."""
 _PACK_NAME: Final = re.compile(r"files-[0-9]+\.tar|files\.tar\.gz")
 
 

@@ -259,3 +259,18 @@ def test_keys_stay_at_home(project: Path, options: str) -> None:
 def test_a_key_travels_under_its_own_name(project: Path) -> None:
     write_files(project, {".env": "key", ".ssh/id_rsa": "key"})
     assert list_sent("--file .env --file .ssh -- true", {}) == [".env", ".ssh/id_rsa"]
+
+
+def test_the_code_in_a_shared_directory_gets_its_variables() -> None:
+    body, _ = prepare("--cwd shared -- python3 a.py", {"shared/a.py": "os.getenv('SEED')"})
+    assert body["env"]["SEED"] == "7"
+
+
+def test_a_slurm_script_gets_only_what_it_exports() -> None:
+    script = "#!/bin/sh\n#SBATCH --export=NONE\necho $SEED"
+    assert "SEED" not in prepare("a.sh", {"a.sh": script})[0]["env"]
+
+
+@pytest.mark.parametrize("line", ["echo data", "mkdir results", "data --version", "true"])
+def test_a_command_that_reads_nothing_needs_no_decision(line: str) -> None:
+    assert find_subjects(f"-- {line}", {}) == []

@@ -71,6 +71,7 @@ class CodeReader:
 
     Args:
         root: The project, or else the current directory.
+        cwd: The directory of this machine that stands for the job's working directory.
         files: The paths of the files that travel, among which modules are found by their names.
 
     Attributes:
@@ -78,11 +79,11 @@ class CodeReader:
         variables: The source that reads each variable.
     """
 
-    def __init__(self, root: Path, files: Iterable[str]) -> None:
+    def __init__(self, root: Path, cwd: str, files: Iterable[str]) -> None:
         self.paths: list[NamedPath] = []
         self.variables: dict[str, str] = {}
         self._root = str(root)
-        self._cwd = os.getcwd()
+        self._cwd = cwd
         self._files = files
         self._seen: set[str] = set()
         self._pending = deque[str]()
@@ -94,11 +95,11 @@ class CodeReader:
         text = " ".join(words)
         phrases = [Mention(word) for word in words[1:] if " " in word]
         # The first word is a program on the PATH, even if a directory has its name.
-        arguments = re.sub(r"^[\w-]+(?= |$)", "", text)
-        self._note(text, [*scan_shell(arguments), *phrases], _COMMAND, is_shell=True)
+        program = [word for word in text.split()[:1] if "/" not in word]
+        mentions = [mention for mention in scan_shell(text) if mention.pattern not in program]
+        self._note(text, [*mentions, *phrases], _COMMAND, is_shell=True)
         for word in words[:1]:
-            if os.path.isfile(word):
-                self._add_file(os.path.abspath(word))
+            self._add_file(os.path.normpath(os.path.join(self._cwd, word)))
         self._read_pending()
 
     def read_program(self, files: Iterable[str], cells: Iterable[str]) -> None:

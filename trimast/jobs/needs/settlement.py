@@ -65,7 +65,10 @@ def settle_needs(plan: Plan, *, may_ask: bool = True) -> Plan:
 
 def _read_code(plan: Plan, root: Path) -> CodeReader:
     files = (entry.path for entry in plan.selection.entries if not entry.is_directory)
-    code = CodeReader(root, files)
+    cwd = os.getcwd()
+    if plan.job.cwd and not plan.job.brings_files:  # The agents share that directory.
+        cwd = os.path.abspath(plan.job.cwd)
+    code = CodeReader(root, cwd, files)
     if not plan.is_engine:
         code.read_command(plan.job.words)
         return code

@@ -356,3 +356,10 @@ def test_no_clock_error_repeats_a_run_or_stops_a_cron_job(seed: int) -> None:
     skip_time(cluster, due_ms - wall_ms + 1_000, 1)
     assert run_name(NIGHTLY, due_ms) in count_starts(cluster)
     assert set(count_starts(cluster).values()) == {1}
+
+
+def test_a_run_gets_the_time_zone_of_its_schedule() -> None:
+    cluster = scheduled({"schedule": "* * * * *", "time_zone": "Europe/Berlin"})
+    pass_time(cluster, 2)
+    variables = dict(cluster.started[0].task.command.environment)
+    assert variables["TRIMAST_CONTEXT"] == "LANG=C.UTF-8 TZ=Europe/Berlin"
