@@ -26,7 +26,9 @@ REVIEWED: Final = {
         launcher/mount_namespaces launcher/task_cgroups launcher/unix_sockets
         launcher/spawn:__init__ launcher/trampoline:is_trampoline
         launcher/stop:_read_program launcher/starter:_create_mount_point
-        results/syncfs runtime/task_ports
+        results/syncfs runtime/task_ports runtime/launcher_upgrade:_read_command_line
+        runtime/podman/security_modules:stacks_profiles runtime/gpu_drivers:_count_pci_devices
+        migrations:delete_obsolete_files
         runtime/bridge runtime/gpu_monitor runtime/isolation runtime/launcher_link
         runtime/podman/containers:_read_text runtime/podman/containers:_has_argument
         runtime/podman/images runtime/podman/mounts runtime/podman/records runtime/secrets

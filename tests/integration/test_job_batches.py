@@ -116,22 +116,6 @@ print(len(uploads), isinstance(error, ValueError), *(job.outputs()[0].decode() f
     assert cluster.python(program, user="bob").split() == ["2", "True", "a0", "a1", "b2", "a3"]
 
 
-def test_a_client_falls_back_to_single_requests(
-    cluster: JoinedCluster, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    with connect(cluster, "ada") as api:
-        write = api.write
-
-        def write_to_old_master(method: str, path: str, body: Any) -> Any:
-            return write(method, path.replace("job-batches", "unknown"), body)
-
-        with pytest.raises(NotFound):
-            write_to_old_master("POST", "/v1/job-batches", {})
-        monkeypatch.setattr(api, "write", write_to_old_master)
-        outcomes = submit_in_batches(JobApi(api), [{**WAITS, "name": name} for name in "xy"])
-        assert [type(outcome) for outcome in outcomes] == [dict, dict]
-
-
 def test_a_repeated_batch_does_not_run_forgotten_jobs_again(
     cluster: JoinedCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -75,6 +75,7 @@ def status_of(request: urllib.request.Request, context: ssl.SSLContext) -> int:
         with urllib.request.urlopen(request, context=context) as response:
             return int(response.status)
     except urllib.error.HTTPError as error:
+        error.close()
         return error.code
 
 
@@ -197,8 +198,9 @@ def test_clients_without_a_certificate_are_refused(cluster: JoinedCluster) -> No
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     for machine, port in ((cluster.machines[0], 5050), (cluster.machines[3], 5051)):
         url = f"https://{cluster.address(machine)}:{port}"
-        with pytest.raises(urllib.error.HTTPError, match="401"):
+        with pytest.raises(urllib.error.HTTPError, match="401") as refused:
             urllib.request.urlopen(f"{url}/state", context=context)
+        refused.value.close()
         with urllib.request.urlopen(f"{url}/health", context=context) as response:
             assert response.status == 200
     context.set_alpn_protocols(["h2"])

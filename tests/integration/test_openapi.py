@@ -49,7 +49,8 @@ def ask(shared_cluster: ClusterFile) -> Ask:
             with urlopen(Request(address + path, data, method=method)) as response:
                 status, answer = response.status, json.load(response)
         except HTTPError as error:
-            status, answer = error.code, json.load(error)
+            with error:
+                status, answer = error.code, json.load(error)
         operation = description["paths"][described or path][method.lower()]
         responses = operation["responses"]
         content = (responses.get(str(status)) or responses[f"{status // 100}XX"])["content"][

@@ -23,7 +23,8 @@ def send_request(url: str, headers: dict[str, str], data: bytes | None = None) -
         with urllib.request.urlopen(request, timeout=10) as response:
             return response.status, response.read()
     except urllib.error.HTTPError as error:
-        return error.code, error.read()
+        with error:
+            return error.code, error.read()
 
 
 @pytest.mark.parametrize("path", ["/state", "/files/read?path=/x", "/flags", "/health", "/metrics"])

@@ -4,9 +4,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec import Struct
 
 from trimast.master.config import MasterConfig
-from trimast.master.leader.settings import LeaderSettings
 from trimast.process.settings import derive_settings
 
 
@@ -30,5 +30,8 @@ def test_an_invalid_setting_is_named(settings: dict[str, Any], message: str) -> 
 
 
 def test_a_setting_of_another_type_is_not_passed_on_unconverted() -> None:
-    with pytest.raises(TypeError, match="job_order has another type"):
-        derive_settings(LeaderSettings, MasterConfig(data_dir=Path("data")))
+    class Settings(Struct):
+        jobs_max: str = ""
+
+    with pytest.raises(TypeError, match="jobs_max has another type"):
+        derive_settings(Settings, MasterConfig(data_dir=Path("data")))

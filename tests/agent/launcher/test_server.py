@@ -32,6 +32,7 @@ def test_the_greeting_has_version_and_pid(rig: Rig) -> None:
         "shortages": [],
         "type": "Greeting",
         "version": 1,
+        "build": "",
         "pid": rig.process.pid,
         "can_close_devices": False,
         "damage": [],

@@ -231,7 +231,7 @@ def _render_metadata(combination: Combination) -> list[str]:
     return [
         f'[project]\nname = "{combination.name}"\ndescription = "A study"',
         version,
-        f'requires-python = ">={OWN_PYTHON}"',
+        f'requires-python = "=={OWN_PYTHON}.*"',  # With a lock, a job may get any in the range.
         f"dependencies = {dependencies}",
         'optional-dependencies.more = ["mdurl<0.1.2"]',
         'scripts.lab-tool = "lab:main"',
@@ -245,7 +245,7 @@ def _render_poetry(combination: Combination) -> list[str]:
     if combination.tool == "poetry1":
         lines += [f'name = "{combination.name}"', 'description = "A study"', "authors = []"]
         lines += ['scripts.lab-tool = "lab:main"', 'extras.more = ["mdurl"]']
-        lines += ["[tool.poetry.dependencies]", f'python = "^{OWN_PYTHON}"']
+        lines += ["[tool.poetry.dependencies]", f'python = "~{OWN_PYTHON}"']
         lines += ['mdurl = {version = "<0.1.2", optional = true}', *_render_versions("source")]
     else:
         lines += ["[tool.poetry.dependencies]", *(f'{name}.source = "corp"' for name in _PRIVATE)]

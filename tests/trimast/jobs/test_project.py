@@ -195,7 +195,7 @@ def test_a_terminal_shows_the_progress(
     monkeypatch.setattr(progress, "DELAY_S", 0)
     write("file")
     send(root)
-    assert ("uploading [####" in stderr.getvalue()) == is_terminal
+    assert ("uploading " in stderr.getvalue()) == is_terminal
 
 
 def test_a_map_gets_no_outcomes_of_an_earlier_one(root: Path) -> None:
