@@ -57,6 +57,7 @@ from trimast.jobs.environments.locks.unsupported import check_supported, find_re
 from trimast.jobs.environments.origins import PackageOrigins, pin_from_lock
 from trimast.jobs.environments.python_versions import (
     AGENT_MINOR,
+    TRIMAST_PYTHON,
     choose_python,
     intersect,
     minor_of,
@@ -163,7 +164,9 @@ class _Resolution:
         for wheel in contents.wheels.values():
             if abi := _INTERPRETER_ABI.search(wheel.filename):
                 self._require_python(f"3.{abi[1]}")
-        if "trimast" in contents.wheels or not contents.python:
+        if "trimast" in contents.wheels:
+            self._require_python(TRIMAST_PYTHON)
+        if not contents.python:
             self._require_python(f">=3.{AGENT_MINOR}")
         return contents
 
