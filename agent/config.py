@@ -58,7 +58,8 @@ OPTION_GROUPS: Final = {
         "--share-dev-shm --bridge-subnet"
     ),
     "Task users and privileges": (
-        "--task-users --task-uids --image-uids --task-capabilities --allow-new-privileges"
+        "--task-users --served-users --task-uids --image-uids --task-capabilities"
+        " --allow-new-privileges"
     ),
     "Disk and sandboxes": (
         "--disk-reserve-bytes --gc-disk-headroom --sandboxes-max --sandbox-age-max-ms "
@@ -293,6 +294,12 @@ class AgentConfig:
     A task that names no user runs as the agent's own user if that is in the list, otherwise as the
     first entry. Empty: all users if the agent and its masters use loopback addresses without
     certificates, otherwise only `nobody` if the agent runs as root.
+    """
+    served_users: tuple[str, ...] = ()
+    """Cluster users whose work an agent without root accepts, beside administrators; * for all.
+
+    Such an agent runs all tasks under its own account, so these users can read each other's files
+    and the agent's key. Applies only with certificates, and if --task-users is not set.
     """
     task_uids: str = CLUSTER
     """Uids of cluster users. cluster: each user has the same uid on all agents. A range like

@@ -43,6 +43,8 @@ def describe_agent(state: AgentState) -> agent_link.Hello:
         epoch_seen=0,
         is_short_of_space=bool(state.disk_shortage),
         can_bridge=state.rules.can_bridge,
+        shares_account=state.rules.shares_account,
+        served_users=state.rules.served_users,
         volume_roots=state.rules.volume_roots,
         moved_from=state.rules.moved_from,
         job_volumes=tuple(volume_id for volume_id, exists in volumes.items() if exists),

@@ -63,6 +63,8 @@ class AgentRules(Value):
     job_volumes: tuple[str, ...] = ()
     """The ids of the named volumes that were on the disk when the agent started."""
     moved_from: str = ""
+    shares_account: bool = False
+    served_users: tuple[str, ...] = ()
 
 
 class Link(Struct):

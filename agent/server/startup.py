@@ -101,6 +101,7 @@ def rules_of(config: AgentConfig) -> AgentRules:
         AgentRules,
         config,
         task_users=task_users(config, os.geteuid()),
+        shares_account=shares_account(config, os.geteuid()),
         gpus=gpus,
         has_gpus=bool(gpus or detect_gpus()),
         can_bridge=not validate_bridge_support(),
@@ -150,6 +151,12 @@ def task_users(config: AgentConfig, own_uid: int) -> TaskUsers:
     default = "" if own in allowed else allowed[0]
     per_client = not configured and bool(config.task_uids)
     return TaskUsers(allowed, default, per_client, can_separate, own)
+
+
+def shares_account(config: AgentConfig, own_uid: int) -> bool:
+    """Return whether users with certificates would share an account that nobody has chosen."""
+    has_users = config.identity is not None
+    return own_uid != 0 and has_users and not config.task_users and "*" not in config.served_users
 
 
 def _is_on_one_machine(config: AgentConfig) -> bool:

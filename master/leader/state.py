@@ -3,7 +3,6 @@
 from collections import Counter, deque
 from collections.abc import Iterable
 from dataclasses import dataclass, field
-from functools import partial
 from typing import Final
 
 from msgspec import Struct
@@ -26,6 +25,7 @@ from trimast.master.leader.results.memory import RetentionMemory
 from trimast.master.leader.scheduler.memory.queue import JobQueue, QueuePolicy
 from trimast.master.leader.scheduler.state import JobScheduler
 from trimast.master.leader.scheduler.user_limits import find_user_headroom
+from trimast.master.leader.served_users import is_served
 from trimast.master.leader.settings import LeaderSettings
 from trimast.master.leader.steps import Step
 from trimast.master.registry.access.ownership import owner_of_framework
@@ -148,8 +148,16 @@ class LeaderState:
         self.jobs = JobScheduler(self.registry.jobs)
         self.jobs.queue = JobQueue(QueuePolicy(self.settings.job_order))
         self.allocator.reserved_quota = self.jobs.reservations.quota_against
-        self.allocator.admits = partial(admits_framework, self.registry)
+        self.allocator.admits = self._admits_framework
         self.allocator.user_headroom = self._find_headroom_of_framework
+
+    def _admits_framework(self, participant: Participant, agent_id: AgentId) -> bool:
+        link = self.agents.link_of.get(agent_id)
+        if link is not None and link.served_users is not None:
+            owner = owner_of_framework(self.registry, participant.framework_id)
+            if not is_served(self.registry, link.served_users, owner):
+                return False
+        return admits_framework(self.registry, participant, agent_id)
 
     def _find_headroom_of_framework(self, participant: Participant) -> dict[str, int]:
         if not self.registry.job_rules:

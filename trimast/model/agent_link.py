@@ -323,6 +323,7 @@ class Hello(Value):
         moved_from: The incarnation whose disk this is according to an operator, or "".
         cluster_uuid: The id of the cluster that has registered it, or "" if it knows none.
         health_error: See `Health`.
+        shares_account: Whether it takes only the work of administrators and of `served_users`.
     """
 
     link_id: LinkId
@@ -342,6 +343,8 @@ class Hello(Value):
     moved_from: str = ""
     cluster_uuid: str = ""
     health_error: str = ""
+    shares_account: bool = False
+    served_users: tuple[str, ...] = ()
 
 
 class StopAnnounced(Value):

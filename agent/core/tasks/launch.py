@@ -320,7 +320,7 @@ def _metadata(state: AgentState, run: RunTask, gpus: tuple[str, ...]) -> TaskMet
         service_ports=ports_of_launch(info) if options.is_service else (),
         volume_ids=tuple(mount.volume_id for mount in options.mounts),
         mapped_ports=_find_mapped_ports(info),
-        merges_stderr=has_terminal or options.merges_stderr,
+        merges_stderr=has_terminal or options.merges_stderr or _is_merged_by_script(info),
     )
     executor = info.executor
     if executor is not None and executor.kind is ExecutorKind.CUSTOM:
@@ -342,6 +342,13 @@ def _format_resources(resources: Resources) -> str:
     Volumes are outside the sandbox, so they do not count toward its disk limit.
     """
     return str(plain(without_volumes(resources)))
+
+
+def _is_merged_by_script(info: TaskInfo) -> bool:
+    """Return whether a Slurm script has one file for both streams, which it copies to stdout."""
+    variables = dict(info.command.environment)
+    output = variables.get("TRIMAST_SLURM_OUTPUT")
+    return bool(output) and variables.get("TRIMAST_SLURM_ERROR") in (None, "", output)
 
 
 def _find_mapped_ports(info: TaskInfo) -> tuple[tuple[int, int], ...]:

@@ -12,9 +12,11 @@ from trimast.master.leader.checkpoints.queries import locate
 from trimast.master.leader.effects import LeaderEffect, SendOrder, propose
 from trimast.master.leader.liveness.links import AgentLink
 from trimast.master.leader.periodic import PeriodicTask
+from trimast.master.leader.served_users import is_served
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.checkpoints.copies import UpdateCheckpointHolders, depends_on
 from trimast.master.registry.checkpoints.table import Group
+from trimast.master.registry.state import RegistryState
 from trimast.model.agent_link import CheckpointCopied, CopyCheckpoint
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.checkpoints import CopyOutcome
@@ -123,7 +125,7 @@ def _find_target(
         yield None
         memory.searches += 1
         link = state.agents.active_link(candidates[memory.searches % len(candidates)])
-        if link is None or not _may_hold(state, link, name):
+        if link is None or not _may_hold(state.registry, link, name):
             continue
         if memory.load[link.agent_id] < COPIES_PER_AGENT_MAX:
             return link
@@ -133,10 +135,12 @@ def _find_target(
     return None
 
 
-def _may_hold(state: LeaderState, link: AgentLink, name: JobName) -> bool:
-    job = state.registry.jobs.records.get(name)
-    agent = state.registry.agents.get(link.agent_id)
+def _may_hold(registry: RegistryState, link: AgentLink, name: JobName) -> bool:
+    job = registry.jobs.records.get(name)
+    agent = registry.agents.get(link.agent_id)
     if job is None or agent is None:
+        return False
+    if not is_served(registry, link.served_users, job.owner):
         return False
     # The constraints may exclude an agent out of distrust.
     return agent.rules.accepts_tasks and agent.satisfies(job.info)

@@ -32,6 +32,7 @@ class AgentLink(Struct):
         is_new: Whether it has just been assigned its id.
         can_bridge: Whether tasks without an image can have their own IP address there.
         volume_roots: The directories that images may mount there.
+        served_users: See `is_served`.
         job_volumes: See `Hello`.
         broken_gpus: The broken GPUs that it last reported.
         samples: The figures of its tasks from its last pong.
@@ -54,6 +55,7 @@ class AgentLink(Struct):
     is_new: bool = False
     can_bridge: bool = False
     volume_roots: tuple[str, ...] = ()
+    served_users: tuple[str, ...] | None = None
     job_volumes: tuple[str, ...] = ()
     broken_gpus: tuple[BrokenGpu, ...] = ()
     samples: dict[TaskId, TaskSample] = field(default_factory=dict)
@@ -81,6 +83,7 @@ class AgentLink(Struct):
             is_new=not hello.agent_id,
             can_bridge=hello.can_bridge,
             volume_roots=hello.volume_roots,
+            served_users=hello.served_users if hello.shares_account else None,
             job_volumes=hello.job_volumes,
             broken_gpus=hello.broken_gpus,
             incarnation=incarnation,

@@ -21,6 +21,7 @@ from trimast.master.leader.scheduler.feasibility import (
     assess_limits,
     candidate_agents,
     count_placeable,
+    serves_job,
 )
 from trimast.master.leader.scheduler.ready_agents import update_agent_index
 from trimast.master.leader.scheduler.room import Room
@@ -73,6 +74,8 @@ def find_pools(state: LeaderState, job: JobInfo) -> list[PoolFit]:
     found = []
     for pool in state.registry.pools.values():
         room = _imagine(state, _NEW, pool.info.name, pool.info.shape_of(_NEW))
+        if abilities := state.pools.abilities.get(pool.info.name):
+            room.serves_owner = serves_job(state, abilities.rules.served_users, job)
         volume_milli = 1000 * sum(claim.size_mib for claim in job.run.claims)
         if volume_milli and (disk_milli := room.total.scalar_milli("disk")):
             room.volume_slots = disk_milli // volume_milli

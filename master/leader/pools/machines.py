@@ -18,7 +18,7 @@ from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.pools.demand import measure_demand
 from trimast.master.leader.pools.memory import Demand, UnstoredResults
 from trimast.master.leader.results.manifests import is_needed_for_manifest
-from trimast.master.leader.scheduler.memory.agent_index import Capacity
+from trimast.master.leader.scheduler.memory.agent_index import AgentRules, Capacity
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.checkpoints.copies import count_only_on
 from trimast.master.registry.cluster.agent_lifecycle import AgentPhase
@@ -233,6 +233,7 @@ def _examine_agent(
         total=link.info.resources,
         can_bridge=link.can_bridge,
         volume_roots=link.volume_roots,
+        rules=AgentRules(served_users=link.served_users),
     )
     serving = memory.serving[info.name]
     idle_ms = _measure_idle_ms(state, machine, now_ms)

@@ -308,6 +308,7 @@ _ORDER = (
     UnschedulableReason.NO_BRIDGE,
     UnschedulableReason.NO_VOLUME,
     UnschedulableReason.TOO_SMALL,
+    UnschedulableReason.NOT_SERVED,
     UnschedulableReason.RESTRICTED,
     UnschedulableReason.CONSTRAINT,
 )
@@ -317,6 +318,10 @@ _HAVE = ("has", "have")
 _TEXTS = {
     UnschedulableReason.CONSTRAINT: (("does", "do"), "not match `constraints`"),
     UnschedulableReason.RESTRICTED: (_ARE, "kept for other work by `trimast agent set`"),
+    UnschedulableReason.NOT_SERVED: (
+        _ARE,
+        "without root, and so only for the users that an operator names with --served-users",
+    ),
     UnschedulableReason.NO_VOLUME: (
         ("does", "do"),
         "not allow its volumes: see --volume-host-roots",

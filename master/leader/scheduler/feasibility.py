@@ -22,6 +22,7 @@ from trimast.master.leader.scheduler.room import UNLIMITED, Room
 from trimast.master.leader.scheduler.time_limits import longest_stay_ms
 from trimast.master.leader.scheduler.user_limits import find_user_headroom
 from trimast.master.leader.scheduler.volume_pins import Pins, keep_room_on, list_next_starts
+from trimast.master.leader.served_users import is_served
 from trimast.master.leader.state import LeaderState
 from trimast.master.leader.usable_resources import usable_free, usable_loads, usable_total
 from trimast.master.registry.jobs.starts import number_active
@@ -72,6 +73,8 @@ class UnschedulableReason(StrEnum):
     """The agent's attributes do not match `constraints`."""
     RESTRICTED = "restricted"
     """The agent is kept for other roles, or for work that needs GPUs."""
+    NOT_SERVED = "not_served"
+    """The agent cannot separate users, and its operator has not named the job's owner."""
     NO_BRIDGE = "no_bridge"
     """The agent cannot give tasks their own IP address."""
     NO_VOLUME = "no_volume"
@@ -96,6 +99,7 @@ class UnschedulableReason(StrEnum):
         return self in {
             UnschedulableReason.CONSTRAINT,
             UnschedulableReason.RESTRICTED,
+            UnschedulableReason.NOT_SERVED,
             UnschedulableReason.NO_BRIDGE,
             UnschedulableReason.NO_VOLUME,
             UnschedulableReason.TOO_SMALL,
@@ -189,6 +193,8 @@ class Snapshot:
             volume_roots=("/",) if link is None else link.volume_roots,
             loads=usable_loads(cluster, agent_id),
         )
+        if link is not None and link.served_users is not None:
+            room.serves_owner = serves_job(cluster, link.served_users, self.job)
         if room.agent.planned_drain or cluster.registry.machines:
             room.time_left_ms = _time_until(cluster, find_closing_ms(cluster, room.agent))
         self.rooms[agent_id] = room
@@ -454,7 +460,14 @@ def _find_excluding_rules(state: LeaderState, job: JobInfo) -> frozenset[AgentRu
         for rules in index.rules
         if not _is_admitted(job, rules.restriction)
         or _is_too_late(job, _time_until(state, rules.closing_ms))
+        or (rules.served_users is not None and not serves_job(state, rules.served_users, job))
     )
+
+
+def serves_job(state: LeaderState, served_users: tuple[str, ...] | None, job: JobInfo) -> bool:
+    """Apply `is_served` to the owner of a job. An imagined job may stand for anybody's."""
+    record = state.registry.jobs.records.get(job.name)
+    return record is None or is_served(state.registry, served_users, record.owner)
 
 
 def _time_until(state: LeaderState, clock_ms: int | None) -> int | None:
@@ -540,6 +553,8 @@ def unschedulable_reason(job: JobInfo, room: Room) -> UnschedulableReason | Unav
         return UnschedulableReason.CONSTRAINT
     if agent.restriction and not _is_admitted(job, agent.restriction):
         return UnschedulableReason.RESTRICTED
+    if not room.serves_owner:
+        return UnschedulableReason.NOT_SERVED
     capacity = Capacity(room.total, room.can_bridge, room.volume_roots)
     if reason := _validate_capacity(job, capacity):
         return reason

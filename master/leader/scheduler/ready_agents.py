@@ -55,7 +55,7 @@ def _index_agent(state: LeaderState, agent_id: AgentId) -> None:
         total=usable_total(state, agent_id),
         can_bridge=link.can_bridge,
         volume_roots=link.volume_roots,
-        rules=AgentRules(agent.restriction, find_closing_ms(state, agent)),
+        rules=AgentRules(agent.restriction, find_closing_ms(state, agent), link.served_users),
     )
     state.jobs.agents.add(agent_id, capacity, agent.attributes)
     state.jobs.backlog.reexamine([agent_id])

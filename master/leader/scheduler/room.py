@@ -47,6 +47,7 @@ class Room(Struct):
         has_environment: Whether the job's environment is probably built there.
         is_releasable: Whether it is an idle machine of a pool.
         time_left_ms: The time until batch jobs must have left, or None.
+        serves_owner: Whether it takes the work of the job's owner. True if unknown.
     """
 
     agent: AgentRecord
@@ -67,6 +68,7 @@ class Room(Struct):
     loads: SlotLoads = field(default_factory=dict)
     owed_shares: tuple[int, ...] = ()
     gpu_slots: tuple[int, ...] = ()
+    serves_owner: bool = True
 
     @property
     def agent_id(self) -> AgentId:

@@ -36,10 +36,12 @@ class AgentRules(NamedTuple):
 
     Attributes:
         closing_ms: The cluster time by which batch jobs must have left, or None.
+        served_users: See `is_served`.
     """
 
     restriction: Restriction | None = None
     closing_ms: int | None = None
+    served_users: tuple[str, ...] | None = None
 
 
 NO_RULES: Final = AgentRules()
