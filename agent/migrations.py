@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from trimast.agent.launcher.messages import Greeting
+from trimast.model.jobs.sandbox_paths import HiddenResults
 
 BOUNDS_FILE: Final = ".incarnation"
 """The file beside the sandboxes that every release since 1.1 writes; see `Checksums.recover`."""
@@ -20,8 +21,13 @@ _OBSOLETE_FILES: Final = (
 )
 """The state of the disk accounting of release 1.2."""
 
-CHECKSUMS_WITH_HIDDEN_FILES: Final = {"contents": "contents.2", "sizes": "sizes.2"}
-"""The kinds of checksums of release 1.2, whose results include hidden files, with today's names."""
+FORMER_CHECKSUM_KINDS: Final = {
+    "contents": ("contents.3", HiddenResults.ALL),
+    "sizes": ("sizes.3", HiddenResults.ALL),
+    "contents.2": ("contents.3", HiddenResults.NONE),
+    "sizes.2": ("sizes.3", HiddenResults.NONE),
+}
+"""The checksums of releases 1.2 and 2.0, with today's name and the files that they cover."""
 
 
 def delete_obsolete_files(work_dir: Path) -> None:

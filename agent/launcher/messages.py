@@ -80,11 +80,13 @@ class Streams(Struct, frozen=True):
         socket: The path of the socket through which agents send input, or "" for no input.
         output: The file for a copy of stdout, and of stderr unless `error` is set; "" for none.
         error: The file for a copy of stderr, or "" for none.
+        has_pipes: Whether stdout and stderr are pipes even without such a file.
     """
 
     socket: str = ""
     output: str = ""
     error: str = ""
+    has_pipes: bool = False
 
 
 class Totals(Value):

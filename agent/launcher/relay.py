@@ -45,7 +45,8 @@ def run_behind_relay(streams: Streams, listener: socket.socket | None, errors: i
     copies: list[OutputCopy] = []
     error = "" if streams.error == streams.output else streams.error
     for path, stream in ((streams.output, 1), (error, 2)):
-        if path:
+        is_merged = stream == 2 and bool(streams.output) and not error
+        if path or (streams.has_pipes and not is_merged):
             source, ends[stream] = os.pipe()
             copies.append(OutputCopy(source, stream, path))
     if streams.output and not error:
@@ -100,7 +101,7 @@ class OutputCopy:
 
     Args:
         stream: The file descriptor of `stdout` or `stderr` in the sandbox.
-        path: The other file, which is truncated. Missing directories are created.
+        path: The other file, which is truncated, or "" for none. Missing directories are created.
     """
 
     def __init__(self, source: int, stream: int, path: str) -> None:
@@ -108,6 +109,8 @@ class OutputCopy:
         self.is_open = True
         self.outputs = [OutputFile(stream, "stdout" if stream == 1 else "stderr")]
         os.set_blocking(source, False)
+        if not path:
+            return
         try:
             os.makedirs(os.path.dirname(path) or ".", exist_ok=True)
             file = os.open(path, _OUTPUT, 0o666)

@@ -49,7 +49,7 @@ from trimast.agent.runtime.podman.orders import PodmanOrders
 from trimast.agent.runtime.podman.records import ContainerRecords
 from trimast.agent.runtime.podman.settings import NO_PODMAN, PodmanRules
 from trimast.agent.runtime.preparation import Admit, LaunchPreparer, Prepared, watch_order
-from trimast.agent.runtime.secrets import TaskSecrets
+from trimast.agent.runtime.secrets import TaskSecrets, has_secrets
 from trimast.agent.runtime.terminals import Terminals
 from trimast.agent.runtime.usage import TaskUsage, UsageQuery
 from trimast.agent.sandbox.fetcher.fetcher import Fetcher
@@ -248,7 +248,7 @@ class LauncherContainerizer:
 
     def start(self, order: StartProcess) -> None:
         self._prefetch_queue.begin(LaunchId(order.key, order.fence))
-        if order.secrets:
+        if has_secrets(order):
             self._secrets.expect(LaunchId(order.key, order.fence))
         self.preparer_pool.add(order)
 

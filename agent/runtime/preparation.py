@@ -38,7 +38,7 @@ from trimast.agent.runtime.job_size import NO_SIZE, JobSize, size_of
 from trimast.agent.runtime.podman.command import SANDBOX, USER_CACHE, mount_option
 from trimast.agent.runtime.podman.mounts import ContainerVolumes
 from trimast.agent.runtime.podman.records import ContainerRecord
-from trimast.agent.runtime.secrets import TaskSecrets
+from trimast.agent.runtime.secrets import TaskSecrets, has_secrets
 from trimast.agent.runtime.terminals import Terminals
 from trimast.agent.runtime.uids import has_account
 from trimast.agent.sandbox.contents import TMP, is_in_cache, record_outputs
@@ -48,7 +48,7 @@ from trimast.model.accounts import ACCOUNT_VARIABLE
 from trimast.model.container import CAPABILITIES, ContainerInfo, Network, PortMapping, Rlimit
 from trimast.model.ids import ExecutorId, ExecutorKey, LaunchId
 from trimast.model.jobs.info import JOBS
-from trimast.model.jobs.sandbox_paths import CWD_VARIABLE
+from trimast.model.jobs.sandbox_paths import CWD_VARIABLE, PIPES_VARIABLE, names_own_streams
 from trimast.model.resource_kind import volumes_in
 from trimast.model.task import has_image
 from trimast.model.value import Value
@@ -185,7 +185,7 @@ class LaunchPreparer:
             has_allocated_uid and image_uids is not None
         )
         podman_options: list[str] = []
-        if order.secrets:
+        if has_secrets(order):
             order, podman_options = self._secrets.deliver(
                 order, user, is_for_any_user=image_chooses_user
             )
@@ -326,10 +326,11 @@ class LaunchPreparer:
         if has_files and has_image(order.task):
             # The relay would open the files as the user of podman, not as that of the task.
             raise CannotStart("a task with an image cannot have `output` or `error`")
-        if not has_files and not options.has_stdin:
+        has_pipes = _needs_pipes(order)
+        if not has_files and not options.has_stdin and not has_pipes:
             return None
         socket = self._terminals.input_socket(launch) if options.has_stdin else ""
-        return Streams(socket, options.output, options.error)
+        return Streams(socket, options.output, options.error, has_pipes)
 
     def _with_gpus(self, order: StartProcess, start: StartTask) -> StartTask:
         machine = self._isolation.gpus
@@ -416,6 +417,16 @@ def _check_cwd(order: StartProcess, user: User | None) -> None:
             ) from None
         except OSError as error:
             raise CannotStart(f"cannot enter its directory {cwd}: {error.strerror}") from None
+
+
+def _needs_pipes(order: StartProcess) -> bool:
+    """Return whether a task may open its streams by name, which would truncate their files."""
+    command = order.task.command
+    if order.key.framework_id != JOBS or has_image(order.task):
+        return False  # podman gives a container pipes.
+    if PIPES_VARIABLE in dict(command.environment):
+        return True
+    return any(map(names_own_streams, (command.value, *command.arguments)))
 
 
 def _find_home(order: StartProcess, user: User | None) -> str:

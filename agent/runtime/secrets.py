@@ -20,11 +20,13 @@ from msgspec.structs import replace
 
 from trimast.agent.core.effects import StartProcess
 from trimast.agent.runtime.command_line import CannotStart, User
+from trimast.agent.runtime.podman.command import fits_env_file
 from trimast.agent.runtime.podman.records import container_name, owner_of
 from trimast.agent.runtime.podman.security_modules import label_option
 from trimast.agent.sandbox.last_line import read_last_lines
 from trimast.model.ids import LaunchId
 from trimast.model.jobs.secrets import DIRECTORY, to_variable
+from trimast.model.task import has_image
 from trimast.process.mounts import read_mounts
 
 IN_IMAGE: Final = "/run/secrets"
@@ -35,6 +37,23 @@ _SCRIPT: Final = f'#!/bin/sh\n. {IN_IMAGE}/.env || exit\nshift\nexec "$@"\n'
 It takes the place of podman's init process, which is called with `--` and the image's command.
 """
 _MS_NOSUID_NODEV: Final = 2 | 4
+
+
+def has_secrets(order: StartProcess) -> bool:
+    """Return whether a task needs `TaskSecrets.deliver`."""
+    return bool(order.secrets or list_private_variables(order))
+
+
+def list_private_variables(order: StartProcess) -> dict[str, str]:
+    """Return the variables that podman would take only on its command line, which is public."""
+    if not has_image(order.task):
+        return {}
+    variables = dict(order.task.command.environment)
+    return {
+        name: value
+        for name, value in variables.items()
+        if name.isascii() and name.isidentifier() and not fits_env_file(name, value)
+    }
 
 
 class TaskSecrets:
@@ -71,16 +90,17 @@ class TaskSecrets:
         """
         if error := next((secret.error for secret in order.secrets if secret.error), None):
             raise CannotStart(f"secrets: {error}")
-        container = order.task.container
         command = order.task.command
-        has_image = container is not None and container.image is not None
+        is_in_image = has_image(order.task)
         variables = {
             secret.variable: to_variable(secret.value) or ""
             for secret in order.secrets
             if secret.variable
         }
+        private = list_private_variables(order)
+        variables = private | variables
         contents = {secret.file: secret.value for secret in order.secrets if secret.file}
-        if has_image and variables:
+        if is_in_image and variables:
             lines = (f"export {name}={shlex.quote(text)}\n" for name, text in variables.items())
             contents[".env"] = "".join(lines).encode()
         directory = self._create(LaunchId(order.key, order.fence))
@@ -95,7 +115,7 @@ class TaskSecrets:
             if user is not None:
                 os.chown(files / name, user.uid, user.gid)
         options: list[str] = []
-        if has_image:
+        if is_in_image:
             label = label_option()
             added = {DIRECTORY: IN_IMAGE}
             options.append(f"--mount=type=bind,src={files},dst={IN_IMAGE},ro{label}")
@@ -112,7 +132,8 @@ class TaskSecrets:
         else:
             added = {DIRECTORY: str(files), **variables}
             directory.chmod(0o711)
-        command = replace(command, environment=(*command.environment, *added.items()))
+        public = (pair for pair in command.environment if pair[0] not in private)
+        command = replace(command, environment=(*public, *added.items()))
         return replace(order, task=replace(order.task, command=command)), options
 
     def read_last_lines(self, launch: LaunchId, path: str) -> list[str]:

@@ -17,7 +17,7 @@ from typing import Any, Final, NamedTuple
 
 from msgspec import DecodeError, Struct, field, msgpack
 
-from trimast.agent.migrations import CHECKSUMS_WITH_HIDDEN_FILES
+from trimast.agent.migrations import FORMER_CHECKSUM_KINDS
 from trimast.agent.sandbox.file_set import FileSet
 from trimast.model.jobs.choices import BUILD_LOG
 from trimast.model.jobs.patterns import (
@@ -27,7 +27,9 @@ from trimast.model.jobs.patterns import (
     matches_output,
 )
 from trimast.model.jobs.sandbox_paths import (
+    KNOWN_HIDDEN_RESULTS,
     RESULT_FILE,
+    HiddenResults,
     is_output_name,
     is_within,
     list_result_paths,
@@ -93,8 +95,8 @@ class Note(StrEnum):
 
 
 class ChecksumKind(StrEnum):
-    CONTENTS = "contents.2"
-    SIZES = "sizes.2"
+    CONTENTS = "contents.3"
+    SIZES = "sizes.3"
     """It covers only names and sizes, since the files were synced."""
     EXEMPT = "exempt"
     SILENT = "silent"
@@ -110,7 +112,7 @@ class Checksum(Struct, frozen=True):
 
     kind: ChecksumKind | None
     digits: str = ""
-    covers_hidden_files: bool = False
+    hidden_results: HiddenResults = HiddenResults.KNOWN
 
     def __str__(self) -> str:
         return f"{self.kind}:{self.digits}".removesuffix(":")
@@ -158,13 +160,13 @@ class Contents(Struct, frozen=True):
     """The rule that says which files of one sandbox are its results.
 
     Attributes:
-        has_hidden_results: Whether its checksum covers hidden files.
+        hidden_results: The rule with which its checksum was made.
     """
 
     outputs: Collection[str]
     inputs: dict[bytes, _Stamp] | FileSet = field(default_factory=dict)
     has_environment: bool = False
-    has_hidden_results: bool = False
+    hidden_results: HiddenResults = HiddenResults.KNOWN
 
     @classmethod
     def load(cls, sandbox: Path) -> Contents:
@@ -175,7 +177,7 @@ class Contents(Struct, frozen=True):
             outputs=outputs or (),
             inputs=_read_inputs(sandbox),
             has_environment=os.path.exists(f"{sandbox}{Note.ENVIRONMENT}"),
-            has_hidden_results=checksum is not None and checksum.covers_hidden_files,
+            hidden_results=HiddenResults.KNOWN if checksum is None else checksum.hidden_results,
         )
 
     def is_hidden(self, path: str) -> bool:
@@ -183,8 +185,11 @@ class Contents(Struct, frozen=True):
 
         The sandbox is also HOME, where tools keep their caches and settings in such files.
         """
-        if self.has_hidden_results:
+        if self.hidden_results is HiddenResults.ALL:
             return is_in_cache(path)
+        is_known = path.partition("/")[0] in KNOWN_HIDDEN_RESULTS
+        if is_known and self.hidden_results is HiddenResults.KNOWN:
+            return False
         return path.startswith(".") and not is_output_name(path)
 
     def kind_of(self, path: str, info: os.stat_result) -> FileKind:
@@ -474,11 +479,11 @@ def read_checksum(sandbox: Path) -> Checksum | None:
         name, _, digits = os.readlink(f"{sandbox}{Note.CHECKSUM}").partition(":")
     except OSError:
         return None
+    name, hidden_results = FORMER_CHECKSUM_KINDS.get(name, (name, HiddenResults.KNOWN))
     try:
-        kind = ChecksumKind(CHECKSUMS_WITH_HIDDEN_FILES.get(name, name))
+        return Checksum(ChecksumKind(name), digits, hidden_results)
     except ValueError:
         return Checksum(None)
-    return Checksum(kind, digits, covers_hidden_files=name in CHECKSUMS_WITH_HIDDEN_FILES)
 
 
 def _stamp(info: os.stat_result) -> _Stamp:

@@ -54,18 +54,28 @@ class BadDescription(ValueError):
 def new_name(command: str | Sequence[str] | None, image: Any = None) -> str:
     """Generate a job name, with enough digits to be unique among thousands of jobs.
 
+    Every user sees the name, so it has nothing of the command but the file name of its program.
+
     Raises:
         BadDescription: The command names no program.
     """
     if not command and image:
         command = [str(image).partition("@")[0].rpartition("/")[2].partition(":")[0] or "image"]
     _check_command(command)
-    words: Sequence[str] = command or ()
-    if isinstance(command, str):
-        words = command.split()
-    name = Path(words[0]).stem
+    return add_suffix(Path(_find_program(command or ())).stem)
+
+
+def add_suffix(name: str) -> str:
+    """Return a job name that begins with the valid characters of a name that may be public."""
     stem = "".join(c for c in name if c.isascii() and (c.isalnum() or c in "_-")) or "job"
     return f"{stem[:40]}-{new_suffix()}"
+
+
+def _find_program(command: str | Sequence[str]) -> str:
+    """Return the first word of a command, or "" if that may be anything but a path."""
+    words = command.split() if isinstance(command, str) else command
+    is_path = all(character.isalnum() or character in "/._-+~" for character in words[0])
+    return words[0] if is_path else ""
 
 
 def new_suffix() -> str:

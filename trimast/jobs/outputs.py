@@ -35,6 +35,10 @@ Consumer = Callable[[Location, Entry, Iterator[bytes]], None]
 """Receives a file and its contents, from several threads. A file may come again from a store."""
 _Hidden = dict[int, HiddenByCache]
 
+HIDDEN_SAMPLE_MAX: Final = 20
+_OWN_FILES: Final = (".cache/", ".slurm.", ".tmp/", ".trimast")
+"""The hidden files that no user has asked for."""
+
 
 def reader_for(job: JobRow, location: Location, pool: ConnectionPool | None = None) -> Reader:
     """Return the reader of the attempts in a location, which uses the rights of this process."""
@@ -148,6 +152,28 @@ def collect(found: JobLocations, path: str) -> tuple[dict[int, bytes], Gaps]:
         contents = {n: b"" for location in unstarted for n in location.numbers} | contents
         gaps.add([n for n in done if n not in contents and n not in broken], f"it deleted {path}")
     return {number: contents[number] for number in sorted(contents.keys() - broken)}, gaps
+
+
+def list_hidden_files(found: JobLocations) -> list[str]:
+    """Return the hidden entries at the top of the first sandboxes that the results leave out."""
+    numbers = sorted(number for location in found.locations for number in location.numbers)
+    sampled = set(numbers[:HIDDEN_SAMPLE_MAX])
+    locations = [
+        replace(location, numbers=sorted(sampled.intersection(location.numbers)))
+        for location in found.locations
+        if location.attempt is not None and not sampled.isdisjoint(location.numbers)
+    ]
+
+    def list_paths(pattern: str) -> set[str]:
+        paths: set[str] = set()
+        sample = JobLocations(found.job, locations)
+        read_files(sample, pattern, lambda _, file, __: paths.add(file.path), is_listing=True)
+        return paths
+
+    hidden = {path for path in list_paths(".*") if not path.startswith(_OWN_FILES)}
+    if hidden:
+        hidden -= list_paths("*")
+    return sorted({path.partition("/")[0] for path in hidden})
 
 
 def download(

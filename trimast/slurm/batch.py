@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from trimast.jobs.description import new_name, validate_utf8
+from trimast.jobs.description import add_suffix, validate_utf8
 from trimast.jobs.request import JobRequest, parse_job
 from trimast.jobs.script_files import SCRIPT_POSITION, is_batch_script
 from trimast.model.jobs.arrays import parse_array
@@ -96,7 +96,7 @@ class BatchJob:
         if not job_name and self._request.find("wrap"):
             job_name = "wrap"
         self._job_name: str = job_name or os.path.basename(script.path)
-        self.fields.setdefault("name", new_name([self._job_name.lstrip("-") or "job"]))
+        self.fields.setdefault("name", add_suffix(Path(self._job_name.lstrip("-")).stem))
         indexes = self._request.parse("array", parse_array)
         if indexes and not explicit.keys() & {"count", "items"}:
             self.fields["array"] = self._request.parse("array", str)

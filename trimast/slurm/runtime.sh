@@ -220,10 +220,6 @@ _run_job() {
         cat "$_state/refusal" >&2
         exit 1
     fi
-    # The masters describe a failure by the end of stderr, which has gone into the output file.
-    if ((_code)) && [[ -f $_stdout && ${_stderr:-$_stdout} -ef $_stdout ]]; then
-        tail -n 1 -- "$_stdout" >&2
-    fi
     exit $_code
 }
 

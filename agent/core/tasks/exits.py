@@ -33,7 +33,7 @@ from trimast.model.status_update import NO_SUMMARY, StatusReason, StatusSource
 from trimast.model.task_lifecycle import TaskState
 
 EXCUSED_MAX: Final = 2
-"""The failures of an instance on a full disk that use no retry. It may have filled that itself."""
+"""The exits of an instance on a full disk that use no retry. It may have filled that itself."""
 _EXCUSED_REMEMBERED_MAX: Final = 10_000
 
 
@@ -84,9 +84,6 @@ def on_process_exited(state: AgentState, event: ProcessExited, stamps: Stamps) -
     summary = event.summary
     if task.metadata.merges_stderr and event.last_output_line:
         summary = replace(summary, last_error_line=event.last_output_line)
-    # After a failure, the task's own last line says more.
-    if task.full_disk is not None and task_state is not TaskState.FAILED:
-        summary = replace(summary, last_error_line=DISK_WARNING)
     end = Exit(
         state=task_state,
         reason=reason,
@@ -97,13 +94,16 @@ def on_process_exited(state: AgentState, event: ProcessExited, stamps: Stamps) -
         summary=summary,
     )
     has_exited_by_itself = task.kill is None and task.over_disk is None and event.memory is None
-    if task.full_disk is not None and has_exited_by_itself and task_state is TaskState.FAILED:
+    if task.full_disk is not None and has_exited_by_itself:
         end = _explain_full_disk(state, task, end)
     return conclude(state, stamps, task, end)
 
 
 def _explain_full_disk(state: AgentState, task: Task, end: Exit) -> Exit:
-    """Return a failure as a loss, which uses no retry, unless that has happened too often."""
+    """Return an exit as a loss, which uses no retry, or as a failure if that happens too often.
+
+    That holds also for exit code 0, since many programs ignore a failed write.
+    """
     # The attempt number is no count, since it continues that of earlier jobs with this name.
     attempt = InstanceId.parse(task.key.task_id)
     instance = (attempt.job, attempt.number)
@@ -112,7 +112,13 @@ def _explain_full_disk(state: AgentState, task: Task, end: Exit) -> Exit:
         # The program may have been unable to write its own error.
         line = end.summary.last_error_line or f"the agent's disk was full{_DISK_REMEDY}"
         summary = replace(end.summary, last_error_line=line)
-        return replace(end, message=f"{message}{_DISK_REMEDY}", summary=summary)
+        return replace(
+            end,
+            state=TaskState.FAILED,
+            message=f"{message}{_DISK_REMEDY}",
+            exit_code=end.exit_code or None,
+            summary=summary,
+        )
     state.excused.append(instance)
     if len(state.excused) > _EXCUSED_REMEMBERED_MAX:
         state.excused.popleft()
@@ -183,10 +189,6 @@ def on_process_missing(
 
 _DISK_WAS_FULL: Final = ", but the agent's disk was full, so its writes may have failed"
 _DISK_REMEDY: Final = "; write less, or free space on the agent"
-DISK_WARNING: Final = (
-    "the agent's disk may have been full for a while; check the results if the program ignores"
-    " errors"
-)
 _REASONS_WITH_INTACT_FILES: Final = (VanishReason.LAUNCHER_DIED, VanishReason.CONTAINER_UNKNOWN)
 _VANISH_MESSAGES: Final = {
     VanishReason.LAUNCHER_DIED: (

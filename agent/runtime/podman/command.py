@@ -130,7 +130,7 @@ def run_arguments(
         *(
             f"--env={name}={value}"
             for name, value in _environment(order)
-            if not _fits_env_file(name, value)
+            if not fits_env_file(name, value)
         ),
         *([f"--workdir={os.path.join(SANDBOX, workdir)}"] if workdir else []),
         *(["--tty", "--interactive"] if container.terminal is not None else []),
@@ -375,15 +375,15 @@ def _allowed_parameter(key: str, value: str, rules: PodmanRules) -> str:
 def env_file_of(order: StartProcess) -> str:
     """Return the contents of the environment file."""
     return "".join(
-        f"{name}={value}\n" for name, value in _environment(order) if _fits_env_file(name, value)
+        f"{name}={value}\n" for name, value in _environment(order) if fits_env_file(name, value)
     )
 
 
-def _fits_env_file(name: str, value: str) -> bool:
+def fits_env_file(name: str, value: str) -> bool:
     """Return whether the environment file, which has no quoting, can hold a variable.
 
-    In the file, # starts a comment. Other variables, such as multi-line values, go on the command
-    line.
+    In the file, # starts a comment. Other values, such as those with several lines, travel like
+    secrets. Only if a shell cannot set their names, they go on the command line.
     """
     is_name = name[:1] not in {"", "#"} and not name[0].isspace()
     one_line = "\n" not in name + value and not value.endswith("\r")

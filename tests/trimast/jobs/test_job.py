@@ -64,3 +64,18 @@ def test_without_any_cluster_the_error_says_how_to_start_one(
     monkeypatch.setattr("trimast.jobs.masters.GUESSED_ADDRESSES", ("127.0.0.1:1",))
     with pytest.raises(NoLeader, match="start one with `trimast up`"):
         submit("true")
+
+
+@pytest.mark.parametrize(
+    ("command", "stem"),
+    [
+        ("./bin/train.py --key hunter2", "train"),
+        ("PGPASSWORD=hunter2 psql", "job"),
+        ("KEY='hunter2 x' psql", "job"),
+        ("https://ann:hunter2@example.org/x", "job"),
+        ("psql;hunter2", "job"),
+        (["curl -u ann:hunter2"], "job"),
+    ],
+)
+def test_a_generated_name_has_only_the_program(command, stem):
+    assert new_name(command).rpartition("-")[0] == stem

@@ -14,6 +14,7 @@ from trimast.cli.completion import complete_job
 from trimast.cli.connection import Target, masters_options, open_jobs
 from trimast.cli.errors import Failed, InvalidUsage, LeaderMissing, cli_errors
 from trimast.cli.job.commands import parse_instance
+from trimast.cli.job.repeated_output import DIFFERS, RepeatedOutput
 from trimast.cli.output import print_message
 from trimast.jobs import outputs
 from trimast.jobs.api import JobApi, is_over
@@ -297,6 +298,7 @@ class _FollowedFile:
     Attributes:
         partial: The start of a line whose end has not been read yet.
         error: Why the latest read failed, or "".
+        repeated: What all attempts have written to it, or None if repetitions are printed.
     """
 
     file: Entry
@@ -304,6 +306,7 @@ class _FollowedFile:
     output: Tail
     partial: bytes = b""
     error: str = ""
+    repeated: RepeatedOutput | None = None
 
 
 class _Follower:
@@ -353,6 +356,9 @@ class _Follower:
             complete |= decided - gaps.by_number.keys()
             if is_last:
                 self._finish(shown)
+                for (number, _), tail in self._tails.items():
+                    if tail.repeated is not None and not tail.repeated.is_exact:
+                        gaps.add([number], f"{DIFFERS}; read it again without --follow")
                 if not job["is_service"]:
                     gaps.merge(found.undecided)
                 return found, gaps
@@ -378,7 +384,8 @@ class _Follower:
     def _finish(self, shown: JobDetails) -> None:
         name = shown["job"]["name"]
         for tail in self._tails.values():
-            self._write(tail, b"", is_last=True)
+            rest = b"" if tail.repeated is None else tail.repeated.flush()
+            self._write(tail, rest, is_last=True)
         for row in shown["failures"][-FAILURES_SHOWN:]:
             label = label_instance(name, row["number"], row["item"])
             print_message(f"{label} failed: {row['message']}")
@@ -398,26 +405,39 @@ class _Follower:
             location = replace(location, agent=None)
         reader = outputs.reader_for(job, location, self._pool)
         tail = self._tails.get((file.number, file.path))
-        if tail is None or tail.output.reader.attempts != reader.attempts:
-            if tail is not None:
-                agents: Iterator[AgentRow] = self._client.api.list("/v1/agents", name=tail.agent_id)
-                if any(row["state"] not in ABSENT_AGENT_STATES for row in agents):
-                    self._copy(tail)
-                self._write(tail, b"", is_last=True)
-                if file.path == next(iter(self._targets)):
-                    print_message(f"{name}.{file.number} was restarted")
+        if tail is None:
             tail = _FollowedFile(file, location.agent_id, Tail(reader, file.path))
+            is_data = file.path == "stdout" and not job["is_service"] and not sys.stdout.isatty()
+            tail.repeated = RepeatedOutput() if is_data else None
             self._tails[file.number, file.path] = tail
+        elif tail.output.reader.attempts != reader.attempts:
+            self._finish_attempt(tail)
+            if file.path == next(iter(self._targets)):
+                print_message(f"{name}.{file.number} was restarted")
+            tail.agent_id = location.agent_id
+            tail.output = Tail(reader, file.path)
         tail.output.reader = reader  # The attempt may have been stored since the last update.
         self._copy(tail, file.end)
         if file.is_stored and not tail.error:
             self._write(tail, b"", is_last=True)
         return tail
 
+    def _finish_attempt(self, tail: _FollowedFile) -> None:
+        """Print the rest of an attempt that another one has replaced."""
+        agents: Iterator[AgentRow] = self._client.api.list("/v1/agents", name=tail.agent_id)
+        if any(row["state"] not in ABSENT_AGENT_STATES for row in agents):
+            self._copy(tail)
+        if tail.repeated is None:
+            self._write(tail, b"", is_last=True)
+        else:
+            tail.repeated.begin_attempt()
+
     def _copy(self, tail: _FollowedFile, end: float = float("inf")) -> None:
         """Print up to a position, so that a fast writer does not starve the other instances."""
         try:
             while tail.output.position < end and (data := tail.output.read()):
+                if tail.repeated is not None:
+                    data = tail.repeated.select_new(data)
                 self._write(tail, data, is_last=False)
             tail.error = ""
         except ReadError as error:
@@ -504,7 +524,9 @@ def fetch(
     click.echo(f"copied {pluralize(len(fetched), 'file')} to {out}", err=True)
     if fetched and found.items.items:
         click.echo(f"{out / outputs.ITEMS_FILE} says which instance is which", err=True)
-    if pattern == "*" and {Path(path).name for path in fetched} == {"stdout", "stderr"}:
+    has_hidden = pattern == "*" and _mention_hidden_files(found)
+    has_only_streams = {Path(path).name for path in fetched} == {"stdout", "stderr"}
+    if pattern == "*" and has_only_streams and not has_hidden:
         note = "the sandboxes have only stdout and stderr; files written elsewhere are not copied"
         click.echo(f"note: {note}", err=True)
 
@@ -526,7 +548,22 @@ def fetch_in_place(
             print_message(warning)
     print_caveats(found)
     paths = [os.path.relpath(top / path) for path in fetched]
-    print_message(f"copied {join_names(paths)}" if paths else f"{name} has written no files")
+    if paths:
+        print_message(f"copied {join_names(paths)}")
+    has_hidden = pattern == "*" and _mention_hidden_files(found)
+    if not paths and not has_hidden:
+        print_message(f"{name} has written no files")
+
+
+def _mention_hidden_files(found: JobLocations) -> bool:
+    """Name the hidden files that are no results, and return whether there are any."""
+    names = outputs.list_hidden_files(found)
+    if names:
+        print_message(
+            f"not copied, since tools keep their settings in such files: {join_names(names)}. "
+            f"To get one, add --file '{names[0]}*'; to keep it as a result, submit with --outputs"
+        )
+    return bool(names)
 
 
 def _find_top(client: JobApi, name: str) -> Path:

@@ -3,6 +3,7 @@
 import re
 import sys
 import time
+from collections.abc import Iterable
 from dataclasses import replace
 from typing import Final
 
@@ -10,8 +11,9 @@ import click
 
 from trimast.cli.connection import Masters
 from trimast.cli.errors import Failed
+from trimast.cli.job.repeated_output import DIFFERS, RepeatedOutput
 from trimast.cli.job.task_input import TaskInput
-from trimast.cli.job.task_streams import InputFailed, TaskStreams
+from trimast.cli.job.task_streams import InputFailed, TaskStreams, write_all
 from trimast.cli.output import print_message
 from trimast.jobs.api import JobApi
 from trimast.jobs.errors import JobFailed, ResultsMissing, list_caveats
@@ -62,6 +64,7 @@ class JobWatch:
         self._input = task_input
         self._streams: TaskStreams | None = None
         """Those of the attempt that is running."""
+        self._repeated = None if sys.stdout.isatty() else RepeatedOutput()
         self._followed: set[str] = set()
         self._shown_tasks: set[str] = set()
         self._printed: set[str] = set()
@@ -169,8 +172,15 @@ class JobWatch:
         if row is not None and is_placed and current not in self._followed:
             self._followed.add(current)
             agent = self._masters.agent_at(row["agent_http"], row.get("agent_key"))
+            if self._repeated is not None:
+                self._repeated.begin_attempt()
             self._streams = TaskStreams(
-                agent, current, job["index"], shows_output=not self._is_quiet, pool=self._pool
+                agent,
+                current,
+                job["index"],
+                shows_output=not self._is_quiet,
+                pool=self._pool,
+                repeated=self._repeated,
             )
             if not has_ended:
                 self._streams.start(self._input)
@@ -181,6 +191,7 @@ class JobWatch:
             has_output = job["state"] == "done" or (job["failed"] and job["results"])
             if has_output and not is_shown:
                 self._print_stored_output()
+            self._check_exact()
         if self._streams is None:
             return
         self._streams.check()
@@ -189,6 +200,17 @@ class JobWatch:
         if job["unreachable"] and not self._is_unreachable:
             print_message(f"the agent of {self._name} is unreachable; waiting for it to return")
         self._is_unreachable = bool(job["unreachable"])
+
+    def _check_exact(self) -> None:
+        """Fail unless a pipe or a file has got exactly the output of the last attempt."""
+        if self._repeated is None or self._repeated.is_exact or self._is_incomplete:
+            return
+        write_all(1, self._repeated.flush())
+        print_message(
+            f"the output of {self._name} is not that of one run: {DIFFERS}. "
+            f"This prints that of the last one: trimast logs {self._name}"
+        )
+        self._is_incomplete = True
 
     def _show_waits(self, shown: JobDetails) -> None:
         """Print what keeps instances from starting on their agents."""
@@ -208,7 +230,7 @@ class JobWatch:
         streams = self._streams
         self._streams = None
         if self._is_unreachable and not is_last:
-            streams.stop()  # Do not make the next attempt wait for a timeout.
+            streams.abandon()  # Do not make the next attempt wait for a timeout.
             return
         error = streams.finish()
         if error and is_last and streams.has_found_output:
@@ -238,7 +260,11 @@ class JobWatch:
         found = locate(self._client, self._name)
         for name, stream in (("stdout", sys.stdout), ("stderr", sys.stderr)):
             contents, gaps = collect(found, name)
-            stream.buffer.writelines(contents.values())
+            parts: Iterable[bytes] = contents.values()
+            if name == "stdout" and self._repeated is not None:
+                self._repeated.begin_attempt()
+                parts = map(self._repeated.select_new, parts)
+            stream.buffer.writelines(parts)
             stream.flush()
             try:
                 gaps.report(found.job, is_partial=False, option="")

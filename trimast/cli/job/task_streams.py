@@ -12,6 +12,7 @@ from threading import Event, Lock, Thread
 from typing import Final
 
 from trimast.cli.errors import Failed
+from trimast.cli.job.repeated_output import RepeatedOutput
 from trimast.cli.job.task_input import TaskInput
 from trimast.model.ids import JOBS
 from trimast.net.client.http_peer import HttpPeer
@@ -36,6 +37,7 @@ class TaskStreams:
     Args:
         job_index: Tells this job's task from one of an earlier job with the same name.
         pool: Keeps the connections for later requests. The caller closes it.
+        repeated: What earlier attempts have written to stdout, or None to print everything.
 
     Attributes:
         connection_error: What to tell the user once the agent has been unreachable, or has refused,
@@ -50,7 +52,9 @@ class TaskStreams:
         *,
         shows_output: bool,
         pool: ConnectionPool | None = None,
+        repeated: RepeatedOutput | None = None,
     ) -> None:
+        self._repeated = repeated
         self.task_id = task_id
         self.connection_error = ""
         self._launch = Launch(JOBS, task_id)
@@ -63,6 +67,8 @@ class TaskStreams:
         self._outputs: dict[int, Tail] = {}
         self._input: TaskInput | None = None
         self._copying = Lock()
+        self._printing = Lock()
+        self._is_abandoned = False
         self._stop = Event()
         self._error: Exception | None = None
 
@@ -186,12 +192,26 @@ class TaskStreams:
             data = output.read()
             self._outputs = outputs  # Without a ReadError, the attempt has output.
             if data:
-                _write_all(file, data)
                 has_copied = True
+                self._print(file, data)
         return has_copied
 
+    def _print(self, file: int, data: bytes) -> None:
+        with self._printing:
+            if self._is_abandoned:
+                return
+            if file == 1 and self._repeated is not None:
+                data = self._repeated.select_new(data)
+            write_all(file, data)
 
-def _write_all(file: int, data: bytes) -> None:
+    def abandon(self) -> None:
+        """Print nothing more, even if a request that hangs returns while the next attempt runs."""
+        with self._printing:
+            self._is_abandoned = True
+        self.stop()
+
+
+def write_all(file: int, data: bytes) -> None:
     """Write without the buffers of `sys`, whose locks a daemon thread must not hold at exit."""
     left = memoryview(data)
     while left:

@@ -27,6 +27,7 @@ from trimast.jobs.needs.syntax import (
 from trimast.jobs.project import can_be_project
 from trimast.jobs.script_files import read_script
 from trimast.jobs.shared_steps import run_once
+from trimast.model.jobs.sandbox_paths import names_own_streams
 
 _COMMAND: Final = "the command"
 _PROGRAMS: Final = (
@@ -77,11 +78,13 @@ class CodeReader:
     Attributes:
         paths: What the code names and may read, as far as it exists.
         variables: The source that reads each variable.
+        names_own_streams: Whether a file of the code has a path such as /dev/stdout.
     """
 
     def __init__(self, root: Path, cwd: str, files: Iterable[str]) -> None:
         self.paths: list[NamedPath] = []
         self.variables: dict[str, str] = {}
+        self.names_own_streams = False
         self._root = str(root)
         self._cwd = cwd
         self._files = files
@@ -130,6 +133,7 @@ class CodeReader:
 
     def _note(self, text: str, mentions: Iterable[Mention], source: str, *, is_shell: bool) -> None:
         bases = self._list_bases(source)
+        self.names_own_streams |= source != _COMMAND and names_own_streams(text)
         for name in list_variables(text, is_shell=is_shell):
             self.variables.setdefault(name, source)
         modules = [*list_modules(text), *re.findall(r"(?:-m +|module\(.)([\w.]+)", text)]

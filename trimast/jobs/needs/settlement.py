@@ -17,7 +17,7 @@ from trimast.jobs.needs.variables import Treatment, classify_variable
 from trimast.jobs.plan import Plan
 from trimast.jobs.project import find_project_root
 from trimast.jobs.selection import Cause
-from trimast.model.jobs.sandbox_paths import is_within
+from trimast.model.jobs.sandbox_paths import PIPES_VARIABLE, is_within
 
 
 def settle_needs(plan: Plan, *, may_ask: bool = True) -> Plan:
@@ -29,15 +29,17 @@ def settle_needs(plan: Plan, *, may_ask: bool = True) -> Plan:
     Raises:
         BadDescription: The user must decide, and there is no terminal.
     """
-    job = plan.job
-    if job.inherits_environment:
-        return plan
     try:
         here = Path.cwd()
     except FileNotFoundError:
         return plan
     root = plan.sources.project or here
     code = _read_code(plan, root)
+    if code.names_own_streams:
+        plan = plan._replace(job=plan.job._replace(env={PIPES_VARIABLE: "1", **plan.job.env}))
+    job = plan.job
+    if job.inherits_environment:
+        return plan
     paths = code.paths if _takes_local_data(plan) else []
     names = {} if job.clean else code.variables
     variables = {name: source for name, source in names.items() if _is_withheld(plan, name)}

@@ -1,6 +1,7 @@
 """The rules for paths in a sandbox, which clients check before agents enforce them."""
 
 import posixpath
+from enum import Enum, auto
 from typing import Final
 
 from trimast.model.jobs.choices import ROTATED
@@ -10,6 +11,22 @@ RESULT_FILE: Final = "result.json"
 """The file whose values appear in the table of a job's results."""
 CWD_VARIABLE: Final = "TRIMAST_CWD"
 """Tells the agent the `cwd` of a job."""
+PIPES_VARIABLE: Final = "TRIMAST_PIPES"
+"""Tells the agent that a file of the job `names_own_streams`."""
+_OWN_STREAMS: Final = (
+    *("/dev/stdout", "/dev/stderr", "/dev/fd/1", "/dev/fd/2"),
+    *("/proc/self/fd/1", "/proc/self/fd/2"),
+)
+KNOWN_HIDDEN_RESULTS: Final = frozenset({".RData", ".coverage", ".hydra"})
+"""The hidden names under which programs write results instead of settings."""
+
+
+class HiddenResults(Enum):
+    """Which hidden entries at the top of a sandbox are results without being named."""
+
+    NONE = auto()
+    KNOWN = auto()
+    ALL = auto()
 
 
 def list_result_paths(cwd: str) -> list[str]:
@@ -18,6 +35,11 @@ def list_result_paths(cwd: str) -> list[str]:
     if path == RESULT_FILE or path.startswith(("/", "../")):
         return [RESULT_FILE]
     return [path, RESULT_FILE]
+
+
+def names_own_streams(code: str) -> bool:
+    """Return whether a command or a program has a path of its own stdout or stderr."""
+    return any(path in code for path in _OWN_STREAMS)
 
 
 def is_output_name(name: str) -> bool:

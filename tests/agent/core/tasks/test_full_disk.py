@@ -1,9 +1,8 @@
-"""On a full disk, a success gets a warning, and a failure is repeated for free."""
+"""On a full disk, an attempt is repeated for free, whatever its exit code."""
 
 from tests.harness.agent.one_agent import last_report, on_disk, said, task_info, welcomed_agent
 from trimast.agent.core import events as ev
 from trimast.agent.core.dispatch import Agent
-from trimast.agent.core.tasks.exits import DISK_WARNING
 from trimast.agent.core.tasks.task import FullDisk
 from trimast.model.agent_link import RunTask
 from trimast.model.ids import JOBS, JobName, TaskKey
@@ -22,10 +21,12 @@ def run_on_full_disk(agent: Agent, attempt: int, exit_code: int) -> StatusUpdate
     return last_report(agent, key)
 
 
-def test_a_success_is_done_with_a_warning() -> None:
-    report = run_on_full_disk(welcomed_agent(), 0, exit_code=0)
-    assert report.summary is not None
-    assert (report.state, report.summary.last_error_line) == (TaskState.FINISHED, DISK_WARNING)
+def test_a_success_is_never_done() -> None:
+    agent = welcomed_agent()
+    reports = [run_on_full_disk(agent, attempt, exit_code=0) for attempt in range(3)]
+    states = [report.state for report in reports]
+    assert states == [TaskState.LOST, TaskState.LOST, TaskState.FAILED]
+    assert [report.exit_code for report in reports] == [None] * 3
 
 
 def test_two_failures_are_free_whatever_their_numbers() -> None:
