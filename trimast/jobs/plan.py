@@ -12,8 +12,9 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from trimast.jobs.description import BadDescription
 from trimast.jobs.environments.declarations import CURRENT
 from trimast.jobs.environments.launchers import (
+    check_conda_environments,
+    check_launchers,
     find_foreign_python,
-    list_launcher_warnings,
     plan_shims,
     put_shims_on_path,
 )
@@ -131,7 +132,9 @@ def make_plan(job: JobRequest, sources: Sources) -> Plan:
     if archive is not None and not job.inherits_environment:
         _warn_about_foreign_python(command)
         if sources.project is not None:
-            _warn_about_launchers(job.command or (), sources.project)
+            check_launchers(job.command or (), sources.project)
+            if not job.requirements:
+                check_conda_environments(job.command or (), sources.project)
             shims = plan_shims(command, sources.project)
             planned = planned._replace(command=put_shims_on_path(command, shims))
     return Plan(planned, sources, archive, shims, key=_make_key(planned, sources)).with_files()
@@ -243,13 +246,6 @@ def _warn_about_foreign_python(command: str | Sequence[str]) -> None:
             f"`{words}` may select a Python of the agent, which lacks the job's packages; run plain"
             " `python3` to get them, or pass --requirements none"
         )
-
-
-def _warn_about_launchers(command: str | Sequence[str], project: Path) -> None:
-    from trimast.jobs.project_files import warn_once
-
-    for warning in list_launcher_warnings(command, project):
-        warn_once(warning)
 
 
 def _warn_about_archives(job: JobRequest, project: Path | None) -> None:

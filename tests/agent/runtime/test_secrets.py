@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from tests.harness.agent.one_agent import AGENT, KEY, task_info
 from trimast.agent.core.effects import StartProcess
 from trimast.agent.runtime.command_line import CannotStart
-from trimast.agent.runtime.secrets import TaskSecrets
+from trimast.agent.runtime.secrets import TaskSecrets, has_secrets
 from trimast.model.agent_link import TaskSecret
 from trimast.model.container import ContainerInfo, ImageInfo
 from trimast.model.ids import LaunchId
@@ -40,6 +40,19 @@ def test_a_restarted_agent_keeps_only_known_secrets(secrets: TaskSecrets, tmp_pa
     TaskSecrets(tmp_path).delete_unknown()
     assert not file.parent.parent.exists()
     assert restarted.read_last_lines(LAUNCH, str(stderr)) == []
+
+
+def test_a_variable_with_several_lines_stays_off_the_command_line(secrets):
+    command = replace(ORDER.task.command, environment=(("KEY", "hunter2\nmore"), ("A", "1")))
+    on_host = replace(ORDER, task=replace(ORDER.task, command=command), secrets=())
+    task = replace(on_host.task, container=ContainerInfo(image=ImageInfo("redis")))
+    in_image = replace(on_host, task=task)
+    assert (has_secrets(on_host), has_secrets(in_image)) == (False, True)
+    order, options = secrets.deliver(in_image, None)
+    assert "hunter2" not in repr((order, options))
+    assert ("A", "1") in order.task.command.environment
+    files = options[0].partition("src=")[2].partition(",")[0]
+    assert Path(files, ".env").read_text() == "export KEY='hunter2\nmore'\n"
 
 
 def test_podman_never_gets_a_value(secrets: TaskSecrets, tmp_path: Path) -> None:

@@ -9,6 +9,7 @@ import pytest
 from tests.harness.clients.python_projects import write_files
 from tests.harness.clients.submission import prepare_submission
 from tests.harness.clients.upload_sink import UploadSink
+from trimast.cli.errors import InvalidUsage
 from trimast.jobs.api import JobApi
 from trimast.jobs.bundle import select_files
 from trimast.jobs.environments.summary import Summary
@@ -127,8 +128,15 @@ def test_fetched_results_are_sent_only_after_a_change(directory: str) -> None:
 
 
 @pytest.mark.parametrize("values", ["[1,2]", "0.1:1:0.1"])
-def test_a_list_of_another_tool_gets_a_warning(
-    capsys: pytest.CaptureFixture[str], values: str
-) -> None:
-    prepare_submission("--grid", f"n={values}", "--", "echo", "{n}")
-    assert "is taken literally" in capsys.readouterr().err
+def test_a_list_of_another_tool_is_refused(values):
+    with pytest.raises(InvalidUsage, match="is not a list of values"):
+        prepare_submission("--grid", f"n={values}", "--", "echo", "{n}")
+
+
+def test_a_placeholder_that_only_a_script_has_is_refused(tmp_path):
+    script = tmp_path / "sweep.sh"
+    script.write_text("echo {n}\n")
+    with pytest.raises(InvalidUsage, match="is not replaced inside a script"):
+        prepare_submission("--grid", "n=1,2", "--", "sh", str(script))
+    script.write_text("echo $n | awk '{n}'\n")
+    prepare_submission("--grid", "n=1,2", "--", "sh", str(script))

@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from trimast.jobs.description import validate_utf8
+from trimast.jobs.description import BadDescription, validate_utf8
 from trimast.jobs.environments.launchers import split_shell_words
 from trimast.jobs.environments.layout import find_sandbox_path, find_task_path
 from trimast.jobs.environments.programs import is_on_path, names_python
@@ -239,7 +239,11 @@ def mentions_item(job: JobRequest) -> bool:
 
 
 def describe_unused_parameters(job: JobRequest) -> list[str]:
-    """Return a warning for each parameter that may not reach the program."""
+    """Return a warning for each parameter that may not reach the program.
+
+    Raises:
+        BadDescription: A parameter cannot have the values or the effect that its user means.
+    """
     names = job.parameters
     if not names:
         return []
@@ -250,13 +254,20 @@ def describe_unused_parameters(job: JobRequest) -> list[str]:
     fields = job.to_fields()
     values = str([value for name, value in fields.items() if name not in ("items", "grid", "name")])
     used = set(re.findall(r"""[${"'](\w+)""", values + files))
-    warnings = []
+    used_by_name = set(re.findall(r"""(?:\$\{?|["'])(\w+)""", files))
     for name, text in fields.get("grid", {}).items():
         if isinstance(text, str) and _FOREIGN_LIST.fullmatch(text):
-            warnings.append(f"{name}={text} is taken literally; list the values as in {name}=1,2,3")
+            raise BadDescription(
+                f"--grid {name}={text} is not a list of values; write them as in {name}=1,2,3, or"
+                " use --each-row for values that look like this"
+            )
+    warnings = []
     for name in names:
         if count_placeholders(code, [name]):
-            warnings.append(f'{{{name}}} is not replaced inside a script; write "${name}" there')
+            problem = f'{{{name}}} is not replaced inside a script; write "${name}" there'
+            if name not in used_by_name and not count_placeholders(values, [name]):
+                raise BadDescription(problem)
+            warnings.append(problem)
         elif name not in used:
             warnings.append(f"the command has no {{{name}}}, so that parameter is only in ${name}")
     return warnings

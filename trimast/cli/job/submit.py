@@ -293,11 +293,12 @@ def _prepare(
         prepared = prepare_job(
             explicit, options[SLURM_TERMS], is_local=is_local, is_interactive=is_interactive
         )
+        unused = describe_unused_parameters(parse_job(fields))
     except ValueError as error:
         raise InvalidUsage(str(error)) from None
     job = prepared.job
     _warn_about_slurm(prepared.warnings)
-    for warning in describe_unused_parameters(parse_job(fields)):
+    for warning in unused:
         click.echo(f"trimast: warning: {printable(warning)}", err=True)
     _note_sandboxed_output(job, prepared.output)
     return prepared._replace(job=job._replace(verbatim={"name": fields["name"], **job.verbatim}))
@@ -502,10 +503,9 @@ def _connect_input(
         if has_terminal:
             raise InvalidUsage("--tty needs a single instance: omit --count and --array")
         if not ignores_stdin and has_pending_input():
-            click.echo(
-                "trimast: warning: stdin is not forwarded to the instances of a job array; "
-                "use --file, or `trimast submit --each-line -`",
-                err=True,
+            raise InvalidUsage(
+                "the instances of a job array cannot read the data on stdin; send it with --file,"
+                " or use `trimast submit --each-line -`. If they do not need it, pass -n"
             )
         return job, None
     reads_stdin = not ignores_stdin and has_input()

@@ -53,8 +53,10 @@ def has_input() -> bool:
 
 
 def has_pending_input() -> bool:
-    """Return whether data is waiting in a pipe or a file on stdin."""
-    return has_input() and not os.isatty(STDIN) and bool(select.select([STDIN], [], [], 0)[0])
+    """Return whether data is waiting in a pipe or a file on stdin. This consumes a byte of it."""
+    if not has_input() or os.isatty(STDIN) or not select.select([STDIN], [], [], 0)[0]:
+        return False
+    return bool(os.read(STDIN, 1))  # The end of a file is readable too.
 
 
 def _is_in_foreground() -> bool:

@@ -13,7 +13,7 @@ from typing import Any, Final, Unpack
 from trimast.jobs.api import JobApi
 from trimast.jobs.calls.payload import pack_calls, result_of
 from trimast.jobs.calls.progress_bar import ProgressBar
-from trimast.jobs.calls.receiver import Receiver
+from trimast.jobs.calls.receiver import OutcomesRejected, Receiver
 from trimast.jobs.calls.worker import INSIDE_CALL, RESULTS, RETURNED, Outcome
 from trimast.jobs.calls.worker_count import SIZE_FIELDS, choose_worker_count
 from trimast.jobs.connections import as_addresses, connect
@@ -21,8 +21,8 @@ from trimast.jobs.description import (
     NONE,
     RESERVED_BY_MAP,
     BadDescription,
+    add_suffix,
     check_description,
-    new_name,
 )
 from trimast.jobs.engines.archive import ARCHIVE, START
 from trimast.jobs.environments.workers import WorkerSetup, prepare_workers
@@ -99,7 +99,8 @@ def map(  # noqa: A001 - It does what the built-in one does.
             environment cannot be built.
     """
     items = list(items)
-    results: list[Any] = [None] * len(items)
+    name = name or _name_after(function)
+    found: list[Any] = [None] * len(items)
     calls = _call_all(
         function,
         items,
@@ -113,10 +114,17 @@ def map(  # noqa: A001 - It does what the built-in one does.
         masters=masters,
         **fields,
     )
-    with closing(calls):
-        for index, result in calls:
-            results[index] = result
-    return results
+    try:
+        with closing(calls):
+            for index, result in calls:
+                found[index] = result
+    except OutcomesRejected:
+        return results(name, return_exceptions=return_exceptions, masters=masters)
+    return found
+
+
+def _name_after(function: Callable[[Any], Any]) -> str:
+    return add_suffix(getattr(function, "__name__", type(function).__name__))
 
 
 def as_completed(
@@ -138,6 +146,7 @@ def as_completed(
     If the iterator is closed or interrupted, the job is cancelled.
 
     The arguments and errors are those of `map`. The job is submitted when the iteration begins.
+    It ends with `ResultsMissing` if an attempt whose results it has yielded met a full disk.
 
     Example::
 
@@ -180,7 +189,7 @@ def _call_all(
     if not items or os.environ.get(INSIDE_CALL):
         yield from _call_here(function, items, return_exceptions=return_exceptions)
         return
-    name = name or new_name([getattr(function, "__name__", type(function).__name__)])
+    name = name or _name_after(function)
     if return_exceptions:
         options["labels"] = {**(options.get("labels") or {}), RETURNS_EXCEPTIONS: "true"}
     job, receiver = _submit(function, items, name=name, **options)
@@ -199,6 +208,8 @@ def _call_all(
             left -= len(outcomes)
             with_output += sum(1 for _, _, _, _, has_output in outcomes if has_output)
             if not left:  # The caller may never resume the iterator after the last result.
+                receiver.confirm()
+                receiver.check_accepted()
                 receiver.warn_about_outcomes(stacklevel=3)
             for outcome in outcomes:
                 index = outcome[0]
@@ -211,6 +222,7 @@ def _call_all(
                 yield index, _unpack(outcome, call, name, return_exceptions)
     except GeneratorExit:
         if left:
+            receiver.confirm()
             receiver.warn_about_outcomes(stacklevel=4)  # `closing` adds a frame.
         raise
     finally:
@@ -364,6 +376,8 @@ def results(
     waves = _count_waves(shown["labels"])
     receiver = Receiver(cluster, job, row["calls"]["count"], row["count"], waves)
     outcomes = [outcome for batch in receiver.batches() for outcome in batch]
+    receiver.confirm()
+    receiver.check_accepted()
     receiver.warn_about_outcomes(stacklevel=2)
     found: list[Any] = [None] * len(outcomes)
     # Cancelled calls come last, so that the failure for which `map` cancelled them is raised.

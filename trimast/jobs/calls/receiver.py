@@ -11,7 +11,7 @@ from trimast.jobs.api import JobApi, has_finished
 from trimast.jobs.calls.payload import unpack_outcomes
 from trimast.jobs.calls.worker import CRASHED, RESULTS, Outcome, has_outcomes, indexes_of
 from trimast.jobs.environments.build_log import read_build_log
-from trimast.jobs.errors import DiskWasFull, warn_about_caveats
+from trimast.jobs.errors import DiskWasFull, ResultsMissing, warn_about_caveats
 from trimast.jobs.failure_causes import FailureCause, classify_row
 from trimast.jobs.job import Job
 from trimast.jobs.locations import Gaps, JobLocations, Location, format_instances, locate
@@ -37,6 +37,10 @@ They report that when a worker exits, which the function's exit handlers can del
 """
 _log: Final = logging.getLogger("trimast")
 STDERR_CHARS: Final = 2_000
+
+
+class OutcomesRejected(ResultsMissing):
+    """Outcomes that were delivered come from attempts that their agents have rejected since."""
 
 
 class Receiver:
@@ -96,25 +100,42 @@ class Receiver:
                 time.sleep(max(poll_s, POLL_PER_AGENT_S * self._agents))
                 poll_s = min(POLL_MAX_S, poll_s * 1.1)
 
-    def warn_about_outcomes(self, stacklevel: int) -> None:
-        """Warn with each reason to doubt the outcomes that `batches` has yielded.
+    def confirm(self) -> None:
+        """Learn which of the attempts that have supplied outcomes met a full disk.
 
-        An agent reports a full disk only when an attempt finishes. So if all outcomes are known,
-        this waits up to CONFIRM_TIMEOUT_S for the attempts that have supplied them.
+        An agent reports that only when an attempt finishes. So if all outcomes are known, this
+        waits up to CONFIRM_TIMEOUT_S.
+        """
+        timeout_s = 0.0 if self._missing else CONFIRM_TIMEOUT_S
+        with suppress(ClusterError):  # The attempts stay unconfirmed.
+            self._confirm_attempts(time.monotonic() + timeout_s)
+
+    def check_accepted(self) -> None:
+        """Raise OutcomesRejected if `confirm` has found a rejected attempt."""
+        if self._rejected:
+            name = self._job.name
+            raise OutcomesRejected(
+                f"{name}: {self._describe_rejected()}; see `trimast job show {name}`. Once they"
+                f" have run again, call trimast.jobs.results({name!r})",
+                dict.fromkeys(self._rejected, "its attempt lacked disk space"),
+            )
+
+    def _describe_rejected(self) -> str:
+        instances = format_instances(self._rejected)
+        return f"results of {instances} come from attempts that lacked disk space"
+
+    def warn_about_outcomes(self, stacklevel: int) -> None:
+        """Warn with each reason that `confirm` has found to doubt the outcomes.
 
         Args:
             stacklevel: Counts from the calling function.
         """
         name = self._job.name
-        timeout_s = 0.0 if self._missing else CONFIRM_TIMEOUT_S
-        with suppress(ClusterError):  # The attempts stay unconfirmed.
-            self._confirm_attempts(time.monotonic() + timeout_s)
         if self._row is not None:
             warn_about_caveats(self._row, stacklevel + 1)
         notes: list[str] = []
         if self._rejected:
-            instances = format_instances(self._rejected)
-            notes.append(f"results of {instances} come from attempts that lacked disk space")
+            notes.append(self._describe_rejected())
         if self._unconfirmed and not self._missing:
             instances = format_instances(number for number, _ in self._unconfirmed)
             notes.append(f"cannot tell whether the disk was full while {instances} ran")

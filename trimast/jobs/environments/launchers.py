@@ -135,20 +135,24 @@ def plan_shims(command: str | Sequence[str], project: Path) -> dict[str, str]:
     return shims
 
 
-def list_launcher_warnings(command: str | Sequence[str], project: Path) -> list[str]:
-    """Return a warning for each launcher that sets variables or selects other packages here.
+def check_conda_environments(command: str | Sequence[str], project: Path) -> None:
+    """Refuse a command that activates another conda environment than the one its job gets."""
+    for name in _list_conda_environments(list_shell_words(command)):
+        if not _is_expected_environment(name, project):
+            raise BadDescription(
+                f"command: the job would get the packages of its project instead of the conda"
+                f" environment {name}. To send that one, activate it and pass --requirements"
+                " current. Or pass --requirements none if the agents have it, or name the project's"
+                " file with --requirements"
+            )
 
-    Raises:
-        BadDescription: The launcher would expand the name of a script. A job might instead run a
-            program of that name, such as `test`.
+
+def check_launchers(command: str | Sequence[str], project: Path) -> None:
+    """Refuse a launcher that does more here than to select the project's environment.
+
+    One that expands the name of a script might run a program of that name in a job, such as `test`.
     """
     words = list_shell_words(command)
-    warnings = [
-        f"the job has its own packages instead of the conda environment {name}; to send that one,"
-        " activate it and pass --requirements current"
-        for name in _list_conda_environments(words)
-        if not _is_expected_environment(name, project)
-    ]
     for position, (tool, action) in enumerate(pairwise(words)):
         if (tool, action) == ("pipenv", "run"):
             scripts = read_toml(project / PIPFILE).get("scripts", {})
@@ -169,11 +173,10 @@ def list_launcher_warnings(command: str | Sequence[str], project: Path) -> list[
                 f" command that it stands for: {scripts[program]}"
             )
         if sets_variables:
-            warnings.append(
-                f"the job lacks the variables that `{tool} run` loads here; pass them with --env"
-                " or --secret"
+            raise BadDescription(
+                f"command: a job lacks the variables that `{tool} run` loads here; omit those two"
+                " words, and pass the variables that it needs with --env or --secret"
             )
-    return warnings
 
 
 def put_shims_on_path(command: str | Sequence[str], shims: dict[str, str]) -> str | Sequence[str]:

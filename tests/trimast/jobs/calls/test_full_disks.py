@@ -1,4 +1,4 @@
-"""A map warns about results that it has read before their attempt met a full disk."""
+"""A map does not trust results that it has read before their attempt met a full disk."""
 
 from collections.abc import Callable
 from functools import partial
@@ -68,23 +68,40 @@ def _rig(served: ServedCluster, monkeypatch: pytest.MonkeyPatch) -> Rig:
 @pytest.mark.parametrize(
     "call", [lambda: jobs.map(str, [0])[0], lambda: next(jobs.as_completed(str, [0]))[1]]
 )
-@pytest.mark.parametrize(
-    ("report", "note"), [(WARNED, "1 successful"), (LOST, REJECTED), (OUT_OF_DISK, REJECTED)]
-)
-def test_a_report_after_the_last_result_warns_the_caller(
-    rig: Rig, call: Callable[[], str], report: dict[str, Any], note: str
-) -> None:
-    rig.on_wait(partial(rig.finish, **report))
-    with pytest.warns(jobs.DiskWasFull, match=note) as caught:
+def test_a_warning_after_the_last_result_reaches_the_caller(rig, call):
+    rig.on_wait(partial(rig.finish, **WARNED))
+    with pytest.warns(jobs.DiskWasFull, match="1 successful") as caught:
         assert call() == "a"
     assert [warning.filename for warning in caught] == [__file__]
 
 
-@pytest.mark.parametrize("report", [WARNED, OUT_OF_DISK])
-def test_results_warns_too(served: ServedCluster, rig: Rig, report: dict[str, Any]) -> None:
+def test_a_map_returns_the_results_of_the_next_attempt(served, rig):
+    def repeat():
+        rig.finish(TaskState.LOST)
+        served.core.wait(2_000)
+        served.finish("job.0.1", **files({0: "right"}))
+
+    rig.on_wait(repeat)
+    assert jobs.map(str, [0], name="job") == ["right"]
+
+
+@pytest.mark.parametrize("report", [LOST, OUT_OF_DISK])
+def test_an_iterator_fails_after_results_of_a_rejected_attempt(rig, report):
+    rig.on_wait(partial(rig.finish, **report))
+    with pytest.raises(jobs.ResultsMissing, match=REJECTED):
+        next(jobs.as_completed(str, [0]))
+
+
+def test_a_map_fails_if_there_is_no_next_attempt(rig):
+    rig.on_wait(partial(rig.finish, **OUT_OF_DISK))
+    with pytest.raises(jobs.ResultsMissing, match=REJECTED):
+        jobs.map(str, [0], name="job")
+
+
+def test_results_warns_too(served: ServedCluster, rig: Rig) -> None:
     served.core.submit(calls=1)
     served.write("job.0.0", **files({0: "a"}))
-    rig.finish(**report)
+    rig.finish(**WARNED)
     with pytest.warns(jobs.DiskWasFull) as caught:
         assert jobs.results("job") == ["a"]
     assert [warning.filename for warning in caught] == [__file__]
@@ -96,8 +113,8 @@ def test_a_later_success_does_not_hide_a_rejected_attempt(served: ServedCluster,
     rig.finish(TaskState.LOST)
     served.core.wait(2_000)
     served.finish("job.0.1", **files({0: "right", 1: "b"}))
-    with pytest.warns(jobs.DiskWasFull, match=REJECTED):
-        assert list(calls) == [(1, "b")]
+    with pytest.raises(jobs.ResultsMissing, match=REJECTED):
+        list(calls)
     assert jobs.results("job") == ["right", "b"]
 
 

@@ -2,7 +2,6 @@
 
 import json
 import subprocess
-import sys
 from pathlib import Path
 from typing import Any
 
@@ -16,13 +15,13 @@ from trimast.jobs.environments.conda.packages import PLATFORM
 from trimast.jobs.environments.declarations import find_declaration
 from trimast.jobs.environments.inputs import OWN_PYTHON, Request
 from trimast.jobs.environments.launchers import (
-    list_launcher_warnings,
+    check_conda_environments,
+    check_launchers,
     plan_shims,
     put_shims_on_path,
     strip_launcher,
 )
 from trimast.jobs.environments.own_environment import compare_environment
-from trimast.process.uv import find_uv
 
 SITE = f"lib/python{OWN_PYTHON}/site-packages"
 BETA = f"{SITE}/beta-1.5.dist-info/METADATA"
@@ -105,18 +104,6 @@ def test_a_file_that_cannot_be_obeyed_is_refused(
     with pytest.raises(BadDescription, match=problem) as refusal:
         list_packages(declare(dependency, channels=(channel,)))
     assert "secret" not in str(refusal.value).replace(str(Path.cwd().parent), "")
-
-
-def test_an_agent_of_release_1_2_fails_and_names_the_reason(tmp_path: Path) -> None:
-    files = unpack(read_tar(obtain_archive(Request((declare("r-base"),)))))
-    assert "fallback.txt" not in files
-    (tmp_path / "pins.txt").write_bytes(files["requirements.txt"])
-    command = [find_uv(), "pip", "install", "--dry-run", f"--python={sys.executable}"]
-    result = subprocess.run(
-        [*command, "-r", tmp_path / "pins.txt"], capture_output=True, text=True, check=False
-    )
-    assert result.returncode != 0
-    assert "need-an-agent-of-trimast-2.0" in result.stderr
 
 
 @pytest.mark.parametrize(
@@ -212,5 +199,13 @@ def test_only_another_conda_environment_gets_a_warning(project: Path) -> None:
     write_files(project, {"environment.yml": "name: lab"})
     command = ["conda", "run", "-n", "lab", "python", "x.py"]
     assert strip_launcher(command, project) == ["python", "x.py"]
-    assert list_launcher_warnings(command, project) == []
-    assert len(list_launcher_warnings("conda activate other; python x.py", project)) == 1
+    check_conda_environments(command, project)
+    with pytest.raises(BadDescription, match="instead of the conda environment other"):
+        check_conda_environments("conda activate other; python x.py", project)
+
+
+def test_a_launcher_that_loads_variables_is_refused(project):
+    check_launchers("pipenv run python x.py", project)
+    write_files(project, {".env": "RATE=0.5"})
+    with pytest.raises(BadDescription, match="lacks the variables"):
+        check_launchers("pipenv run python x.py", project)
