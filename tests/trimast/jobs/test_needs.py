@@ -274,3 +274,13 @@ def test_a_slurm_script_gets_only_what_it_exports() -> None:
 @pytest.mark.parametrize("line", ["echo data", "mkdir results", "data --version", "true"])
 def test_a_command_that_reads_nothing_needs_no_decision(line: str) -> None:
     assert find_subjects(f"-- {line}", {}) == []
+
+
+def test_data_beside_the_project_needs_a_decision(project: Path) -> None:
+    write_files(project.parent, {"raw/a.csv": "1", "data/a.csv": "1"})
+    files = {"a.py": "glob('../raw/*.csv')"}
+    with pytest.raises(Undecided, match=r"--project \.\. .*`omit \.\./raw`"):
+        prepare("a.py", files)
+    assert "raw/a.csv" in list_sent("--project .. a.py", files)
+    assert list_sent("a.py", files | {".trimast-answers": "omit ../raw"}) == []
+    assert find_subjects("src/b.py", {"src/b.py": "ls('../data'), ls('../..')"}) == ["data"]

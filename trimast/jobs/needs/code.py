@@ -12,7 +12,7 @@ from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import cache, cached_property, partial
-from itertools import islice
+from itertools import islice, product
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -89,6 +89,7 @@ class CodeReader:
         self._cwd = cwd
         self._files = files
         self._seen: set[str] = set()
+        self._imported: set[tuple[str, ...]] = set()
         self._pending = deque[str]()
         self._list_names = cache(_list_names)
         self._glob = cache(_glob)
@@ -149,7 +150,9 @@ class CodeReader:
                 modules.append(mention.pattern.partition(":")[0])
             self._note_path(mention, bases, source)
         for module in dict.fromkeys(modules):
-            self._add_module(module, bases)
+            if (module, *bases) not in self._imported:
+                self._imported.add((module, *bases))
+                self._add_module(module, bases)
 
     def _list_bases(self, source: str) -> list[str]:
         """Return the directories at which the relative paths of a file may start."""
@@ -159,34 +162,39 @@ class CodeReader:
 
     def _note_path(self, mention: Mention, bases: Sequence[str], source: str) -> None:
         pattern = mention.pattern
+        is_word = "/" not in pattern and "." not in pattern and "*" not in pattern
+        if is_word and not any(pattern in self._list_names(base) for base in bases):
+            return  # Most strings end here.
         if not re.search(r"[^\W_]", pattern):
             return
         # A path may continue one that the code computes, as in `ROOT + "/data"` or `$ROOT/data`.
         patterns = {pattern, pattern.removeprefix("*/")}
         if re.search(r"(\+ *|paste0\(.*, *)$", mention.before) and pattern.startswith("/"):
             patterns = {pattern.lstrip("/")}
-        for base in bases:
-            for variant in sorted(patterns):
-                if (matches := self._find(variant, base)) and mention.may_be_input:
-                    fixed = re.sub(r"[^/]*[*?\[].*", "", os.path.expanduser(variant))
-                    prefix = os.path.normpath(os.path.join(base, fixed))
-                    self.paths.append(NamedPath(prefix, matches, source, variant[0] in "/~"))
-                    self._add_matches(matches, is_exact=matches == [prefix])
-        if pattern.endswith((*_PROGRAMS, *_SHELL)) and not any(
-            self._find(pattern, b) for b in bases
-        ):
+        found = []
+        for base, variant in product(bases, sorted(patterns)):
+            if matches := self._find(variant, base):
+                prefix = os.path.normpath(os.path.join(base, _find_prefix(variant)))
+                found.append(NamedPath(prefix, matches, source, is_absolute=variant[0] in "/~"))
+        if not found and pattern.endswith((*_PROGRAMS, *_SHELL)):
             self._add_files(self._find_anywhere(pattern.removeprefix("*/").removeprefix("./")))
+        if not found or not mention.may_be_input:
+            return
+        # From the wrong base, `../data` may lead to a namesake beside the project.
+        inside = [named for named in found if Path(named.prefix).is_relative_to(self._root)]
+        for named in inside or found:
+            self.paths.append(named)
+            if not re.fullmatch(r"[*/]+\.\w+", pattern):  # Such code lists its files, for a backup.
+                self._add_matches(named.matches, is_exact=named.matches == [named.prefix])
 
     def _find(self, pattern: str, base: str) -> list[str]:
+        """Return the paths that a pattern matches, unless the search could take very long."""
         first = pattern.partition("/")[0]
         if glob.has_magic(first):
-            return (
-                self._glob(pattern, base)
-                if can_be_project(Path(base)) or "/" not in pattern
-                else []
-            )
-        if first in ("", "~"):  # Searching all of the file system would take too long.
-            path = os.path.expanduser(re.sub(r"[^/]*[*?\[].*", "", pattern))
+            is_bounded = "/" not in pattern or can_be_project(Path(base))
+            return self._glob(pattern, base) if is_bounded else []
+        if first in ("", "~"):
+            path = _find_prefix(pattern)
             return [os.path.normpath(path)] if os.path.exists(path) else []
         if first in (".", "..") or first in self._list_names(base):
             return self._glob(pattern, base)
@@ -195,9 +203,8 @@ class CodeReader:
     def _add_matches(self, matches: Sequence[str], *, is_exact: bool) -> None:
         """Read the code among what a path names. JSON files that match a wildcard are data."""
         if not is_exact:
-            self._add_files(
-                path for path in matches if path.endswith((*_PROGRAMS, *_SHELL, ".yaml"))
-            )
+            suffixes = (*_PROGRAMS, *_SHELL, ".yaml", ".yml")
+            self._add_files(path for path in matches if path.endswith(suffixes))
             return
         path = matches[0]
         if os.path.isfile(path):
@@ -215,7 +222,9 @@ class CodeReader:
         stems = ["/".join(parts[:count]) for count in range(1, len(parts) + 1)]
         names = [stem + end for stem in stems for end in (".py", "/__init__.py")]
         names += [f"{stem}/__main__.py" for stem in stems[-1:]]
-        found = [path for base in bases for name in names for path in self._find(name, base)]
+        tops = {*parts[:1], *names[:1]}
+        nearby = [base for base in bases if not tops.isdisjoint(self._list_names(base))]
+        found = [path for base in nearby for name in names for path in self._glob(name, base)]
         if parts and not found and parts[0] not in sys.stdlib_module_names:
             found = [path for name in names for path in self._find_anywhere(name)]
         self._add_files(found)
@@ -239,6 +248,11 @@ class CodeReader:
         )
         found = re.findall(r"""([\w-]+)"? *= *["']?([\w.]+):\w""", text) if text else []
         return {program: [module] for program, module in found}
+
+
+def _find_prefix(pattern: str) -> str:
+    """Return the components of a pattern before the first one with a wildcard."""
+    return os.path.expanduser(re.sub(r"[^/]*[*?\[].*", "", pattern))
 
 
 def _list_names(directory: str) -> frozenset[str]:

@@ -4,19 +4,20 @@ Every submission passes through here, so slow modules are imported only for jobs
 """
 
 import os
+import shlex
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
-from trimast.jobs.description import BadDescription, validate_utf8
+from trimast.jobs.description import validate_utf8
 from trimast.jobs.environments.programs import find_main_program, is_installed
 from trimast.jobs.environments.sources import sends_local_code
-from trimast.jobs.needs.answers import ask, describe_questions, read_answers
+from trimast.jobs.needs.answers import Undecided, ask, describe_questions, read_answers
 from trimast.jobs.needs.code import CodeReader, NamedPath
 from trimast.jobs.needs.variables import Treatment, classify_variable
 from trimast.jobs.plan import Plan
 from trimast.jobs.project import find_project_root
-from trimast.jobs.selection import Cause
+from trimast.jobs.selection import ANSWERS, Cause
 from trimast.model.jobs.sandbox_paths import PIPES_VARIABLE, is_within
 
 
@@ -27,7 +28,7 @@ def settle_needs(plan: Plan, *, may_ask: bool = True) -> Plan:
         may_ask: If False, an open question becomes a notice.
 
     Raises:
-        BadDescription: The user must decide, and there is no terminal.
+        Undecided: The user must decide, and there is no terminal.
     """
     try:
         here = Path.cwd()
@@ -48,6 +49,11 @@ def settle_needs(plan: Plan, *, may_ask: bool = True) -> Plan:
     if not paths and plan.sources.project is None:
         root = find_project_root(root) or root
     answers = read_answers(root)
+    notices = []
+    if error := _validate_outside(plan, root, paths, answers):
+        if may_ask:
+            raise Undecided(error)
+        notices.append(f"the submission would fail, because {error}")
     questions = _ask_about_data(plan, root, paths, answers)
     for name, source in variables.items():
         is_open = f"${name}" not in answers and not job.is_long_lived
@@ -60,9 +66,10 @@ def settle_needs(plan: Plan, *, may_ask: bool = True) -> Plan:
             answers = read_answers(root)
         else:
             problem = describe_questions(questions, root, can_exclude=can_exclude)
-            plan = plan._replace(notices=[f"the submission would ask, because {problem}"])
+            notices.append(f"the submission would ask, because {problem}")
     plan = _add_data(plan, root, paths, answers)
-    return _add_variables(_note_unsendable(plan, root, paths), list(variables), answers)
+    notices += _list_notices(plan, root, paths)
+    return _add_variables(plan._replace(notices=notices), list(variables), answers)
 
 
 def _read_code(plan: Plan, root: Path) -> CodeReader:
@@ -165,31 +172,45 @@ def _add_data(
     return plan._replace(job=job, key=repr((plan.key, job.files, exclude))).with_files()
 
 
-def _note_unsendable(plan: Plan, root: Path, paths: Sequence[NamedPath]) -> Plan:
-    """Name the secrets that the code names, and the data that cannot keep its path in a sandbox."""
-    matches = {match for named in paths for match in named.matches}
-    omissions = plan.selection.omissions
-    secrets = [each.path for each in omissions if each.cause is Cause.SECRET]
-    home = os.path.join(os.path.expanduser("~"), "")
-    outside = []
+def _validate_outside(
+    plan: Plan, root: Path, paths: Sequence[NamedPath], answers: Mapping[str, bool]
+) -> str | None:
+    """Return an error if the code names data such as `../data`, which no sandbox has, or None."""
+    given = list(map(os.path.abspath, plan.job.files))
     for named in paths:
-        if not os.path.isabs(named.source) or root.is_relative_to(named.prefix):
-            continue  # See `Summary.unsent`.
-        if named.is_absolute and named.prefix.startswith((home, f"{root}/")):
-            outside.append(named.prefix)
-        elif not (named.is_absolute or Path(named.prefix).is_relative_to(root)):
-            outside.append(os.path.relpath(named.prefix))
-    notices = [
-        f"{os.path.relpath(path)} may be secret, and stays here; pass it with --secret or --file"
-        for path in secrets
-        if path in matches
-    ]
-    notices += [
-        f"the code names {path}, which is not sent; unless the agents share it, move it into"
-        f" {root}, and name it by a relative path"
-        for path in dict.fromkeys(outside)
-    ]
-    return plan._replace(notices=[*plan.notices, *notices])
+        path = Path(named.prefix)
+        if named.is_absolute or not os.path.isabs(named.source):
+            continue  # The agents may share it, and `Summary.unsent` has those of the command.
+        if path.is_relative_to(root) or any(map(path.is_relative_to, given)):
+            continue
+        if all(map(root.is_relative_to, named.matches)):
+            continue
+        subject = os.path.relpath(path, root)
+        if answers.get(subject) is not False:
+            parent = shlex.quote(os.path.relpath(os.path.commonpath([root, path])))
+            return (
+                f"{_shorten(named.source)} names {subject}, which is outside of {root}. To send it,"
+                f" move it there, or pass --project {parent} (`project` in Python). To leave it"
+                f" out, add the line `omit {subject}` to {os.path.relpath(root / ANSWERS)}"
+            )
+    return None
+
+
+def _list_notices(plan: Plan, root: Path, paths: Sequence[NamedPath]) -> Iterator[str]:
+    """Yield a line for each secret that the code names, and for each absolute path of the user."""
+    matches = {match for named in paths for match in named.matches}
+    for omission in plan.selection.omissions:
+        if omission.cause is Cause.SECRET and omission.path in matches:
+            path = os.path.relpath(omission.path)
+            yield f"{path} may be secret, and stays here; pass it with --secret or --file"
+    own = (os.path.expanduser("~/"), f"{root}/")
+    absolute = (each.prefix for each in paths if each.is_absolute and os.path.isabs(each.source))
+    for path in dict.fromkeys(absolute):
+        if path.startswith(own):
+            yield (
+                f"the code names {path}; unless the agents share it, send it with the job, and"
+                " name it by a relative path"
+            )
 
 
 def _add_variables(plan: Plan, names: Sequence[str], answers: Mapping[str, bool]) -> Plan:
@@ -208,6 +229,6 @@ def _add_variables(plan: Plan, names: Sequence[str], answers: Mapping[str, bool]
             notices.append(f"${name} stays here, as for any service or cron job; pass --env {name}")
         elif answer or treatment is Treatment.SEND:
             if error := validate_utf8(value):
-                raise BadDescription(f"env.{name}: {error}")
+                raise Undecided(f"env.{name}: {error}")
             added[name] = job.escape(value)
     return plan._replace(job=job._replace(env={**job.env, **added}), notices=notices)
