@@ -154,7 +154,7 @@ class ReplicationConfig(Struct, frozen=True, kw_only=True):
     """The maximum total size of pending commands. Further proposals are refused as `OVERLOADED`."""
 
     command_bytes_max: int = COMMAND_BYTES_MAX
-    """The maximum size of a command, at most 1 MiB. Larger ones are refused as `TOO_LARGE`."""
+    """The maximum size of a command, up to 1.75 MiB. Larger ones are refused as `TOO_LARGE`."""
 
     entry_weight_max: int = 4096
     """The maximum total weight of an entry with several commands. At least 1.

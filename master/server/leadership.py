@@ -39,7 +39,7 @@ from trimast.master.registry.epochs import BeginEpoch, ConfirmQuorum, RecordInte
 from trimast.master.registry.outcome import Applied, Outcome, refused
 from trimast.master.registry.versions import AdoptRules, validate_supported
 from trimast.master.server.election_causes import explain_election
-from trimast.master.server.registry_codec import command_to_bytes
+from trimast.master.server.registry_codec import command_to_bytes, has_job
 from trimast.master.server.registry_log import RegistryLog
 from trimast.model.encodable import validate_storable
 from trimast.model.ids import MasterId
@@ -543,6 +543,10 @@ class Leadership:
             data = command_to_bytes(effect.entry, compresses_jobs=compresses_jobs)
         except (ValueError, TypeError, OverflowError) as error:
             self._decided(leader, effect, 0, _refuse_unencodable(effect.entry, error))
+            return
+        if len(data) > COMMAND_BYTES_MAX and has_job(effect.entry) and not compresses_jobs:
+            reason = "the job is too large until all masters are upgraded; wait, or split the job"
+            self._decided(leader, effect, 0, refused(RefusalReason.MASTER_OUTDATED, reason))
             return
         self.metrics.proposed()
         self._log.propose(data, decided, effect.entry.command.weight)

@@ -71,6 +71,10 @@ class _StoredEntry(Entry):
 _decode_entry: Final = msgpack.Decoder(_StoredEntry).decode
 
 
+def has_job(entry: Entry) -> bool:
+    return isinstance(entry.command, SubmitJob | RetryWithVersion)
+
+
 def command_to_bytes(entry: Entry, *, compresses_jobs: bool = False) -> bytes:
     """Return the bytes of an entry in the log.
 
@@ -81,11 +85,11 @@ def command_to_bytes(entry: Entry, *, compresses_jobs: bool = False) -> bytes:
         OverflowError: An integer does not fit into 64 bits.
         UnicodeEncodeError: A string has a lone surrogate.
     """
-    has_job = isinstance(entry.command, SubmitJob | RetryWithVersion)
+    may_compress = compresses_jobs and has_job(entry)
     if isinstance(entry.command, SubmitJob):
         entry = replace(entry, command=flatten_submission(entry.command))
     data = _encode(entry)
-    if compresses_jobs and has_job and len(data) > MIB:
+    if may_compress and len(data) > MIB:
         return zlib.compress(data, zlib.Z_BEST_SPEED)
     return data
 

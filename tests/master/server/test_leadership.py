@@ -29,6 +29,7 @@ from trimast.master.metrics.counters import MasterMetrics
 from trimast.master.registry.cluster.agents import DrainAgent
 from trimast.master.registry.command import Command
 from trimast.master.registry.epochs import ConfirmQuorum, RecordInternalError
+from trimast.master.registry.jobs.submission import SubmitJob
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
 from trimast.master.server import cluster_clock
 from trimast.master.server.leadership import Leadership, RefusedRequests, TimedAllocation
@@ -36,9 +37,10 @@ from trimast.master.server.registry_log import RegistryLog
 from trimast.model.access import TokenRecord
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import AgentId, MasterId
+from trimast.model.jobs.parser import job_from_fields
 from trimast.model.policy import ClusterPolicy
 from trimast.model.refusal import RefusalReason, Refused
-from trimast.model.releases import COMMAND_VERSION, OLDEST_DATA_VERSION
+from trimast.model.releases import COMMAND_VERSION, OLDEST_DATA_VERSION, Rule
 from trimast.process.clock import wall_ms
 
 
@@ -237,6 +239,23 @@ def test_a_command_that_a_master_does_not_know_is_refused(monkeypatch: pytest.Mo
         unknown = refused(RefusalReason.MASTER_OUTDATED, why)
         assert master.handler.performed == [RespondToOperator(1, unknown, index=0)]
         assert master.log.status().last_index == index
+
+    story(tell)
+
+
+def test_a_job_that_needs_compression_is_refused_with_the_upgrade_step() -> None:
+    job = job_from_fields({"name": "job", "command": "true", "items": ["x" * 20_000] * 100})
+
+    def tell(master: OneMaster) -> None:
+        master.log.command_versions["m2"] = Rule.LARGE_JOBS - 1
+        master.lead()
+        leader = master.leadership.leader
+        assert leader is not None
+        leader.submit(CommandRequested(1, SubmitJob(job)))
+        master.run_pending()
+        why = "the job is too large until all masters are upgraded; wait, or split the job"
+        outdated = refused(RefusalReason.MASTER_OUTDATED, why)
+        assert master.handler.performed == [RespondToOperator(1, outdated, index=0)]
 
     story(tell)
 
