@@ -15,6 +15,7 @@ from trimast.master.server.policy import CurrentPolicy
 from trimast.master.server.registry_codec import command_to_bytes
 from trimast.master.server.registry_log import RegistryLog
 from trimast.model import policy
+from trimast.model.ids import MasterId
 from trimast.model.jobs.additions import Since
 from trimast.model.releases import COMMAND_VERSION, OLDEST_DATA_VERSION, Rule
 
@@ -25,7 +26,7 @@ framework_reregister_timeout_ms job_order place_jobs preempt share_half_life_ms 
 job_bytes_max user_jobs_max user_job_bytes_max user_frameworks_max user_task_bytes_max
 user_reserved_percent_max user_calls_max heartbeat_ms agents_max frameworks_max operator_calls_max
 """
-FOUNDING = (BeginEpoch("m1"), AdoptRules(OLDEST_DATA_VERSION))
+FOUNDING = (BeginEpoch(MasterId("m1")), AdoptRules(OLDEST_DATA_VERSION))
 
 
 def replay(*commands):
