@@ -19,7 +19,7 @@ from trimast.master.api.changes import KeyedLocks
 from trimast.master.api.errors import ApiError
 from trimast.master.api.jobs.listing import select_jobs
 from trimast.master.api.jobs.names import bind_names, find_job, look_up, show_name, wait_for_earlier
-from trimast.master.api.jobs.parser import keep_stored_grace, keep_stored_strategy, parse_job
+from trimast.master.api.jobs.parser import parse_job
 from trimast.master.api.jobs.responses import (
     BatchOutcomes,
     JobActionResult,
@@ -29,7 +29,7 @@ from trimast.master.api.jobs.responses import (
     replay_action,
     replay_submission,
 )
-from trimast.master.api.jobs.same_job import keep_stored_command
+from trimast.master.api.jobs.same_job import match_stored_job
 from trimast.master.api.jobs.stored_files import HoldFiles, require_files, share_holds
 from trimast.master.api.jobs.waiters import wait_for_jobs
 from trimast.master.api.pages import ITEMS_MAX, Listing, PageRequest
@@ -274,10 +274,7 @@ class JobRoutes:
             job = bind_names(call, job.with_policy(role=role), key)
             job = bind_stored_files(call.registry, job, principal.uploader)
             if known := call.registry.jobs.records.get(job.name):
-                for stored in filter(None, (known.rejected, known.info)):
-                    job = keep_stored_command(job, stored)
-                job = await keep_stored_grace(job, known.info, body)
-                job = await keep_stored_strategy(job, known.info, body)
+                job = await match_stored_job(job, known, body)
             command = SubmitJob(job, call.request_id, check_index=check_index, owner=owner)
             if taken := command.validate_owner(call.registry, call.user):
                 raise ApiError(409, taken)  # The commit would speak of permissions.

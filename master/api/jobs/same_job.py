@@ -8,6 +8,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from trimast.master.api.jobs.parser import keep_stored_grace, keep_stored_strategy
+from trimast.master.registry.jobs.records import JobRecord
 from trimast.model.command import CommandInfo
 from trimast.model.jobs.context import CONTEXT_VARIABLE
 from trimast.model.jobs.info import JobInfo
@@ -18,7 +20,15 @@ _MACHINE_VARIABLES: Final = (CONTEXT_VARIABLE, "SLURM_SUBMIT_HOST", "TRIMAST_SLU
 _PACK_NAME: Final = re.compile(r"files-[0-9]+\.tar|files\.tar\.gz")
 
 
-def keep_stored_command(job: JobInfo, stored: JobInfo) -> JobInfo:
+async def match_stored_job(job: JobInfo, known: JobRecord, document: str) -> JobInfo:
+    """Return a parsed job with the stored parts from which it differs only in appearance."""
+    for stored in filter(None, (known.rejected, known.info)):
+        job = _keep_stored_command(job, stored)
+    job = await keep_stored_grace(job, known.info, document)
+    return await keep_stored_strategy(job, known.info, document)
+
+
+def _keep_stored_command(job: JobInfo, stored: JobInfo) -> JobInfo:
     """Return a job with the stored command, if only the context or the times of files differ."""
     digest = find_content_digest(job.provenance)
     has_same_files = bool(digest) and digest == find_content_digest(stored.provenance)
