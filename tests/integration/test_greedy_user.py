@@ -263,7 +263,7 @@ def wait_for_marker(path: Path) -> str:
         (restart_agent, True),
     ],
 )
-def test_on_a_full_disk_a_failure_is_repeated_and_a_success_gets_a_warning(
+def test_an_attempt_that_has_met_a_full_disk_is_repeated(
     scene: Scene, absence: Callable[[Scene], AbstractContextManager[None]], is_deleted: bool
 ) -> None:
     markers = scene.markers
@@ -292,11 +292,9 @@ def test_on_a_full_disk_a_failure_is_repeated_and_a_success_gets_a_warning(
         scene.wait(MODEST, name)
         assert scene.show(MODEST, name)["job"]["state"] == "done"
         attempts = scene.cluster.run("job", "attempts", name, "--json", user=MODEST)
-        assert ("writes may have failed" in attempts) == (kind == "fails")
-        if kind == "fails":
-            assert scene.cluster.run("logs", name, user=MODEST).strip() == "whole"
-        else:
-            assert "may have been full" in scene.cluster.run("job", "show", name, user=MODEST)
+        assert "writes may have failed" in attempts
+        output = scene.cluster.run("logs", name, user=MODEST)
+        assert output == ("" if kind == "computes" else "whole\n")
     if not is_deleted:
         scene.wait(GREEDY, greedy)
         assert scene.show(GREEDY, greedy)["job"]["state"] == "failed"
@@ -320,7 +318,7 @@ def test_an_agent_recovers_from_a_disk_that_a_task_and_a_neighbor_filled_in_its_
 
 @needs_file_system("xfs")
 @pytest.mark.parametrize("scene", ["xfs"], indirect=True)
-def test_a_write_that_xfs_refuses_despite_free_space_gets_a_warning(scene: Scene) -> None:
+def test_a_write_that_xfs_refuses_despite_free_space_is_noticed(scene: Scene) -> None:
     preallocate = f"fallocate -l $(($(df --output=avail -B1 . | tail -1) - {3 * MIB})) data"
     markers = scene.markers
     wait = f"touch {markers}/ready; {wait_for_marker(markers / 'go')}"
@@ -330,8 +328,8 @@ def test_a_write_that_xfs_refuses_despite_free_space_gets_a_warning(scene: Scene
     with pause_agent(scene):  # Otherwise it would stop the task for its growth.
         (markers / "go").touch()
         assert eventually(lambda: not (markers / "ready").exists())
-    scene.wait(GREEDY, name)
-    assert scene.show(GREEDY, name)["job"]["done_on_full_disk"] == 1
+    list_attempts = partial(scene.cluster.run, "job", "attempts", name, "--json", user=GREEDY)
+    assert eventually(lambda: "writes may have failed" in list_attempts())
 
 
 def copy_large_input(scene: Scene, _random: Random) -> str:

@@ -98,7 +98,7 @@ def test_a_map_fails_if_there_is_no_next_attempt(rig):
         jobs.map(str, [0], name="job")
 
 
-def test_results_warns_too(served: ServedCluster, rig: Rig) -> None:
+def test_results_warns_too(served, rig):
     served.core.submit(calls=1)
     served.write("job.0.0", **files({0: "a"}))
     rig.finish(**WARNED)
