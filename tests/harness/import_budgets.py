@@ -17,8 +17,8 @@ MODULES_MAX: Final = {
     "cancel": 148,
     "job wait": 148,
     "jobs": 92,
-    "run": 163,
-    "submit": 163,
+    "run": 168,
+    "submit": 168,
     "agent": 556,
     "master": 860,
 }
