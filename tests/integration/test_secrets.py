@@ -186,3 +186,24 @@ def test_a_secret_reaches_its_tasks_and_nothing_else(cluster: JoinedCluster) -> 
         agent.glob("**/leaky.0.0/runs/[0-9]*/stderr")
     )
     assert found
+
+
+def test_a_variable_with_several_lines_reaches_a_container_on_no_command_line(
+    cluster: JoinedCluster,
+) -> None:
+    if reason := why_no_real_podman():
+        pytest.skip(reason)
+    marker = secrets.token_hex(12)
+    value = f'-----BEGIN-----\r\n{marker} it\'s "$(true)" \\n\n\n'
+    _, for_agents = TOKEN.findall(cluster.set_up("init", "--cluster", "prod"))
+    cluster.set_up("join", for_agents)
+    # The variable is in the command line of no client, which runs in the process of the test.
+    job = ("--name", "lines", "--image", REAL_IMAGE, "--kill-grace", "1s", "--env", f"PEM={value}")
+    cluster.run("submit", *job, "--", "sh", "-c", 'printf %s "$PEM" | busybox sha256sum; sleep 600')
+    assert eventually(lambda: "running" in cluster.run("tasks").lower())
+    expected = f"{sha256(value.encode()).hexdigest()}  -\n"
+    assert eventually(lambda: cluster.run("logs", "lines") == expected)
+    command_lines = subprocess.check_output(["ps", "axww"], text=True)
+    assert "--env-file" in command_lines, "podman is no longer running"
+    assert marker not in command_lines
+    cluster.run("cancel", "lines")
