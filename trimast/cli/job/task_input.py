@@ -53,10 +53,18 @@ def has_input() -> bool:
 
 
 def has_pending_input() -> bool:
-    """Return whether data is waiting in a pipe or a file on stdin. This consumes a byte of it."""
-    if not has_input() or os.isatty(STDIN) or not select.select([STDIN], [], [], 0)[0]:
+    """Return whether data is waiting in a pipe or a file on stdin. This reads nothing."""
+    if not has_input() or os.isatty(STDIN):
         return False
-    return bool(os.read(STDIN, 1))  # The end of a file is readable too.
+    if stat.S_ISREG(os.fstat(STDIN).st_mode):
+        return True
+    import fcntl
+    import termios
+
+    try:  # `select` would also report the end of a socket.
+        return any(fcntl.ioctl(STDIN, termios.FIONREAD, bytes(4)))
+    except OSError:
+        return False
 
 
 def _is_in_foreground() -> bool:
