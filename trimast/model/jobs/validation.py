@@ -51,7 +51,10 @@ def check_job(job: JobInfo) -> None:
     if job.run.items and len(job.run.items) != job.count:
         raise ValueError(f"count: is {job.count}, but there are {len(job.run.items)} items")
     if sum(len(item.encode()) for item in job.run.items) > ITEMS_BYTES_MAX:
-        raise ValueError(f"items: must have at most {ITEMS_BYTES_MAX} bytes in total")
+        raise ValueError(
+            f"items: must have at most {ITEMS_BYTES_MAX} bytes in total, with about 3 more for each"
+            " value of a row; omit unused columns, or submit several jobs"
+        )
     if job.policy.is_service and job.count > SERVICE_COUNT_MAX:
         raise ValueError(f"count: a service may have at most {SERVICE_COUNT_MAX} instances")
     if not job.count and (job.policy.is_gang or not job.policy.is_service):
