@@ -133,6 +133,11 @@ def test_a_list_of_another_tool_is_refused(values):
         prepare_submission("--grid", f"n={values}", "--", "echo", "{n}")
 
 
+@pytest.mark.parametrize("values", ["12:30:00", "[0-9],[a-z]", "(a+b),(a-b)"])
+def test_values_that_only_resemble_such_a_list_are_accepted(values):
+    prepare_submission("--grid", f"n={values}", "--", "echo", "{n}")
+
+
 def test_a_placeholder_that_only_a_script_has_is_refused(tmp_path):
     script = tmp_path / "sweep.sh"
     script.write_text("echo {n}\n")

@@ -33,7 +33,10 @@ from trimast.slurm.terms import Term
 
 _ARRAY_INDEX: Final = "SLURM_ARRAY_TASK_ID"
 _ITEM_VARIABLES: Final = ("TRIMAST_ITEM", "TRIMAST_TASK_NUMBER")
-_FOREIGN_LIST: Final = re.compile(r"[\[(].*,.*[\])]|-?[0-9.e-]{1,20}(:-?[0-9.e-]{1,20}){2}")
+_FOREIGN_LIST: Final = re.compile(
+    r"[\[(][^\]),]*,.*[\])]|(?!\d\d:[0-5]\d:[0-5]\d$)-?[0-9.e-]{1,20}(:-?[0-9.e-]{1,20}){2}"
+)
+"""A list or a range of another tool. A time of day is none, nor is `[0-9],[a-z]`."""
 """Lists and ranges as other tools write them, such as `[1,2]` and `0.1:1:0.1`."""
 _SUFFIXES: Final = (".sh", *BATCH_SUFFIXES)
 _INTERPRETERS: Final = {

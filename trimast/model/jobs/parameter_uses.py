@@ -33,9 +33,18 @@ _EVALUATORS: Final = ("eval", "let", "trap")
 """These commands evaluate their words a second time."""
 _UNPREDICTABLE: Final = ("<<", "[[", "$[", "$'", "case", *_EVALUATORS)
 """After these tokens, quotes have other rules, or words are evaluated twice."""
+_COMPLEX_TEST: Final = re.compile(r"=~|\s-(eq|ne|lt|le|gt|ge|v)\s")
+"""Only with these operators, `[[` evaluates its words or has other rules for quotes."""
+_ARGUMENT_POSITION: Final = re.compile(
+    r"[;&|(\n] *+(?!(if|then|elif|else|while|until|do|time|command|builtin) )"
+    r"""[a-zA-Z_./][\w./-]*+ [^;&|()\n`"']*+\Z"""
+)
+"""Code that ends among the arguments of a program, where `eval` is an ordinary word."""
 _UNSAFE_CONTEXTS: Final = frozenset(("${", "((", *_EVALUATORS))
 _NESTED_SHELL: Final = re.compile(
-    rf"(?<![\w.-])(({'|'.join(_SHELLS)})( -|$)|({'|'.join(_OTHER_SHELLS)}) )", re.MULTILINE
+    rf"(?<![\w.-])(({'|'.join(_SHELLS)})( -(?![elux]{{1,4}} [\w./])|$)"
+    rf"|({'|'.join(_OTHER_SHELLS)}) )",
+    re.MULTILINE,
 )
 _CLOSERS: Final = {
     **{quotation: (quotation,) for quotation in ("'", '"', "`")},
@@ -149,7 +158,9 @@ def _refer_to_variables(code: str, names: Collection[str], *, quotes_item: bool 
     contexts = [""]
     is_escaped = False
     parts = ["\n"]
-    for token in _TOKEN.findall(code):
+    has_complex_test = bool(_COMPLEX_TEST.search(code))
+    for found in _TOKEN.finditer(code):
+        token = found[0]
         context = contexts[-1]
         if token == "${}" and "" in names:
             raise _refuse("")
@@ -163,12 +174,27 @@ def _refer_to_variables(code: str, names: Collection[str], *, quotes_item: bool 
             is_escaped = False
         elif token in _CLOSERS.get(context, ()) or (context, token) == ("'", "$'"):
             contexts.pop()
+        elif _is_ordinary_word(found) or (token == "[[" and not has_complex_test):
+            pass
         elif context not in ("'", "#"):
             is_escaped = token == "\\"
             is_predictable &= _is_predictable(token, contexts)
             contexts += _open_contexts(token, context, previous=parts[-1])
         parts.append(token)
     return "".join(parts[1:])
+
+
+def _is_ordinary_word(token: re.Match[str]) -> bool:
+    """Return whether a token such as `eval` is no command, as in `eval.py` or `--mode eval`."""
+    if token[0] not in _EVALUATORS:
+        return False
+    code = token.string
+    if code.startswith((".", "/", "-", "="), token.end()):
+        return True
+    before = code[max(0, token.start() - _PROGRAM_CHARS_MAX) : token.start()]
+    if len(before) == token.start():
+        before = "\n" + before
+    return bool(_ARGUMENT_POSITION.search(before))
 
 
 def _is_predictable(token: str, contexts: Sequence[str]) -> bool:

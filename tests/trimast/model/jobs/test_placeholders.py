@@ -76,6 +76,14 @@ def test_an_item_stays_text_in_any_quotes(shell: list[str], code: str) -> None:
     "command",
     [
         "eval echo {}",
+        "cd . && A=1 eval echo {}",
+        "if true; then command eval echo {}; fi",
+        "echo a; { eval echo {}; }",
+        "A='x;y z' eval echo {}",
+        "echo $(eval echo {})",
+        "case a in a) eval echo {};; esac",
+        "bash -e -c 'echo {}'",
+        "[[ {} -eq 1 ]]",
         "cat <<E\n{}\nE",
         "echo $(({}))",
         "echo ${}",
@@ -87,6 +95,20 @@ def test_an_item_that_a_shell_would_interpret_is_refused(command: str | list[str
     job_from_fields({"name": "job", "command": command, "items": ["plain"]})
     with pytest.raises(ValueError, match=r'use the variable "\$TRIMAST_ITEM"'):
         job_from_fields({"name": "job", "command": command, "items": ITEMS})
+
+
+@pytest.mark.parametrize(
+    "code",
+    [
+        "printf '%.0s%s' eval.py {}",
+        "printf %.0s%.0s%s --mode eval {}",
+        "true eval/{}.txt && printf %s {}",
+        "[[ -n {} ]] && printf %s {}",
+        "true bash -e run.sh; printf %s {}",
+    ],
+)
+def test_words_that_only_look_like_evaluation_are_accepted(code: str) -> None:
+    assert execute(["bash", "-c", code], ITEMS) == list(ITEMS)
 
 
 @pytest.mark.parametrize("command", ["{}", ["{}"], ["bash", "-c", "{}"]])
