@@ -37,6 +37,9 @@ ALL = "all"
 BRIDGE_SUBNET = "172.27.64.0/20"
 BRIDGE_PREFIX_MAX = 29
 _INDEX_SCHEMES: Final = ("https://", "http://", "file://")
+SANDBOXES_MAX: Final = 10_000
+SANDBOX_AGE_MAX_MS: Final = 7 * 24 * 60 * 60 * 1000
+LOG_BYTES_MAX: Final = 10 * MIB
 _DEFAULTS = AgentRules()
 
 OPTION_GROUPS: Final = {
@@ -222,14 +225,15 @@ class AgentConfig:
     """Number of finished tasks that the agent remembers, so that a delayed order cannot start
     them again.
     """
-    sandboxes_max: Annotated[int, Meta(ge=0)] = 10_000
+    sandboxes_max: Annotated[int, Meta(ge=0)] = SANDBOXES_MAX
     """Number of sandboxes of finished tasks to keep, besides those of unfinished jobs.
 
-    The user with the most sandboxes loses the oldest.
+    The user with the most sandboxes loses the oldest. Unfetched results count, and are deleted,
+    only if you change this.
     """
-    sandbox_age_max_ms: Annotated[int, Meta(ge=0)] = 7 * 24 * 60 * 60 * 1000
+    sandbox_age_max_ms: Annotated[int, Meta(ge=0)] = SANDBOX_AGE_MAX_MS
     """Maximum time to keep the sandbox of a finished task, in milliseconds. The default is a
-    week.
+    week. It applies to unfetched results only if you change it.
     """
     gc_disk_headroom: Annotated[float, Meta(ge=0, le=1)] = 0.1
     """Fraction of the disk to keep free by deleting from sandboxes of finished tasks, from 0 to 1.
@@ -253,9 +257,9 @@ class AgentConfig:
     """Local users, by name or uid, that may connect to the agent over loopback in addition to
     root and the agent's own user. The agent also trusts masters that these users run.
     """
-    log_bytes_max: Annotated[int, Meta(ge=65_536)] = 10 * MIB
+    log_bytes_max: Annotated[int, Meta(ge=65_536)] = LOG_BYTES_MAX
     """Size in bytes beyond which the stdout and stderr files of a task are rotated. At least
-    65536."""
+    65536. It applies to batch jobs only if you change it."""
     log_files_max: Annotated[int, Meta(ge=0)] = 5
     """Number of rotated files to keep per stream, of which stdout.rotated.1 is the newest."""
     journal_bytes_max: Annotated[int, Meta(ge=65_536)] = 4 * 1024 * 1024

@@ -4,6 +4,7 @@ from collections.abc import Callable
 
 from trimast.agent.assembly.context import Context
 from trimast.agent.assembly.storage import Storage
+from trimast.agent.config import SANDBOX_AGE_MAX_MS, SANDBOXES_MAX
 from trimast.agent.core import events as ev
 from trimast.agent.disk.controller import DiskController
 from trimast.agent.disk.free_space import find_floor
@@ -108,6 +109,8 @@ class Execution:
             headroom=config.gc_disk_headroom,
             reserve=storage.reserve,
             capacity=Size(),
+            counts_unfetched=config.sandboxes_max != SANDBOXES_MAX,
+            ages_unfetched=config.sandbox_age_max_ms != SANDBOX_AGE_MAX_MS,
         )
         self.disk: DiskController = DiskController(
             context.work_dir.path,

@@ -7,8 +7,10 @@ from trimast.agent.assembly.context import Context
 from trimast.agent.checkpoints.retention import CheckpointRetention
 from trimast.agent.checkpoints.service import CheckpointService
 from trimast.agent.checkpoints.storage import CheckpointStorage
+from trimast.agent.config import LOG_BYTES_MAX
 from trimast.agent.core.tasks.sandbox_lookup import host_of_task
 from trimast.agent.core.tasks.task import Task
+from trimast.agent.disk.batch_output import BatchOutput
 from trimast.agent.disk.finished import FinishedSandboxes
 from trimast.agent.disk.free_space import DiskSpaceMonitor, find_reserve
 from trimast.agent.environments.caches import UserCaches
@@ -51,10 +53,12 @@ class Storage:
         live_tasks = (task for task in context.state.tasks.values() if task.is_live)
         running.update(map(self.sandbox_of, live_tasks))
         self.sampler: TaskSampler = TaskSampler(context.state, self.sandboxes)
+        whole = BatchOutput(context.state, self.sandboxes, context.disk_limits, context.submit)
         self.logs = LogRotation(
             self.sandboxes,
             bytes_max=config.log_bytes_max,
             files_max=config.log_files_max,
+            whole=whole if config.log_bytes_max == LOG_BYTES_MAX else None,
             registry=context.registry,
         )
         content = ContentReader(

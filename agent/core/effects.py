@@ -212,11 +212,13 @@ class ReleaseSandbox(Value):
 
     Attributes:
         is_stored: Whether its results are in a result store.
+        has_failed: Whether it is the task of a job, and has ended without success.
     """
 
     key: TaskKey
     fence: int
     is_stored: bool = False
+    has_failed: bool = False
 
 
 class ExitAgent(Value):

@@ -244,7 +244,7 @@ class DiskController:
         is_short = policy.is_short(free, rows, limits)
         jobs = {self._finished.find_job(act.row) for act in actions if isinstance(act, Delete)}
         if is_short or policy.has_surplus(rows, limits):
-            jobs.update(self._finished.jobs.list_unfinished())
+            jobs.update(self._finished.jobs.list_protected(now_ms, is_urgent=is_short))
         doubtful = {job for job in jobs if job is not None and not job.is_confirmed(now_ms)}
         return _Decision(free, actions, is_short, doubtful, totals, len(rows))
 
@@ -345,6 +345,7 @@ def _describe_refusal(refusal: Refuse, free: Size) -> str:
     holder = f"{refusal.user} has the most" if refusal.user else "its tasks have files"
     return (
         f"the agent's disk is nearly full ({_format_free(free)} are free), and {holder} there:"
-        f" {format_mib(refusal.total.bytes)} in {refusal.total.files} files; delete a volume, stop"
-        " a job, or give large jobs a result store with --results"
+        f" {format_mib(refusal.total.bytes)} in {refusal.total.files} files; fetch results, or give"
+        " them up with `trimast job forget --older-than 1d`; or delete a volume, stop a job, or"
+        " give large jobs a result store with --results"
     )

@@ -63,6 +63,13 @@ class _Sandbox(Struct, eq=False):
         is_unfinished = self.job is not None and self.job.is_unfinished
         return is_unfinished and not self.record.has_partial_files
 
+    @property
+    def is_unfetched(self) -> bool:
+        """See `Row`. What an attempt without success has written is a log."""
+        if self.job is None or self.record.has_failed or self.record.has_partial_files:
+            return False
+        return self.job.is_unfetched and _classify(self) is Kind.RESULT
+
 
 class _Backlog(Struct):
     """The unfinished work on the sandboxes of one user."""
@@ -90,7 +97,7 @@ class FinishedSandboxes:
         self._delete_threads = FairThreads("delete", 2, current_user=current_user)
         self._deleted = Counter(
             "trimast_agent_sandboxes_deleted_total",
-            "Deleted sandboxes, by reason. With disk_full, an unfinished job has lost results.",
+            "Deleted sandboxes, by reason. With disk_full, an unfinished job has lost logs.",
             ["reason"],
             registry=registry,
         )
@@ -98,7 +105,7 @@ class FinishedSandboxes:
             self._deleted.labels(reason)
         Gauge(
             "trimast_agent_sandboxes_kept",
-            "Sandboxes of terminated tasks. Those of unfinished jobs may exceed sandboxes_max.",
+            "Sandboxes of terminated tasks. Unfetched results may exceed sandboxes_max.",
             registry=registry,
         ).set_function(lambda: len(self._finished))
         Gauge(
@@ -171,6 +178,7 @@ class FinishedSandboxes:
                 size=sandbox.size.minus(scratch),
                 age_ms=age_ms,
                 is_needed=sandbox.is_needed,
+                is_unfetched=sandbox.is_unfetched,
                 is_recent=is_recent,
             )
 
@@ -185,7 +193,9 @@ class FinishedSandboxes:
         job = self.find_job(deletion.row)
         if job is None:
             return True
-        if self._find(deletion.row).is_needed != deletion.row.is_needed:
+        row = deletion.row
+        sandbox = self._find(row)
+        if (sandbox.is_needed, sandbox.is_unfetched) != (row.is_needed, row.is_unfetched):
             return False  # A late response has arrived since the decision.
         return deletion.reason in (Reason.DISK, Reason.DISK_FULL) or job.is_confirmed(now_ms)
 
@@ -238,16 +248,6 @@ class FinishedSandboxes:
         for reason, count in Tally(victims.values()).items():
             self._deleted.labels(reason).inc(count)
             log.info("sandboxes_deleted", count=count, reason=str(reason))
-        losses = Tally(box.job for box, reason in victims.items() if reason is Reason.DISK_FULL)
-        for job, count in losses.items():
-            assert job is not None
-            log.error(
-                "running_job_lost_results",
-                job=job.name,
-                owner=job.owner,
-                count=count,
-                remedy="free some space, or give the job a result store with --results",
-            )
 
     def _start_removal(self, owner: str, owned: Sequence[_Sandbox]) -> asyncio.Task[None]:
         def remove() -> None:
@@ -318,9 +318,12 @@ def _classify(sandbox: _Sandbox) -> Kind:
 def _visit_each(batch: Iterable[_Sandbox]) -> None:
     for sandbox in batch:
         record = sandbox.record
-        if record.is_stored and not record.is_recovered:
-            with suppress(OSError):  # After a restart, its results are then merely kept for longer.
-                contents.write_note(record.path, Note.STORED, b"")
+        if not record.is_recovered:
+            with suppress(OSError):  # After a restart, its files are then merely kept for longer.
+                if record.is_stored:
+                    contents.write_note(record.path, Note.STORED, b"")
+                elif record.has_failed and sandbox.job is not None:
+                    contents.write_note(record.path, Note.FAILED, b"")
         _prune(sandbox)
         _measure(sandbox)
         sandbox.visit = None

@@ -1,8 +1,8 @@
-"""Knows which jobs are unfinished, and so still need their results. Only the leader can tell."""
+"""Knows which jobs are unfinished or unfetched. Only the leader can tell."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from msgspec import Struct
 
@@ -12,13 +12,23 @@ from trimast.process.fatal import start_critical_task
 
 ASK_AGAIN_MS: Final = 2_000
 """The lifetime of a cached job state."""
+UNFETCHED_MS: Final = 60_000
+"""The time between questions about a finished job with unfetched results, while there is room."""
 JOBS_PER_REQUEST: Final = 1_000
 RESPONSE_WAIT_S: Final = 1.0
 """After this time, a round continues with the cached states."""
 _NEVER_MS: Final = -(1 << 62)
 
-FindRunning = Callable[[Sequence[tuple[JobName, int]]], Awaitable[Sequence[bool] | None]]
-"""Asks the leader if the jobs with these names and fences are unfinished; None if it is away."""
+
+class JobNeed(NamedTuple):
+    """What the leader says about a job; see `Job`."""
+
+    is_unfinished: bool
+    is_unfetched: bool
+
+
+FindRunning = Callable[[Sequence[tuple[JobName, int]]], Awaitable[Sequence[JobNeed] | None]]
+"""Asks the leader about the jobs with these names and fences; None if it is away."""
 
 
 class Job(Struct, eq=False):
@@ -27,8 +37,9 @@ class Job(Struct, eq=False):
     Attributes:
         fence: The highest fence among those sandboxes.
         is_unfinished: Whether the job or one that reads it is unfinished, as far as is known.
-        asked_ms: When the leader last said whether it is.
-        seen_unfinished_ms: When the leader last said that it is.
+        is_unfetched: Whether the leader has yet to release the results of its successful attempts.
+        asked_ms: When the leader last said so.
+        seen_unfinished_ms: When the leader last said that it is unfinished.
     """
 
     owner: str
@@ -36,6 +47,7 @@ class Job(Struct, eq=False):
     fence: int = 0
     sandbox_count: int = 0
     is_unfinished: bool = True
+    is_unfetched: bool = True
     asked_ms: int = _NEVER_MS
     seen_unfinished_ms: int = _NEVER_MS
 
@@ -56,7 +68,7 @@ class Jobs:
         job.sandbox_count += 1
         job.fence = max(job.fence, fence)
         if not job.is_unfinished:  # It has been retried, or its name has been used again.
-            job.is_unfinished = True
+            job.is_unfinished = job.is_unfetched = True
             job.asked_ms = _NEVER_MS
         return job
 
@@ -65,9 +77,14 @@ class Jobs:
         if not job.sandbox_count:
             del self._jobs[job.owner, job.name]
 
-    def list_unfinished(self) -> list[Job]:
-        """Return the jobs that count as unfinished. Any thread may call this."""
-        return [job for job in list(self._jobs.values()) if job.is_unfinished]
+    def list_protected(self, now_ms: int, *, is_urgent: bool) -> list[Job]:
+        """Return the jobs that the leader may have released since. Any thread may call this."""
+        return [
+            job
+            for job in list(self._jobs.values())
+            if job.is_unfinished
+            or (job.is_unfetched and (is_urgent or now_ms - job.asked_ms > UNFETCHED_MS))
+        ]
 
     async def confirm(self, jobs: Iterable[Job]) -> bool:
         """Ask the leader about some jobs, and return whether the state of any has changed."""
@@ -90,12 +107,12 @@ class Jobs:
             if states is None:
                 break
             now_ms = monotonic_ms()
-            for job, (_, fence), is_unfinished in zip(batch, launches, states, strict=True):
+            for job, (_, fence), need in zip(batch, launches, states, strict=True):
                 if job.fence != fence:
                     continue  # The response says nothing about its newest sandbox.
-                has_changed |= job.is_unfinished != is_unfinished
-                job.is_unfinished = is_unfinished
+                has_changed |= (job.is_unfinished, job.is_unfetched) != need
+                job.is_unfinished, job.is_unfetched = need
                 job.asked_ms = now_ms
-                if is_unfinished:
+                if need.is_unfinished:
                     job.seen_unfinished_ms = now_ms
         return has_changed

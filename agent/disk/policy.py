@@ -54,7 +54,7 @@ class Reason(StrEnum):
     COUNT = "count"
     DISK = "disk"
     DISK_FULL = "disk_full"
-    """Its job has not finished, but nothing else could be deleted."""
+    """It is a failed attempt of an unfinished job, but nothing else could be deleted."""
 
 
 class Row(NamedTuple):
@@ -68,6 +68,8 @@ class Row(NamedTuple):
         age_ms: The time since a sandbox was released.
         used_bytes: What counts toward the limit of a task, on any disk.
         is_needed: Whether the job of a sandbox, or one that reads its results, is unfinished.
+        is_unfetched: Whether it has results that the leader has not released. They are never
+            deleted for space.
         is_recent: Whether that job has only just finished, so that its owner is about to read it.
     """
 
@@ -82,6 +84,7 @@ class Row(NamedTuple):
     is_needed: bool = False
     is_recent: bool = False
     shared_growth: Size = Size()
+    is_unfetched: bool = False
 
 
 class Limits(Struct, frozen=True):
@@ -89,6 +92,7 @@ class Limits(Struct, frozen=True):
 
     Attributes:
         kept_max, age_max_ms: The limits for the sandboxes of finished jobs and tasks.
+        counts_unfetched, ages_unfetched: Whether those limits also apply to unfetched results.
         headroom: The fraction of the room that deletions keep free.
         reserve: The agent accepts no tasks with less free space. With 0, it stops none for space.
         capacity: The size of the disk. Clones can make the sum of the rows larger.
@@ -99,6 +103,8 @@ class Limits(Struct, frozen=True):
     headroom: float
     reserve: Size
     capacity: Size
+    counts_unfetched: bool = False
+    ages_unfetched: bool = False
 
 
 class Delete(NamedTuple):
@@ -189,7 +195,7 @@ def is_short(free: Size, rows: Sequence[Row], limits: Limits) -> bool:
 
 
 def has_surplus(rows: Sequence[Row], limits: Limits) -> bool:
-    """Return whether a sandbox would expire if all jobs were finished."""
+    """Return whether a sandbox would expire if all jobs were finished and fetched."""
     ages_ms = [row.age_ms for row in rows if _is_sandbox(row)]
     return len(ages_ms) > limits.kept_max or max(ages_ms, default=0) > limits.age_max_ms
 
@@ -204,9 +210,9 @@ def _choose_expired(rows: Sequence[Row], limits: Limits) -> list[Delete]:
     for row in rows:
         if not _is_sandbox(row) or row.is_needed:
             continue
-        if row.age_ms > limits.age_max_ms:
+        if row.age_ms > limits.age_max_ms and (limits.ages_unfetched or not row.is_unfetched):
             deletions.append(Delete(row, Reason.AGE, row.size))
-        else:
+        elif limits.counts_unfetched or not row.is_unfetched:
             kept.append(row)
     if len(kept) > limits.kept_max:
         ordered = _in_fair_order(kept, Counter(row.owner for row in kept), lambda _row: 1)
@@ -219,7 +225,7 @@ def _choose_expired(rows: Sequence[Row], limits: Limits) -> list[Delete]:
 def _choose_for_space(
     rows: Sequence[Row], unit: int, free: int, thresholds: Thresholds
 ) -> list[Delete]:
-    """Return what can be fetched or computed again, and then the results of the largest user."""
+    """Return what can be fetched or computed again, and then released files of the largest user."""
     totals = _sum_by_owner(rows, unit)
     garbage = [row for row in rows if row.kind < Kind.RESULT]
     garbage.sort(key=lambda row: (row.kind, -totals[row.owner], -row.age_ms))
@@ -239,6 +245,7 @@ def _choose_results(
     rows: Sequence[Row], unit: int, free: int, thresholds: Thresholds
 ) -> list[Delete]:
     is_full = free < thresholds.reserve
+    rows = [row for row in rows if not row.is_unfetched]
     results = [row for row in rows if row.kind is Kind.RESULT and (is_full or not row.is_needed)]
     held = _sum_by_owner(results, unit)
     results = [row for row in results if held[row.owner] > thresholds.reserve // SPARED_PARTS]

@@ -86,6 +86,8 @@ class Note(StrEnum):
     """It exists if scratch was deleted."""
     STORED = ".stored"
     """It exists if the results are in a result store."""
+    FAILED = ".failed"
+    """It exists if the attempt has not succeeded, so that its files are logs."""
     PARTIAL = ".partial"
     """It exists if the attempt was stopped for its files, and so is not done."""
     UNSYNCED = ".unsynced"

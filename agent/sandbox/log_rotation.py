@@ -55,6 +55,14 @@ class HasSandboxes(Protocol):
         """Return the user of a sandbox, or "" if unknown."""
 
 
+class WholeOutput(Protocol):
+    def is_kept(self, sandbox: Path) -> bool:
+        """Return whether the output in a sandbox must not be rotated. Any thread may call this."""
+
+    def check_size(self, sandbox: Path, size_bytes: int) -> None:
+        """Stop the task if such output has become too large."""
+
+
 class LogRotation:
     """Rotates the output files of all tasks.
 
@@ -62,6 +70,7 @@ class LogRotation:
         bytes_max: The size beyond which a file is rotated.
         files_max: The number of rotated files to keep per stream. Fewer are kept if a fast writer
             makes them much larger than `bytes_max`.
+        whole: The exceptions, or None.
 
     Attributes:
         lock: Held while offsets and names of files change. Hold it to read at an offset.
@@ -74,8 +83,10 @@ class LogRotation:
         bytes_max: int,
         files_max: int,
         registry: CollectorRegistry,
+        whole: WholeOutput | None = None,
         now_s: Callable[[], float] = time.monotonic,
     ) -> None:
+        self._whole = whole
         self._now_s = now_s
         self._held_until_s: dict[Path, float] = {}
         self.lock = threading.Lock()
@@ -120,8 +131,11 @@ class LogRotation:
 
     async def _check(self, user: str) -> None:
         with working_for(user):
-            await self._threads.run(self.rotate_all, self._in_progress[user])
+            kept = await self._threads.run(self.rotate_all, self._in_progress[user])
         del self._in_progress[user]
+        if self._whole is not None:
+            for sandbox, size in kept.items():
+                self._whole.check_size(sandbox, size)
 
     def hold(self, sandbox: Path) -> None:
         """Postpone the rotation of a sandbox, because a client needs all of its output."""
@@ -135,10 +149,16 @@ class LogRotation:
             del self._held_until_s[path]
         return expired
 
-    def rotate_all(self, sandboxes: Iterable[Path]) -> None:
+    def rotate_all(self, sandboxes: Iterable[Path]) -> dict[Path, int]:
+        """Rotate what is too large, and return the sizes of the output that is kept whole."""
+        kept: dict[Path, int] = {}
         for sandbox in sandboxes:
-            size = sum(self._rotate_if_large(sandbox, name) for name in STREAMS)
+            if self._whole is not None and self._whole.is_kept(sandbox):
+                size = kept[sandbox] = sum(_size_of(f"{sandbox}/{name}") for name in STREAMS)
+            else:
+                size = sum(self._rotate_if_large(sandbox, name) for name in STREAMS)
             self._schedule.checked(sandbox, size)
+        return kept
 
     def _rotate_if_large(self, sandbox: Path, name: str) -> int:
         """Rotate the file if it is too large, and return its size before the rotation."""
@@ -235,6 +255,13 @@ class LogRotation:
                 left -= os.stat(rotated, dir_fd=sandbox_fd, follow_symlinks=False).st_size
                 if left < 0:
                     os.unlink(rotated, dir_fd=sandbox_fd)
+
+
+def _size_of(path: str) -> int:
+    try:
+        return os.lstat(path).st_size
+    except OSError:
+        return 0
 
 
 def _record_dropped(file: int, count: int) -> None:

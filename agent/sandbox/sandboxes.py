@@ -41,6 +41,7 @@ class SandboxRecord(Struct, eq=False):
         since_ms: The monotonic time of its release, or 0 before that.
         has_input: Whether it has copies of input; see `record_input`.
         is_stored: Whether its results are in a result store.
+        has_failed: Whether its task is known to have ended without success.
         is_recovered: Whether it was released before the agent started.
         has_partial_files: Whether its attempt was stopped for its files, and so is not done.
     """
@@ -54,6 +55,7 @@ class SandboxRecord(Struct, eq=False):
     is_stored: bool = False
     is_recovered: bool = False
     has_partial_files: bool = False
+    has_failed: bool = False
 
 
 class Sandboxes:
@@ -96,8 +98,8 @@ class Sandboxes:
         self._removal_lock = threading.Lock()
         self._records: dict[Path, SandboxRecord] = {}
         self._released: list[SandboxRecord] = []
-        self._released_early: dict[Path, bool] = {}
-        """Whether each sandbox is stored that was released before `recover` had found it."""
+        self._released_early: dict[Path, tuple[bool, bool]] = {}
+        """`is_stored` and `has_failed` of those that were released before `recover` found them."""
         self._newly_released: list[Path] = []
         self._live: dict[tuple[TaskKey, int], Path] = {}
         self.is_complete: Final = asyncio.Event()
@@ -259,18 +261,25 @@ class Sandboxes:
                 write_note(path, Note.PARTIAL, b"")
 
     def release(
-        self, agent_id: AgentId, key: TaskKey, fence: int, *, is_stored: bool = False
+        self,
+        agent_id: AgentId,
+        key: TaskKey,
+        fence: int,
+        *,
+        is_stored: bool = False,
+        has_failed: bool = False,
     ) -> None:
         """Make the sandbox of a terminated task eligible for garbage collection."""
         path = self._live.pop((key, fence), None)
         if path is None:
             if not self.is_complete.is_set():
-                self._released_early[self.path(agent_id, key, fence)] = is_stored
+                self._released_early[self.path(agent_id, key, fence)] = (is_stored, has_failed)
             return
         self._newly_released.append(path)
         record = self._records[path]
         record.since_ms = monotonic_ms()
         record.is_stored = is_stored
+        record.has_failed = has_failed
         self._released.append(record)
 
     def take_released(self) -> list[SandboxRecord]:
@@ -289,7 +298,7 @@ class Sandboxes:
             self._register(record)
             if record.path in self._released_early:
                 record.since_ms = monotonic_ms()
-                record.is_stored = self._released_early[record.path]
+                record.is_stored, record.has_failed = self._released_early[record.path]
                 self._released.append(record)
             elif (record.key, record.fence) in held:
                 self._live[record.key, record.fence] = record.path
@@ -359,6 +368,7 @@ def _read_record(
         has_input=run.name + Note.INPUT in names,
         is_stored=run.name + Note.STORED in names,
         has_partial_files=run.name + Note.PARTIAL in names,
+        has_failed=run.name + Note.FAILED in names,
     )
 
 

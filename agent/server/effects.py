@@ -185,7 +185,11 @@ class EffectPerformer:
                 self._prober.cancel(LaunchId(effect.key, effect.fence))
                 self._containerizer.forget(effect.key, effect.fence)
                 self._sandboxes.release(
-                    self._state.agent_id, effect.key, effect.fence, is_stored=effect.is_stored
+                    self._state.agent_id,
+                    effect.key,
+                    effect.fence,
+                    is_stored=effect.is_stored,
+                    has_failed=effect.has_failed,
                 )
             case RefuseOrder():
                 self._refuse(effect)

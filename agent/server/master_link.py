@@ -5,7 +5,7 @@ import secrets
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
-from itertools import count
+from itertools import chain, count, repeat
 from random import Random
 from typing import Final
 
@@ -14,6 +14,7 @@ import structlog
 
 from trimast.agent.core.events import LinkClosed, LinkOpened, Order, OrderReceived, UnreadableOrder
 from trimast.agent.core.tasks.unsent_reports import UnsentReports
+from trimast.agent.disk.jobs import JobNeed
 from trimast.agent.server.link_codec import OrderDecoder, message_to_protos, reports_to_protos
 from trimast.agent.server.standby_notice import Call, StandbyNotice
 from trimast.agent.server.standby_streams import Invitation, StandbyStreams
@@ -180,8 +181,8 @@ class MasterLink:
         except OverflowError:
             self._on_lost(message.link_id, "the master reads too slowly")
 
-    async def find_running(self, launches: Sequence[tuple[JobName, int]]) -> list[bool] | None:
-        """Ask the leader whether each launch is of an unfinished job; None if there is no link."""
+    async def find_running(self, launches: Sequence[tuple[JobName, int]]) -> list[JobNeed] | None:
+        """Ask the leader about the job of each launch; None if there is no link."""
         if self._invitation is None or not self._is_welcomed:
             return None
         request = agent_link_pb2.FindRunningRequest()
@@ -189,9 +190,10 @@ class MasterLink:
             request.launches.add(job=job, fence=fence)
         stub = agent_link_pb2_grpc.RunningJobsStub(self._invitation.channel)
         reply = await _await_reply(stub.FindRunning(request, timeout=REQUEST_TIMEOUT_S))
-        if reply is not None and len(reply.is_running) == len(launches):
-            return list(reply.is_running)
-        return None
+        if reply is None or len(reply.is_running) != len(launches):
+            return None
+        unfetched = chain(reply.is_unfetched, repeat(True))  # Only the leader releases results.
+        return list(map(JobNeed, reply.is_running, unfetched, strict=False))
 
     async def find_checkpoints(
         self, agent_id: AgentId, ids: Sequence[CheckpointId]

@@ -28,13 +28,14 @@ from trimast.master.registry.jobs import (
     time_limits,
     volume_commands,
 )
-from trimast.master.registry.results import eviction, lost_results
+from trimast.master.registry.results import eviction, fetched, lost_results
 from trimast.master.registry.services import progress, surges, survivors
 
 _SUBJECTS: Final = (
     *(epochs, agents, frameworks, tasks, reservations, roles, maintenance, pools, backups),
     *(submission, starts, reports, surges, cron, auth, logins, secrets, failovers, versions),
     eviction,
+    fetched,
     handover,
     lost_results,
     progress,

@@ -13,6 +13,7 @@ from trimast.master.registry.request_outcomes import (
     RequestOutcome,
     RequestRecord,
 )
+from trimast.master.registry.results.fetched import ForgetJobs
 from trimast.master.registry.state import RegistryState
 from trimast.model.refusal import RefusalReason, Refused
 
@@ -78,6 +79,8 @@ def _find_revision(state: RegistryState, command: Command) -> JobRevision | None
             name = command.info.name
         case ControlJob() | ScaleJob() | StopInstances() | ChangeTimeLimit():
             name = command.job
+        case ForgetJobs(jobs=((name, _),)):
+            pass
         case _:
             return None
     job = state.jobs.find(name)

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from trimast.link.orders import CHECKPOINT_ID
 from trimast.master.leader.checkpoints.queries import find_need, find_readable_checkpoints
 from trimast.master.leader.results.inputs import find_readable_input
+from trimast.master.registry.results.needs import keeps_results_of
 from trimast.master.server.grpc_status import abort
 from trimast.master.server.leader_check import LeaderCheck
 from trimast.model.ids import AgentId, JobName
@@ -31,11 +32,12 @@ class RunningJobsService(agent_link_pb2_grpc.RunningJobsServicer):
             await abort(context, grpc.StatusCode.INVALID_ARGUMENT, message)
         if not await self._leader_check.is_confirmed():  # A deposed leader may not know the job.
             await self._leader_check.redirect(context)
-        jobs = leader.state.registry.jobs
-        states = [
-            jobs.is_producing(JobName(launch.job), launch.fence) for launch in request.launches
-        ]
-        return pb.FindRunningReply(is_running=states)
+        registry = leader.state.registry
+        launches = [(JobName(launch.job), launch.fence) for launch in request.launches]
+        return pb.FindRunningReply(
+            is_running=[registry.jobs.is_producing(*launch) for launch in launches],
+            is_unfetched=[keeps_results_of(registry, *launch) for launch in launches],
+        )
 
     async def AuthorizeInput(  # noqa: N802 - gRPC's name
         self, request: pb.AuthorizeInputRequest, context: grpc.aio.ServicerContext[Any, Any]

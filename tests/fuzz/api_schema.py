@@ -50,7 +50,7 @@ def run(directory: Path, examples: str, *, has_work: bool) -> int:
             masters = tuple(cluster.master_addresses)
             submit(["sleep", "3600"], name="sleeper", service=True, masters=masters)
             settings += KNOWN_OBJECTS.format(agent_id=cluster.agents[0].agent_id)
-            excluded += "|submit_job|forget_job"
+            excluded += "|submit_job|forget_job|forget_jobs"
         (directory / "schemathesis.toml").write_text(settings)
         command = [
             *(sys.executable, "-m", "uv", "tool", "run", "--system-certs", SCHEMATHESIS, "run"),

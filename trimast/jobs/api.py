@@ -4,6 +4,7 @@ import json
 import os
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from typing import Any, Final
 
 from trimast.jobs.description import BadDescription, check_description
@@ -53,8 +54,9 @@ from trimast.net.client.responses import (
     ServiceVersions,
     Submission,
 )
-from trimast.net.errors import NoLeader, NotFound
+from trimast.net.errors import ClusterError, NoLeader, NotFound
 
+MARK_TIMEOUT_S: Final = 3.0
 ROLLOUT_POLL_MS: Final = 500
 """A rollout can become complete by the passing of time alone."""
 
@@ -206,6 +208,22 @@ class JobApi:
         path = f"{_path(name, number)}/{action}"
         result: JobActionResult = self.api.write("POST", path, body)
         return result
+
+    def mark_fetched(self, job: JobRow) -> None:
+        """Let the results of a job expire. If that fails or is not allowed, they merely stay."""
+        if job.get("is_unfetched"):
+            body = {"index": job["index"], "ended_at_ms": job["ended_at_ms"]}
+            with suppress(ClusterError):
+                api = self.api.limited_to(MARK_TIMEOUT_S)
+                api.write("POST", f"{_path(job['name'])}/fetched", body)
+
+    def forget_older(self, age_ms: int, owner: str = "") -> int:
+        """Remove the jobs of an owner that have finished this long ago, and return their number."""
+        body = {"ended_before_ms": max(0, time.time_ns() // 1_000_000 - age_ms), "owner": owner}
+        total = 0
+        while count := self.api.write("POST", "/v1/forgotten-jobs", body)["count"]:
+            total += count
+        return total
 
     def retry_base(self, name: str, *, update: bool) -> RetryBase:
         """Return the version that a retry would change, or raise why it cannot."""

@@ -25,6 +25,7 @@ from trimast.jobs.errors import (
     warn_about_caveats,
 )
 from trimast.jobs.failure_causes import REMEDIES, FailureCause, classify_failure, classify_row
+from trimast.jobs.fetched import mark_fetched, mark_if_no_files
 from trimast.jobs.fields import JobFields
 from trimast.jobs.locations import Gaps, JobLocations, format_instances, locate
 from trimast.jobs.report import describe_instances, describe_report, validate_all_attempts
@@ -307,6 +308,8 @@ class Job:
             self._confirm(found)
             warning = outputs.deliver(found, pattern, destination, fetched, gaps)
         self._report(found, gaps, is_partial=partial)
+        if pattern == "*" and not (gaps or self.results):
+            mark_fetched(self._client, found)
         _warn_about_results(found, stacklevel=3)
         if warning:
             warnings.warn(warning, PartialResults, stacklevel=2)
@@ -446,6 +449,8 @@ class Job:
         found = self._locate()
         contents, gaps = outputs.collect(self._select_decided(found, is_partial=is_partial), file)
         self._report(found, gaps, is_partial=is_partial)
+        if file == "stdout" and not (gaps or self.results):
+            mark_if_no_files(self._client, found)
         if file != "stderr":
             _warn_about_results(found, stacklevel=4)
         return contents

@@ -86,6 +86,8 @@ class ClusterPolicy:
     history_retention_ms: Annotated[int, Meta(ge=604_800_000)] = 150 * DAY_MS
     """Time after which finished jobs, tasks and frameworks are forgotten, unless their results are
     needed. At least 604800000, which is a week; the default is 150 days.
+
+    If you set this, results that nobody has fetched also expire after this time.
     """
     framework_reregister_timeout_ms: Annotated[int, Meta(ge=0)] = 60_000
     """Minimum time that a new leader waits for frameworks to reconnect, whatever their failover

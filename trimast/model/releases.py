@@ -64,6 +64,7 @@ class Rule:
     SPREAD_SERVICES: Final = _RELEASE_2_0
     USE_HOME_OF_ACCOUNTS: Final = _RELEASE_2_0
 
+    KEEP_RESULTS: Final = _RELEASE_2_1
     LARGE_JOBS: Final = _RELEASE_2_1
     PROVIDER_OPTIONS: Final = _RELEASE_2_1
 
@@ -78,6 +79,7 @@ CAPABILITIES: Final = {
 
 ADDED_RESPONSE_KEYS: Final = {
     "AgentSummary": {"setup_problems"},
+    "JobRow": {"is_unfetched"},
     "ProviderSettings": {"domain", "groups_separator", "scopes"},
     "SignOnSettings": {"has_client_secret"},
 }

@@ -234,7 +234,9 @@ def forget(state: AgentState, task: Task, last: StatusUpdate | None = None) -> l
     while len(state.ended) > state.rules.ended_max:
         del state.ended[next(iter(state.ended))]
     is_stored = bool(last and last.summary and last.summary.upload is Upload.STORED)
-    effects: list[fx.AgentEffect] = [fx.ReleaseSandbox(task.key, task.fence, is_stored)]
+    is_job = task.key.framework_id == JOBS
+    has_failed = is_job and last is not None and last.state is not TaskState.FINISHED
+    effects: list[fx.AgentEffect] = [fx.ReleaseSandbox(task.key, task.fence, is_stored, has_failed)]
     # The directory that a group shares is released with the group's last task.
     if task.metadata.group and all(other.group != task.group for other in state.tasks.values()):
         shared = ExecutorKey(task.key.framework_id, task.metadata.group).process_key

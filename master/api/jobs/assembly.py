@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 
+from trimast.master.api.jobs.result_routes import ResultRoutes
 from trimast.master.api.jobs.retry_routes import RetryRoutes
 from trimast.master.api.jobs.routes import JobRoutes
 from trimast.master.api.jobs.stored_files import HoldFiles
@@ -17,6 +18,7 @@ def build_job_routes(
     """Return the owners of the routes that submit and change jobs."""
     return [
         JobRoutes(changes, hold_files, policy),
+        ResultRoutes(),
         RetryRoutes(hold_files),
         TimeLimitRoutes(),
         VersionRoutes(hold_files),

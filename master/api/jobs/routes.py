@@ -29,6 +29,7 @@ from trimast.master.api.jobs.responses import (
     replay_action,
     replay_submission,
 )
+from trimast.master.api.jobs.result_routes import forget_past
 from trimast.master.api.jobs.same_job import match_stored_job
 from trimast.master.api.jobs.stored_files import HoldFiles, require_files, share_holds
 from trimast.master.api.jobs.waiters import wait_for_jobs
@@ -630,7 +631,7 @@ async def _control(
     if action is JobAction.FORGET and job.ended_at_ms is None:
         raise ApiError(409, f"{name} has not finished; first run: trimast cancel {name}")
     if job.info.name not in call.registry.jobs.records:
-        return JobActionResult(name, is_changed=False)
+        return JobActionResult(name, action is JobAction.FORGET and await forget_past(call, job))
     if action is JobAction.RELEASE and (error := validate_job_release(call.leader.state, job)):
         raise ApiError(409, f"{name} was not released: {error}")
     response = await call.commit(ControlJob(job.info.name, action, body.reason))

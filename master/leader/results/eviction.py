@@ -1,6 +1,7 @@
 """Chooses the finished jobs to evict: first from the list of jobs, and later from `past`.
 
-Needed jobs are skipped and count toward no limit here; `validate_retention` bounds their number.
+Needed jobs are skipped, and those with unfetched results stay in `past`. They count toward no limit
+here; `validate_retention` bounds their number.
 A round is a generator that yields after each job. Its choices may be out of date when they are
 committed, so `EvictJobs` checks them again. See docs/decisions/0106-eviction-and-job-manifests.md.
 """
@@ -22,7 +23,7 @@ from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.sizes import size_of_history
 from trimast.master.registry.jobs.state import FINISHED_JOBS_MAX, PAST_JOBS_MAX
 from trimast.master.registry.results.eviction import EvictJobs, EvictTombstones
-from trimast.master.registry.results.needs import awaits_retry, is_needed
+from trimast.master.registry.results.needs import awaits_retry, is_needed, is_unfetched
 from trimast.master.registry.state import RegistryState
 
 RETRYABLE_JOBS_MAX: Final = 10_000
@@ -30,7 +31,7 @@ RETRYABLE_JOBS_MAX: Final = 10_000
 UNSTORED_JOBS_MAX: Final = 10_000
 """How many further jobs stay in `past`, because only their records lead to their results."""
 UNSTORED_MS: Final = 7 * 24 * 3_600_000
-"""How long agents keep such results by default."""
+"""How long agents keep fetched results by default."""
 PAST_BYTES_MAX: Final = 256 * 1024 * 1024
 STEPS_MAX: Final = 1_000
 EVICTED_MAX: Final = 50
@@ -95,6 +96,7 @@ def _expire_jobs(
     expired, _ = yield from _partition(finished, is_expired)
     yield from _batch(expired, from_past=False)
     expired, _ = yield from _partition(list(registry.jobs.past.values()), is_expired)
+    _, expired = yield from _partition(expired, lambda job: is_unfetched(registry, job, at_ms))
     yield from _batch(expired, from_past=True)
 
 
@@ -136,6 +138,7 @@ def _trim_past(registry: RegistryState, at_ms: ClusterMs) -> Iterator[EvictJobs 
     attempts = registry.jobs.attempts
     past = list(registry.jobs.past.values())
     _, unneeded = yield from _partition(past, lambda job: is_needed(registry, job, at_ms))
+    _, unneeded = yield from _partition(unneeded, lambda job: is_unfetched(registry, job, at_ms))
     # Runs go first, so that a frequent cron job does not displace its owner's other jobs.
     runs, others = yield from _partition(unneeded, attrgetter("is_run"))
     old, recent = yield from _split_surplus(runs + others, PAST_JOBS_MAX)
@@ -158,6 +161,8 @@ def _trim_past(registry: RegistryState, at_ms: ClusterMs) -> Iterator[EvictJobs 
 
 def has_only_copy(registry: RegistryState, job: JobRecord, at_ms: ClusterMs) -> bool:
     """Return whether an agent may still have results of this job that are in no store."""
+    if is_unfetched(registry, job, at_ms):
+        return True
     if job.is_run or job.info.policy.is_service or at_ms >= job.ended_clock_ms + UNSTORED_MS:
         return False
     agents = registry.jobs.attempts.unstored.get(job.info.name, ())

@@ -21,6 +21,7 @@ from trimast.master.registry.jobs.retries import RetryWithVersion
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, ScaleJob, SubmitJob
 from trimast.master.registry.jobs.time_limits import ChangeTimeLimit
 from trimast.master.registry.jobs.volume_commands import DeleteVolume
+from trimast.master.registry.results.fetched import ForgetJobs, MarkFetched
 from trimast.master.registry.state import RegistryState
 from trimast.model.access import Grant, Verb, validate_permission, validate_run
 from trimast.model.command import Uri
@@ -34,6 +35,8 @@ OWNED_COMMANDS: Final = (
     ControlJob,
     ScaleJob,
     ChangeTimeLimit,
+    MarkFetched,
+    ForgetJobs,
     StopInstances,
     RequestKill,
     RemoveFramework,
@@ -82,6 +85,11 @@ def validate_access(
             if error is None and job is not None:
                 return validate_start(user, grant, job)
             return error
+        case MarkFetched():
+            return _validate_forgetting(state, command.job, user, grant)
+        case ForgetJobs():
+            errors = (_validate_forgetting(state, name, user, grant) for name, _ in command.jobs)
+            return next(filter(None, errors), None)
         case RequestKill():
             owner = owner_of_task(state, command.framework_id, command.task_id)
             return validate_permission(user, grant, Verb.CONTROL, owner)
@@ -137,6 +145,17 @@ def validate_stored_files(state: RegistryState, info: JobInfo, user: str) -> str
         if uri.is_stored and uri.uploader not in own_names and uri.content_name not in kept:
             return f"uris: {user} may not use files of {uri.uploader}; send your own with --file"
     return None
+
+
+def _validate_forgetting(
+    state: RegistryState, name: JobName, user: str, grant: Grant | None
+) -> str | None:
+    job = state.jobs.find(name)
+    if job is None:
+        return None  # The command skips it.
+    if job.submitter and job.submitter == user:
+        return validate_permission(user, grant, Verb.RUN)
+    return validate_permission(user, grant, Verb.CONTROL, job.owner)
 
 
 def _has_shared(state: RegistryState, user: str, name: JobName) -> bool:

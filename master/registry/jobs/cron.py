@@ -17,7 +17,7 @@ from trimast.master.registry.jobs.records import CronState, DueSpan, HoldCause, 
 from trimast.master.registry.jobs.sizes import size_of_info
 from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
-from trimast.master.registry.results.needs import is_needed
+from trimast.master.registry.results.needs import must_stay
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import JobName
 from trimast.model.jobs.choices import Overlap
@@ -180,7 +180,7 @@ def _prune_runs(state: RegistryState, runs: list[JobName]) -> tuple[JobName, ...
     kept: list[JobName] = []
     for name in runs:
         if surplus > 0 and name in jobs.finished:
-            if not is_needed(state, jobs.records[name], state.clock_ms):
+            if not must_stay(state, jobs.records[name], state.clock_ms):
                 jobs.forget(name)
             surplus -= 1
         else:

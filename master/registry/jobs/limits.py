@@ -12,11 +12,14 @@ from trimast.master.registry.results.needs import awaits_retry, is_needed
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import JobName
 from trimast.model.jobs.info import JobInfo
+from trimast.model.releases import Rule
 from trimast.model.units import format_mib
 from trimast.model.value import Value
 
-KEPT_JOBS_MAX: Final = 80_000
-"""The bound on finished jobs, listed or past. Only needed jobs can bring their number near it."""
+KEPT_JOBS_MAX: Final = 250_000
+"""The bound on finished jobs, listed or past. Only those that `must_stay` can reach it."""
+_NEEDED_JOBS_MAX: Final = 80_000
+"""That bound without `Rule.KEEP_RESULTS`."""
 PENDING_MANIFESTS_MAX: Final = 40_000
 
 
@@ -99,12 +102,13 @@ def validate_retention(state: RegistryState, user: str, info: JobInfo) -> str | 
     if not (may_keep_machines or info.policy.input_from):
         return None
     kept = jobs.finished_of[user] + len(jobs.past_of.get(user, ()))
-    if kept < KEPT_JOBS_MAX - len(jobs.finished) - len(jobs.past):
+    limit = KEPT_JOBS_MAX if state.follows(Rule.KEEP_RESULTS) else _NEEDED_JOBS_MAX
+    if kept < limit - len(jobs.finished) - len(jobs.past):
         return None
     return (
-        f"the masters keep {kept:,} of your finished jobs, because pools have the only copy of "
-        "their results or other jobs read them; submit with --results URL, remove jobs with "
-        "`trimast job forget`, or lower the pools' --keep-results"
+        f"the masters keep {kept:,} of your finished jobs, because their results are unfetched or "
+        "needed; remove old ones with `trimast job forget --older-than 30d`, submit with "
+        "--results URL, or lower the pools' --keep-results"
     )
 
 

@@ -343,6 +343,7 @@ class JobRecord(Value):
         is_first_version_unproven: Whether no task of version 1 of a service is known to have been
             healthy; see `history.py`.
         uses_home: Whether HOME is that of the owner's mapped account; see `Rule`.
+        is_fetched: Whether a client has received all results since the job has last finished.
     """
 
     info: JobInfo
@@ -391,6 +392,7 @@ class JobRecord(Value):
     is_first_version_unproven: bool = False
     submitter: str = ""
     uses_home: bool = False
+    is_fetched: bool = False
 
     @property
     def user(self) -> str:

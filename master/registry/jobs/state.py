@@ -236,7 +236,8 @@ class JobsState:
             if record.superseded and not record.info.policy.is_service:
                 record = replace(record, superseded=())  # Only running attempts had them.
         elif not has_finished and record.ended_at_ms is not None:
-            record = replace(record, ended_at_ms=None)  # For example, the job was retried.
+            # For example, the job was retried.
+            record = replace(record, ended_at_ms=None, is_fetched=False)
         if name not in self.records:
             self.forget_past(name)
             self._index_new(record)

@@ -47,7 +47,7 @@ from trimast.master.registry.jobs.volumes import validate_claims
 from trimast.master.registry.outcome import APPLIED, Applied, Outcome, refused
 from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.results.input_changes import note_if_reopened
-from trimast.master.registry.results.needs import find_reader, is_needed
+from trimast.master.registry.results.needs import find_reader, is_needed, must_stay
 from trimast.master.registry.services.routes import validate_routes
 from trimast.master.registry.services.surges import revert_surges
 from trimast.master.registry.services.targets import next_version
@@ -138,6 +138,12 @@ class SubmitJob(JobCommand):
         evicted = state.jobs.past.get(name)
         if evicted is not None and is_needed(state, evicted, commit.clock_ms):
             detail = f"the results of an earlier job {name} are still needed; choose another name"
+            return refused(RefusalReason.JOB_EXISTS, detail)
+        if evicted is not None and must_stay(state, evicted, commit.clock_ms):
+            detail = (
+                f"an earlier job {name} has results that nobody has fetched; choose another name,"
+                f" or first run `trimast job fetch {name}` or `trimast job forget {name}`"
+            )
             return refused(RefusalReason.JOB_EXISTS, detail)
         if missing := find_missing_dependency(state.jobs, self.info):
             return missing

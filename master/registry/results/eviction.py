@@ -3,7 +3,7 @@
 from trimast.master.registry.command import Command, Commit
 from trimast.master.registry.jobs.command import weight_of
 from trimast.master.registry.outcome import APPLIED, Outcome
-from trimast.master.registry.results.needs import is_needed
+from trimast.master.registry.results.needs import is_needed, must_stay
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import FrameworkId, JobName, TaskKey
 
@@ -25,11 +25,10 @@ class EvictJobs(Command):
             job = records.get(name)
             if job is None or job.index != index or job.ended_at_ms is None:
                 continue
-            if is_needed(state, job, commit.clock_ms):
-                continue
             if self.from_past:
-                state.jobs.forget_past(name)
-            else:
+                if not must_stay(state, job, commit.clock_ms):
+                    state.jobs.forget_past(name)
+            elif not is_needed(state, job, commit.clock_ms):
                 state.jobs.retire(name)
         return APPLIED
 

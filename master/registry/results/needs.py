@@ -7,6 +7,7 @@ from trimast.master.registry.cluster.pool_records import PoolMachine
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import JobName
+from trimast.model.releases import Rule
 
 RETRY_WINDOW_MS: Final = 7 * 24 * 3_600_000
 
@@ -46,6 +47,43 @@ def is_needed(state: RegistryState, job: JobRecord, at_ms: ClusterMs) -> bool:
     machines = filter(None, map(state.pool_machines.get, agents))
     present = (machine for machine in machines if not machine.stage.is_leaving)
     return any(keeps_machine(state, job, machine, at_ms) for machine in present)
+
+
+def is_unfetched(state: RegistryState, job: JobRecord, at_ms: ClusterMs) -> bool:
+    """Return whether only agents have results of a job, and must keep them for its owner.
+
+    Those of services, and of cron runs that name no `outputs`, are logs.
+    """
+    if job.is_fetched or job.info.policy.is_service or (job.is_run and not job.info.run.outputs):
+        return False
+    if job.ended_at_ms is None:
+        return True
+    agents = state.jobs.attempts.unstored.get(job.info.name, ())
+    if state.agents.keys().isdisjoint(agents):
+        return False
+    chosen = {} if state.policy is None else dict(state.policy.values)
+    retention_ms = chosen.get("history_retention_ms")
+    return not isinstance(retention_ms, int) or at_ms < job.ended_clock_ms + retention_ms
+
+
+def must_stay(state: RegistryState, job: JobRecord, at_ms: ClusterMs) -> bool:
+    """Return whether the masters must keep at least the record of a finished job in `past`."""
+    if is_needed(state, job, at_ms):
+        return True
+    return state.follows(Rule.KEEP_RESULTS) and is_unfetched(state, job, at_ms)
+
+
+def keeps_results_of(state: RegistryState, name: JobName, fence: int) -> bool:
+    """Return whether an agent must keep the results of a launch.
+
+    A restored cluster does not know the jobs after its backup, so its hold keeps everything.
+    """
+    if state.restore.is_held:
+        return True
+    job = state.jobs.find(name)
+    if job is None or job.index >= fence:
+        return False
+    return name in state.jobs.readers or is_unfetched(state, job, state.clock_ms)
 
 
 def find_reader(state: RegistryState, job: JobRecord) -> JobName | None:

@@ -13,6 +13,7 @@ from trimast.master.registry.jobs.attempts import Attempt, EndReason
 from trimast.master.registry.jobs.records import Instance, JobRecord, JobState
 from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.results.input_changes import find_mixed_inputs
+from trimast.master.registry.results.needs import is_unfetched
 from trimast.master.registry.state import RegistryState
 from trimast.master.views.cluster.agent_names import agent_name_of, hostname_of
 from trimast.master.views.jobs.attempts import (
@@ -90,6 +91,8 @@ class JobRow(Struct, frozen=True, gc=False):
             read different attempts. `reason` then has the remedy.
         done_on_full_disk: The number of successful instances during which the disk of their agent
             may have been full. `reason` then has the remedy.
+        is_unfetched: Whether it has finished, and agents keep its results until you fetch them or
+            forget the job.
         has_checkpoints: Whether its instances have left checkpoints, from which a retry resumes.
         key: The job's part of its task ids. It is its name, or `NAME~2` if that was taken.
         is_shared: Whether the members of its role may read, control and update it.
@@ -126,6 +129,7 @@ class JobRow(Struct, frozen=True, gc=False):
     lost_results: int = 0
     mixed_inputs: tuple[JobName, ...] = ()
     done_on_full_disk: int = 0
+    is_unfetched: bool = False
     has_checkpoints: bool = False
     key: JobName = JobName("")
     is_shared: bool = False
@@ -288,6 +292,7 @@ def _with_progress(
         lost_results=registry.jobs.count_lost(info.name),
         mixed_inputs=mixed_inputs,
         done_on_full_disk=done_on_full_disk,
+        is_unfetched=job.ended_at_ms is not None and is_unfetched(registry, job, registry.clock_ms),
         has_checkpoints=info.name in jobs.checkpoints.lineages,
     )
 

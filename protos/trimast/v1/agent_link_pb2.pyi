@@ -182,20 +182,26 @@ class FindRunningReply(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     IS_RUNNING_FIELD_NUMBER: _builtins.int
+    IS_UNFETCHED_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def is_running(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bool]:
         """One for each launch. A service has no results, and so never counts as running. A finished job
         counts as running while an unfinished one takes its results as input.
         """
 
+    @_builtins.property
+    def is_unfetched(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bool]:
+        """One for each launch, or none from a leader that does not know what was fetched."""
+
     def __init__(
         self,
         *,
         is_running: _abc.Iterable[_builtins.bool] | None = ...,
+        is_unfetched: _abc.Iterable[_builtins.bool] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_running", b"is_running"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_running", b"is_running", "is_unfetched", b"is_unfetched"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -116,16 +116,41 @@ def test_stored_results_go_first_also_after_a_restart(rig: Rig) -> None:
     assert kept(*boxes) == "x-"
 
 
-def test_a_running_job_loses_results_only_to_a_full_disk_and_that_is_recorded(rig: Rig) -> None:
-    rig.running = {"big"}
-    boxes = [*(rig.run("big", units=10) for _ in range(3)), rig.run("old", "bob", 2)]
-    small = rig.run("small", "carl")
-    rig.foreign = 65
+@pytest.mark.parametrize("has_leader", [True, False])
+def test_no_count_or_shortage_deletes_unfetched_results(rig, has_leader):
+    rig.restart(kept_max=1)
+    rig.unfetched = {"big", "small"}
+    rig.running = set() if has_leader else None
+    boxes = [*(rig.run("big", units=10) for _ in range(3)), rig.run("small", "bob", 1)]
+    rig.foreign = 68
     rig.collect()
-    assert kept(*boxes, small) == "xxxxx"
+    assert kept(*boxes) == "xxxx"
+    rig.running = set()
+    rig.unfetched = {"small"}
+    rig.collect()
+    assert kept(*boxes) == "--xx"
+
+
+def test_fetched_results_make_room_for_the_unfetched_ones_of_a_larger_user(rig):
+    rig.unfetched = {"big"}
+    boxes = [rig.run("big", units=85), rig.run("old", "bob", 8)]
+    rig.collect()
+    assert kept(*boxes) == "x-"
+
+
+def test_a_running_job_loses_only_failed_attempts_to_a_full_disk_and_that_is_recorded(rig):
+    rig.running = {"big"}
+    boxes = [
+        rig.end(rig.start("big"), has_failed=fails, stdout=10) for fails in (False, True, True)
+    ]
     rig.foreign = 67
     rig.collect()
-    assert kept(*boxes, small) == "-xxxx"
+    assert kept(*boxes) == "xxx"
+    rig.restart(kept_max=100)
+    rig.foreign = 69
+    rig.collect()
+    assert sorted(kept(*boxes)) == ["-", "x", "x"]
+    assert kept(boxes[0]) == "x"
     deleted = "trimast_agent_sandboxes_deleted_total"
     assert rig.registry.get_sample_value(deleted, {"reason": "disk_full"}) == 1
     record = DeletionRecord(rig.root / ".deletions.json")

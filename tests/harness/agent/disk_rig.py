@@ -105,6 +105,7 @@ class Rig:
         self.now_ms = monotonic_ms()
         self.ahead_ms = READ_GRACE_MS
         self.running: set[str] | None = set()
+        self.unfetched: set[str] = set()
         self.cache = Cache()
         self.agent = welcomed_agent()
         self.stops: list[DiskExceeded] = []
@@ -147,10 +148,12 @@ class Rig:
             self.boxes.mark_input(path)
         return path
 
-    def end(self, path: Path, *, is_stored: bool = False, **files: int) -> Path:
+    def end(
+        self, path: Path, *, is_stored: bool = False, has_failed: bool = False, **files: int
+    ) -> Path:
         write(path, **files)
         key = TaskKey(FrameworkId(path.parents[3].name), TaskId(path.parents[1].name))
-        self.boxes.release(AGENT, key, int(path.name), is_stored=is_stored)
+        self.boxes.release(AGENT, key, int(path.name), is_stored=is_stored, has_failed=has_failed)
         return path
 
     def run(self, job: str, owner: str = "ann", units: int = 0, *, is_stored: bool = False) -> Path:
@@ -165,8 +168,13 @@ class Rig:
         self.now_ms = monotonic_ms()
         asyncio.run(rounds())
 
-    async def _find_running(self, launches: Sequence[tuple[JobName, int]]) -> list[bool] | None:
-        return None if self.running is None else [job in self.running for job, _ in launches]
+    async def _find_running(
+        self, launches: Sequence[tuple[JobName, int]]
+    ) -> list[jobs.JobNeed] | None:
+        if self.running is None:
+            return None
+        kept = self.running | self.unfetched
+        return [jobs.JobNeed(job in self.running, job in kept) for job, _ in launches]
 
     async def _shrink_cache(self, _cache: UserCache, _amount_bytes: int, is_urgent: bool) -> bool:
         self.has_evicted_urgently |= is_urgent

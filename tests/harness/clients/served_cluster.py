@@ -14,6 +14,7 @@ from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.leader.led_cluster import SETTINGS, WALL_OFFSET_MS
 from tests.harness.master.job_api import JobEdge, hold_no_file
 from trimast.agent.disk.finished import FinishedSandboxes
+from trimast.agent.disk.jobs import JobNeed
 from trimast.agent.disk.policy import Delete, Kind, Reason, Row
 from trimast.agent.sandbox.contents import Size
 from trimast.agent.sandbox.output_routes import OutputRoutes
@@ -30,6 +31,7 @@ from trimast.master.api.results.log_routes import LogRoutes
 from trimast.master.api.results.result_routes import ResultRoutes
 from trimast.master.api.results.sandbox_routes import SandboxRoutes
 from trimast.master.api.router import Router
+from trimast.master.registry.results.needs import keeps_results_of
 from trimast.master.views.history import ClusterHistory
 from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS
@@ -142,8 +144,12 @@ class ServedCluster:
 
         self._call(collect())
 
-    async def _find_running(self, launches: Sequence[tuple[JobName, int]]) -> list[bool]:
-        return [self.core.registry.jobs.is_producing(*each) for each in launches]
+    async def _find_running(self, launches: Sequence[tuple[JobName, int]]) -> list[JobNeed]:
+        registry = self.core.registry
+        return [
+            JobNeed(registry.jobs.is_producing(*each), keeps_results_of(registry, *each))
+            for each in launches
+        ]
 
     @web.middleware
     async def _identify_caller(self, request: web.Request, handler: Any) -> web.StreamResponse:

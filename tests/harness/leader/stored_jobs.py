@@ -15,11 +15,12 @@ from trimast.agent.results.manifests import write_manifest
 from trimast.agent.results.transfer import Transfer
 from trimast.master.leader.effects import LeaderEffect, SendOrder
 from trimast.master.leader.results import eviction
+from trimast.master.registry.results.fetched import MarkFetched
 from trimast.master.registry.snapshot import capture
 from trimast.master.server.registry_codec import SnapshotDecoder, snapshot_chunks
 from trimast.model.agent import AgentInfo
 from trimast.model.agent_link import LinkId, ManifestWritten, WriteManifest
-from trimast.model.ids import AgentId, TaskId
+from trimast.model.ids import AgentId, JobName, TaskId
 from trimast.model.status_update import RunSummary, Upload
 from trimast.model.task_lifecycle import TaskState
 
@@ -30,6 +31,11 @@ def keep_few_jobs(
     monkeypatch.setattr(eviction, "FINISHED_JOBS_MAX", listed)
     monkeypatch.setattr(eviction, "PAST_JOBS_MAX", past)
     monkeypatch.setattr(eviction, "UNSTORED_JOBS_MAX", unstored)
+
+
+def mark_fetched(cluster: JobCluster, *names: str) -> None:
+    for job in filter(None, (cluster.registry.jobs.find(JobName(name)) for name in names)):
+        cluster.decide(MarkFetched(job.info.name, job.index, job.ended_at_ms or 0))
 
 
 def await_eviction(cluster: JobCluster) -> None:

@@ -136,6 +136,7 @@ from trimast.master.registry.records import (
 from trimast.master.registry.request_outcomes import JobRevision, RequestOutcome
 from trimast.master.registry.requests import RecordOutcome
 from trimast.master.registry.results.eviction import EvictJobs, EvictTombstones, FinishManifests
+from trimast.master.registry.results.fetched import ForgetJobs, MarkFetched
 from trimast.master.registry.results.lost_results import FinishResultAudit, MarkResultsLost
 from trimast.master.registry.services.progress import FinishRestart, RecordProgress
 from trimast.master.registry.services.surges import SurgeInstances, SurgeStep
@@ -267,6 +268,8 @@ EVERY_COMMAND: Final[list[Command]] = [
     FinishUpdate(JOB, 3, "why"),
     ScaleJob(JOB, 3, "why"),
     ChangeTimeLimit(JOB, TimeLimitChange(60_000, is_exempt=True), check_index=3),
+    MarkFetched(JOB, 3, 60_000),
+    ForgetJobs(((JOB, 3),)),
     SurgeInstances(JOB, (1, 2), SurgeStep.BEGIN),
     RunCronJob(JOB, 60_000),
     SetPool(PoolInfo("cpu", "local", TWO_CORES, env=(("NAME", "value"),))),

@@ -10,7 +10,12 @@ import pytest
 from msgspec.structs import replace
 
 from tests.harness.leader.job_cluster import an_agent
-from tests.harness.leader.stored_jobs import StoreCluster, await_eviction, keep_few_jobs
+from tests.harness.leader.stored_jobs import (
+    StoreCluster,
+    await_eviction,
+    keep_few_jobs,
+    mark_fetched,
+)
 from tests.harness.registry.job_story import JOB, job_info
 from tests.simulation.seeds import with_long
 from trimast.jobs import Job
@@ -23,11 +28,16 @@ from trimast.master.registry.jobs import cron, limits
 from trimast.master.registry.jobs.dependencies import locate_input
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
+from trimast.master.registry.records import PolicyRecord
 from trimast.master.registry.results.eviction import EvictJobs
+from trimast.master.registry.results.fetched import ForgetJobs, MarkFetched
+from trimast.master.registry.results.needs import keeps_results_of, must_stay
 from trimast.master.views.jobs.attempts import locate_outputs
 from trimast.model.ids import JobName
 from trimast.model.jobs.results import JobInput
 from trimast.model.refusal import Refused
+from trimast.model.task_lifecycle import TaskState
+from trimast.model.units import DAY_MS
 
 STORE = "s3://bucket"
 
@@ -161,6 +171,7 @@ def test_unstored_results_stay_longer_and_arrays_longest(
     run_job(cluster, name="older")
     run_job(cluster, name="newer")
     run_job(cluster, name="stored", count=3, results=STORE)
+    mark_fetched(cluster, "array", "older", "newer")
     flood(cluster)
     assert list(cluster.registry.jobs.past) == ["array", "newer"]
     monkeypatch.setattr(eviction, "PAST_BYTES_MAX", 4_000)
@@ -169,6 +180,67 @@ def test_unstored_results_stay_longer_and_arrays_longest(
     monkeypatch.setattr(eviction, "UNSTORED_MS", 1)
     await_eviction(cluster)
     assert not cluster.registry.jobs.attempts.jobs
+
+
+def test_no_count_or_age_evicts_unfetched_results(cluster, monkeypatch):
+    keep_few_jobs(monkeypatch, listed=0, past=0)
+    monkeypatch.setattr(eviction, "PAST_BYTES_MAX", 0)
+    run_job(cluster)
+    fence = cluster.index
+    flood(cluster)
+    registry = cluster.registry
+    job = registry.jobs.past[JOB]
+    assert must_stay(registry, job, registry.clock_ms + 1_000 * DAY_MS)
+    cluster.decide(EvictJobs(((JOB, job.index),), from_past=True))
+    assert keeps_results_of(registry, JOB, fence)
+    assert "nobody has fetched" in request(cluster, SubmitJob(job_info()))
+    mark_fetched(cluster, JOB)
+    assert not keeps_results_of(registry, JOB, fence)
+    flood(cluster)
+    assert registry.jobs.find(JOB) is None
+
+
+def test_a_retention_that_an_operator_has_set_applies_to_unfetched_results(cluster):
+    run_job(cluster)
+    registry = cluster.registry
+    registry.policy = PolicyRecord((("history_retention_ms", 7 * DAY_MS),))
+    job = registry.jobs.records[JOB]
+    stays = [must_stay(registry, job, registry.clock_ms + days * DAY_MS) for days in (6, 8)]
+    assert stays == [True, False]
+
+
+def test_a_retry_clears_the_mark_and_a_late_mark_has_no_effect(cluster):
+    cluster.submit(count=2, cpus=0.01, memory=1, retries=0)
+    cluster.end("job.0.0")
+    cluster.end("job.1.0", state=TaskState.FAILED)
+    first = cluster.registry.jobs.records[JOB]
+    mark_fetched(cluster, JOB)
+    assert cluster.registry.jobs.records[JOB].is_fetched
+    cluster.order(JOB, JobAction.RETRY)
+    cluster.wait(1_000)
+    cluster.end(*cluster.all_running)
+    cluster.decide(MarkFetched(JOB, first.index, first.ended_at_ms))
+    assert (cluster.state(JOB), cluster.registry.jobs.records[JOB].is_fetched) == ("done", False)
+
+
+def test_a_past_job_can_be_forgotten_unless_it_is_being_read(cluster, monkeypatch):
+    keep_few_jobs(monkeypatch, listed=0, past=0)
+    run_job(cluster)
+    flood(cluster)
+    forget = ForgetJobs(((JOB, cluster.registry.jobs.past[JOB].index),))
+    reader = cluster.submit(name="reader", input_from=[JOB], cpus=99)
+    cluster.decide(forget)
+    assert JOB in cluster.registry.jobs.past
+    cluster.order(reader, JobAction.CANCEL)
+    cluster.decide(forget)
+    assert JOB not in cluster.registry.jobs.attempts.jobs
+
+
+def test_the_hold_after_a_restore_keeps_the_results_of_unknown_jobs(cluster):
+    registry = cluster.registry
+    assert not keeps_results_of(registry, JOB, 5)
+    registry.restore = replace(registry.restore, is_held=True)
+    assert keeps_results_of(registry, JOB, 5)
 
 
 def test_a_user_cannot_evict_the_jobs_of_another(

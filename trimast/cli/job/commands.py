@@ -18,7 +18,7 @@ from trimast.cli.output import Row, json_option
 from trimast.jobs.api import JobApi
 from trimast.jobs.report import advise_retry, describe_instances, describe_report
 from trimast.model.strings import pluralize, printable
-from trimast.model.units import format_elapsed
+from trimast.model.units import duration_ms, format_elapsed
 from trimast.net.client.responses import InstanceRow, JobDetails, JobReport, JobRow
 from trimast.net.errors import Conflict, Denied, InvalidRequest, NotFound
 from trimast.process.clock import wall_ms
@@ -350,8 +350,37 @@ _add_action(
     "is moving to another agent",
     "is not running, so it is not moved",
 )
-_add_action("forget", "Remove a finished job from the job list.", "is removed", "is not listed")
 cancel: Final = job.commands["cancel"]
+
+
+@job.command(cls=ActionCommand)
+@click.argument("names", metavar="[NAME]...", nargs=-1, shell_complete=complete_job)
+@click.option(
+    "--older-than",
+    "age",
+    metavar="DURATION",
+    help="Instead of names: all your jobs that have finished this long ago, such as 30d.",
+)
+@click.option("--owner", metavar="USER", help="With --older-than: the jobs of this user.")
+@masters_options
+def forget(names: tuple[str, ...], age: str | None, owner: str | None, target: Target) -> None:
+    """Remove finished jobs, and give up their results."""
+    if bool(names) == (age is not None) or (names and owner is not None):
+        raise InvalidUsage("pass either the names of jobs, or --older-than")
+    if owner == "":
+        raise InvalidUsage("--owner is empty; give it a value, or leave it out")
+    if age is None:
+        names = tuple(require_job(name, "forget") for name in names)
+        with open_jobs(target) as client:
+            words = {"confirmation": "is removed", "if_unchanged": "is not listed"}
+            sys.exit(_apply(client, names, "forget", reason="", **words))
+    try:
+        age_ms = duration_ms(age)
+    except ValueError as error:
+        raise InvalidUsage(f"--older-than: {error}") from None
+    with open_jobs(target) as client:
+        count = client.forget_older(age_ms, owner or "")
+    click.echo(f"removed {pluralize(count, 'job')}", err=True)
 
 
 def _to_json(shown: JobDetails, report: JobReport | None, fields: Row) -> Row:

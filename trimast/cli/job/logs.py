@@ -21,6 +21,7 @@ from trimast.jobs.api import JobApi, is_over
 from trimast.jobs.destination import Destination, Origin, find_origins
 from trimast.jobs.environments.summary_text import join_names
 from trimast.jobs.errors import ResultsMissing, list_caveats
+from trimast.jobs.fetched import mark_fetched, mark_if_no_files
 from trimast.jobs.locations import TRUNCATED, Gaps, JobLocations, Location, format_instances, locate
 from trimast.jobs.project import find_project_root
 from trimast.model.jobs.items import JobItems, label_instance
@@ -147,7 +148,10 @@ def logs(
                 assert source.client is not None
                 name, number = parse_instance(text)
                 with closing(_Follower(source.client, number, is_stderr=is_stderr)) as follower:
-                    report_gaps(*follower.follow(name), is_partial=is_partial)
+                    found, gaps = follower.follow(name)
+                report_gaps(found, gaps, is_partial=is_partial)
+                if not (gaps or is_stderr):
+                    mark_if_no_files(source.client, found)
             else:
                 found = source.locate(text)
                 destination = None
@@ -203,6 +207,9 @@ def _print_outputs(
     elif undecided.truncated or (undecided and not job["is_service"]):
         print_message("\n  ".join(["this is the output so far:", *undecided.describe()]))
     report_gaps(found, gaps, is_partial=is_partial)
+    if source.client is not None and not (gaps or is_stderr):
+        sys.stdout.flush()  # A reader that has closed its pipe has not received the output.
+        mark_if_no_files(source.client, found)
 
 
 def _note_earlier_attempts(client: JobApi, found: JobLocations) -> None:
@@ -518,6 +525,8 @@ def fetch(
                 print_message(warning)
         gaps.merge(undecided)
         report_gaps(found, gaps, is_partial=is_partial)
+        if source.client is not None and pattern == "*" and not gaps:
+            mark_fetched(source.client, found)
     print_caveats(found)
     if not (fetched or is_partial):
         raise Failed(f"no instance of {found.job['name']} has written a file like {pattern}")

@@ -17,7 +17,7 @@ from trimast.cli.job.dry_run import print_dry_run
 from trimast.cli.job.help_text import RUN_EXAMPLES, SUBMIT_EXAMPLES
 from trimast.cli.job.option_table import JOB_OPTIONS
 from trimast.cli.job.progress import JobWatch
-from trimast.cli.job.result_files import describe_result_files
+from trimast.cli.job.result_files import ResultFiles, list_result_files
 from trimast.cli.job.scripts import (
     PreparedJob,
     describe_unused_parameters,
@@ -43,7 +43,8 @@ from trimast.model.jobs.arrays import parse_array
 from trimast.model.jobs.items import parse_decimal
 from trimast.model.jobs.names import validate_job_name
 from trimast.model.strings import printable, printable_lines
-from trimast.net.client.responses import Submission
+from trimast.net.client.responses import JobRow, Submission
+from trimast.net.errors import ClusterError
 from trimast.output.agent_client import ConnectionPool
 from trimast.process.text_files import TOO_DEEP, check_depth, load_toml, read_file, read_stream
 from trimast.slurm.request import Layout, Request, format_warning
@@ -329,9 +330,18 @@ def _note_shared_directory(job: JobRequest) -> None:
         )
 
 
-def _note_result_files(masters: Masters, client: JobApi, name: str, pool: ConnectionPool) -> None:
-    if line := describe_result_files(masters, client, name, pool):
-        click.echo(f"trimast: {printable(line)}", err=True)
+def _release_results(client: JobApi, job: JobRow, files: ResultFiles) -> None:
+    """Mark a job whose output was printed as fetched, unless it has written files."""
+    if files.line or not job.get("is_unfetched"):
+        return
+    if files.is_complete:
+        client.mark_fetched(job)
+        return
+    from trimast.jobs.fetched import mark_if_no_files  # These are slow to import.
+    from trimast.jobs.locations import locate
+
+    with suppress(ClusterError):
+        mark_if_no_files(client, locate(client, job["name"]))
 
 
 def _print_notes(submission: Submission, job: JobRequest) -> None:
@@ -472,10 +482,18 @@ def run(
             print(json.dumps(watch.ended))
         if exit_code and not as_json:
             _note_missing_project(job)
+        assert watch.ended is not None
+        ended = watch.ended["job"]
         if fetches and not (exit_code or job.runs_here):
             _fetch_files(client, name, job)
-        elif not (as_json or job.runs_here):
-            _note_result_files(masters, client, name, pool)
+            if not as_json:
+                client.mark_fetched(ended)
+        elif not as_json and (ended.get("is_unfetched") or not job.runs_here):
+            files = list_result_files(masters, client, name, pool)
+            if files.line and not job.runs_here:
+                click.echo(f"trimast: {printable(files.line)}", err=True)
+            if not exit_code:
+                _release_results(client, ended, files)
     click.get_current_context().exit(exit_code)
 
 

@@ -14,7 +14,7 @@ from trimast.jobs.api import JobApi
 from trimast.jobs.calls.payload import pack_calls, result_of
 from trimast.jobs.calls.progress_bar import ProgressBar
 from trimast.jobs.calls.receiver import OutcomesRejected, Receiver
-from trimast.jobs.calls.worker import INSIDE_CALL, RESULTS, RETURNED, Outcome
+from trimast.jobs.calls.worker import COUNTS, INSIDE_CALL, RESULTS, RETURNED, Outcome, has_outcomes
 from trimast.jobs.calls.worker_count import SIZE_FIELDS, choose_worker_count
 from trimast.jobs.connections import as_addresses, connect
 from trimast.jobs.description import (
@@ -27,8 +27,10 @@ from trimast.jobs.description import (
 from trimast.jobs.engines.archive import ARCHIVE, START
 from trimast.jobs.environments.workers import WorkerSetup, prepare_workers
 from trimast.jobs.errors import CallFailed, warn_about
+from trimast.jobs.fetched import mark_if_no_files
 from trimast.jobs.fields import MapFields
 from trimast.jobs.job import Job, expand_signature
+from trimast.jobs.locations import locate
 from trimast.model.jobs.choices import BUILD_FAILED, CALLERS_MAX
 from trimast.model.jobs.spec import JobSpec, parse_duration
 from trimast.model.specs import load_spec
@@ -199,6 +201,7 @@ def _call_all(
     with_output = 0
     reason = "its map was interrupted"
     has_failed = False
+    is_delivered = False
     try:
         for outcomes in receiver.batches():
             if receiver.build_error:  # No call has caused this, so it is never a result.
@@ -220,6 +223,7 @@ def _call_all(
                     if not return_exceptions:
                         reason = f"item {index} has failed"  # Other users can read this.
                 yield index, _unpack(outcome, call, name, return_exceptions)
+        is_delivered = True
     except GeneratorExit:
         if left:
             receiver.confirm()
@@ -235,10 +239,16 @@ def _call_all(
             timeout_s = FINISH_TIMEOUT_S if has_failed else EXIT_TIMEOUT_S
             with suppress(ClusterError, TimeoutError):
                 cluster.wait([job.name], timeout_s=timeout_s)
+                if is_delivered:
+                    mark_if_no_files(cluster, locate(cluster, job.name), _is_file_of_map)
         bar.close()
         if progress and with_output:
             note = f"{with_output} of the calls wrote output; see: trimast logs [--stderr] {name}"
             print(f"trimast: {note}", file=sys.stderr)  # noqa: T201
+
+
+def _is_file_of_map(path: str) -> bool:
+    return path == COUNTS or has_outcomes(path)
 
 
 def _submit(

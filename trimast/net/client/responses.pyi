@@ -340,6 +340,10 @@ class FilePart(TypedDict):
     begin: int
     bytes: int
 
+# trimast.master.api.jobs.result_routes.ForgottenJobs
+class ForgottenJobs(TypedDict):
+    count: int
+
 # trimast.master.views.frameworks.details.FrameworkDetails
 class FrameworkDetails(TypedDict):
     framework: FrameworkRow
@@ -558,6 +562,7 @@ class JobRow(TypedDict):
     lost_results: int
     mixed_inputs: list[str]
     done_on_full_disk: int
+    is_unfetched: NotRequired[bool]
     has_checkpoints: bool
     key: str
     is_shared: bool

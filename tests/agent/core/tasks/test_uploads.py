@@ -151,7 +151,7 @@ def test_a_sandbox_is_released_as_stored_only_after_a_successful_upload(error: s
     assert last_report(agent, KEY).summary is None
     feed(agent, ProcessExited(KEY, 7, 0, None), UploadEnded(KEY, 7, error))
     effects = forget(agent.state, agent.state.tasks[KEY], last_report(agent, KEY))
-    assert effects == [ReleaseSandbox(KEY, 7, not error)]
+    assert effects == [ReleaseSandbox(KEY, 7, not error, has_failed=bool(error))]
     assert not agent.state.held_reports
 
 

@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.harness.leader.job_cluster import JobCluster, an_agent
+from tests.harness.leader.stored_jobs import mark_fetched
 from trimast.master.views.cluster.agent_health import describe_health, metric_state
 from trimast.model.agent import AgentInfo
 from trimast.model.attributes import Attribute
@@ -114,6 +115,8 @@ def test_results_are_missed_until_they_would_have_expired_or_while_a_job_needs_t
     cluster.connect("b", an_agent())
     assert list_reported(cluster) == {"a": "stranded"}
     cluster.skip(7 * DAY_MS)
+    assert list_reported(cluster) == {"a": "stranded"}
+    mark_fetched(cluster, "source")
     assert list_reported(cluster) == {}
     cluster.submit(name="reader", input_from=["source"], cpus=64)
     assert list_reported(cluster) == {"a": "stranded"}

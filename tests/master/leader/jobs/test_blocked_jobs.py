@@ -6,7 +6,7 @@ import pytest
 
 from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.leader.led_cluster import SETTINGS
-from tests.harness.leader.stored_jobs import await_eviction, keep_few_jobs
+from tests.harness.leader.stored_jobs import await_eviction, keep_few_jobs, mark_fetched
 from trimast.master.leader.results import eviction
 from trimast.master.leader.scheduler.preemption import PREEMPT_AFTER_MS
 from trimast.master.leader.scheduler.reservations import RESERVE_AFTER_MS
@@ -105,6 +105,7 @@ def test_the_result_of_a_job_outlives_its_place_in_the_list(
     cluster.wait(2_000)
     assert cluster.all_running == ["late.0.0"]
     assert "vain" not in jobs.records
+    mark_fetched(cluster, "first")
     cluster.submit(name="first")
     assert "first" not in jobs.past
 

@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.harness.leader.job_cluster import JobCluster
-from tests.harness.leader.stored_jobs import await_eviction, keep_few_jobs
+from tests.harness.leader.stored_jobs import await_eviction, keep_few_jobs, mark_fetched
 from trimast.master.registry.jobs.attempts import (
     BYTES_PER_INSTANCE,
     TEXTS_MAX,
@@ -154,6 +154,7 @@ def test_records_leave_with_their_job(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster.connect("a1")
     for name in "abc":
         cluster.end(f"{cluster.submit(name=name)}.0.0")
+        mark_fetched(cluster, name)
     await_eviction(cluster)
     assert cluster.registry.jobs.attempts.jobs == ["b", "c"]
     cluster.order(JobName("c"), JobAction.FORGET)

@@ -1,0 +1,39 @@
+"""Tells the masters when a client has received all results of a job, which may then expire."""
+
+from collections.abc import Callable, Iterator
+
+from trimast.jobs.api import JobApi
+from trimast.jobs.locations import JobLocations, Location
+from trimast.jobs.outputs import read_files
+from trimast.output.protocol import STREAMS, Entry
+
+
+def mark_fetched(client: JobApi, found: JobLocations) -> None:
+    """Call this after all results at these locations have been delivered without a gap."""
+    if found.is_whole:
+        client.mark_fetched(found.job)
+
+
+def mark_if_no_files(
+    client: JobApi, found: JobLocations, is_received: Callable[[str], bool] = lambda _path: False
+) -> None:
+    """Call this after the output at these locations has been delivered without a gap.
+
+    Args:
+        is_received: Whether the caller has also received the file with this path.
+    """
+    if not (found.job.get("is_unfetched") and found.is_whole):
+        return
+    others: set[str] = set()
+
+    def note(_location: Location, file: Entry, _data: Iterator[bytes]) -> None:
+        if not (is_log_or_cache(file.path) or is_received(file.path)):
+            others.add(file.path)
+
+    gaps = read_files(found.in_states("done"), "*", note, is_listing=True)
+    if not (gaps or others):
+        client.mark_fetched(found.job)
+
+
+def is_log_or_cache(path: str) -> bool:
+    return path in STREAMS or "__pycache__" in path.split("/")
