@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.harness.cluster.joined_cluster import TOKEN, WAIT_MAX_S, JoinedCluster
+from tests.harness.conditions import eventually
 
 pytestmark = pytest.mark.timeout(300)
 FIRST_ATTEMPT_WAITS = 'test "${MESOS_TASK_ID##*.}" != 0 || sleep 600'
@@ -94,6 +95,23 @@ def test_an_array_is_refused_data_on_stdin(cluster, data, code):
     with cluster.begin("run", "--count", "2", "--", "wc", "-l", user="ann") as run:
         _, errors = run.communicate(data, timeout=WAIT_MAX_S)
     assert (run.returncode, "cannot read the data on stdin" in errors) == (code, bool(data))
+
+
+def test_an_array_fails_if_data_arrives_on_stdin_while_it_runs(cluster):
+    job = ("--name", "late", "--count", "2", "--", "sh", "-c", FIRST_ATTEMPT_WAITS)
+    with cluster.begin("run", *job, user="ann") as run, ExitStack() as stack:
+        stack.callback(run.kill)
+        assert eventually(lambda: cluster.run("tasks", user="ann").count("running") == 2)
+        run.stdin.write("rows\n")
+        run.stdin.flush()
+        cluster.run("job", "restart", find_job(cluster, "late"), user="ann")
+        _, errors = run.communicate(timeout=WAIT_MAX_S)
+    assert (run.returncode, "cannot read the data on stdin" in errors) == (1, True), errors
+
+
+def test_writing_to_the_descriptor_of_a_shell_erases_nothing(cluster):
+    script = "echo a; echo b > /proc/$$/fd/1"
+    assert cluster.run("run", "--", "sh", "-c", script, user="ann") == "a\nb\n"
 
 
 def test_known_hidden_files_are_results_and_the_others_are_named(cluster):

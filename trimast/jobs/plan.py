@@ -131,10 +131,10 @@ def make_plan(job: JobRequest, sources: Sources) -> Plan:
     shims = {}
     if archive is not None and not job.inherits_environment:
         _warn_about_foreign_python(command)
+        if not job.requirements:
+            check_conda_environments(job.command or (), sources.project or Path())
         if sources.project is not None:
             check_launchers(job.command or (), sources.project)
-            if not job.requirements:
-                check_conda_environments(job.command or (), sources.project)
             shims = plan_shims(command, sources.project)
             planned = planned._replace(command=put_shims_on_path(command, shims))
     return Plan(planned, sources, archive, shims, key=_make_key(planned, sources)).with_files()

@@ -320,7 +320,7 @@ _TEXTS = {
     UnschedulableReason.RESTRICTED: (_ARE, "kept for other work by `trimast agent set`"),
     UnschedulableReason.NOT_SERVED: (
         _ARE,
-        "without root, and so only for the users that an operator names with --served-users",
+        "without root, and so only for the users that an operator names in its served_users",
     ),
     UnschedulableReason.NO_VOLUME: (
         ("does", "do"),

@@ -66,6 +66,11 @@ _dry_run_option: Final = click.option(
     help="Print the job, its files and packages, and what is left out. Send nothing.",
 )
 
+_UNREAD_INPUT: Final = (
+    "the instances of a job array cannot read the data on stdin; send it with --file, or use"
+    " `trimast submit --each-line -`. If they do not need it, pass -n"
+)
+
 
 def add_job_options(*, finite_only: bool = False) -> Callable[[click.Command], click.Command]:
     """Return a decorator that adds the options for the fields of a job; see `build_job_fields`."""
@@ -482,6 +487,8 @@ def run(
             print(json.dumps(watch.ended))
         if exit_code and not as_json:
             _note_missing_project(job)
+        if job.is_array and not (exit_code or ignores_stdin) and has_pending_input():
+            raise Failed(_UNREAD_INPUT)  # Its writer was slow.
         assert watch.ended is not None
         ended = watch.ended["job"]
         if fetches and not (exit_code or job.runs_here):
@@ -521,10 +528,7 @@ def _connect_input(
         if has_terminal:
             raise InvalidUsage("--tty needs a single instance: omit --count and --array")
         if not ignores_stdin and has_pending_input():
-            raise InvalidUsage(
-                "the instances of a job array cannot read the data on stdin; send it with --file,"
-                " or use `trimast submit --each-line -`. If they do not need it, pass -n"
-            )
+            raise InvalidUsage(_UNREAD_INPUT)
         return job, None
     reads_stdin = not ignores_stdin and has_input()
     if has_terminal:

@@ -140,7 +140,7 @@ def check_conda_environments(command: str | Sequence[str], project: Path) -> Non
     for name in _list_conda_environments(list_shell_words(command)):
         if not _is_expected_environment(name, project):
             raise BadDescription(
-                f"command: the job would get the packages of its project instead of the conda"
+                f"command: the job would get other packages instead of the conda"
                 f" environment {name}. To send that one, activate it and pass --requirements"
                 " current. Or pass --requirements none if the agents have it, or name the project's"
                 " file with --requirements"

@@ -134,7 +134,7 @@ class CodeReader:
 
     def _note(self, text: str, mentions: Iterable[Mention], source: str, *, is_shell: bool) -> None:
         bases = self._list_bases(source)
-        self.names_own_streams |= source != _COMMAND and names_own_streams(text)
+        self.names_own_streams |= os.path.isabs(source) and names_own_streams(text)
         for name in list_variables(text, is_shell=is_shell):
             self.variables.setdefault(name, source)
         modules = [*list_modules(text), *re.findall(r"(?:-m +|module\(.)([\w.]+)", text)]

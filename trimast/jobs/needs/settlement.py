@@ -224,7 +224,8 @@ def _add_variables(plan: Plan, names: Sequence[str], answers: Mapping[str, bool]
         if treatment is Treatment.IGNORE or answer is False:
             continue
         if treatment is Treatment.KEEP_SECRET:
-            notices.append(f"${name} may be secret, and stays here; pass it with --secret {name}")
+            remedy = f"pass it with --secret {name}, or else with --env {name}"
+            notices.append(f"${name} may be secret, and stays here; {remedy}")
         elif job.is_long_lived and not answer:
             notices.append(f"${name} stays here, as for any service or cron job; pass --env {name}")
         elif answer or treatment is Treatment.SEND:

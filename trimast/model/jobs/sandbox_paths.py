@@ -13,10 +13,7 @@ CWD_VARIABLE: Final = "TRIMAST_CWD"
 """Tells the agent the `cwd` of a job."""
 PIPES_VARIABLE: Final = "TRIMAST_PIPES"
 """Tells the agent that a file of the job `names_own_streams`."""
-_OWN_STREAMS: Final = (
-    *("/dev/stdout", "/dev/stderr", "/dev/fd/1", "/dev/fd/2"),
-    *("/proc/self/fd/1", "/proc/self/fd/2"),
-)
+_OWN_STREAMS: Final = ("/dev/stdout", "/dev/stderr", "/fd/1", "/fd/2")
 KNOWN_HIDDEN_RESULTS: Final = frozenset({".RData", ".coverage", ".hydra"})
 """The hidden names under which programs write results instead of settings."""
 

@@ -42,7 +42,7 @@ def test_jobs_of_other_users_wait_for_another_agent(cluster):
     for user in ("bob", "ann", "boss"):
         cluster.submit_as(user)
     assert sorted(cluster.all_running) == ["of-ann.0.0", "of-boss.0.0"]
-    assert "--served-users" in "".join(explanation(cluster.leader.state, cluster.job("of-bob")))
+    assert "served_users" in "".join(explanation(cluster.leader.state, cluster.job("of-bob")))
     other = cluster.connect("a2")
     cluster.wait(2_000)
     assert list(cluster.running[other]) == ["of-bob.0.0"]
