@@ -29,6 +29,7 @@ from trimast.jobs.engines.shared_directory import describe_shared_directories, i
 from trimast.jobs.environments.build_log import read_build_log
 from trimast.jobs.environments.workers import prepare_workers
 from trimast.jobs.failure_causes import FailureCause
+from trimast.jobs.fetched import with_only_logs
 from trimast.jobs.job import classify_attempt
 from trimast.jobs.project_files import warn_once
 from trimast.jobs.request import parse_job
@@ -194,7 +195,7 @@ class TrimastExecutor(core.Executor):  # type: ignore[misc]
             groups = [calls]
         described = [self._describe_job(group, given, request, tasks) for group in groups]
         try:
-            jobs.submit_all(fields for fields, _ in described)
+            jobs.submit_all(with_only_logs(fields) for fields, _ in described)
         except jobs.SubmissionFailed as failure:
             # The caller gets no handles, so nothing else could stop the accepted jobs.
             for outcome in failure.outcomes:

@@ -18,6 +18,7 @@ from trimast.jobs.connections import connect
 from trimast.jobs.description import RESERVED_BY_DASK
 from trimast.jobs.engines.archive import ARCHIVE, START, pack_worker
 from trimast.jobs.environments.workers import WorkerSetup, prepare_workers
+from trimast.jobs.fetched import with_only_logs
 from trimast.slurm.engines import with_setup
 
 UPLOAD_REUSE_S: Final = 10
@@ -63,7 +64,7 @@ class JobTemplate:
             if time.monotonic() > self._expires_s:
                 self._job = self._upload(scheduler)
                 self._expires_s = time.monotonic() + UPLOAD_REUSE_S
-        return jobs.submit(name=name, masters=self._masters, **self._job)
+        return jobs.submit(name=name, masters=self._masters, **with_only_logs(self._job))
 
     def _upload(self, scheduler: str) -> dict[str, Any]:
         """Upload the files of a worker, and return the fields of its job."""

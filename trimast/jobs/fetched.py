@@ -1,10 +1,12 @@
 """Tells the masters when a client has received all results of a job, which may then expire."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any
 
 from trimast.jobs.api import JobApi
 from trimast.jobs.locations import JobLocations, Location
 from trimast.jobs.outputs import read_files
+from trimast.model.jobs.choices import ONLY_LOGS
 from trimast.output.protocol import STREAMS, Entry
 
 
@@ -37,3 +39,8 @@ def mark_if_no_files(
 
 def is_log_or_cache(path: str) -> bool:
     return path in STREAMS or "__pycache__" in path.split("/")
+
+
+def with_only_logs(fields: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the fields of a job of an engine, which receives its results in its own way."""
+    return {**fields, "labels": {**(fields.get("labels") or {}), ONLY_LOGS: "true"}}

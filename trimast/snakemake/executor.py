@@ -14,6 +14,7 @@ from trimast.jobs.connections import connect
 from trimast.jobs.description import new_suffix
 from trimast.jobs.engines.shared_directory import describe_shared_directories
 from trimast.jobs.environments.workers import prepare_workers
+from trimast.jobs.fetched import with_only_logs
 from trimast.jobs.watchdog import Watchdog
 from trimast.slurm.request import format_warning
 from trimast.snakemake import steps
@@ -187,7 +188,7 @@ class Executor(RemoteExecutor):  # type: ignore[misc]
         self._unfinished |= names
         outcomes: Sequence[jobs.Job | Exception]
         try:
-            outcomes = jobs.submit_all(described)
+            outcomes = jobs.submit_all(map(with_only_logs, described))
         except jobs.SubmissionFailed as failure:
             outcomes = failure.outcomes
         outage = None

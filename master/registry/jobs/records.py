@@ -344,6 +344,7 @@ class JobRecord(Value):
             healthy; see `history.py`.
         uses_home: Whether HOME is that of the owner's mapped account; see `Rule`.
         is_fetched: Whether a client has received all results since the job has last finished.
+        has_only_logs: Whether it was submitted with the label `ONLY_LOGS`, which `past` drops.
     """
 
     info: JobInfo
@@ -393,6 +394,7 @@ class JobRecord(Value):
     submitter: str = ""
     uses_home: bool = False
     is_fetched: bool = False
+    has_only_logs: bool = False
 
     @property
     def user(self) -> str:

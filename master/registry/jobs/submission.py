@@ -55,6 +55,7 @@ from trimast.master.registry.state import RegistryState
 from trimast.model.gpu_shares import share_in
 from trimast.model.ids import JobName
 from trimast.model.jobs.additions import find_required_version
+from trimast.model.jobs.choices import ONLY_LOGS
 from trimast.model.jobs.info import JOBS, JobInfo
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.releases import Rule
@@ -167,6 +168,7 @@ class SubmitJob(JobCommand):
         if schedule is not None and evicted is not None and evicted.schedule is not None:
             # Its runs have the same names as those of the earlier job.
             schedule = replace(schedule, handled=evicted.schedule.handled)
+        labels = dict(self.info.run.template.labels)
         job = JobRecord(
             self.info,
             commit.index,
@@ -180,6 +182,7 @@ class SubmitJob(JobCommand):
             request_id=self.request_id,
             is_first_version_unproven=self.info.policy.is_service,
             uses_home=state.follows(Rule.USE_HOME_OF_ACCOUNTS),
+            has_only_logs=state.follows(Rule.KEEP_RESULTS) and ONLY_LOGS in labels,
         )
         job = job.starting_at(choose_first_attempt(state, self.info))
         if name in state.jobs.running:

@@ -52,9 +52,10 @@ def is_needed(state: RegistryState, job: JobRecord, at_ms: ClusterMs) -> bool:
 def is_unfetched(state: RegistryState, job: JobRecord, at_ms: ClusterMs) -> bool:
     """Return whether only agents have results of a job, and must keep them for its owner.
 
-    Those of services, and of cron runs that name no `outputs`, are logs.
+    Those of services are logs. So are those of cron runs and engines, unless they name `outputs`.
     """
-    if job.is_fetched or job.info.policy.is_service or (job.is_run and not job.info.run.outputs):
+    is_log = (job.is_run or job.has_only_logs) and not job.info.run.outputs
+    if job.is_fetched or job.info.policy.is_service or is_log:
         return False
     if job.ended_at_ms is None:
         return True

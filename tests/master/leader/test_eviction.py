@@ -19,6 +19,7 @@ from tests.harness.leader.stored_jobs import (
 from tests.harness.registry.job_story import JOB, job_info
 from tests.simulation.seeds import with_long
 from trimast.jobs import Job
+from trimast.jobs.fetched import with_only_logs
 from trimast.master.leader.effects import RespondToOperator
 from trimast.master.leader.events import CommandRequested
 from trimast.master.leader.results import eviction
@@ -198,6 +199,14 @@ def test_no_count_or_age_evicts_unfetched_results(cluster, monkeypatch):
     assert not keeps_results_of(registry, JOB, fence)
     flood(cluster)
     assert registry.jobs.find(JOB) is None
+
+
+@pytest.mark.parametrize("outputs", [[], ["model"]])
+def test_the_files_of_an_engine_are_logs_unless_it_names_outputs(cluster, monkeypatch, outputs):
+    keep_few_jobs(monkeypatch, listed=0, past=0)
+    run_job(cluster, **with_only_logs({"outputs": outputs}))
+    flood(cluster)
+    assert (JOB in cluster.registry.jobs.past) == bool(outputs)
 
 
 def test_a_retention_that_an_operator_has_set_applies_to_unfetched_results(cluster):

@@ -16,6 +16,8 @@ EARLIER_MAX: Final = 250
 """How many attempts of a job the masters keep besides the latest of each instance."""
 LOST_MAX: Final = 2_000
 """The most lost results in one request to retry a job."""
+ONLY_LOGS: Final = "trimast.only_logs"
+"""The label of a job whose results reach its client in another way, so that nobody fetches them."""
 PORTS_MAX: Final = 20
 VOLUMES_MAX: Final = 20
 MEMORY_MIB: Final = 128
