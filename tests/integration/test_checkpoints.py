@@ -69,9 +69,9 @@ class Training:
     def __init__(self, cluster: JoinedCluster) -> None:
         self.cluster = cluster
         self.sandbox = ""
-        (cluster.directory / "steps").touch()
         options = ("--name", "train", "--cpus", "1", "--mem", "512", "--checkpoint", "ckpt")
         cluster.run("submit", *options, "--", sys.executable, "-c", TRAINING, os.getcwd())
+        (cluster.directory / "steps").touch()  # Earlier, it would look like data of the job.
         self.wait_for_next_attempt()
 
     def read_steps(self) -> list[list[str]]:

@@ -116,8 +116,10 @@ def test_the_agent_frees_what_it_can_when_another_program_fills_the_disk(disk_mi
     with start_scene("ext4", disk_mib=disk_mib, has_default_limits=True) as scene:
         names = [scene.finish(MODEST, "fallocate -l 150M result; echo kept") for _ in range(3)]
         quiet = scene.consume("true")
+        for name in names[1:]:
+            scene.cluster.run("job", "fetch", name, str(scene.markers / name), user=MODEST)
         scene.leave_free(10 * MIB)
         assert scene.cluster.run("logs", scene.finish(MODEST, "echo hi"), user=MODEST) == "hi\n"
-        assert "disk was nearly full" in scene.cluster.run("logs", names[0], user=MODEST, code=1)
-        assert scene.cluster.run("logs", names[2], user=MODEST) == "kept\n"
+        assert "disk was nearly full" in scene.cluster.run("logs", names[1], user=MODEST, code=1)
+        assert scene.cluster.run("logs", names[0], user=MODEST) == "kept\n"
         assert not scene.has_finished(GREEDY, quiet)

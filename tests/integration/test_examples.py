@@ -41,7 +41,7 @@ class Shell:
             ["sh", "-c", line],
             cwd=self.directory,
             env=self._variables,
-            input="exit\n",
+            input="exit\n" if "bash" in line else "",
             capture_output=True,
             text=True,
             check=False,

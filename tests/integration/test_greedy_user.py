@@ -187,6 +187,7 @@ def check_way(scene: Scene, way: str, random: Random) -> None:
     # This also notices a job that has failed before it could consume anything.
     for failure in scene.show(GREEDY, name)["failures"]:
         assert NAMED_LIMIT.search(failure["message"])
+    scene.cluster.run("job", "forget", "--older-than", "0s", user=GREEDY)
 
 
 def check_ways(scene: Scene, ways: Sequence[str], random: Random) -> None:

@@ -242,5 +242,6 @@ def test_logs_follow_a_job_from_waiting_through_a_retry(
         said = follower.stderr.readline()
         gate.touch()
         assert "is waiting" in said
-        assert follower.communicate(timeout=60)[0] == "first\nsecond\n"
-    assert follower.returncode == 0
+        output, errors = follower.communicate(timeout=60)
+    assert (output, "different output" in errors) == ("first\nsecond\n", True)
+    assert follower.returncode == 1

@@ -57,6 +57,7 @@ from trimast.net.errors import ClusterError
 api = connect(()).api
 BODIES = {"scale": {"count": 1}, "rollback": {"version": 1}, "pull": {"nonce": 1}}
 BODIES["time-limit"] = {"time_limit": "1h"}
+BODIES["fetched"] = {"index": 1, "ended_at_ms": 1}
 QUERIES = {"file": {"path": "stdout"}, "logs": {"search": "conf"}}
 
 

@@ -62,10 +62,12 @@ def test_old_results_make_room_for_an_image_as_it_arrives(
         )
 
     scene.add_result(8 * MIB)
-    scene.wait(GREEDY, scene.submit(GREEDY, "fallocate -l 10M result", "--count", "21"))
+    old = scene.submit(GREEDY, "fallocate -l 10M result", "--count", "21")
+    scene.wait(GREEDY, old)
     registry.parts = build_image([4 * MIB] * 12)
     registry.admit = wait_for_room
     assert scene.read_free() < 48 * MIB
+    scene.cluster.run("job", "forget", old, user=GREEDY)
     name = scene.submit(GREEDY, "true", "--image", registry.image)
     scene.wait(GREEDY, name)
     assert scene.show(GREEDY, name)["failures"] == []

@@ -18,6 +18,7 @@ from prometheus_client import CollectorRegistry
 
 from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.leader.led_cluster import FRAMEWORK_INFO, a_report, a_task
+from tests.harness.leader.stored_jobs import mark_fetched
 from tests.harness.registry.access_commands import ADDRESSES, FOUND
 from tests.harness.replication.wal import SEGMENT_BYTES, add, new_disk, sync
 from trimast.master.auth.audit import AuditLog
@@ -347,6 +348,7 @@ def test_age_evicts_only_old_jobs_that_nobody_needs() -> None:
     for name in ("source", "other"):
         cluster.submit(name=name)
         cluster.end(*cluster.all_running)
+    mark_fetched(cluster, "source", "other")
     cluster.submit(name="reader", input_from=["source"], cpus=64)
     cluster.skip(149 * DAY_MS)
     assert set(cluster.registry.jobs.finished) == {"source", "other"}

@@ -119,9 +119,7 @@ def test_an_interpreter_of_the_agent_causes_a_warning(
 
 
 @pytest.mark.parametrize("tool", ["pdm", "pipenv"])
-def test_the_settings_of_a_launcher_are_not_silently_dropped(
-    project: Path, caplog: pytest.LogCaptureFixture, tool: str
-) -> None:
+def test_the_settings_of_a_launcher_are_not_silently_dropped(project: Path, tool: str) -> None:
     files = {
         "pyproject.toml": '[tool.pdm.scripts]\n_.env_file = ".env"\ntest = "pytest -x"',
         "Pipfile": '[scripts]\ntest = "pytest -x"',
@@ -131,5 +129,5 @@ def test_the_settings_of_a_launcher_are_not_silently_dropped(
     sandbox = project.parent / "sandbox"
     with pytest.raises(BadDescription, match="stands for: pytest -x"):
         submit(f"--requirements beta {tool} run test slow", sandbox)
-    submit(f"--requirements beta sh -c '{tool} run python t.py'", sandbox)
-    assert f"the variables that `{tool} run` loads" in caplog.text
+    with pytest.raises(BadDescription, match=f"the variables that `{tool} run` loads"):
+        submit(f"--requirements beta sh -c '{tool} run python t.py'", sandbox)
