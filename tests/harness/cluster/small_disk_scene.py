@@ -100,7 +100,8 @@ class Scene:
         for name in self._results[:count]:
             size_bytes = int(self.cluster.run("logs", name, user=MODEST))
             with tempfile.TemporaryDirectory() as copy:
-                self.cluster.run("job", "fetch", name, copy, user=MODEST)
+                # A complete fetch would release the result.
+                self.cluster.run("job", "fetch", name, copy, "--file", "result", user=MODEST)
                 [result] = Path(copy).rglob("result")
                 assert result.read_bytes() == bytes(size_bytes)
 
