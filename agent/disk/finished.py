@@ -322,7 +322,7 @@ def _visit_each(batch: Iterable[_Sandbox]) -> None:
             with suppress(OSError):  # After a restart, its files are then merely kept for longer.
                 if record.is_stored:
                     contents.write_note(record.path, Note.STORED, b"")
-                elif record.has_failed and sandbox.job is not None:
+                elif record.has_failed:
                     contents.write_note(record.path, Note.FAILED, b"")
         _prune(sandbox)
         _measure(sandbox)

@@ -21,7 +21,7 @@ _NEVER_MS: Final = -(1 << 62)
 
 
 class JobNeed(NamedTuple):
-    """What the leader says about a job; see `Job`."""
+    """The state of a job as reported by the leader; see `Job`."""
 
     is_unfinished: bool
     is_unfetched: bool

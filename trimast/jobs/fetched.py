@@ -7,7 +7,7 @@ from trimast.jobs.api import JobApi
 from trimast.jobs.locations import JobLocations, Location
 from trimast.jobs.outputs import read_files
 from trimast.model.jobs.choices import ONLY_LOGS
-from trimast.output.protocol import STREAMS, Entry
+from trimast.output.protocol import Entry, is_stream_or_bytecode
 
 
 def mark_fetched(client: JobApi, found: JobLocations) -> None:
@@ -29,16 +29,12 @@ def mark_if_no_files(
     others: set[str] = set()
 
     def note(_location: Location, file: Entry, _data: Iterator[bytes]) -> None:
-        if not (is_log_or_cache(file.path) or is_received(file.path)):
+        if not (is_stream_or_bytecode(file.path) or is_received(file.path)):
             others.add(file.path)
 
     gaps = read_files(found.in_states("done"), "*", note, is_listing=True)
     if not (gaps or others):
         client.mark_fetched(found.job)
-
-
-def is_log_or_cache(path: str) -> bool:
-    return path in STREAMS or "__pycache__" in path.split("/")
 
 
 def with_only_logs(fields: Mapping[str, Any]) -> dict[str, Any]:

@@ -21,7 +21,7 @@ from trimast.net.client.responses import JobRow
 from trimast.net.errors import ClusterError
 from trimast.output.agent_client import AgentClient, ConnectionPool
 from trimast.output.errors import HiddenByCache, ReadError
-from trimast.output.protocol import STREAMS, Attempts, Entry, FileQuery
+from trimast.output.protocol import Attempts, Entry, FileQuery, is_stream_or_bytecode
 from trimast.output.reader import Reader
 from trimast.output.result_table import column_of_parameter
 from trimast.output.spreadsheet import write_csv
@@ -196,7 +196,7 @@ def download(
         return "." if is_in_place else str(file.number)
 
     def consume(_location: Location, file: Entry, data: Iterator[bytes]) -> None:
-        if is_in_place and (file.path in STREAMS or "__pycache__" in file.path.split("/")):
+        if is_in_place and is_stream_or_bytecode(file.path):
             return
         target = _prepare_target(directory / root_of(file), file.path)
         written[target] = file

@@ -150,3 +150,8 @@ def as_plain_file(path: str) -> str:
     if path in STREAMS:
         return f"./{path}"
     return path
+
+
+def is_stream_or_bytecode(path: str) -> bool:
+    """Return whether a path in a sandbox is none that users count among their job's files."""
+    return path in STREAMS or "__pycache__" in path.split("/")

@@ -10,7 +10,7 @@ from trimast.jobs.environments.summary_text import NAMES_SHOWN
 from trimast.net.errors import ClusterError
 from trimast.output.agent_client import AgentClient, ConnectionPool
 from trimast.output.errors import ReadError
-from trimast.output.protocol import STREAMS, Attempts, FileQuery
+from trimast.output.protocol import Attempts, FileQuery, is_stream_or_bytecode
 
 LOCATIONS_MAX: Final = 4
 ENTRIES_MAX: Final = 200
@@ -53,9 +53,8 @@ def list_result_files(
         with suppress(ReadError), closing(listing):
             listed = [entry.path for entry, _ in islice(listing, ENTRIES_MAX)]
             is_sample |= len(listed) == ENTRIES_MAX
-            paths.update(path for path in listed if path and path not in STREAMS)
+            paths.update(path for path in listed if path and not is_stream_or_bytecode(path))
             listed_count += listed.count("stdout")
-    paths = {path for path in paths if "__pycache__" not in path.split("/")}
     is_complete = not is_sample and listed_count == page["job"]["count"]
     if not paths:
         return ResultFiles("", is_complete)

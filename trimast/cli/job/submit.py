@@ -156,9 +156,8 @@ def submit(
     The masters start the job when resources are available, and keep it running after this command
     exits. Instead of a command, you can pass a script such as job.sh, which is uploaded if
     necessary, or a job file such as job.toml; see docs/guides/jobs.md. A file such as jobs.jsonl,
-    or - for stdin, has one job per line. The usual options of sbatch and docker run,
-    such as --mem, --time
-    and -e, are accepted too, and override the #SBATCH lines of a script.
+    or - for stdin, has one job per line. The usual options of sbatch and docker run, such as --mem,
+    --time and -e, are accepted too, and override the #SBATCH lines of a script.
     """
     if len(command) == 1 and (command[0] == "-" or command[0].lower().endswith(".jsonl")):
         given = (options["name"], each_line, each_row, check_index, owner)
