@@ -220,6 +220,7 @@ class RunningAgent:
             uploader=self._execution.uploader,
             manifests=self._execution.manifests,
             result_checker=self._storage.result_checker,
+            copier=self._execution.copier,
             disk_limits=disk_limits,
             volumes=self._execution.volumes,
             access=self._access,
@@ -275,6 +276,7 @@ class RunningAgent:
             )
         )
         self._background_tasks.start(self._execution.disk.run(held))
+        self._background_tasks.start(self._execution.disk.keep_shelf())
         self._background_tasks.start(self._execution.containerizer.images.keep_collecting())
         self._background_tasks.start(self._storage.result_checker.record_missing())
         self._background_tasks.start(self._storage.cache_collector.keep_collecting())
@@ -344,6 +346,7 @@ class RunningAgent:
         await self._execution.containerizer.close(end=stopping is not None and stopping.end_tasks)
         self._execution.uploader.close()
         await self._storage.checkpoints.close()
+        await self._execution.copier.close()
         await self._execution.manifests.close()
         await self._storage.result_checker.close()
         await self._storage.fetcher.close()

@@ -13,6 +13,7 @@ from trimast.agent.disk.usage import Sources
 from trimast.agent.environments.builds import build_rules
 from trimast.agent.environments.provider import EnvironmentProvider
 from trimast.agent.mesos.executor_streams import ExecutorStreams
+from trimast.agent.results.copier import Disk, ResultCopier
 from trimast.agent.results.manifests import ManifestWriter
 from trimast.agent.results.store_probe import StoreProbe
 from trimast.agent.results.uploader import Uploader
@@ -122,4 +123,12 @@ class Execution:
             every_ms=config.container_disk_watch_interval_ms,
             inputs=self.inputs,
             registry=context.registry,
+        )
+        shelf = storage.finished.shelf
+        self.copier = ResultCopier(
+            storage.sandboxes,
+            storage.logs.lock,
+            Disk(self.disk.find_room, shelf.lock, shelf.add, self.disk.discard),
+            identity=context.access.identity,
+            send=context.link.send,
         )

@@ -1,13 +1,21 @@
 """Assembles the HTTP servers of an agent from its routes."""
 
+import asyncio
+
+import structlog
+
 from trimast.agent.assembly.context import Context
 from trimast.agent.assembly.execution import Execution
 from trimast.agent.assembly.storage import Storage
-from trimast.agent.sandbox.output_routes import wait_for_recovery
+from trimast.agent.sandbox.output_routes import Run, wait_for_recovery
 from trimast.agent.server.routes import add_routes
+from trimast.model.agent_link import ExpectedResult, ResultsDamaged
+from trimast.model.jobs.info import InstanceId
 from trimast.net.server.http_server import HttpServer, add_recent_log_route, new_application
 from trimast.net.server.metrics import add_metrics_route
 from trimast.net.server.open_files import http_connections_max
+
+log = structlog.get_logger()
 
 
 class HttpServers:
@@ -23,6 +31,7 @@ class HttpServers:
             add_metrics_route(app, context.registry, identity.expiry_times)
         add_recent_log_route(app)
         wait_for_recovery(app, storage.sandboxes)
+        loop = asyncio.get_running_loop()
         executor_api = add_routes(
             app,
             context.state,
@@ -38,6 +47,7 @@ class HttpServers:
             logs=storage.logs,
             explain_deletion=storage.finished.deletions.explain,
             verify=storage.checksums.verify,
+            on_damaged=lambda runs: loop.call_soon_threadsafe(_report_damage, context, runs),
             metrics=context.metrics,
             registry=context.registry,
             executors=execution.executors,
@@ -59,3 +69,13 @@ class HttpServers:
                 app, host="127.0.0.1", port=0, connections_max=connections_max
             )
         executor_api.mount(app)
+
+
+def _report_damage(context: Context, runs: list[Run]) -> None:
+    """Tell the leader, if there is one. Otherwise the next read finds the damage again."""
+    attempts = [InstanceId.parse(run.key.task_id) for run in runs]
+    job = attempts[0].job
+    log.error("results_damaged", job=job, count=len(runs))
+    if (link := context.state.link) is not None:
+        results = tuple(ExpectedResult(attempt.number, attempt.attempt) for attempt in attempts)
+        context.link.send(ResultsDamaged(link.link_id, job, runs[0].fence, results))

@@ -54,6 +54,7 @@ def describe_agent(state: AgentState) -> agent_link.Hello:
         incarnation=state.incarnation,
         is_stopping=state.is_ending_tasks,
         cluster_uuid=state.cluster_uuid,
+        copies_results=True,
     )
 
 

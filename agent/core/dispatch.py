@@ -414,6 +414,8 @@ def _execute(
             return [fx.StoreManifest(link.link_id, order)]
         case agent_link.CopyCheckpoint() as order:
             return [fx.FetchCheckpoint(link.link_id, order)]
+        case agent_link.CopyResults() as order:
+            return [fx.FetchResults(link.link_id, order)]
         case Welcome() as order:
             return on_welcome(state, order, event.epoch, now_ms)
         case AgentRejected() as order:

@@ -18,6 +18,7 @@ from trimast.model.agent import VolumeRecord
 from trimast.model.agent_link import (
     AgentMessage,
     CopyCheckpoint,
+    CopyResults,
     LinkId,
     TaskSecret,
     VerifyResults,
@@ -185,6 +186,13 @@ class FetchCheckpoint(Value):
     order: CopyCheckpoint
 
 
+class FetchResults(Value):
+    """Copy results from another agent, and respond with `ResultsCopied` on this link."""
+
+    link_id: LinkId
+    order: CopyResults
+
+
 class CheckResults(Value):
     """Verify results against their checksums, and respond on this link."""
 
@@ -311,6 +319,7 @@ AgentEffect = (
     | StoreManifest
     | TakeCheckpoint
     | FetchCheckpoint
+    | FetchResults
     | ReleaseSandbox
     | ExitAgent
     | LinkVolumes

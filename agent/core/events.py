@@ -66,6 +66,7 @@ Order = (
     | agent_link.VerifyResults
     | agent_link.WriteManifest
     | agent_link.CopyCheckpoint
+    | agent_link.CopyResults
     | agent_link.KeepVolumes
     | AccessRules
     | UnreadableOrder

@@ -14,7 +14,7 @@ from trimast.agent.core import events as ev
 from trimast.agent.core.effects import StartProcess
 from trimast.agent.core.tasks.task import OverDisk, Phase
 from trimast.agent.disk import policy
-from trimast.agent.disk.finished import FinishedSandboxes
+from trimast.agent.disk.finished import FinishedSandbox, FinishedSandboxes
 from trimast.agent.disk.free_space import UNLIMITED, read_disk
 from trimast.agent.disk.jobs import Job
 from trimast.agent.disk.policy import Action, Delete, Kind, Limits, Refuse, Row, Stop
@@ -24,7 +24,7 @@ from trimast.agent.runtime.input_room import InputRoom
 from trimast.agent.sandbox.contents import UNMEASURABLE_BYTES, Size, sum_by_user
 from trimast.agent.sandbox.disk_usage import DiskLimits
 from trimast.agent.sandbox.fetcher.settings import Unavailable
-from trimast.model.disk_use import DiskUse, UserDiskUse, summarize_disk_use
+from trimast.model.disk_use import DiskUse, UserDiskUse, advise_on_results, summarize_disk_use
 from trimast.model.ids import LaunchId, TaskKey
 from trimast.model.units import format_mib
 from trimast.process.clock import monotonic_ms
@@ -53,6 +53,10 @@ class _Decision(NamedTuple):
 
     Attributes:
         doubtful: The jobs about which the leader must be asked before the actions are taken.
+        totals, unfetched: The space of each user, and the part that only they can release.
+        lacking: The space that the disk lacks even after the deletions.
+        copy_floor: The free space that copies from other agents must leave.
+        surplus: The sandboxes that belong on the shelf.
     """
 
     free: Size
@@ -61,6 +65,10 @@ class _Decision(NamedTuple):
     doubtful: set[Job]
     totals: dict[str, Size]
     row_count: int
+    unfetched: dict[str, Size]
+    lacking: Size
+    copy_floor: Size
+    surplus: list[FinishedSandbox]
 
 
 class DiskController:
@@ -101,6 +109,9 @@ class DiskController:
         self._walked_free = Size()
         self._is_short = False
         self._has_quotas = False
+        self._copy_floor = limits.reserve.plus(limits.reserve, 3)
+        self._turn = asyncio.Lock()
+        """Held during a round, whose rows must stay valid until it has acted."""
         self._kernel_counts: dict[str, Size] = {}
         self._refusals: dict[str, str] = {}
         """Why the tasks of a user are refused. Worker threads read it."""
@@ -129,6 +140,20 @@ class DiskController:
         if reason := self._refusals.get(user):
             raise Unavailable(reason)
 
+    def find_room(self) -> Size:
+        """Return the space that copies from other agents may take. This blocks."""
+        free, _capacity = self._disk(self._work_dir)
+        return free.minus(self._copy_floor)
+
+    async def discard(self, sandbox: Path) -> None:
+        """Delete a damaged sandbox that a copy is about to replace."""
+        async with self._turn:
+            await self._take_released()
+            await self._finished.discard(sandbox)
+
+    async def keep_shelf(self) -> None:
+        await self._finished.shelf.run(self._limits)
+
     def wake(self) -> None:
         """End the long pause of an idle agent, because tasks are about to start."""
         self._wakeup.set()
@@ -155,7 +180,8 @@ class DiskController:
             self._wakeup.clear()
             free, _capacity = await asyncio.to_thread(self._disk, self._work_dir)
             if monotonic_ms() >= self._due_ms or self._has_changed(free):
-                await self.run_round()
+                async with self._turn:
+                    await self.run_round()
             else:
                 await self._take_released()
             if monotonic_ms() >= save_clock_ms:
@@ -179,6 +205,7 @@ class DiskController:
         else:
             decision = await self._decide()
         deletions = await self._act(decision)
+        await self._finished.shelve(decision.surplus)
         has_become_short = decision.is_short and not self._is_short
         self._is_short = decision.is_short
         pause_ms = ROUND_MS
@@ -223,6 +250,7 @@ class DiskController:
     async def _decide(self) -> _Decision:
         await self._take_released()  # Otherwise a task that has just exited would be in no row.
         rows = self._usage.list_rows() + self._finished.list_trash()
+        rows += self._finished.shelf.list_rows()
         is_complete = self._usage.trees.is_complete and self._finished.is_complete
         return await asyncio.to_thread(self._apply_policy, rows, is_complete=is_complete)
 
@@ -245,8 +273,22 @@ class DiskController:
         jobs = {self._finished.find_job(act.row) for act in actions if isinstance(act, Delete)}
         if is_short or policy.has_surplus(rows, limits):
             jobs.update(self._finished.jobs.list_protected(now_ms, is_urgent=is_short))
-        doubtful = {job for job in jobs if job is not None and not job.is_confirmed(now_ms)}
-        return _Decision(free, actions, is_short, doubtful, totals, len(rows))
+        # If the operator's count applies to them too, they stay where that is enforced.
+        surplus = [] if limits.counts_unfetched else self._finished.list_surplus()
+        jobs.update(sandbox.job for sandbox in surplus)
+        released = self._finished.shelf.released_size
+        return _Decision(
+            free=free,
+            actions=actions,
+            is_short=is_short,
+            doubtful={job for job in jobs if job is not None and not job.is_confirmed(now_ms)},
+            totals=totals,
+            row_count=len(rows),
+            unfetched=sum_by_user((row.owner, row.size) for row in rows if row.is_unfetched),
+            lacking=policy.find_lacking(free, rows, limits, actions),
+            copy_floor=policy.find_copy_floor(free, rows, limits, released),
+            surplus=surplus,
+        )
 
     async def _act(self, decision: _Decision) -> list[Delete]:
         """Take the actions, and return the deletions that have begun."""
@@ -259,7 +301,7 @@ class DiskController:
                     if action.is_over_limit or self._is_short:
                         await self._stop(action, decision.free)
                 case Refuse():
-                    refusals[action.user] = _describe_refusal(action, decision.free)
+                    refusals[action.user] = _describe_refusal(action, decision)
                 case Delete():
                     deletions.append(action)
         now_ms = monotonic_ms()
@@ -269,7 +311,9 @@ class DiskController:
         # A user who was refused must not stay so for a cache that no task uses anymore.
         urgent_users = self._refusals.keys() - self._usage.list_running_users()
         self._refusals = refusals
-        self.report = self._make_report(decision.totals)
+        self._finished.shelf.shortage = decision.lacking
+        self._copy_floor = decision.copy_floor
+        self.report = self._make_report(decision)
         is_full = any(self._limits.reserve.minus(decision.free))
         if is_full:
             urgent_users.update(decision.totals)
@@ -304,9 +348,15 @@ class DiskController:
         self._submit(ev.DiskExceeded(*row.key, over))
         await asyncio.to_thread(self._sources.sandboxes.mark_partial, *row.key)
 
-    def _make_report(self, totals: dict[str, Size]) -> DiskUse:
+    def _make_report(self, decision: _Decision) -> DiskUse:
+        totals = decision.totals
         users = [
-            UserDiskUse(user, *total, is_over_share=user in self._refusals)
+            UserDiskUse(
+                user,
+                *total,
+                is_over_share=user in self._refusals,
+                unfetched_bytes=decision.unfetched.get(user, Size()).bytes,
+            )
             for user, total in totals.items()
             if any(total)
         ]
@@ -341,11 +391,13 @@ def _describe_stop(row: Row, free: Size) -> str:
     )
 
 
-def _describe_refusal(refusal: Refuse, free: Size) -> str:
+def _describe_refusal(refusal: Refuse, decision: _Decision) -> str:
     holder = f"{refusal.user} has the most" if refusal.user else "its tasks have files"
-    return (
-        f"the agent's disk is nearly full ({_format_free(free)} are free), and {holder} there:"
-        f" {format_mib(refusal.total.bytes)} in {refusal.total.files} files; fetch results, or give"
-        " them up with `trimast job forget --older-than 1d`; or delete a volume, stop a job, or"
-        " give large jobs a result store with --results"
+    reason = (
+        f"the agent's disk is nearly full ({_format_free(decision.free)} are free), and {holder}"
+        f" there: {format_mib(refusal.total.bytes)} in {refusal.total.files} files; delete a"
+        " volume, stop a job, or give large jobs a result store with --results"
     )
+    if unfetched := decision.unfetched.get(refusal.user):
+        return f"{reason}. {advise_on_results(refusal.user, unfetched.bytes)}"
+    return reason

@@ -9,7 +9,7 @@ import asyncio
 from collections import Counter as Tally
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
 from pathlib import Path
 from typing import Final
 
@@ -18,12 +18,14 @@ from msgspec import Struct, field
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
 from trimast.agent.disk.deletions import DeletionRecord
-from trimast.agent.disk.jobs import FindRunning, Job, Jobs
+from trimast.agent.disk.jobs import READ_GRACE_MS, FindRunning, Job, Jobs
 from trimast.agent.disk.policy import BATCH_MAX, Delete, Kind, Reason, Row
+from trimast.agent.disk.shelf_keeper import ShelfKeeper
 from trimast.agent.sandbox import contents
 from trimast.agent.sandbox.contents import Note, Size, sum_sizes
 from trimast.agent.sandbox.sandboxes import Sandboxes, SandboxRecord
-from trimast.agent.sandbox.trash import empty_trash, move_to_trash
+from trimast.agent.sandbox.shelf import Addition, Section
+from trimast.agent.sandbox.trash import empty_trash, move_to_trash, remove_trees
 from trimast.auth.principal import current_user, working_for
 from trimast.model.jobs.info import JOBS, InstanceId
 from trimast.process.fair_threads import FairThreads
@@ -32,14 +34,16 @@ from trimast.process.tree_walk import TreeTooLarge
 
 log = structlog.get_logger()
 
-READ_GRACE_MS: Final = 20_000
-"""How long the results of a job that has just finished are exempt from `kept_max`."""
+UNFETCHED_MAX: Final = 2_000
+"""Beyond this number, the oldest unfetched results move to the shelf."""
+SHELVED_MAX: Final = 5_000
+"""The most sandboxes that one round moves there."""
 BACKLOG_MAX: Final = 32
 """A user's tasks start more slowly while more copies of input or batches wait to be deleted."""
 _VISITS_PER_CALL: Final = 32
 
 
-class _Sandbox(Struct, eq=False):
+class FinishedSandbox(Struct, eq=False):
     """A released sandbox.
 
     Attributes:
@@ -74,7 +78,7 @@ class _Sandbox(Struct, eq=False):
 class _Backlog(Struct):
     """The unfinished work on the sandboxes of one user."""
 
-    visits: deque[_Sandbox] = field(default_factory=deque)
+    visits: deque[FinishedSandbox] = field(default_factory=deque)
     input_count: int = 0
     visitor: asyncio.Task[None] | None = None
     deletions: dict[asyncio.Task[None], Size] = field(default_factory=dict)
@@ -89,9 +93,10 @@ class FinishedSandboxes:
         self._sandboxes = sandboxes
         self.jobs: Final = Jobs(find_running)
         self.deletions: Final = DeletionRecord(sandboxes.root / ".deletions.json")
-        self._finished: dict[SandboxRecord, _Sandbox] = {}
+        self.shelf: Final = ShelfKeeper(sandboxes, find_running, self.deletions)
+        self._finished: dict[SandboxRecord, FinishedSandbox] = {}
         self._backlogs: dict[str, _Backlog] = {}
-        self._unknown: set[_Sandbox] = set()
+        self._unknown: set[FinishedSandbox] = set()
         """The sandboxes from before the agent's start that have yet to be measured."""
         self._visit_threads = FairThreads("measure", 4, current_user=current_user)
         self._delete_threads = FairThreads("delete", 2, current_user=current_user)
@@ -132,7 +137,7 @@ class FinishedSandboxes:
             if record.key.framework_id == JOBS:
                 name = InstanceId.parse(record.key.task_id).job
                 job = self.jobs.add_sandbox(record.owner, name, record.fence)
-            sandbox = _Sandbox(record, job, estimate(record.path))
+            sandbox = FinishedSandbox(record, job, estimate(record.path))
             # Frameworks expect to find fetched files, so theirs stay while there is room.
             visit = Kind.INPUT if record.has_input and job else Kind.RESULT
             started += self._schedule(sandbox, visit)
@@ -148,6 +153,73 @@ class FinishedSandboxes:
         record = self._sandboxes.find_record(path)
         if record in self._finished and self._finished[record].visit is None:
             self._schedule(self._finished[record], Kind.RESULT)
+
+    async def discard(self, path: Path) -> None:
+        """Delete a damaged sandbox that a copy is about to replace."""
+        record = self._sandboxes.find_record(path)
+        if record is None:
+            await asyncio.to_thread(remove_trees, [str(path), *(f"{path}{note}" for note in Note)])
+        elif record in self._finished:
+            sandbox = self._finished[record]
+            self._drop(sandbox)
+            self._sandboxes.forget(record)
+            await self._start_removal(record.owner, [sandbox])
+
+    def list_surplus(self) -> list[FinishedSandbox]:
+        """Return the oldest unfetched sandboxes beyond `UNFETCHED_MAX`. Any thread may call it."""
+        if len(self._finished) <= UNFETCHED_MAX:
+            return []
+        unfetched = [sandbox for sandbox in list(self._finished.values()) if sandbox.is_unfetched]
+        return unfetched[:-UNFETCHED_MAX][:SHELVED_MAX]
+
+    async def shelve(self, surplus: Iterable[FinishedSandbox]) -> None:
+        """Move sandboxes to the shelf, if the leader has said where they belong."""
+        sections: dict[Section, list[FinishedSandbox]] = {}
+        for sandbox in surplus:
+            job = sandbox.job
+            is_ready = sandbox.is_unfetched and sandbox.visit is None
+            if job is not None and job.index is not None and is_ready:
+                index = job.index if job.index < sandbox.record.fence else 0
+                sections.setdefault(Section(job.name, index), []).append(sandbox)
+        async with AsyncExitStack() as locks:
+            for section in list(sections):
+                if self.shelf.lock(section).locked():
+                    del sections[section]
+                else:
+                    await locks.enter_async_context(self.shelf.lock(section))
+            if sections:
+                for sandbox in await asyncio.to_thread(self._move_to_shelf, sections):
+                    self._drop(sandbox)
+
+    def _move_to_shelf(
+        self, sections: dict[Section, list[FinishedSandbox]]
+    ) -> list[FinishedSandbox]:
+        all_moved: list[FinishedSandbox] = []
+        for section, sandboxes in sections.items():
+            fence = max(sandbox.record.fence for sandbox in sandboxes)
+            try:
+                self._sandboxes.shelf.create(section)
+                self._sandboxes.shelf.raise_highest_fence(fence)
+            except OSError:  # The disk is full.
+                break
+            # On the shelf, a sandbox without a checksum is taken for a copy.
+            recorded = (
+                sandbox for sandbox in sandboxes if contents.read_checksum(sandbox.record.path)
+            )
+            moved = [
+                sandbox for sandbox in recorded if self._sandboxes.shelve(sandbox.record, section)
+            ]
+            if moved:
+                size = sum_sizes(sandbox.size for sandbox in moved)
+                scratch = sum_sizes(sandbox.scratch for sandbox in moved)
+                owner = moved[-1].record.owner
+                self.shelf.add(section, Addition(owner, fence, len(moved), size, scratch))
+            all_moved += moved
+        return all_moved
+
+    def _drop(self, sandbox: FinishedSandbox) -> None:
+        if self._finished.pop(sandbox.record, None) is not None and sandbox.job is not None:
+            self.jobs.remove_sandbox(sandbox.job)
 
     def list_trash(self) -> list[Row]:
         """Return a row for the unfinished deletions of each user."""
@@ -201,8 +273,8 @@ class FinishedSandboxes:
 
     async def delete(self, deletions: Iterable[Delete]) -> list[asyncio.Task[None]]:
         """Start to delete sandboxes, or their input or scratch, and return that work."""
-        victims: dict[_Sandbox, Reason] = {}
-        pruned: dict[_Sandbox, Kind] = {}
+        victims: dict[FinishedSandbox, Reason] = {}
+        pruned: dict[FinishedSandbox, Kind] = {}
         for row, reason, _amount in deletions:
             if row.kind in (Kind.STORED, Kind.RESULT):
                 victims[self._find(row)] = reason
@@ -226,30 +298,31 @@ class FinishedSandboxes:
                 if task is not None:
                     task.cancel()
 
-    def _find(self, row: Row) -> _Sandbox:
+    def _find(self, row: Row) -> FinishedSandbox:
         assert isinstance(row.key, SandboxRecord)
         return self._finished[row.key]
 
-    async def _delete_whole(self, victims: dict[_Sandbox, Reason]) -> list[asyncio.Task[None]]:
+    async def _delete_whole(
+        self, victims: dict[FinishedSandbox, Reason]
+    ) -> list[asyncio.Task[None]]:
         """Delete sandboxes. Readers cannot find them from before their first file is deleted."""
         self._report(victims)
-        by_owner: dict[str, list[_Sandbox]] = {}
+        by_owner: dict[str, list[FinishedSandbox]] = {}
         for sandbox, reason in victims.items():
             if sandbox.job is not None:
                 self.deletions.add(sandbox.job.name, sandbox.record.fence, reason)
-                self.jobs.remove_sandbox(sandbox.job)
-            del self._finished[sandbox.record]
+            self._drop(sandbox)
             self._sandboxes.forget(sandbox.record)
             by_owner.setdefault(sandbox.record.owner, []).append(sandbox)
         await asyncio.to_thread(self.deletions.save)
         return [self._start_removal(owner, owned) for owner, owned in by_owner.items()]
 
-    def _report(self, victims: dict[_Sandbox, Reason]) -> None:
+    def _report(self, victims: dict[FinishedSandbox, Reason]) -> None:
         for reason, count in Tally(victims.values()).items():
             self._deleted.labels(reason).inc(count)
             log.info("sandboxes_deleted", count=count, reason=str(reason))
 
-    def _start_removal(self, owner: str, owned: Sequence[_Sandbox]) -> asyncio.Task[None]:
+    def _start_removal(self, owner: str, owned: Sequence[FinishedSandbox]) -> asyncio.Task[None]:
         def remove() -> None:
             prefix = move_to_trash(self._sandboxes, [sandbox.record for sandbox in owned])
             empty_trash(self._sandboxes.root, prefix)
@@ -270,7 +343,7 @@ class FinishedSandboxes:
         self._review_backlog(user)
         return task
 
-    def _schedule(self, sandbox: _Sandbox, visit: Kind) -> list[asyncio.Task[None]]:
+    def _schedule(self, sandbox: FinishedSandbox, visit: Kind) -> list[asyncio.Task[None]]:
         """Queue a visit, and return the user's visitor if it has had to be started."""
         user = sandbox.record.owner
         backlog = self._backlogs.setdefault(user, _Backlog())
@@ -308,14 +381,14 @@ class FinishedSandboxes:
             del self._backlogs[user]
 
 
-def _classify(sandbox: _Sandbox) -> Kind:
+def _classify(sandbox: FinishedSandbox) -> Kind:
     # No reader can list the results of a sandbox that is too large to be measured.
     if sandbox.record.is_stored or sandbox.is_too_large:
         return Kind.STORED
     return Kind.RESULT
 
 
-def _visit_each(batch: Iterable[_Sandbox]) -> None:
+def _visit_each(batch: Iterable[FinishedSandbox]) -> None:
     for sandbox in batch:
         record = sandbox.record
         if not record.is_recovered:
@@ -329,7 +402,7 @@ def _visit_each(batch: Iterable[_Sandbox]) -> None:
         sandbox.visit = None
 
 
-def _prune(sandbox: _Sandbox) -> None:
+def _prune(sandbox: FinishedSandbox) -> None:
     record = sandbox.record
     try:
         if sandbox.visit is Kind.INPUT:
@@ -341,7 +414,7 @@ def _prune(sandbox: _Sandbox) -> None:
         log.warning("sandbox_not_collected", path=str(record.path), error=error.strerror)
 
 
-def _measure(sandbox: _Sandbox) -> None:
+def _measure(sandbox: FinishedSandbox) -> None:
     scratch = Size()
     try:
         sandbox.size, scratch = contents.measure(sandbox.record.path)

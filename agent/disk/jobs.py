@@ -17,6 +17,11 @@ UNFETCHED_MS: Final = 60_000
 JOBS_PER_REQUEST: Final = 1_000
 RESPONSE_WAIT_S: Final = 1.0
 """After this time, a round continues with the cached states."""
+READ_GRACE_MS: Final = 20_000
+"""How long the results of a job that has just finished are exempt from `kept_max`."""
+FENCES_PER_JOB: Final = 4_096
+"""Sandboxes whose fences are further apart may be of different jobs with one name, as after a
+restore. So the leader is asked about them separately."""
 _NEVER_MS: Final = -(1 << 62)
 
 
@@ -25,6 +30,7 @@ class JobNeed(NamedTuple):
 
     is_unfinished: bool
     is_unfetched: bool
+    job_index: int | None = None
 
 
 FindRunning = Callable[[Sequence[tuple[JobName, int]]], Awaitable[Sequence[JobNeed] | None]]
@@ -38,6 +44,8 @@ class Job(Struct, eq=False):
         fence: The highest fence among those sandboxes.
         is_unfinished: Whether the job or one that reads it is unfinished, as far as is known.
         is_unfetched: Whether the leader has yet to release the results of its successful attempts.
+        index: The log index of the job that has this name now, or 0 if there is none. It is None
+            until a leader has said so, which also permits the use of the shelf.
         asked_ms: When the leader last said so.
         seen_unfinished_ms: When the leader last said that it is unfinished.
     """
@@ -48,6 +56,7 @@ class Job(Struct, eq=False):
     sandbox_count: int = 0
     is_unfinished: bool = True
     is_unfetched: bool = True
+    index: int | None = None
     asked_ms: int = _NEVER_MS
     seen_unfinished_ms: int = _NEVER_MS
 
@@ -60,11 +69,11 @@ class Jobs:
 
     def __init__(self, find_running: FindRunning) -> None:
         self._find_running = find_running
-        self._jobs: dict[tuple[str, JobName], Job] = {}
+        self._jobs: dict[tuple[str, JobName, int], Job] = {}
         self._request: asyncio.Task[bool] | None = None
 
     def add_sandbox(self, owner: str, name: JobName, fence: int) -> Job:
-        job = self._jobs.setdefault((owner, name), Job(owner, name))
+        job = self._jobs.setdefault((owner, name, fence // FENCES_PER_JOB), Job(owner, name))
         job.sandbox_count += 1
         job.fence = max(job.fence, fence)
         if not job.is_unfinished:  # It has been retried, or its name has been used again.
@@ -75,7 +84,7 @@ class Jobs:
     def remove_sandbox(self, job: Job) -> None:
         job.sandbox_count -= 1
         if not job.sandbox_count:
-            del self._jobs[job.owner, job.name]
+            del self._jobs[job.owner, job.name, job.fence // FENCES_PER_JOB]
 
     def list_protected(self, now_ms: int, *, is_urgent: bool) -> list[Job]:
         """Return the jobs that the leader may have released since. Any thread may call this."""
@@ -108,10 +117,12 @@ class Jobs:
                 break
             now_ms = monotonic_ms()
             for job, (_, fence), need in zip(batch, launches, states, strict=True):
+                job.index = need.job_index
                 if job.fence != fence:
                     continue  # The response says nothing about its newest sandbox.
-                has_changed |= (job.is_unfinished, job.is_unfetched) != need
-                job.is_unfinished, job.is_unfetched = need
+                state = (need.is_unfinished, need.is_unfetched)
+                has_changed |= (job.is_unfinished, job.is_unfetched) != state
+                job.is_unfinished, job.is_unfetched = state
                 job.asked_ms = now_ms
                 if need.is_unfinished:
                     job.seen_unfinished_ms = now_ms

@@ -194,6 +194,32 @@ def is_short(free: Size, rows: Sequence[Row], limits: Limits) -> bool:
     return any(free[unit] < thresholds[unit].delete for unit in (BYTES, INODES))
 
 
+def find_lacking(free: Size, rows: Sequence[Row], limits: Limits, actions: list[Action]) -> Size:
+    """Return how far the free space stays below the first threshold after these actions."""
+    wanted = Size(*(unit.delete for unit in find_thresholds(free, rows, limits)))
+    trash = (row.size for row in rows if row.kind is Kind.TRASH)
+    freed = (action.amount for action in actions if isinstance(action, Delete))
+    return wanted.minus(sum_sizes((free, *trash, *freed)))
+
+
+def find_copy_floor(free: Size, rows: Sequence[Row], limits: Limits, released: Size) -> Size:
+    """Return the free space that copies must leave, so that no task is refused for their sake.
+
+    That is the first threshold, apart from what can be deleted to get back to it.
+
+    Args:
+        released: What can be deleted in addition to the rows.
+    """
+    deletable = (row for row in rows if row.kind <= Kind.RESULT)
+    sizes = (row.size for row in deletable if not (row.is_unfetched or row.is_needed))
+    spare = sum_sizes((released, *sizes))
+    thresholds = find_thresholds(free, rows, limits)
+    floors = (
+        max(unit.refuse, unit.delete - more) for unit, more in zip(thresholds, spare, strict=True)
+    )
+    return Size(*floors)
+
+
 def has_surplus(rows: Sequence[Row], limits: Limits) -> bool:
     """Return whether a sandbox would expire if all jobs were finished and fetched."""
     ages_ms = [row.age_ms for row in rows if _is_sandbox(row)]

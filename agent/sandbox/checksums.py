@@ -28,12 +28,15 @@ from trimast.agent.sandbox.contents import (
 )
 from trimast.agent.sandbox.output_files import read_results
 from trimast.agent.sandbox.sandboxes import is_of_job
+from trimast.agent.sandbox.seals import has_seal
+from trimast.agent.sandbox.shelf import Shelf, is_shelved
 from trimast.model.value import Value
 from trimast.output.protocol import STREAMS
 from trimast.process.durable_files import replace_file
 
 DAMAGED: Final = "its machine has restarted, and the files had not reached the disk"
 CONTENT_BYTES_MAX: Final = 1024 * 1024
+VERIFIED_MAX: Final = 4_096
 
 
 class Integrity(Enum):
@@ -99,7 +102,7 @@ class Checksums:
     ) -> None:
         self._root = root
         self._bounds = _Bounds(incarnation)
-        self._rotation = rotation
+        self.rotation: Final = rotation
         self._content_bytes_max = min(CONTENT_BYTES_MAX, log_bytes_max or CONTENT_BYTES_MAX)
         self._verified: set[Path] = set()
         self.missing: Final[list[Path]] = []
@@ -108,6 +111,7 @@ class Checksums:
         """Learn which of the sandboxes from before this start have been through a restart."""
         incarnation = self._bounds.incarnation
         highest = max((int(sandbox.name) for sandbox in sandboxes), default=0)
+        highest = max(highest, Shelf(self._root).read_highest_fence())
         path = self._root / BOUNDS_FILE
         adopted = frozenset[str]()
         try:
@@ -156,6 +160,7 @@ class Checksums:
         try:
             change()
         finally:
+            Path(f"{sandbox}{Note.SEAL}").unlink(missing_ok=True)
             if was_intact:
                 Path(f"{sandbox}{Note.CHECKSUM}").unlink(missing_ok=True)
                 self.record(sandbox)
@@ -163,6 +168,9 @@ class Checksums:
     def verify(self, sandbox: Path) -> Integrity:
         """Compare a sandbox with its checksum, if the machine has restarted since it was made."""
         fence = int(sandbox.name)
+        if is_shelved(sandbox) and read_checksum(sandbox) is None:
+            # It is a copy, which was synced. Each read compares it with its seal.
+            return Integrity.INTACT if has_seal(sandbox) else Integrity.DAMAGED
         if fence > self._bounds.inherited_fence or sandbox in self._verified:
             return Integrity.INTACT
         recorded = read_checksum(sandbox)
@@ -178,6 +186,8 @@ class Checksums:
                 return Integrity.DAMAGED
         except OSError:
             return Integrity.DAMAGED
+        if len(self._verified) >= VERIFIED_MAX:
+            self._verified.clear()
         self._verified.add(sandbox)
         return Integrity.INTACT
 
@@ -195,7 +205,7 @@ class Checksums:
         """Return the digits of a checksum, or "" if it covers too many bytes. Raises OSError."""
         checksum = 0
         total_bytes = 0
-        with closing(read_results(sandbox, "*", self._rotation)) as files:
+        with closing(read_results(sandbox, "*", self.rotation)) as files:
             for fields, contents in files:
                 # The rotation keeps this sum when it deletes old output.
                 size = fields.get("size", 0) + fields.get("dropped", 0)

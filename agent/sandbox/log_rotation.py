@@ -216,7 +216,7 @@ class LogRotation:
             os.fchmod(copy, stat.S_IMODE(info.st_mode) & 0o644)
             begin = max(0, end - self._bytes_max * self._files_max)
             _copy_range(file, copy, begin, end)
-            _record_dropped(copy, dropped_bytes(file) + begin)
+            record_dropped(copy, dropped_bytes(file) + begin)
         except OSError:
             os.close(copy)
             os.unlink(_temporary_name(name), dir_fd=sandbox_fd)
@@ -233,7 +233,7 @@ class LogRotation:
                 _copy_rest(file, copy, begin=end, end=size, bytes_max=rest_max)
             os.ftruncate(file, 0)
             end = size
-        _record_dropped(file, dropped_bytes(file) + end)
+        record_dropped(file, dropped_bytes(file) + end)
 
     def _shift(self, sandbox_fd: int, name: str) -> None:
         for number in range(self._files_max - 1, 0, -1):
@@ -264,7 +264,7 @@ def _size_of(path: str) -> int:
         return 0
 
 
-def _record_dropped(file: int, count: int) -> None:
+def record_dropped(file: int, count: int) -> None:
     with contextlib.suppress(OSError):
         os.setxattr(file, _DROPPED, str(count).encode())
 
@@ -302,7 +302,7 @@ def _copy_rest(file: int, copy: int, *, begin: int, end: int, bytes_max: int) ->
         # Start the copy again, since its offsets cannot express a gap.
         os.ftruncate(copy, 0)
         os.lseek(copy, 0, os.SEEK_SET)
-        _record_dropped(copy, dropped_bytes(file) + begin)
+        record_dropped(copy, dropped_bytes(file) + begin)
     _copy_range(file, copy, begin, end)
 
 

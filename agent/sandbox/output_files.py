@@ -37,7 +37,7 @@ ROTATION_RETRIES: Final = 2
 PARTS_MAX: Final = 1_000
 """A task can create files with the names of rotated ones, each of which takes a descriptor."""
 
-_File = tuple[Mapping[str, Any], Iterable[bytes]]
+ResultFile = tuple[Mapping[str, Any], Iterable[bytes]]
 """The fields of a file's header, and its contents, which must be consumed before the next file."""
 
 
@@ -51,7 +51,8 @@ def read_results(
     *,
     checks_hard_links: bool = False,
     is_result: bool = False,
-) -> Generator[_File]:
+    names: Iterable[str] | None = None,
+) -> Generator[ResultFile]:
     """Yield the matching files and links, without following the sandbox's untrusted symlinks.
 
     Args:
@@ -62,6 +63,7 @@ def read_results(
         checks_hard_links: Refuse hard links to files that the sandbox's user does not own, even
             if the kernel protects them. The files of an image's own user would be refused too.
         is_result: Skip a regular file that is not a result, even if the pattern is its name.
+        names: The matching paths, if the caller knows them.
 
     Raises:
         OSError: The sandbox, or a file that exists, cannot be read, or there are too many.
@@ -74,7 +76,9 @@ def read_results(
         if checks_hard_links or not are_hard_links_protected():
             owner_uid = os.fstat(root).st_uid
         paths: Iterable[str]
-        if (name := unescape_pattern(pattern)) is not None:
+        if names is not None:
+            paths = names
+        elif (name := unescape_pattern(pattern)) is not None:
             paths = [name]
         else:
             paths = _paths(sandbox, pattern, outputs, entries_max)
@@ -129,10 +133,10 @@ def find_empty_directories(sandbox: Path, outputs: Collection[str]) -> Iterator[
 
 def _read_stream(
     root: int, name: str, rotation: threading.Lock, part: FileRange, owner_uid: int | None
-) -> _File:
+) -> ResultFile:
     """Return a stream that may have rotated files."""
 
-    def open_stream() -> _File:
+    def open_stream() -> ResultFile:
         stream = WholeOutput(root, name, rotation, is_contiguous=part != WHOLE, owner_uid=owner_uid)
         fields = {"path": name, "size": stream.kept_bytes, "dropped": stream.dropped_bytes}
         if part != WHOLE:

@@ -5,7 +5,8 @@ import json
 import os
 import threading
 import time
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Generator, Iterator, Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -13,11 +14,18 @@ from aiohttp import typedefs, web
 from msgspec import Struct
 
 from trimast.agent.sandbox.checksums import DAMAGED, Verify, assume_intact, can_serve
-from trimast.agent.sandbox.contents import validate_not_deleted
+from trimast.agent.sandbox.contents import Note, read_note, validate_not_deleted
 from trimast.agent.sandbox.file_routes import OFFSET_MAX, STATUS_OF_ERRNO, BadQuery, parse_number
 from trimast.agent.sandbox.files import SandboxPath, open_file
-from trimast.agent.sandbox.output_files import BATCH_BYTES, read_results
+from trimast.agent.sandbox.output_files import BATCH_BYTES
 from trimast.agent.sandbox.sandboxes import Sandboxes
+from trimast.agent.sandbox.seals import (
+    ResultsDiffer,
+    Seal,
+    read_checked,
+    read_seal,
+    validate_copied,
+)
 from trimast.auth.access_log import record_read, record_refused
 from trimast.auth.principal import current_principal
 from trimast.model.ids import FrameworkId, JobName, TaskId, TaskKey
@@ -29,6 +37,7 @@ from trimast.output.protocol import (
     PEER_PREFIX,
     STREAMS,
     WHOLE,
+    Attempts,
     FileQuery,
     FileRange,
 )
@@ -50,6 +59,8 @@ class Run(Struct, frozen=True):
 
 
 _Found = Mapping[int, Run]
+_EndMark = dict[str, object]
+"""The fields of the `Entry` that follows the files of a sandbox."""
 _ValidateAccess = Callable[[Path], str | None]
 """Returns why the caller may not read a sandbox, or None."""
 
@@ -63,6 +74,7 @@ class OutputRoutes:
         rotation: The lock of the log rotation, which changes offsets in files.
         hold: Postpones the rotation of a sandbox.
         explain_deletion: Returns why sandboxes of the job with a log index were deleted, or "".
+        on_damaged: Receives the runs of one job that differ from their seals, in a worker thread.
     """
 
     def __init__(
@@ -73,12 +85,14 @@ class OutputRoutes:
         hold: Callable[[Path], None] = lambda _sandbox: None,
         explain_deletion: Callable[[JobName, int], str] = lambda _job, _since: "",
         verify: Verify = assume_intact,
+        on_damaged: Callable[[list[Run]], object] = lambda _runs: None,
     ) -> None:
         self._sandboxes = sandboxes
         self._rotation = rotation
         self._hold = hold
         self._explain_deletion = explain_deletion
         self._verify = verify
+        self._on_damaged = on_damaged
 
     def mount(self, app: web.Application) -> None:
         task = "/sandbox/{framework_id}/{task_id}"
@@ -96,13 +110,25 @@ class OutputRoutes:
             attempt = query_number(request, "attempt")
         except BadQuery as error:
             return json_error(400, str(error))
-        job = JobName(request.match_info["name"])
-        if attempt is None:
-            found, denial = newest_runs(self._sandboxes, job, since, numbers)
-        elif numbers is None:
+        if attempt is not None and numbers is None:
             return json_error(400, "attempt needs numbers")
+        wanted = Attempts(request.match_info["name"], since, sorted(numbers or ()), attempt)
+        with self._sandboxes.reading(JobName(wanted.job), numbers):
+            return await self._send_attempts(request, wanted, query)
+
+    async def _send_attempts(
+        self, request: web.Request, wanted: Attempts, query: FileQuery
+    ) -> web.StreamResponse:
+        job = JobName(wanted.job)
+        since = wanted.since
+        attempt = wanted.attempt
+        if attempt is None:
+            numbers = set(wanted.numbers) or None
+            found, denial = await asyncio.to_thread(
+                newest_runs, self._sandboxes, job, since, numbers
+            )
         else:
-            found, denial = find_runs(self._sandboxes, job, since, numbers, attempt)
+            found, denial = find_runs(self._sandboxes, job, since, wanted.numbers, attempt)
         what = f"{query.pattern} in the sandboxes of job {job}"
         if denial and (attempt is not None or not found):
             record_refused(f"read {what}", denial)
@@ -114,8 +140,16 @@ class OutputRoutes:
         validate = self._sandboxes.validate_read_access
         return await self._send_runs(request, job, since, found, query, validate=validate)
 
+    async def send_to_any_peer(self, request: web.Request) -> web.StreamResponse:
+        """Serve the results of a job in a cluster without certificates, and so without owners."""
+        try:
+            since = query_number(request, "since") or 0
+        except BadQuery as error:
+            return json_error(400, str(error))
+        return await self.send_results(request, since, owner=None)
+
     async def send_results(
-        self, request: web.Request, since: int, owner: str
+        self, request: web.Request, since: int, owner: str | None
     ) -> web.StreamResponse:
         """Serve only the results of a job, to a caller that may read those of this owner."""
         try:
@@ -125,18 +159,19 @@ class OutputRoutes:
             return json_error(400, str(error))
 
         def validate_owner(sandbox: Path) -> str | None:
-            if self._sandboxes.current_owner_of(sandbox) != owner:
+            if owner is not None and self._sandboxes.current_owner_of(sandbox) != owner:
                 return "a sandbox belongs to another user"
             return None
 
         job = JobName(request.match_info["name"])
-        found, denial = find_runs(
-            self._sandboxes, job, since, numbers, attempt, validate=validate_owner
-        )
-        if denial:
-            return json_error(403, denial)
-        query = FileQuery("*")
-        return await self._send_runs(request, job, since, found, query, validate=validate_owner)
+        query = FileQuery("*", seals="seal" in request.query)
+        with self._sandboxes.reading(job, numbers):
+            found, denial = find_runs(
+                self._sandboxes, job, since, numbers, attempt, validate=validate_owner
+            )
+            if denial:
+                return json_error(403, denial)
+            return await self._send_runs(request, job, since, found, query, validate=validate_owner)
 
     async def _send_runs(
         self,
@@ -232,38 +267,80 @@ class OutputRoutes:
             validate: Checks each sandbox again before it is read, since a slow reader can keep the
                 response open beyond a handover. `HttpAccess` does that for a single launch.
         """
+        damaged: list[Run] = []
+        try:
+            for number, run in found.items():
+                head = f'{{"number": {number}, "attempt": {run.attempt}, "fence": {run.fence}'
+                end_mark: _EndMark = {"error": validate(run.sandbox) or ""}
+                if not end_mark["error"]:
+                    end_mark = yield from self._encode_files(
+                        run.sandbox, head, query, checks_hard_links=checks_hard_links
+                    )
+                # The collector forgets a sandbox before it deletes the first file.
+                if self._sandboxes.find(run.key, run.fence or None) is None:
+                    continue
+                if "is_damaged" in end_mark:
+                    damaged.append(run)
+                yield f"{head}, {json.dumps(end_mark)[1:]}\n".encode()
+        finally:
+            if damaged:
+                self._on_damaged(damaged)
+
+    def _encode_files(
+        self, sandbox: Path, head: str, query: FileQuery, *, checks_hard_links: bool
+    ) -> Generator[bytes, None, _EndMark]:
+        """Yield the files of one sandbox, each after `head` and its fields. This blocks."""
         pattern = query.pattern
         is_one_file = unescape_pattern(pattern) is not None
-        for number, run in found.items():
-            head = f'{{"number": {number}, "attempt": {run.attempt}, "fence": {run.fence}'
-            files = read_results(
-                run.sandbox,
-                pattern,
-                self._rotation,
-                part=query.part,
-                checks_hard_links=checks_hard_links,
-                is_result=query.is_result,
-            )
-            error = validate(run.sandbox) or ""
-            may_lack_files = pattern not in STREAMS and not query.is_result
-            while not error:
-                try:
-                    file = next(files, None)
-                    if file is None:
-                        if may_lack_files:
-                            error = validate_not_deleted(run.sandbox, pattern) or ""
-                        break
-                except OSError as problem:
-                    error = f"a file cannot be read: {problem.strerror or problem}"
-                    break
-                fields, contents = file
-                may_lack_files = not is_one_file
-                yield f"{head}, {json.dumps(fields)[1:]}\n".encode()
-                if not query.is_listing:
-                    yield from contents  # An error aborts the response, whose framing is broken.
-            # The collector forgets a sandbox before it deletes the first file.
-            if self._sandboxes.find(run.key, run.fence or None) is not None:
-                yield f'{head}, "error": {json.dumps(error)}}}\n'.encode()
+        may_lack_files = pattern not in STREAMS and not query.is_result
+        try:
+            seal = read_seal(sandbox)
+        except OSError as problem:
+            return _describe_problem(problem)
+        sent = Seal()
+        files = read_checked(
+            sandbox, seal, query, self._rotation, checks_hard_links=checks_hard_links
+        )
+        while True:
+            try:
+                file = next(files, None)
+                if file is None and query.seals:
+                    return _conclude_copy(sandbox, sent, is_sealed=seal is not None)
+                if file is None:
+                    return {
+                        "error": _validate_kept(sandbox, seal, pattern) if may_lack_files else ""
+                    }
+            except OSError as problem:
+                return _describe_problem(problem)
+            fields, contents = file
+            may_lack_files = not is_one_file
+            yield f"{head}, {json.dumps(fields)[1:]}\n".encode()
+            if query.seals:
+                contents = sent.add(fields["path"], fields.get("link", ""), contents)
+            if not query.is_listing:
+                yield from contents  # An error aborts the response, whose framing is broken.
+
+
+def _describe_problem(problem: OSError) -> _EndMark:
+    if isinstance(problem, ResultsDiffer):
+        return {"error": problem.strerror, "is_damaged": True}
+    return {"error": f"a file cannot be read: {problem.strerror or problem}"}
+
+
+def _validate_kept(sandbox: Path, seal: Seal | None, pattern: str) -> str:
+    """Return why a sandbox may lack files that match a pattern, or "". Raises OSError."""
+    if seal is not None and seal.is_copy:
+        return validate_copied(sandbox, seal, pattern) or ""
+    return validate_not_deleted(sandbox, pattern) or ""
+
+
+def _conclude_copy(sandbox: Path, sent: Seal, *, is_sealed: bool) -> _EndMark:
+    """Seal the results that another agent has been sent. Raises OSError."""
+    if not (is_sealed or sent.is_empty):
+        with suppress(OSError):  # A full disk must not prevent the copy.
+            sent.save(sandbox)
+    outputs = read_note(sandbox, Note.OUTPUTS, list[str])
+    return {"error": "", "digest": sent.digest, "outputs": outputs or ()}
 
 
 async def _respond(
@@ -337,13 +414,12 @@ def newest_runs(
     """
     newest: dict[int, Run] = {}
     last_denial = ""
-    for key, path in sandboxes.all_of(JOBS):
+    for key, path in sandboxes.all_of(job):
         instance = InstanceId.parse(key.task_id)
-        name = instance.job
         number = instance.number
         attempt = instance.attempt
         run = Run(key, attempt, int(path.name), path)
-        is_wanted = name == job and (numbers is None or number in numbers)
+        is_wanted = numbers is None or number in numbers
         if is_wanted and run.fence >= max(since, newest.get(number, run).fence):
             denial = sandboxes.validate_read_access(path)
             if denial is None:

@@ -7,6 +7,7 @@ from typing import Final
 
 from trimast.agent.sandbox.checksums import Checksums, Integrity
 from trimast.agent.sandbox.sandboxes import Sandboxes
+from trimast.agent.sandbox.seals import has_seal, matches_seal
 from trimast.model.agent_link import VerifyResults
 from trimast.model.ids import JOBS, JobName, TaskKey
 from trimast.model.jobs.info import task_id_of
@@ -95,7 +96,13 @@ class ResultChecker:
                 # Computing what the garbage collector has deleted would only fill the disk again.
                 is_lost = not self._explain_deletion(question.job, question.job_index)
             else:
-                is_lost = self._checksums.verify(sandbox) is not Integrity.INTACT
+                is_lost = not self._is_intact(sandbox)
             if is_lost:
                 lost.append(result.number)
         return tuple(lost)
+
+    def _is_intact(self, sandbox: Path) -> bool:
+        if self._checksums.verify(sandbox) is not Integrity.INTACT:
+            return False
+        rotation = self._checksums.rotation
+        return not has_seal(sandbox) or matches_seal(sandbox, rotation, reads_contents=False)

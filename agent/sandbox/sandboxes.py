@@ -5,7 +5,7 @@ import os
 import stat
 import threading
 import time
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Container, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
@@ -15,10 +15,12 @@ from msgspec import Struct
 
 from trimast.agent.sandbox.contents import Note, write_note
 from trimast.agent.sandbox.file_clock import FileClock
+from trimast.agent.sandbox.shelf import Section, Shelf, is_shelved
 from trimast.auth.principal import current_principal
 from trimast.model.access import Handover, Verb
-from trimast.model.ids import JOBS, AgentId, FrameworkId, LaunchId, TaskId, TaskKey
+from trimast.model.ids import JOBS, AgentId, FrameworkId, JobName, LaunchId, TaskId, TaskKey
 from trimast.model.jobs.choices import TIME_LIMIT_FILE
+from trimast.model.jobs.info import InstanceId, name_of_job
 from trimast.process.clock import monotonic_ms
 from trimast.process.user_paths import open_task_file
 
@@ -61,7 +63,8 @@ class SandboxRecord(Struct, eq=False):
 class Sandboxes:
     """The sandboxes, in the layout of Mesos: `slaves/A/frameworks/F/executors/T/runs/<fence>`.
 
-    Only directories that this class has created, or found at startup, are ever served or removed.
+    Only directories that this class has created or found at startup, and those on the shelf, are
+    ever served or removed.
 
     Args:
         needs_recovery: Whether the directory may have sandboxes that `recover` has yet to find.
@@ -87,11 +90,13 @@ class Sandboxes:
         find_handover: Callable[[str], Handover | None] = lambda _job: None,
     ) -> None:
         self.root: Final = root
+        self.shelf: Final = Shelf(root)
+        self._reads: list[tuple[JobName, Container[int] | None]] = []
         self._owner_of = owner_of
         self._host_of = host_of
         self._on_found = on_found
         self._find_handover = find_handover
-        self._clock = FileClock()
+        self.clock: Final = FileClock()
         self._launches: dict[TaskKey, dict[int, Path]] = {}
         self._lock = threading.Lock()
         self._creating: list[LaunchId] = []
@@ -127,7 +132,7 @@ class Sandboxes:
         path.mkdir(PRIVATE)
         try:
             if owner:
-                os.symlink(quote(owner, safe=""), f"{path}{Note.USER}")
+                record_owner(path, owner)
         finally:
             self._register(SandboxRecord(key, fence, path, owner))
             self._live[key, fence] = path
@@ -171,11 +176,12 @@ class Sandboxes:
     def current_owner_of(self, sandbox: Path) -> str:
         """Return the user with access to a sandbox. After a handover, that is not `owner_of`."""
         record = self._records.get(sandbox)
+        recipient = None
         if record is not None and record.key.framework_id == JOBS:
-            job = record.key.task_id.rsplit(".", 2)[0]
-            if recipient := self.find_recipient(job, record.fence):
-                return recipient
-        return owner_of(sandbox)
+            recipient = self.find_recipient(name_of_job(record.key.task_id), record.fence)
+        elif record is None and is_shelved(sandbox):
+            recipient = self.find_recipient(sandbox.parts[-4], int(sandbox.name))
+        return recipient or owner_of(sandbox)
 
     def find_recipient(self, job: str, fence: int) -> str | None:
         """Return the user to whom a launch of a job has been handed over, or None."""
@@ -202,11 +208,11 @@ class Sandboxes:
 
         A task that an executor runs has the executor's sandbox.
         """
-        found = self._launches.get(key, {})
         if fence is None:
+            found = self._find_all(key)
             path = found.get(max(found, default=0))
         else:
-            path = found.get(fence)
+            path = self._launches.get(key, {}).get(fence) or self._find_all(key).get(fence)
         if path is not None:
             return path
         host = self._host_of(key, fence)
@@ -216,22 +222,34 @@ class Sandboxes:
 
     def find_first(self, key: TaskKey, since: int) -> Path | None:
         """Return the first sandbox of a task from this fence on. Later jobs have later fences."""
-        fence = min((fence for fence in self.fences_of(key) if fence >= since), default=None)
-        if fence is None:
-            return None
-        return self.find(key, fence)
+        found = self._find_all(key)
+        return found.get(min((fence for fence in found if fence >= since), default=-1))
 
     def fences_of(self, key: TaskKey) -> list[int]:
         """Return the fences of the task's launches that have a sandbox here, newest first."""
-        return sorted(self._launches.get(key, ()), reverse=True)
+        return sorted(self._find_all(key), reverse=True)
 
-    def all_of(self, framework_id: FrameworkId) -> list[tuple[TaskKey, Path]]:
-        """Return the sandboxes of all launches of a framework."""
-        keys = [key for key in list(self._launches) if key.framework_id == framework_id]
-        return [(key, path) for key in keys for path in list(self._launches.get(key, {}).values())]
+    def _find_all(self, key: TaskKey) -> dict[int, Path]:
+        # A sandbox reaches the shelf before it is forgotten here, so this order never misses it.
+        found = dict(self._launches.get(key, ()))
+        if key.framework_id == JOBS:
+            found |= self.shelf.find(key.task_id)
+        return found
+
+    def all_of(self, job: JobName) -> list[tuple[TaskKey, Path]]:
+        """Return the sandboxes of all launches of the jobs with a name. This blocks."""
+        found = [
+            (key, path)
+            for key, path in self.all_launches()
+            if key.framework_id == JOBS and name_of_job(key.task_id) == job
+        ]
+        for section in self.shelf.list_sections(job):
+            paths = self.shelf.list_sandboxes(section)
+            found += ((TaskKey(JOBS, TaskId(path.parent.name)), path) for path in paths)
+        return found
 
     def all_launches(self) -> list[tuple[TaskKey, Path]]:
-        """Return the sandboxes of all launches, in launch order for each task."""
+        """Return the sandboxes that are not on the shelf, in launch order for each task."""
         return [
             (key, path)
             for key, runs in list(self._launches.items())
@@ -241,9 +259,9 @@ class Sandboxes:
     def find_run(self, agent_id: AgentId, key: TaskKey, fence: int) -> Path | None:
         """Return the sandbox of one launch, or None if it does not exist."""
         path = self.path(agent_id, key, fence)
-        if path not in self._records:
-            return None
-        return path
+        if path in self._records:
+            return path
+        return self.shelf.find(key.task_id).get(fence) if key.framework_id == JOBS else None
 
     def find_record(self, sandbox: Path) -> SandboxRecord | None:
         return self._records.get(sandbox)
@@ -311,7 +329,7 @@ class Sandboxes:
 
     def save_clock(self) -> None:
         """Store what the next process needs to tell the age of sandboxes. This blocks."""
-        self._clock.save(self.root / _CLOCK_FILE)
+        self.clock.save(self.root / _CLOCK_FILE)
 
     def forget(self, record: SandboxRecord) -> None:
         """Stop serving a sandbox, before it is deleted."""
@@ -321,6 +339,38 @@ class Sandboxes:
             found.pop(record.fence, None)
             if not found:
                 self._launches.pop(record.key, None)
+
+    @contextmanager
+    def reading(self, job: JobName, numbers: Container[int] | None) -> Iterator[None]:
+        """Keep the sandboxes of these instances, or with None of all, from moving to the shelf."""
+        with self._removal_lock:
+            self._reads.append((job, numbers))
+        try:
+            yield
+        finally:
+            self._reads.remove((job, numbers))
+
+    def shelve(self, record: SandboxRecord, section: Section) -> bool:
+        """Move a released sandbox to an existing section, and return whether that was possible."""
+        number = InstanceId.parse(record.key.task_id).number
+        runs = record.path.parent
+        with self._removal_lock:
+            is_read = any(
+                job == section.job and (numbers is None or number in numbers)
+                for job, numbers in list(self._reads)
+            )
+            is_creating = any(launch.key == record.key for launch in list(self._creating))
+            if is_read or is_creating or len(self._launches[record.key]) > 1:
+                return False
+            try:
+                # One rename takes the notes along, even through a crash.
+                os.rename(runs, f"{self.shelf.path_of(section)}/{record.key.task_id}")
+            except OSError:
+                return False
+            self.forget(record)
+            with suppress(OSError):
+                os.rmdir(runs.parent)
+        return True
 
     @contextmanager
     def lock_task(self, key: TaskKey) -> Iterator[bool]:
@@ -336,14 +386,14 @@ class Sandboxes:
 
     def _scan(self) -> list[SandboxRecord]:
         """Return the sandboxes on disk, oldest first."""
-        self._clock.load(self.root / _CLOCK_FILE)
+        self.clock.load(self.root / _CLOCK_FILE)
         found: list[SandboxRecord] = []
         for runs in self.root.glob("*/frameworks/*/executors/*/runs"):
             executor = runs.parent
             key = TaskKey(FrameworkId(executor.parent.parent.name), TaskId(executor.name))
             with suppress(FileNotFoundError):  # An operator is deleting it.
                 names = set(os.listdir(runs))
-                found += (_read_record(key, run, names, self._clock) for run in _runs_in(runs))
+                found += (_read_record(key, run, names, self.clock) for run in _runs_in(runs))
         jobs = (record for record in found if record.key.framework_id == JOBS)
         old = (
             record
@@ -425,7 +475,12 @@ _OWNER_BYTES_MAX: Final = 4096
 def is_of_job(sandbox: Path) -> bool:
     """Return whether a sandbox belongs to a job, even if the collector has just forgotten it."""
     framework_id, _executors, _task_id, _runs, _fence = sandbox.parts[-5:]
-    return framework_id == JOBS
+    return framework_id == JOBS or is_shelved(sandbox)
+
+
+def record_owner(sandbox: Path, owner: str) -> None:
+    """Write the note that `owner_of` reads. Raises OSError."""
+    os.symlink(quote(owner, safe=""), f"{sandbox}{Note.USER}")
 
 
 def owner_of(sandbox: Path) -> str:

@@ -26,17 +26,12 @@ _ERROR_BYTES_MAX: Final = 500
 
 def move_to_trash(sandboxes: Sandboxes, forgotten: Sequence[SandboxRecord]) -> str:
     """Move sandboxes to the trash, and return the prefix of their names there."""
-    trash = sandboxes.root / TRASH
     batch = os.urandom(4).hex()
     for number, sandbox in enumerate(forgotten):
-        target = f"{trash}/{batch}.{number}"
         with sandboxes.lock_task(sandbox.key) as has_other_runs:
             # One rename is enough for the only run of a task, with its notes and parents.
             path = sandbox.path if has_other_runs else sandbox.path.parent.parent
-            if not _try_move(path, target):
-                empty_trash(sandboxes.root)  # A full disk may have no room for another name.
-                if not _try_move(path, target):
-                    remove_trees([str(path)])
+            move_tree_to_trash(sandboxes.root, path, f"{batch}.{number}")
         if has_other_runs:
             for note in Note:
                 with suppress(OSError):
@@ -47,6 +42,15 @@ def move_to_trash(sandboxes: Sandboxes, forgotten: Sequence[SandboxRecord]) -> s
             executors.rmdir()
             executors.parent.rmdir()
     return batch
+
+
+def move_tree_to_trash(root: Path, path: Path, name: str) -> None:
+    """Move a directory to the trash, or delete it if that is impossible."""
+    target = f"{root}/{TRASH}/{name}"
+    if not _try_move(path, target):
+        empty_trash(root)  # A full disk may have no room for another name.
+        if not _try_move(path, target):
+            remove_trees([str(path)])
 
 
 def empty_trash(root: Path, prefix: str = "") -> None:

@@ -21,6 +21,7 @@ from trimast.agent.core.log_effects import (
 )
 from trimast.agent.core.state import AgentState
 from trimast.agent.mesos.executor_streams import ExecutorStreams
+from trimast.agent.results.copier import ResultCopier
 from trimast.agent.results.manifests import ManifestWriter
 from trimast.agent.results.uploader import Uploader
 from trimast.agent.runtime.containerizer import Containerizer
@@ -83,6 +84,7 @@ class EffectPerformer:
         uploader: Uploader,
         manifests: ManifestWriter,
         result_checker: ResultChecker,
+        copier: ResultCopier,
         disk_limits: DiskLimits,
         volumes: Volumes,
         access: AgentAccess,
@@ -101,6 +103,7 @@ class EffectPerformer:
         self._uploader = uploader
         self._manifests = manifests
         self._result_checker = result_checker
+        self._copier = copier
         self._disk_limits = disk_limits
         self._volumes = volumes
         self._access = access
@@ -133,6 +136,8 @@ class EffectPerformer:
                 | agent_link.Goodbye()
                 | agent_link.StopAnnounced()
                 | agent_link.ResultsVerified()
+                | agent_link.ResultsCopied()
+                | agent_link.ResultsDamaged()
                 | agent_link.ManifestWritten()
                 | agent_link.CheckpointCopied()
                 | agent_link.MessageFromExecutor()
@@ -162,6 +167,8 @@ class EffectPerformer:
                 self._take_checkpoint(effect)
             case fx.FetchCheckpoint():
                 self._checkpoints.fetch(effect)
+            case fx.FetchResults():
+                self._copier.start(effect.link_id, effect.order)
             case fx.CheckResults(link_id=link_id):
                 self._result_checker.verify_soon(
                     effect.question,

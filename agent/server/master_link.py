@@ -193,7 +193,8 @@ class MasterLink:
         if reply is None or len(reply.is_running) != len(launches):
             return None
         unfetched = chain(reply.is_unfetched, repeat(True))  # Only the leader releases results.
-        return list(map(JobNeed, reply.is_running, unfetched, strict=False))
+        indexes = chain(reply.job_index, repeat(None))
+        return list(map(JobNeed, reply.is_running, unfetched, indexes, strict=False))
 
     async def find_checkpoints(
         self, agent_id: AgentId, ids: Sequence[CheckpointId]

@@ -17,7 +17,7 @@ from trimast.model.identity import IdentityKind
 from trimast.model.jobs.results import InputRead
 from trimast.net.server.http_guard import certificate_of
 from trimast.net.server.http_server import json_error
-from trimast.output.protocol import PEER_CHECKPOINT_PATH, PEER_PREFIX
+from trimast.output.protocol import PEER_CHECKPOINT_PATH, PEER_FILES_PATH
 
 if TYPE_CHECKING:  # See `guard.py`.
     from trimast.auth.identification import Identifier
@@ -47,7 +47,7 @@ class PeerRoute:
         self._permits_expire_s = 0.0
 
     def mount(self, app: web.Application) -> None:
-        app.router.add_get(PEER_PREFIX + "/jobs/{name}/files", self._read)
+        app.router.add_get(PEER_FILES_PATH, self._read)
         app.router.add_get(PEER_CHECKPOINT_PATH, partial(self._read, is_checkpoint=True))
 
     async def _read(

@@ -33,7 +33,7 @@ from trimast.agent.sandbox.checksums import Verify
 from trimast.agent.sandbox.file_routes import FilesApi
 from trimast.agent.sandbox.files import PathLookup
 from trimast.agent.sandbox.log_rotation import LogRotation
-from trimast.agent.sandbox.output_routes import OutputRoutes
+from trimast.agent.sandbox.output_routes import OutputRoutes, Run
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.agent.server.exec_routes import ExecChecks, ExecHandler, TerminalHandler
 from trimast.agent.server.forward_routes import ForwardHandler
@@ -50,7 +50,7 @@ from trimast.model.addresses import is_loopback
 from trimast.model.ids import JobName
 from trimast.net.server.http_server import json_error
 from trimast.net.server.origin_checks import CrossSiteGuard, HostNames
-from trimast.output.protocol import PEER_CHECKPOINT_PATH
+from trimast.output.protocol import PEER_CHECKPOINT_PATH, PEER_FILES_PATH
 from trimast.process.clock import monotonic_ms, wall_ms
 
 log = structlog.get_logger()
@@ -75,6 +75,7 @@ def add_routes(
     logs: LogRotation,
     verify: Verify,
     explain_deletion: Callable[[JobName, int], str],
+    on_damaged: Callable[[list[Run]], object],
     metrics: AgentMetrics,
     registry: CollectorRegistry,
     executors: ExecutorStreams,
@@ -100,13 +101,19 @@ def add_routes(
     paths = PathLookup(sandboxes, work_dir)
     access.guard(app, registry, RequestOwners(sandboxes, paths))
     outputs = OutputRoutes(
-        sandboxes, logs.lock, hold=logs.hold, explain_deletion=explain_deletion, verify=verify
+        sandboxes,
+        logs.lock,
+        hold=logs.hold,
+        explain_deletion=explain_deletion,
+        verify=verify,
+        on_damaged=on_damaged,
     )
     outputs.mount(app)
     if access.identifier is not None:
         PeerRoute(access.identifier, authorize_input, outputs, checkpoints).mount(app)
     else:
         app.router.add_get(PEER_CHECKPOINT_PATH, partial(send_checkpoint, checkpoints))
+        app.router.add_get(PEER_FILES_PATH, outputs.send_to_any_peer)
     renderer = Renderer(registry, "agent")
     add_usage_routes(app, state, renderer, containerizer.usage)
     add_task_usage_route(app, state, sandboxes, containerizer.usage)

@@ -407,6 +407,7 @@ DASHBOARDS: Final[Mapping[str, tuple[Panel, ...]]] = {
                 "running": "max(trimast_master_jobs_running)",
                 "waiting": "max(trimast_master_jobs_waiting)",
                 "with lost results": "max(trimast_master_jobs_with_lost_results)",
+                "with a single copy": "sum(trimast_master_jobs_with_scarce_results)",
                 "without an owner": "max(trimast_master_orphans)",
             },
         ),

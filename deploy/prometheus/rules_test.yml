@@ -232,6 +232,33 @@ tests:
       - {eval_time: 9m, alertname: TrimastResultsLost}
   - interval: 1m
     input_series:
+      - {series: 'trimast_master_jobs_with_scarce_results{cluster="c", instance="m2", cause="unreachable"}', values: "0x1 2x18 0x4"}
+      - {series: 'trimast_master_jobs_with_scarce_results{cluster="c", instance="m2", cause="no_target"}', values: "7x25"}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: TrimastResultsAtRisk}
+      - eval_time: 19m
+        alertname: TrimastResultsAtRisk
+        exp_alerts:
+          - exp_labels: {severity: ticket, cluster: c}
+            exp_annotations:
+              summary: "2 jobs of c have results that cannot be read or copied."
+              runbook_url: "docs/guides/runbook.md#trimastresultsatrisk"
+      - {eval_time: 23m, alertname: TrimastResultsAtRisk}
+  - interval: 1m
+    input_series:
+      - {series: 'trimast_master_disks_filled_by_results{cluster="c", instance="m2", user="ann"}', values: "0x1 3x4 0x4"}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: TrimastResultsFillDisks}
+      - eval_time: 5m
+        alertname: TrimastResultsFillDisks
+        exp_alerts:
+          - exp_labels: {severity: ticket, cluster: c, user: ann}
+            exp_annotations:
+              summary: "Unfetched results of ann fill 3 agents of c. To give them up: trimast job forget --older-than 0s --owner ann"
+              runbook_url: "docs/guides/runbook.md#trimastresultsfilldisks"
+      - {eval_time: 9m, alertname: TrimastResultsFillDisks}
+  - interval: 1m
+    input_series:
       - {series: 'trimast_master_orphans{cluster="c", instance="m2"}', values: "0x1 3x8 0x4"}
     alert_rule_test:
       - {eval_time: 5m, alertname: TrimastOrphanedWork}

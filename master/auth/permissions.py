@@ -12,12 +12,7 @@ from trimast.master.leader.effects import CloseFrameworkStream
 from trimast.master.leader.events import FrameworkSubscribed, LeaderEvent
 from trimast.master.registry.access.auth import EnrollIdentity
 from trimast.master.registry.access.logins import CreateLink, EndLogin, EndSession
-from trimast.master.registry.access.ownership import (
-    OWNED_COMMANDS,
-    name_of_job,
-    owner_of_task,
-    validate_access,
-)
+from trimast.master.registry.access.ownership import OWNED_COMMANDS, owner_of_task, validate_access
 from trimast.master.registry.cluster.agent_rules import PlanDrain, RestrictAgent
 from trimast.master.registry.cluster.agents import DrainAgent, RemoveAgent, TrustAgent
 from trimast.master.registry.cluster.autopilot import ConfigureAutopilot
@@ -34,7 +29,7 @@ from trimast.master.registry.jobs.submission import SubmitJob
 from trimast.master.registry.state import RegistryState
 from trimast.model.access import Verb
 from trimast.model.identity import IdentityKind
-from trimast.model.jobs.info import JOBS
+from trimast.model.jobs.info import JOBS, name_of_job
 from trimast.model.status import RECENT_LOG_PATH
 from trimast.net.server.http_guard import Routes
 

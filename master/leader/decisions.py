@@ -29,6 +29,7 @@ from trimast.master.leader.frameworks.subscription import (
     on_framework_removed,
     on_tasks_retired,
 )
+from trimast.master.leader.holders.results import on_copies_decided
 from trimast.master.leader.jobs.cron import budget_for, on_cron_run_decided
 from trimast.master.leader.jobs.handover import on_handover_decided
 from trimast.master.leader.jobs.reports import on_instance_reports_decided
@@ -99,6 +100,7 @@ from trimast.master.registry.jobs.volume_commands import AdoptVolumes, DeleteVol
 from trimast.master.registry.outcome import Outcome
 from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.results.eviction import FinishManifests
+from trimast.master.registry.results.holders import EndWithoutCopies, RecordCopies
 from trimast.master.registry.results.lost_results import MarkResultsLost
 from trimast.master.registry.services.progress import FinishRestart, RecordProgress
 from trimast.master.registry.services.surges import SurgeInstances
@@ -179,6 +181,12 @@ def on_command_decided(
             return on_absences_decided(state, command, event.outcome, now_ms)
         case MarkResultsLost() as command:
             on_results_marked(state, command, now_ms)
+            return []
+        case RecordCopies() as command:
+            on_copies_decided(state, command, event, now_ms)
+            return []
+        case EndWithoutCopies() as command if not isinstance(outcome, Refused):
+            update_jobs(state, (command.job,), now_ms)
             return []
         case FinishManifests() as command:
             on_manifests_finished(state, command)

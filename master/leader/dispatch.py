@@ -30,7 +30,6 @@ from trimast.master.leader.agents.standby import (
     on_agents_standing_by,
     on_standby_hello,
 )
-from trimast.master.leader.checkpoints.evacuation import on_checkpoint_copied, schedule_evacuation
 from trimast.master.leader.decisions import on_command_decided, on_command_requested
 from trimast.master.leader.effects import CloseFrameworkStream, LeaderEffect, SendOrder
 from trimast.master.leader.events import FrameworkSubscribed, OffersAccepted, RequestRefused
@@ -62,6 +61,9 @@ from trimast.master.leader.frameworks.subscription import (
     on_framework_update_requested,
     on_teardown_requested,
 )
+from trimast.master.leader.holders.checkpoints import on_checkpoint_copied, schedule_round
+from trimast.master.leader.holders.results import on_results_copied, on_results_damaged
+from trimast.master.leader.holders.schedule import schedule_survey
 from trimast.master.leader.operator_commands import on_conversion_requested, on_pause_requested
 from trimast.master.leader.pools.machines import on_hook_finished
 from trimast.master.leader.requests import request_number, respond_to_request
@@ -100,7 +102,8 @@ class Leader:
             case ev.CommandDecided():
                 notice_new_manifests(state, now_ms)
                 schedule_eviction(state, now_ms)
-                schedule_evacuation(state, now_ms)
+                schedule_round(state, now_ms)
+                schedule_survey(state, now_ms)
                 state.jobs.reservations.needs_review = True
                 hold = note_outcome(state, event, now_ms)
                 return hold + on_command_decided(state, event, now_ms)
@@ -150,6 +153,10 @@ class Leader:
                 return on_stop_announced(state, event, now_ms)
             case agent_link.ResultsVerified():
                 return on_results_verified(state, event, now_ms)
+            case agent_link.ResultsCopied():
+                return on_results_copied(state, event, now_ms)
+            case agent_link.ResultsDamaged():
+                return on_results_damaged(state, event, now_ms)
             case agent_link.ManifestWritten():
                 return on_manifest_written(state, event, now_ms)
             case agent_link.CheckpointCopied():

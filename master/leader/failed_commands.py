@@ -14,7 +14,6 @@ from trimast.master.leader.failure_memory import Scope
 from trimast.master.leader.jobs.stops import stop_later
 from trimast.master.leader.requests import request_number
 from trimast.master.leader.state import LeaderState
-from trimast.master.registry.access.ownership import name_of_job
 from trimast.master.registry.cluster.pools import MoveMachine, RequestMachines, SetPool
 from trimast.master.registry.command import Command
 from trimast.master.registry.frameworks.tasks import LaunchGroup, LaunchTask
@@ -22,6 +21,7 @@ from trimast.master.registry.jobs.reports import UpdateInstanceStatuses
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, SetJobAside, SubmitJob
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import JobName
+from trimast.model.jobs.info import name_of_job
 from trimast.model.refusal import RefusalReason, Refused
 
 SET_ASIDE: Final = "set aside because of a bug in Trimast"

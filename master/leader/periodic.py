@@ -51,7 +51,8 @@ class PeriodicTask(IntEnum):
     WRITE_MANIFESTS = auto()
     FORGET_DEAD_AGENTS = auto()
     RESUME_JOBS = auto()
-    EVACUATE_CHECKPOINTS = auto()
+    COPY_CHECKPOINTS = auto()
+    COPY_RESULTS = auto()
     SPREAD_SERVICES = auto()
 
 
@@ -65,7 +66,8 @@ ON_DEMAND: Final = {
     PeriodicTask.RESUME_JOBS,
     PeriodicTask.WRITE_MANIFESTS,
     PeriodicTask.FORGET_DEAD_AGENTS,
-    PeriodicTask.EVACUATE_CHECKPOINTS,
+    PeriodicTask.COPY_CHECKPOINTS,
+    PeriodicTask.COPY_RESULTS,
     PeriodicTask.SPREAD_SERVICES,
 }
 """The tasks that are scheduled only by the event that gives them work."""

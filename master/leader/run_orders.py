@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from trimast.master.leader.checkpoints.queries import list_changes, plan_checkpoint
 from trimast.master.leader.effects import SendOrder
+from trimast.master.leader.results.inputs import with_first_holders
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.access.secrets import find_secret, validate_use
 from trimast.master.registry.jobs.images import pin_image, pin_local_image
@@ -39,7 +40,7 @@ from trimast.model.jobs.info import (
 from trimast.model.jobs.names import cron_job_of
 from trimast.model.jobs.process_options import ProcessOptions, VolumeMount
 from trimast.model.jobs.provenance import find_commit
-from trimast.model.jobs.results import ResultPlan, attempt_prefix
+from trimast.model.jobs.results import JobInput, ResultPlan, attempt_prefix
 from trimast.model.task import TaskInfo, has_image
 
 
@@ -121,15 +122,26 @@ def _order_for_job(state: LeaderState, link_id: LinkId, task: TaskRecord) -> Run
         owner=job.owner,
         predecessor=task.behind,
         results=_plan_results(job, version, number, instance_id.attempt),
-        inputs=tuple(
-            state.jobs.inputs.locate(state.registry, job, name, task.fence)
-            for name in job.info.policy.input_from
-        ),
+        inputs=_locate_inputs(state, link_id, job, task),
         secrets=_select_secrets(state.registry, job, version, task.info),
         options=_with_volumes(state.registry, task, options),
         checkpoint=_plan_checkpoint(state, job, task),
         gpu_slot=task.gpu_slot,
     )
+
+
+def _locate_inputs(
+    state: LeaderState, link_id: LinkId, job: JobRecord, task: TaskRecord
+) -> tuple[JobInput, ...]:
+    if not job.info.policy.input_from:
+        return ()
+    inputs = tuple(
+        state.jobs.inputs.locate(state.registry, job, name, task.fence)
+        for name in job.info.policy.input_from
+    )
+    if state.agents.links[link_id].copies_results:
+        return inputs
+    return tuple(map(with_first_holders, inputs))
 
 
 def _with_account(registry: RegistryState, job: JobRecord, task: TaskInfo) -> TaskInfo:

@@ -13,6 +13,7 @@ from trimast.master.leader.allocator.role_tree import RoleTree
 from trimast.master.leader.checkpoints.memory import EvacuationMemory
 from trimast.master.leader.failure_memory import FailureMemory
 from trimast.master.leader.frameworks.deliveries import Deliveries
+from trimast.master.leader.holders.memory import ResultCopies
 from trimast.master.leader.link_traffic import LinkTraffic
 from trimast.master.leader.liveness.backlog import OutageBacklog
 from trimast.master.leader.liveness.brake import Brake
@@ -133,6 +134,7 @@ class LeaderState:
     pools: PoolMemory = field(default_factory=PoolMemory)
     retention: RetentionMemory = field(default_factory=RetentionMemory)
     evacuation: EvacuationMemory = field(default_factory=EvacuationMemory)
+    result_copies: ResultCopies = field(default_factory=ResultCopies)
     last_offers_ms: int = -1_000_000
     allocation_runs: int = 0
     now_ms: int = 0

@@ -12,8 +12,9 @@ from typing import Final
 from trimast.master.leader.agents.absences import resume_absences
 from trimast.master.leader.agents.loss import continue_removal
 from trimast.master.leader.allocator.ledger import Accounts, AgentAccount
-from trimast.master.leader.checkpoints.evacuation import schedule_evacuation
 from trimast.master.leader.effects import LeaderEffect
+from trimast.master.leader.holders.checkpoints import schedule_round
+from trimast.master.leader.holders.schedule import schedule_survey
 from trimast.master.leader.jobs.stops import restart_instances, stop_later
 from trimast.master.leader.periodic import ON_DEMAND, PeriodicTask
 from trimast.master.leader.results.eviction import schedule_eviction
@@ -154,7 +155,8 @@ def _inherit_jobs(state: LeaderState, now_ms: int) -> None:
     resume_jobs(state, now_ms)
     notice_new_manifests(state, now_ms)
     schedule_eviction(state, now_ms)
-    schedule_evacuation(state, now_ms)
+    schedule_round(state, now_ms)
+    schedule_survey(state, now_ms)
     for agent in state.registry.agents.values():
         if agent.last_port:
             state.jobs.ports.resume(agent.info, agent.last_port)

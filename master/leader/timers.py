@@ -22,13 +22,14 @@ from trimast.master.leader.agents.loss import (
 from trimast.master.leader.agents.pings import ping_agents
 from trimast.master.leader.agents.standby import invite_agents
 from trimast.master.leader.allocation import allocate
-from trimast.master.leader.checkpoints.evacuation import evacuate_checkpoints
 from trimast.master.leader.effects import LeaderEffect, SendHeartbeat, propose
 from trimast.master.leader.frameworks.accept_steps import resume_paused
 from trimast.master.leader.frameworks.offers import expire_filters, rescind_expired
 from trimast.master.leader.frameworks.operation_feedback import repeat_operation_updates
 from trimast.master.leader.frameworks.status_updates import retry_deliveries
 from trimast.master.leader.frameworks.subscription import retire_tasks_of_removed
+from trimast.master.leader.holders.checkpoints import copy_checkpoints
+from trimast.master.leader.holders.results import copy_results
 from trimast.master.leader.jobs.cron import run_cron_jobs
 from trimast.master.leader.jobs.stops import replace_lost_instances, stop_instances
 from trimast.master.leader.periodic import PeriodicTask
@@ -152,7 +153,8 @@ _PERIODIC_TASKS: Final[Mapping[PeriodicTask, Callable[[LeaderState, int], list[L
     PeriodicTask.STOP_INSTANCES: stop_instances,
     PeriodicTask.REPLACE_LOST_INSTANCES: replace_lost_instances,
     PeriodicTask.DRAIN_AGENTS: drain_agents,
-    PeriodicTask.EVACUATE_CHECKPOINTS: evacuate_checkpoints,
+    PeriodicTask.COPY_CHECKPOINTS: copy_checkpoints,
+    PeriodicTask.COPY_RESULTS: copy_results,
     PeriodicTask.ADOPT_RULES: adopt_rules,
     PeriodicTask.FORGET_DEAD_AGENTS: forget_dead_agents,
     PeriodicTask.REMOVE_AGENTS: remove_agents,

@@ -26,11 +26,13 @@ from trimast.master.views.access.orphans import count_orphans
 from trimast.master.views.cluster.agent_health import METRIC_STATES, metric_state
 from trimast.master.views.cluster.counts import offered_resources, total_resources, used_resources
 from trimast.master.views.cluster.pools import find_kept_results
+from trimast.master.views.cluster.results import count_filled_disks
 from trimast.master.views.cluster.roles import role_rows
 from trimast.master.views.jobs.health import FAILING_JOBS_MAX, summarize_jobs
 from trimast.model.ids import JobName
 from trimast.model.impairment import Impairment
 from trimast.model.jobs.info import JOBS
+from trimast.model.jobs.scarcity import Cause
 from trimast.model.resources import NOTHING
 from trimast.model.status import failure_tolerance
 from trimast.model.strings import is_countable_lag
@@ -94,7 +96,7 @@ class StateCollector:
         yield from _role_metrics(self._registry, leader)
         yield from _pool_metrics(self._registry, leader)
         yield from _agent_metrics(self._registry, leader)
-        for metric in _leader_metrics(leader):
+        for metric in (*_leader_metrics(leader), *_result_metrics(leader)):
             yield restrict_to_leader(metric, is_leading=leader is not None)
 
     def _link_metrics(self) -> Iterator[Metric]:
@@ -147,7 +149,7 @@ class StateCollector:
         registry = self._registry
         yield _gauge(
             "trimast_master_jobs_with_lost_results",
-            "Finished jobs with results that a restart of a machine has destroyed.",
+            "Finished jobs with results of which every copy is damaged or missing.",
             len(registry.jobs.list_lost()),
         )
         yield _gauge(
@@ -241,6 +243,32 @@ class QuorumCollector:
             "The failure tolerance if all available masters keep up. Every master reports it.",
             failure_tolerance(sum(availability.values()), len(availability)),
         )
+
+
+def _result_metrics(leader: LeaderState | None) -> Iterator[Metric]:
+    scarce = GaugeMetricFamily(
+        "trimast_master_jobs_with_scarce_results",
+        "Jobs whose unfetched results are on fewer than two agents, by cause. With unreachable, "
+        "some cannot be read.",
+        labels=["cause"],
+    )
+    filled = GaugeMetricFamily(
+        "trimast_master_disks_filled_by_results",
+        "Agents that refuse work for lack of space, by the user who has the most unfetched results "
+        "there.",
+        labels=["user"],
+    )
+    if leader is not None:
+        for cause in Cause:
+            scarce.add_metric([cause], len(leader.result_copies.scarce.get(cause, ())))
+        for user, count in count_filled_disks(leader).items():
+            filled.add_metric([user], count)
+    yield from (scarce, filled)
+    yield _gauge(
+        "trimast_master_jobs_with_scarce_checkpoints",
+        "Jobs with a checkpoint that needs a second holder, for which no agent is eligible.",
+        0 if leader is None else len(leader.evacuation.without_target),
+    )
 
 
 def _leader_metrics(leader: LeaderState | None) -> Iterator[Metric]:

@@ -22,7 +22,7 @@ from trimast.master.recovery.data_directories import (
     registry_after,
 )
 from trimast.master.recovery.registry_counts import format_counts
-from trimast.master.registry.cluster.restore import begin_restored_cluster
+from trimast.master.registry.cluster.restore import begin_restored_cluster, note_gap
 from trimast.master.registry.snapshot import capture
 from trimast.master.server.registry_codec import command_from_bytes
 from trimast.master.server.registry_log import CapturedRegistry
@@ -406,6 +406,8 @@ def _apply_plan(found: InspectedDirectory, fields: dict[str, Any], target: _Targ
     state.access.revoke_other_masters(target.replica_id)
     _copy_small_files(found.path, target.configuration.number)
     snapshot = begin_restored_cluster(capture(state), fields["made_at_ms"])
+    last_index = fields["chosen"]["last_index"]
+    snapshot = note_gap(snapshot, last_index=last_index, base_index=target.configuration.base_index)
     write_base_snapshot(OsDirectory(found.path), target.configuration, CapturedRegistry(snapshot))
 
 

@@ -54,7 +54,7 @@ from trimast.master.recovery.encryption import key_option
 from trimast.master.recovery.registry_counts import format_counts
 from trimast.master.registry.access.auth import LOGINS_MAX
 from trimast.master.registry.access.auth_state import AccessState
-from trimast.master.registry.cluster.restore import begin_restored_cluster, hold_work
+from trimast.master.registry.cluster.restore import begin_restored_cluster, hold_work, note_gap
 from trimast.master.registry.snapshot import capture
 from trimast.master.server.peers import MasterAddress, peers_from_text
 from trimast.master.server.registry_log import CapturedRegistry
@@ -408,6 +408,7 @@ def _write_data(
         backup_at_ms=header.made_at_ms,
         base_index=base.index,
     )
+    snapshot = note_gap(snapshot, last_index=header.index, base_index=base.index)
     origin = f"the backup of {format_iso_timestamp(header.made_at_ms)}, after entry {header.index}"
     identity = DiskIdentity(header.cluster_id, own_id, members[own_id].disk_id, 0)
     try:

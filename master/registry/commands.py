@@ -28,7 +28,7 @@ from trimast.master.registry.jobs import (
     time_limits,
     volume_commands,
 )
-from trimast.master.registry.results import eviction, fetched, lost_results
+from trimast.master.registry.results import eviction, fetched, holders, lost_results
 from trimast.master.registry.services import progress, surges, survivors
 
 _SUBJECTS: Final = (
@@ -37,6 +37,7 @@ _SUBJECTS: Final = (
     eviction,
     fetched,
     handover,
+    holders,
     lost_results,
     progress,
     requests,

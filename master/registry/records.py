@@ -585,6 +585,8 @@ class RestoreRecord(Value):
         backup_at_ms: The time at which the backup was made.
         base_index: The log index after which the restored cluster began.
         skew_ms: The skew at the time of the restore; see `clock.py`.
+        gaps: The first and last log index of each range that a restore or a recovery has skipped,
+            until an operator releases the results that tasks of that range have left.
     """
 
     first_attempt: int = 0
@@ -592,11 +594,16 @@ class RestoreRecord(Value):
     backup_at_ms: int = 0
     base_index: int = 0
     skew_ms: int = 0
+    gaps: tuple[tuple[int, int], ...] = ()
 
     @property
     def has_happened(self) -> bool:
         """Whether the cluster has ever continued from a backup or a survivor."""
         return self.first_attempt > 0
+
+    def lacks(self, fence: int) -> bool:
+        """Return whether only a lost cluster has known the launch with this fence."""
+        return any(first <= fence <= last for first, last in self.gaps)
 
     def protects(self, task: TaskRecord) -> bool:
         """Return whether the hold keeps the masters from stopping this task on their own."""

@@ -12,14 +12,13 @@ from time import process_time
 from typing import Any, Final, TypeVar
 
 from trimast.auth.principal import current_user
-from trimast.master.registry.access.ownership import name_of_job
 from trimast.master.registry.collections import add_key, drop_key
 from trimast.master.registry.jobs.names import find_named
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.records import TaskRecord
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import JobName, TaskId
-from trimast.model.jobs.info import JOBS
+from trimast.model.jobs.info import JOBS, name_of_job
 from trimast.process.fair_slots import FairSlots
 
 INTERVAL_MIN_S: Final = 0.02

@@ -8,11 +8,15 @@ from msgspec.structs import replace
 from trimast.link.orders import CHECKPOINT_ID
 from trimast.master.leader.checkpoints.queries import find_need, find_readable_checkpoints
 from trimast.master.leader.results.inputs import find_readable_input
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.results.needs import keeps_results_of
 from trimast.master.server.grpc_status import abort
 from trimast.master.server.leader_check import LeaderCheck
+from trimast.model.identity import IdentityKind
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.results import InputRead
+from trimast.model.releases import Rule
 from trimast.protos.trimast.v1 import agent_link_pb2 as pb
 from trimast.protos.trimast.v1 import agent_link_pb2_grpc
 
@@ -34,10 +38,14 @@ class RunningJobsService(agent_link_pb2_grpc.RunningJobsServicer):
             await self._leader_check.redirect(context)
         registry = leader.state.registry
         launches = [(JobName(launch.job), launch.fence) for launch in request.launches]
-        return pb.FindRunningReply(
+        reply = pb.FindRunningReply(
             is_running=[registry.jobs.is_producing(*launch) for launch in launches],
             is_unfetched=[keeps_results_of(registry, *launch) for launch in launches],
         )
+        if registry.follows(Rule.KEEP_RESULTS):
+            jobs = (registry.jobs.find(name) for name, _fence in launches)
+            reply.job_index.extend(0 if job is None else job.index for job in jobs)
+        return reply
 
     async def AuthorizeInput(  # noqa: N802 - gRPC's name
         self, request: pb.AuthorizeInputRequest, context: grpc.aio.ServicerContext[Any, Any]
@@ -50,7 +58,9 @@ class RunningJobsService(agent_link_pb2_grpc.RunningJobsServicer):
             read = replace(read, checkpoint_of=request.checkpoint_of)
             job = find_readable_checkpoints(leader.state, read)
         else:
-            job = find_readable_input(leader.state.registry, read)
+            job = _find_copied(leader.state, read) or find_readable_input(
+                leader.state.registry, read
+            )
         if job is None:
             return pb.AuthorizeInputReply(is_allowed=False)
         return pb.AuthorizeInputReply(is_allowed=True, owner=job.owner)
@@ -68,3 +78,15 @@ class RunningJobsService(agent_link_pb2_grpc.RunningJobsServicer):
         ids = map(CHECKPOINT_ID.read, request.ids)
         needs = [find_need(leader.state, agent_id, checkpoint_id) for checkpoint_id in ids]
         return pb.FindCheckpointsReply(needs=needs)
+
+
+def _find_copied(state: LeaderState, read: InputRead) -> JobRecord | None:
+    """Return the job that an agent asks for, if it was ordered to copy its results."""
+    name = JobName(read.job)
+    job = state.registry.jobs.find(name)
+    if job is None or job.index != read.index:
+        return None
+    is_known = state.registry.access.knows(IdentityKind.AGENT, read.agent_id, read.key)
+    if is_known and state.result_copies.is_target(read.agent_id, name, read.index):
+        return job
+    return None

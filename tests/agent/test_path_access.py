@@ -34,7 +34,7 @@ REVIEWED: Final = {
         runtime/podman/images runtime/podman/mounts runtime/podman/records runtime/secrets
         runtime/podman/image_collector runtime/podman/pull_journal runtime/uids
         disk/deletions sandbox/trash:empty_trash sandbox/fetcher/cache
-        sandbox/checksums:recover
+        sandbox/checksums:recover sandbox/shelf
         runtime/podman/exit_marker
         sandbox/file_clock sandbox/volumes:_read_fence sandbox/volumes:_make
         sandbox/volumes:_read_user sandbox/volumes:record_user
@@ -62,6 +62,7 @@ REVIEWED: Final = {
     """,
     "It works relative to a descriptor, and follows no link.": """
         sandbox/fetcher/sandbox_tree:_create_file sandbox/fetcher/sandbox_tree:symlink
+        results/copy_writer:_write_file
     """,
     "It runs as the user of the task.": """
         launcher/relay environments/compile_bytecode environments/install_conda

@@ -5,14 +5,14 @@ import warnings
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import groupby
-from typing import Final
+from typing import Final, NamedTuple
 
 from trimast.jobs.api import JobApi
 from trimast.jobs.errors import PartialResults, ResultsMissing
 from trimast.model.identity import IdentityKind
 from trimast.model.jobs.items import JobItems
 from trimast.net.client.http_peer import HttpPeer
-from trimast.net.client.responses import JobRow, OutputLocation
+from trimast.net.client.responses import HolderLocation, JobRow, OutputLocation
 from trimast.output.errors import ReadError
 
 RANGES_SHOWN: Final = 10
@@ -25,6 +25,14 @@ _UNDECIDED: Final = {
     "waiting": "waiting to start",
     "cancelled": "cancelled",
 }
+
+
+class HolderPeer(NamedTuple):
+    """A further agent with the results at a `Location`, which describes the fields."""
+
+    agent_id: str
+    agent_state: str
+    agent: HttpPeer | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,6 +55,8 @@ class Location:
     has_output: bool = False
     refusal: str = ""
     is_interrupted: bool = False
+    other_holders: tuple[HolderPeer, ...] = ()
+    is_empty: bool = False
     known_since_s: float = field(default_factory=time.monotonic, compare=False)
 
     @property
@@ -126,6 +136,11 @@ def locate(client: JobApi, name: str, number: int | None = None, start: int = 0)
             has_output=row["has_output"],
             refusal=page["refusal"],
             is_interrupted=row.get("is_interrupted", False),
+            other_holders=tuple(
+                HolderPeer(other["agent_id"], other["agent_state"], _agent_in(client, other))
+                for other in row.get("other_holders", ())
+            ),
+            is_empty=row.get("is_empty", False),
         )
         for row in rows
     ]
@@ -135,7 +150,7 @@ def locate(client: JobApi, name: str, number: int | None = None, start: int = 0)
     return JobLocations(job, locations)
 
 
-def _agent_in(client: JobApi, location: OutputLocation) -> HttpPeer | None:
+def _agent_in(client: JobApi, location: OutputLocation | HolderLocation) -> HttpPeer | None:
     if not location["agent_http"]:
         return None
     return client.api.peer(location["agent_http"], IdentityKind.AGENT, location.get("agent_key"))

@@ -17,12 +17,13 @@ from trimast.jobs.destination import Destination, Origin, find_origins
 from trimast.jobs.locations import Gaps, JobLocations, Location, locate, require_same_job
 from trimast.model.jobs.items import JobItems
 from trimast.model.jobs.patterns import escape_pattern
+from trimast.net.client.http_peer import HttpPeer
 from trimast.net.client.responses import JobRow
 from trimast.net.errors import ClusterError
 from trimast.output.agent_client import AgentClient, ConnectionPool
 from trimast.output.errors import HiddenByCache, ReadError
 from trimast.output.protocol import Attempts, Entry, FileQuery, is_stream_or_bytecode
-from trimast.output.reader import Reader
+from trimast.output.reader import OtherHolder, Reader
 from trimast.output.result_table import column_of_parameter
 from trimast.output.spreadsheet import write_csv
 from trimast.output.stored_job import StoredJob, wait_for_cache
@@ -32,7 +33,7 @@ ITEMS_FILE: Final = "instances.csv"
 TIMEOUT_S: Final = 30.0
 
 Consumer = Callable[[Location, Entry, Iterator[bytes]], None]
-"""Receives a file and its contents, from several threads. A file may come again from a store."""
+"""Receives a file and its contents, from several threads. A file may come again; see `Reader`."""
 _Hidden = dict[int, HiddenByCache]
 
 HIDDEN_SAMPLE_MAX: Final = 20
@@ -42,17 +43,23 @@ _OWN_FILES: Final = (".cache/", ".slurm.", ".tmp/", ".trimast")
 
 def reader_for(job: JobRow, location: Location, pool: ConnectionPool | None = None) -> Reader:
     """Return the reader of the attempts in a location, which uses the rights of this process."""
-    agent = None
-    if location.agent is not None:
-        agent = AgentClient(location.agent, pool, TIMEOUT_S)
+
+    def connect(peer: HttpPeer | None) -> AgentClient | None:
+        return None if peer is None else AgentClient(peer, pool, TIMEOUT_S)
+
     store = None
     if location.is_stored:
         url, owner, directory = job["results"].rsplit("/", 2)
         store = StoredJob(url, f"{owner}/{directory}", known_since_s=location.known_since_s)
     return Reader(
-        agent=agent,
+        agent=connect(location.agent),
         agent_id=location.agent_id,
         agent_state=location.agent_state,
+        other_holders=tuple(
+            OtherHolder(connect(other.agent), other.agent_id, other.agent_state)
+            for other in location.other_holders
+        ),
+        is_empty=location.is_empty,
         attempts=Attempts(key_of(job), job["index"], location.numbers, location.attempt),
         store=store,
         has_output=location.has_output,
@@ -318,7 +325,7 @@ def _find_cut_off(found: JobLocations) -> set[int]:
     """
     numbers = set[int]()
     for location in found.locations:
-        if location.agent_state == "unreachable" and not location.is_stored:
+        if location.agent_state == "unreachable" and not (location.is_stored or location.is_empty):
             numbers.update(location.numbers)
     return numbers
 

@@ -57,6 +57,7 @@ SINGLE_ORDERS: Final[dict[str, MessageMap[Any, Any]]] = {
     "verify_results": MessageMap(agent_link.VerifyResults, pb.VerifyResults),
     "write_manifest": MessageMap(agent_link.WriteManifest, pb.WriteManifest),
     "copy_checkpoint": MessageMap(agent_link.CopyCheckpoint, pb.CopyCheckpoint),
+    "copy_results": MessageMap(agent_link.CopyResults, pb.CopyResults),
     "set_time_limit": MessageMap(agent_link.SetTimeLimit, pb.SetTimeLimit),
     "rejected": MessageMap(agent_link.AgentRejected, pb.AgentRejected),
 }

@@ -38,7 +38,7 @@ from trimast.model.jobs.checkpoints import (
     CopyOutcome,
 )
 from trimast.model.jobs.process_options import DEFAULT_OPTIONS, ProcessOptions
-from trimast.model.jobs.results import JobInput, ResultPlan
+from trimast.model.jobs.results import Holder, JobInput, ResultPlan
 from trimast.model.status_update import CallCounts, StatusUpdate
 from trimast.model.task import TaskInfo
 from trimast.model.value import Value
@@ -241,6 +241,25 @@ class VerifyResults(Value):
     results: tuple[ExpectedResult, ...]
 
 
+class CopyResults(Value):
+    """Asks to fetch results from another agent, and to keep them; see `ResultsCopied`.
+
+    It may be repeated.
+
+    Attributes:
+        number: Identifies the order to the leader.
+        job_index: The log index of the job's submission.
+        owner: The user who may read the copies, and toward whose disk account they count.
+    """
+
+    number: int
+    job: JobName
+    job_index: int
+    owner: str
+    source: Holder
+    results: tuple[ExpectedResult, ...]
+
+
 class WriteManifest(Value):
     """Asks to write the manifest of a job to its store; see `ManifestWritten`.
 
@@ -301,6 +320,7 @@ Order = (
     | VerifyResults
     | WriteManifest
     | CopyCheckpoint
+    | CopyResults
     | AgentRejected
 )
 
@@ -324,6 +344,7 @@ class Hello(Value):
         cluster_uuid: The id of the cluster that has registered it, or "" if it knows none.
         health_error: See `Health`.
         shares_account: Whether it takes only the work of administrators and of `served_users`.
+        copies_results: Whether it knows `CopyResults`, and the other holders of an input.
     """
 
     link_id: LinkId
@@ -345,6 +366,7 @@ class Hello(Value):
     health_error: str = ""
     shares_account: bool = False
     served_users: tuple[str, ...] = ()
+    copies_results: bool = False
 
 
 class StopAnnounced(Value):
@@ -362,6 +384,41 @@ class ResultsVerified(Value):
 
     link_id: LinkId
     lost: tuple[int, ...]
+
+
+class ResultsCopied(Value):
+    """The response to `CopyResults`. A copy is verified and durable before it is reported.
+
+    Attributes:
+        number: That of the order.
+        copied: The numbers of the instances whose results the agent now has.
+        empty: Those that have written nothing, and so need no copy.
+        damaged, missing: Those whose results the source cannot deliver.
+        error: Why the remaining ones were not copied, or "".
+        is_job_at_fault: Whether the results of other jobs could be copied in spite of the error.
+    """
+
+    link_id: LinkId
+    number: int
+    copied: tuple[int, ...] = ()
+    empty: tuple[int, ...] = ()
+    damaged: tuple[int, ...] = ()
+    missing: tuple[int, ...] = ()
+    error: str = ""
+    is_job_at_fault: bool = False
+
+
+class ResultsDamaged(Value):
+    """A read has found that this agent's copy of these results is damaged. It may be lost.
+
+    Attributes:
+        fence: That of one of the attempts, since a later job may have the same name.
+    """
+
+    link_id: LinkId
+    job: JobName
+    fence: int
+    results: tuple[ExpectedResult, ...]
 
 
 class ManifestWritten(Value):
@@ -537,6 +594,8 @@ AgentMessage = (
     | Goodbye
     | StopAnnounced
     | ResultsVerified
+    | ResultsCopied
+    | ResultsDamaged
     | ManifestWritten
     | CheckpointCopied
     | MessageFromExecutor

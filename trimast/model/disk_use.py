@@ -1,6 +1,7 @@
 """The use of an agent's disk, as the agent reports it to the leader."""
 
 import heapq
+import shlex
 from bisect import bisect_left
 from collections.abc import Iterable, Sequence
 from typing import Final
@@ -28,12 +29,14 @@ class UserDiskUse(Struct, frozen=True):
         used_bytes: The space that the user's files take.
         used_inodes: The number of the user's files and directories.
         is_over_share: Whether the disk is nearly full, and refuses the tasks of this largest user.
+        unfetched_bytes: The part of `used_bytes` that is results which nobody has fetched.
     """
 
     user: str
     used_bytes: int
     used_inodes: int
     is_over_share: bool = False
+    unfetched_bytes: int = 0
 
 
 class VolumeDiskUse(Value):
@@ -92,4 +95,29 @@ def format_disk_use(users: Sequence[UserDiskUse]) -> str:
         f"{use.user or 'an unknown user or program'} has {format_mib(use.used_bytes)} "
         f"in {pluralize(use.used_inodes, 'file')}"
         for use in users[:NAMED_USERS_MAX]
+    )
+
+
+def find_hoarder(users: Iterable[UserDiskUse]) -> UserDiskUse | None:
+    """Return the user with the most unfetched results, if anybody has some."""
+    owners = (use for use in users if use.unfetched_bytes)
+    return max(owners, key=lambda use: use.unfetched_bytes, default=None)
+
+
+def advise_on_disk(agent_id: str, users: Iterable[UserDiskUse]) -> str:
+    """Return how to make room on the disk of an agent."""
+    remedy = DISK_USE_REMEDY.format(agent_id=agent_id)
+    hoarder = find_hoarder(users)
+    if hoarder is None:
+        return remedy
+    return f"{remedy}. {advise_on_results(hoarder.user, hoarder.unfetched_bytes)}"
+
+
+def advise_on_results(user: str, size_bytes: int) -> str:
+    """Return the sentence that names the owner of unfetched results, and what releases them."""
+    owner = f" --owner {shlex.quote(user)}" if user else ""
+    results = f"Unfetched results of {user}" if user else "Unfetched results"
+    return (
+        f"{results} take {format_mib(size_bytes)}; fetch them, or give up those of all finished"
+        f" jobs: trimast job forget --older-than 0s{owner}"
     )

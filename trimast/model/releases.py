@@ -78,8 +78,13 @@ CAPABILITIES: Final = {
 """The first version with each flag that an agent sets in its `Hello`."""
 
 ADDED_RESPONSE_KEYS: Final = {
+    "AgentDetails": {"awaited_results"},
     "AgentSummary": {"setup_problems"},
+    "ClusterSummary": {"keeps_unknown_results", "scarce_checkpoints", "scarce_results"},
+    "JobDetails": {"scarcity", "scarcity_note"},
     "JobRow": {"is_unfetched"},
+    "OutputLocation": {"is_empty", "other_holders", "ran_on"},
+    "UserDiskUse": {"unfetched_bytes"},
     "ProviderSettings": {"domain", "groups_separator", "scopes"},
     "SignOnSettings": {"has_client_secret"},
 }

@@ -10,6 +10,8 @@ from msgspec.structs import replace
 from trimast.model.autopilot import AutopilotStatus
 from trimast.model.disk_use import UserDiskUse
 from trimast.model.jobs.results import is_in_store
+from trimast.model.jobs.scarcity import Cause
+from trimast.model.strings import pluralize
 
 CONFIG_PATH: Final = "/v1/config"
 CLUSTER_STATUS_PATH: Final = "/v1/status/cluster"
@@ -311,6 +313,25 @@ class AutopilotDecision(Struct, frozen=True):
     at_ms: int
 
 
+class ScarceResults(Struct, frozen=True):
+    """The jobs whose unfetched results are on fewer than two agents for one reason.
+
+    Attributes:
+        cause: The reason.
+        job_count: The number of jobs.
+        jobs: The names of up to five of them.
+    """
+
+    cause: Cause
+    job_count: int
+    jobs: tuple[str, ...]
+
+    def describe_jobs(self) -> str:
+        """Return a phrase such as `7 jobs (a, b, c, d, e, …)`."""
+        more = ", …" if self.job_count > len(self.jobs) else ""
+        return f"{pluralize(self.job_count, 'job')} ({', '.join(self.jobs)}{more})"
+
+
 class ClusterSummary(Struct, frozen=True):
     """The agents, work and backups of a cluster, according to the registry of one master.
 
@@ -334,6 +355,9 @@ class ClusterSummary(Struct, frozen=True):
         unstarted_masters: The ids of the masters that have joined, but have never run.
         policy_conflicts: The settings on which the files of the masters differed when the policy
             was taken from them, each with their values in words.
+        scarce_results: The jobs whose results lack a second copy. Only the leader knows them.
+        scarce_checkpoints: The number of jobs with checkpoints that no second agent can take.
+        keeps_unknown_results: Whether agents keep the results of jobs that a restore has lost.
     """
 
     agents: AgentSummary
@@ -352,6 +376,9 @@ class ClusterSummary(Struct, frozen=True):
     spares_max: int | None = None
     unstarted_masters: list[str] = field(default_factory=list)
     policy_conflicts: dict[str, str] = field(default_factory=dict)
+    scarce_results: list[ScarceResults] = field(default_factory=list)
+    scarce_checkpoints: int = 0
+    keeps_unknown_results: bool = False
 
 
 def count_omitted(limit: int, **lists: Sized) -> dict[str, int]:

@@ -400,6 +400,26 @@ groups:
           summary: "{{ $value }} finished jobs of {{ $labels.cluster }} have lost results."
           runbook_url: "docs/guides/runbook.md#trimastresultslost"
       - record: trimast:problem
+        labels: {alertname: TrimastResultsAtRisk}
+        expr: sum by (cluster) (trimast_master_jobs_with_scarce_results{cause=~"copy_failed|unreachable"}) > 0
+      - alert: TrimastResultsAtRisk
+        expr: trimast:problem{alertname="TrimastResultsAtRisk"} or trimast:held{alertname="TrimastResultsAtRisk"}
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $value }} jobs of {{ $labels.cluster }} have results that cannot be read or copied."
+          runbook_url: "docs/guides/runbook.md#trimastresultsatrisk"
+      - record: trimast:problem
+        labels: {alertname: TrimastResultsFillDisks}
+        expr: max by (cluster, user) (trimast_master_disks_filled_by_results) > 0
+      - alert: TrimastResultsFillDisks
+        expr: trimast:problem{alertname="TrimastResultsFillDisks"} or trimast:held{alertname="TrimastResultsFillDisks"}
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: "Unfetched results of {{ $labels.user }} fill {{ $value }} agents of {{ $labels.cluster }}. To give them up: trimast job forget --older-than 0s --owner {{ $labels.user }}"
+          runbook_url: "docs/guides/runbook.md#trimastresultsfilldisks"
+      - record: trimast:problem
         labels: {alertname: TrimastOrphanedWork}
         expr: max by (cluster) (trimast_master_orphans) > 0
       - alert: TrimastOrphanedWork

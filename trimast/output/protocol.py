@@ -19,6 +19,7 @@ from urllib.parse import quote
 STREAMS: Final = ("stdout", "stderr")
 PEER_PREFIX: Final = "/peers"
 """What an agent with a certificate puts before the path of its request to another agent."""
+PEER_FILES_PATH: Final = PEER_PREFIX + "/jobs/{name}/files"
 PEER_CHECKPOINT_PATH: Final = PEER_PREFIX + "/jobs/{name}/checkpoint"
 DELETED_HEADER: Final = "Trimast-Deleted"
 """The response header that says why the agent has deleted sandboxes of a job."""
@@ -95,6 +96,7 @@ class FileQuery(NamedTuple):
         holds: Whether the agent postpones log rotation, so that the reader misses no output.
         may_be_partial: Whether to accept what is left of a task that its machine has interrupted.
         is_result: Whether a name selects its file only if that is a result.
+        seals: Whether the reader is an agent that keeps a copy; see agent/sandbox/seals.py.
     """
 
     pattern: str
@@ -103,6 +105,7 @@ class FileQuery(NamedTuple):
     holds: bool = False
     may_be_partial: bool = False
     is_result: bool = False
+    seals: bool = False
 
 
 class Entry(NamedTuple):
@@ -120,6 +123,9 @@ class Entry(NamedTuple):
         is_stored: Whether the file comes from a result store. Agents do not send this field.
         is_written: In response to `is_result`, whether a result.json is known not to be a copy of
             input. Not every sandbox has a note on that.
+        is_damaged: Whether the `error` is that a file differs from what was written.
+        digest, outputs: At the end of an attempt's files, in response to `seals`: the digest of its
+            seal, and the patterns that say which files are results.
     """
 
     number: int
@@ -134,6 +140,9 @@ class Entry(NamedTuple):
     error: str = ""
     is_stored: bool = False
     is_written: bool = False
+    is_damaged: bool = False
+    digest: int = 0
+    outputs: Sequence[str] = ()
 
     @property
     def end(self) -> int:

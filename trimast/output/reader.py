@@ -1,6 +1,6 @@
-"""Reads files from their agent, or else from the result store.
+"""Reads files from the agents that hold them, or else from the result store.
 
-`Reader._fall_back` is the only place that chooses between the two. Every file from an agent passes
+`Reader._fall_back` is the only place that chooses among them. Every file from an agent passes
 through `Reader._verify`, and `StoredJob` verifies every file from a store.
 """
 
@@ -8,13 +8,15 @@ import json
 from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass, replace
+from fnmatch import fnmatchcase
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
-from trimast.model.jobs.patterns import escape_pattern
+from trimast.model.jobs.patterns import escape_pattern, is_within_outputs
 from trimast.output.agent_client import AgentClient
 from trimast.output.errors import AgentUnreachable, HiddenByCache, NoSandbox, ReadError
 from trimast.output.protocol import (
     OMITTED_HEADER,
+    STREAMS,
     WHOLE,
     Attempts,
     Entry,
@@ -30,7 +32,9 @@ if TYPE_CHECKING:  # Short commands avoid this slow import.
 UNREACHABLE_TIMEOUT_S: Final = 3.0
 """The timeout for an agent that the masters cannot reach. This process may still reach it."""
 STORED_TIMEOUT_S: Final = 10.0
-"""The timeout for an agent whose files are also in a store."""
+"""The timeout for an agent whose files are also in a store, or on another agent."""
+_NEEDLESS: Final = "needless"
+"""The `agent_state` of the reader that stands in for the agent of empty results."""
 _NO_JOB: Final = Attempts(job="", since=0, numbers=(0,), attempt=0)
 
 ResultT = TypeVar("ResultT")
@@ -51,6 +55,14 @@ class Listing(NamedTuple):
     is_stored: bool
 
 
+class OtherHolder(NamedTuple):
+    """An agent to ask for what those before it have not delivered; see the fields of `Reader`."""
+
+    agent: AgentClient | None
+    agent_id: str
+    agent_state: str = "active"
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Reader:
     """Reads the files of tasks that have run on one agent. All methods block.
@@ -60,6 +72,8 @@ class Reader:
     Attributes:
         agent: None if the agent cannot be asked.
         agent_state: active, unreachable, removed, revoked, or unknown without a cluster.
+        other_holders: The other agents that have the results of the attempts.
+        is_empty: Whether the attempts are known to have written nothing, which needs no agent.
         attempts: The attempts of a job that the tasks are, if any.
         launch: Selects the sandbox on the agent instead of `attempts`, for a single task.
         store: None unless the attempts are stored.
@@ -75,6 +89,8 @@ class Reader:
     agent: AgentClient | None
     agent_id: str
     agent_state: str = "active"
+    other_holders: tuple[OtherHolder, ...] = ()
+    is_empty: bool = False
     attempts: Attempts = _NO_JOB
     launch: Launch | None = None
     store: StoredJob | None = None
@@ -89,25 +105,26 @@ class Reader:
     ) -> Errors:
         """Pass the matching files of all attempts to `consume`, possibly from several threads.
 
-        A file may come again from the store. Discard the files of the instances with an error.
+        A file may come again from another holder or the store, and then replaces the earlier one,
+        which may be damaged. Discard the files of the instances with an error.
         """
 
-        def from_agent() -> Errors:
+        def from_agent(holder: Reader) -> Errors:
             errors = Errors()
-            pending = set(self.attempts.numbers)
+            pending = set(holder.attempts.numbers)
             try:
-                with closing(self._read_agent(query)) as files:
+                with closing(holder._read_agent(query)) as files:
                     for entry, contents in files:
                         if entry.path:
                             consume(entry, contents)
                             continue
                         pending.remove(entry.number)
                         if entry.error:
-                            errors[entry.number] = self._error_in(entry)
+                            errors[entry.number] = holder._error_in(entry)
             except ReadError as error:
                 # An attempt that has never had a sandbox lacks nothing.
                 if self.has_output or not isinstance(error, NoSandbox):
-                    errors |= dict.fromkeys(pending, self._classify(error))
+                    errors |= dict.fromkeys(pending, holder._classify(error))
             return errors
 
         def from_store(store: StoredJob, numbers: Sequence[int]) -> Errors:
@@ -125,7 +142,7 @@ class Reader:
     ) -> ResultT:
         """Return what `consume` makes of a regular file of a single task. Raises ReadError.
 
-        If the agent fails during `consume`, that is called again with the stored file. The contents
+        If the agent fails during `consume`, that is called again with another copy. The contents
         remain readable after it has returned.
 
         Args:
@@ -133,7 +150,7 @@ class Reader:
         """
         query = FileQuery(escape_pattern(path), part, holds=holds)
         return self._read_single(
-            lambda: consume(*self._open_on_agent(path, query)),
+            lambda holder: consume(*holder._open_on_agent(path, query)),
             lambda store: consume(*store.open_file(self._number, self._attempt, path, part)),
         )
 
@@ -144,11 +161,11 @@ class Reader:
     def list_directory(self, path: str, limit: int | None = None) -> Listing:
         """Return the first entries of a directory of `launch`. Raises ReadError."""
 
-        def from_agent() -> Listing:
+        def from_agent(holder: Reader) -> Listing:
             assert self.launch is not None
             # Without the slash, a file would look like an empty directory.
             directory = self.launch.mesos_path(f"{path}/")
-            agent = self._require_agent()
+            agent = holder._require_agent()
             response = agent.get(
                 "/files/browse", path=directory, fence=self.launch.fence, limit=limit
             )
@@ -173,15 +190,15 @@ class Reader:
 
     def _fall_back(
         self,
-        from_agent: Callable[[], Errors],
+        from_agent: Callable[[Reader], Errors],
         from_store: Callable[[StoredJob, Sequence[int]], Errors],
     ) -> Errors:
-        """Read from the agent while it is active, and from the store what it does not deliver."""
+        """Read from the agents while one is active, and from the store what they do not deliver."""
         agent_errors = Errors()
         missing = self.attempts.numbers
         is_agent_active = self.agent is not None and self.agent_state == "active"
         if is_agent_active or self.store is None:
-            agent_errors = from_agent()
+            agent_errors = self._ask_holders(from_agent)
             missing = sorted(agent_errors)
         if self.refusal:  # Whatever else is wrong, trying again would not help.
             return dict.fromkeys(missing, ReadError(self.refusal, 403))
@@ -192,8 +209,26 @@ class Reader:
             for number, store_error in from_store(self.store, missing).items()
         }
 
+    def _ask_holders(self, from_agent: Callable[[Reader], Errors]) -> Errors:
+        """Ask each holder for what those before it have not delivered."""
+        errors = from_agent(self)
+        for other in self.other_holders:
+            if not errors:
+                break
+            missing = self.attempts._replace(numbers=sorted(errors))
+            holder = replace(self, **other._asdict(), other_holders=(), attempts=missing)
+            errors = {
+                number: _combine_holders(errors[number], error)
+                for number, error in from_agent(holder).items()
+            }
+        if self.is_empty and errors and not any(error.is_refused for error in errors.values()):
+            missing = self.attempts._replace(numbers=sorted(errors))
+            nobody = replace(self, agent=None, agent_state=_NEEDLESS, attempts=missing)
+            errors = {number: errors[number] for number in from_agent(nobody)}
+        return errors
+
     def _read_single(
-        self, from_agent: Callable[[], ResultT], from_store: Callable[[StoredJob], ResultT]
+        self, from_agent: Callable[[Reader], ResultT], from_store: Callable[[StoredJob], ResultT]
     ) -> ResultT:
         """Apply `_fall_back` to a single task, and return the result or raise the error."""
         results = list[ResultT]()
@@ -208,7 +243,8 @@ class Reader:
         waits = 0
         while True:
             errors = self._fall_back(
-                lambda: call(from_agent), lambda store, _numbers: call(lambda: from_store(store))
+                lambda holder: call(lambda: from_agent(holder)),
+                lambda store, _numbers: call(lambda: from_store(store)),
             )
             if not errors:
                 return results[0]
@@ -237,12 +273,15 @@ class Reader:
         timeout_s = self.agent.timeout_s
         if self.agent_state != "active":
             timeout_s = min(timeout_s, UNREACHABLE_TIMEOUT_S)
-        elif self.store is not None:
+        elif self.store is not None or self.other_holders or self.is_empty:
             timeout_s = min(timeout_s, STORED_TIMEOUT_S)
         return replace(self.agent, timeout_s=timeout_s)
 
     def _read_agent(self, query: FileQuery) -> Generator[File]:
         """Yield verified files and end marks. Finally, raise NoSandbox if a sandbox is missing."""
+        if self.agent_state == _NEEDLESS:
+            yield from _list_empty_streams(self.attempts, query)
+            return
         agent = self._require_agent()
         query = query._replace(may_be_partial=self.may_be_partial)
         causes: list[str] = []
@@ -314,7 +353,7 @@ class Reader:
         yield held
 
     def _error_in(self, end_mark: Entry) -> ReadError:
-        return ReadError(f"on agent {self.agent_id}, {end_mark.error}")
+        return ReadError(f"on agent {self.agent_id}, {end_mark.error}", is_lost=end_mark.is_damaged)
 
     def _classify(self, error: ReadError) -> ReadError:
         """Count the files of an agent as lost if the masters cannot reach it either."""
@@ -324,6 +363,26 @@ class Reader:
         if self.agent_state == "active":
             return ReadError(f"{name} does not respond ({error.reason})", 503, is_transient=True)
         return ReadError(f"{name} is unreachable ({error.reason})", 503, is_lost=True)
+
+
+def _list_empty_streams(attempts: Attempts, query: FileQuery) -> Iterator[File]:
+    """Yield what an agent would send for attempts that have written nothing."""
+    if not is_within_outputs(query.pattern, STREAMS) and not query.is_result:
+        raise ReadError("only its agent knows which files it has besides results")
+    names = [name for name in STREAMS if fnmatchcase(name, query.pattern)]
+    for number in attempts.numbers:
+        for path in (*names, ""):
+            yield Entry(number, attempts.attempt or 0, fence=0, path=path), iter(())
+
+
+def _combine_holders(first: ReadError, second: ReadError) -> ReadError:
+    """Return why neither of two holders has delivered."""
+    return ReadError(
+        f"{first}; {second}",
+        max(first.status, second.status),
+        is_lost=first.is_lost and second.is_lost,
+        is_transient=first.is_transient or second.is_transient,
+    )
 
 
 def _combine(store_error: ReadError, agent_error: ReadError | None) -> ReadError:

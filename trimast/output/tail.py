@@ -83,7 +83,7 @@ class Tail:
             self.reader = replace(self.reader, agent=None)
             self._final_bytes = entry.end
             return entry, data
-        if self._fence not in (0, entry.fence):
+        if entry.fence and self._fence not in (0, entry.fence):
             raise ReadError("a later task with the same id has replaced this task")
         self._fence = entry.fence
         if self.reader.launch is not None:

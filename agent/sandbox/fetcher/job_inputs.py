@@ -16,6 +16,7 @@ from trimast.model.jobs.names import name_of
 from trimast.model.jobs.results import (
     BUCKET_SCHEMES,
     INPUTS_DIRECTORY,
+    Holder,
     InputSource,
     JobInput,
     owner_directory,
@@ -25,7 +26,7 @@ from trimast.net.client.http_peer import HasContext, HttpPeer
 from trimast.output.agent_client import AgentClient, StreamedResponse
 from trimast.output.errors import ReadError
 from trimast.output.protocol import PEER_PREFIX, Attempts, Entry, FileQuery
-from trimast.output.reader import Reader
+from trimast.output.reader import OtherHolder, Reader
 from trimast.stores.confined_store import open_confined
 from trimast.stores.errors import NotVisibleYet, ObjectLost, StoreError
 from trimast.stores.mount_cache import allow_for_cache
@@ -160,11 +161,14 @@ class InputDownload(Struct, frozen=True):
             self._write(entry.number, file, chunks)
             sizes[entry.number] += entry.size
 
-        client_type = AgentClient if self.identity is None else _PeerClient
-        peer = HttpPeer(source.address, self.identity, key=source.key)
+        first, *others = (
+            OtherHolder(self._connect(holder), holder.agent_id) for holder in source.holders
+        )
         reader = Reader(
-            agent=client_type(peer, timeout_s=AGENT_TIMEOUT_S),
-            agent_id=source.agent_id,
+            agent=first.agent,
+            agent_id=first.agent_id,
+            other_holders=tuple(others),
+            is_empty=source.is_empty,
             attempts=Attempts(self.wanted.job, self.wanted.index, numbers, source.attempt),
             has_output=True,
         )
@@ -175,6 +179,13 @@ class InputDownload(Struct, frozen=True):
         if errors:
             number = min(errors)
             raise self._classify_read_error(source, errors[number]).within(f"instance {number}")
+
+    def _connect(self, holder: Holder) -> AgentClient | None:
+        if not holder.address:
+            return None  # It was removed, and the results are empty.
+        client_type = AgentClient if self.identity is None else PeerClient
+        peer = HttpPeer(holder.address, self.identity, key=holder.key)
+        return client_type(peer, timeout_s=AGENT_TIMEOUT_S)
 
     def _classify_read_error(self, source: InputSource, error: ReadError) -> FetchFailed:
         if error.is_transient:
@@ -207,7 +218,7 @@ class InputDownload(Struct, frozen=True):
             os.close(descriptor)
 
 
-class _PeerClient(AgentClient):
+class PeerClient(AgentClient):
     """The client of an agent whose certificate is accepted only by the route for peers."""
 
     @contextmanager

@@ -15,7 +15,9 @@ from trimast.master.registry.cluster.agent_rules import PlanDrain, RestrictAgent
 from trimast.master.registry.cluster.agents import DrainAgent, RemoveAgent, TrustAgent
 from trimast.master.registry.records import AgentRecord, Drain
 from trimast.master.registry.request_outcomes import RequestOutcome
+from trimast.master.registry.results.holders import count_results_only_on
 from trimast.master.views.cluster.agent_health import LISTED_STATES, listed_state
+from trimast.master.views.cluster.results import count_awaited_results
 from trimast.master.views.frameworks.details import (
     ReservationRow,
     VolumeRow,
@@ -54,9 +56,10 @@ class AgentDetails(Struct, frozen=True):
         agent: The agent, as in the list of agents.
         reservations: The resources that are reserved for each role.
         volumes: Its persistent volumes.
-        results: For each job, how many successful instances have their results only here.
-        checkpoints: For each job, how many checkpoints depend on this agent. A drain is complete
-            when it has neither these nor tasks.
+        results: For each job, how many successful instances have results that depend on this agent.
+        checkpoints: For each job, how many checkpoints depend on this agent.
+        awaited_results: How many of the results another agent is about to copy. A drain is
+            complete when it has neither these, nor checkpoints, nor tasks.
     """
 
     agent: AgentRow
@@ -64,6 +67,7 @@ class AgentDetails(Struct, frozen=True):
     volumes: list[VolumeRow]
     results: dict[str, int]
     checkpoints: dict[str, int]
+    awaited_results: int = 0
 
 
 class Brake(Struct, frozen=True):
@@ -160,7 +164,7 @@ class AgentRoutes:
         """
         agent = _find(call, agent_id)
         registry = call.registry
-        results = registry.jobs.count_unstored(agent.agent_id)
+        results = count_results_only_on(registry, agent.agent_id)
         checkpoints = count_only_on(registry, agent.agent_id)
         return AgentDetails(
             agent_row(registry, agent, call.state),
@@ -168,6 +172,7 @@ class AgentRoutes:
             volume_rows(registry, agent.agent_id, disk_use_of(call.state, agent.agent_id)),
             {show_name(registry, key): count for key, count in results.items()},
             {show_name(registry, key): count for key, count in checkpoints.items()},
+            0 if call.state is None else count_awaited_results(call.state, agent.agent_id),
         )
 
     @route("POST", "/v1/agents/{agent_id}/drain", Verb.OPERATE)

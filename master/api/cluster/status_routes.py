@@ -9,6 +9,7 @@ from itertools import islice
 from typing import Final, Literal
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from trimast.auth.principal import current_principal
 from trimast.master.api.access.redaction import describe_failed_start, redact_summary
@@ -35,11 +36,13 @@ from trimast.master.server.policy import CurrentPolicy
 from trimast.master.views.access.orphans import count_orphans
 from trimast.master.views.cluster.agent_addresses import AgentAddresses
 from trimast.master.views.cluster.agent_health import describe_health, is_rejected
+from trimast.master.views.cluster.results import summarize_scarce
 from trimast.master.views.jobs.health import summarize_jobs
 from trimast.master.views.rows import disk_use_of, machine_report_of
 from trimast.model.access import Verb
 from trimast.model.disk_use import UserDiskUse
 from trimast.model.identity import IdentityKind
+from trimast.model.ids import JobName
 from trimast.model.policy import BACKUP_CREDENTIALS
 from trimast.model.status import (
     CLUSTER_STATUS_PATH,
@@ -198,6 +201,8 @@ class StatusRoutes:
             is_restore_held=registry.restore.is_held,
         )
         paused = {name: pool.error for name, pool in registry.pools.items() if pool.is_paused}
+        leader = self._leader_check.leadership.leader
+        scarce = [] if leader is None else summarize_scarce(leader.state)
         return ClusterSummary(
             agents=agents,
             jobs=redact_summary(registry, summarize_jobs(registry, self._clock_ms())),
@@ -217,6 +222,12 @@ class StatusRoutes:
             spares_max=registry.access.count_allowed_spares(),
             unstarted_masters=list(registry.access.unstarted_masters),
             policy_conflicts={} if registry.policy is None else dict(registry.policy.conflicts),
+            scarce_results=[
+                replace(row, jobs=tuple(show_name(registry, JobName(key)) for key in row.jobs))
+                for row in scarce
+            ],
+            scarce_checkpoints=0 if leader is None else len(leader.state.evacuation.without_target),
+            keeps_unknown_results=bool(registry.restore.gaps),
         )
 
     def _find_last_decision(self) -> AutopilotDecision | None:

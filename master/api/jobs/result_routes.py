@@ -8,7 +8,12 @@ from msgspec import Meta, Struct
 from trimast.master.api.jobs.names import find_job
 from trimast.master.api.router import Body, Call, route
 from trimast.master.registry.jobs.records import JobRecord
-from trimast.master.registry.results.fetched import ForgetJobs, MarkFetched, can_forget
+from trimast.master.registry.results.fetched import (
+    ForgetJobs,
+    ForgetUnknownJobs,
+    MarkFetched,
+    can_forget,
+)
 from trimast.master.registry.state import RegistryState
 from trimast.model.access import Verb
 from trimast.process.event_loop import run_in_slices
@@ -72,6 +77,11 @@ class ResultRoutes:
         if jobs:
             await call.commit(ForgetJobs(tuple((job.info.name, job.index) for job in jobs)))
         return ForgottenJobs(len(jobs))
+
+    @route("DELETE", "/v1/unknown-results", Verb.OPERATE, is_repeatable=True)
+    async def forget_unknown_jobs(self, call: Call) -> None:
+        """Let the results of the jobs that a restore or a recovery has lost expire."""
+        await call.commit(ForgetUnknownJobs())
 
 
 async def forget_past(call: Call, job: JobRecord) -> bool:

@@ -22,7 +22,7 @@ from trimast.net.server.http_guard import on_behalf_of
 from trimast.output.agent_client import AgentClient, ConnectionPool
 from trimast.output.errors import ReadError
 from trimast.output.protocol import Attempts, FileRange, Launch
-from trimast.output.reader import Reader
+from trimast.output.reader import OtherHolder, Reader
 from trimast.output.stored_job import StoredJob, read_verified_range
 from trimast.process.fair_threads import FairThreads
 from trimast.stores.confined_store import open_confined
@@ -73,13 +73,15 @@ class AgentReads:
                 _check_store_access, asyncio.get_running_loop(), found.task_id, job.owner
             )
             store = _ConfinedJob(job.info.run.store, job.store_prefix, check_access)
-        agent_state = location.agent_state
-        if agent_state != "removed" and _is_revoked(call, location.agent_id):
-            agent_state = "revoked"
+        first = self._find_holder(call, location.agent_id, location.agent_state, timeout_s)
+        others = (
+            self._find_holder(call, holder.agent_id, holder.agent_state, timeout_s)
+            for holder in location.other_holders
+        )
         return Reader(
-            agent=self._find_agent(call, location.agent_id, timeout_s),
-            agent_id=location.agent_id,
-            agent_state=agent_state,
+            **first._asdict(),
+            other_holders=tuple(others),
+            is_empty=location.is_empty,
             attempts=Attempts(job.info.name, job.index, location.numbers, location.attempt),
             store=store,
             has_output=location.has_output and location.state != "running",
@@ -108,6 +110,11 @@ class AgentReads:
         """Return a document from an agent. `path` is URL-quoted."""
         agent = self._require_agent(call, agent_id, AGENT_TIMEOUT_S)
         return await _run(self._agent_threads, partial(agent.get_json, path), "try again")
+
+    def _find_holder(self, call: Call, agent_id: str, state: str, timeout_s: float) -> OtherHolder:
+        if state != "removed" and _is_revoked(call, agent_id):
+            state = "revoked"
+        return OtherHolder(self._find_agent(call, agent_id, timeout_s), agent_id, state)
 
     def _require_agent(self, call: Call, agent_id: str, timeout_s: float) -> AgentClient:
         if agent := self._find_agent(call, agent_id, timeout_s):

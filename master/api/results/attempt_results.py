@@ -58,7 +58,7 @@ def find_task(
     if job is None or 0 < fence < job.index or not 0 <= named.number < job.next:
         return None
     location = locate_attempt(call.registry, job, named.number, named.attempt)
-    if not location or location.agent_id != agent_id:
+    if not location or agent_id not in (location.ran_on, location.agent_id):
         return None
     return LocatedAttempt(job, location)
 

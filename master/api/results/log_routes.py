@@ -222,13 +222,13 @@ class LogRoutes:
         if not (lines or unread or error):
             return None
         location = found.location
-        host = hostname_of(call.registry, location.agent_id) or location.agent_id
+        host = hostname_of(call.registry, location.ran_on) or location.ran_on
         return InstanceOutput(
             number=location.numbers[0],
             attempt=location.attempt or 0,
             state=location.state,
             hostname=host,
-            agent_name=agent_name_of(call.registry, location.agent_id) or host,
+            agent_name=agent_name_of(call.registry, location.ran_on) or host,
             stream=stream,
             lines=lines,
             omitted_lines=omitted,

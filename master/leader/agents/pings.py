@@ -32,7 +32,7 @@ def ping_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
             break
         traffic.schedule_ping(link, now_ms + interval_ms)
         if state.agents.status(link.agent_id).connection is not Connection.ADMITTING:
-            effects.append(_ping(state, link, now_ms))
+            effects.append(ping_now(state, link, now_ms))
     first = next(iter(traffic.ping_queue.values()), None)
     due_ms = now_ms + interval_ms // 2
     if first is not None:
@@ -64,11 +64,12 @@ def _ping_silent_agents(state: LeaderState, now_ms: int) -> list[LeaderEffect]:
         del traffic.ordered_ms[link_id]
         link = state.agents.links[link_id]
         if link.last_message_ms <= ordered_ms:
-            effects.append(_ping(state, link, now_ms))
+            effects.append(ping_now(state, link, now_ms))
     return effects
 
 
-def _ping(state: LeaderState, link: AgentLink, now_ms: int) -> SendOrder:
+def ping_now(state: LeaderState, link: AgentLink, now_ms: int) -> SendOrder:
+    """Return a ping, which does not change when the next regular one is due."""
     # The timeout runs from the first unanswered ping, so later pings must not restart it.
     if state.traffic.find_unanswered(link) is None:
         state.traffic.unanswered[link.link_id] = UnansweredPing(now_ms, state.listening_ms(now_ms))

@@ -10,12 +10,11 @@ from trimast.master.leader.frameworks.status_updates import deliver, state_known
 from trimast.master.leader.jobs.reports import on_instances_reported
 from trimast.master.leader.restore_hold import follow_unknown_tasks, publish_survivors
 from trimast.master.leader.state import LeaderState
-from trimast.master.registry.access.ownership import name_of_job
 from trimast.master.registry.frameworks.tasks import AcknowledgeStatusUpdate, UpdateTaskStatus
 from trimast.master.registry.outcome import Applied, Outcome
 from trimast.model.agent_link import ReportsTaken, StatusReports
 from trimast.model.ids import FrameworkId, JobName, TaskId, TaskKey
-from trimast.model.jobs.info import JOBS
+from trimast.model.jobs.info import JOBS, name_of_job
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.status_update import StatusReason, StatusUpdate
 from trimast.model.task_lifecycle import TaskState

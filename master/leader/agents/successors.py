@@ -15,9 +15,10 @@ from trimast.master.leader.state import LeaderState
 from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.cluster.agents import ReplaceAgent, is_agent_needed
 from trimast.master.registry.records import AgentRecord
+from trimast.master.registry.results.holders import count_results_only_on
 from trimast.master.registry.state import RegistryState
 from trimast.model.attributes import Attribute
-from trimast.model.ids import AgentId, JobName
+from trimast.model.ids import AgentId
 
 OVERLAP_MS: Final = 3_600_000
 """A group may start a new machine this long before it terminates the old one."""
@@ -94,5 +95,5 @@ def _has_missed_data(registry: RegistryState, agent_id: AgentId, at_ms: ClusterM
     """Return whether an agent is needed, or alone has results that it would still serve."""
     if is_agent_needed(registry, agent_id):
         return True
-    jobs = (registry.jobs.find(JobName(name)) for name in registry.jobs.count_unstored(agent_id))
+    jobs = map(registry.jobs.find, count_results_only_on(registry, agent_id))
     return any(job is not None and has_only_copy(registry, job, at_ms) for job in jobs)

@@ -26,7 +26,7 @@ class OpenCopy(NamedTuple):
 
 
 class EvacuationMemory(Struct):
-    """The state of `evacuate_checkpoints`.
+    """The state of `copy_checkpoints`.
 
     Attributes:
         steps: The rest of the current round, or None between rounds.
@@ -35,7 +35,7 @@ class EvacuationMemory(Struct):
         load: The number of open orders in which each agent takes part.
         paused_until_ms: The earliest time of the next order for recently copied instances.
         without_target: The jobs whose checkpoints no agent could take in the last round.
-        searches: The number of agents that were considered as targets. It rotates the choice.
+        failed_targets: The agents that have failed to copy for each job. Others are tried first.
     """
 
     steps: Steps | None = None
@@ -44,7 +44,7 @@ class EvacuationMemory(Struct):
     load: Counter[AgentId] = field(default_factory=Counter)
     paused_until_ms: dict[InstanceKey, int] = field(default_factory=dict)
     without_target: set[JobName] = field(default_factory=set)
-    searches: int = 0
+    failed_targets: dict[JobName, dict[AgentId, None]] = field(default_factory=dict)
 
     def open(self, copy: OpenCopy) -> None:
         self.copies[copy.id.job, copy.id.number] = copy

@@ -92,7 +92,11 @@ def find_need(state: LeaderState, agent_id: AgentId, checkpoint_id: CheckpointId
         task_id = task_id_of(checkpoint_id.job, checkpoint_id.number, checkpoint_id.attempt)
         is_report_pending = TaskKey(JOBS, task_id) in registry.tasks
         # An operator may still restore a newer backup, which knows the checkpoint.
-        if is_report_pending or registry.restore.is_held:
+        if (
+            is_report_pending
+            or registry.restore.is_held
+            or registry.restore.lacks(checkpoint_id.fence)
+        ):
             return CheckpointNeed.NEEDED
         if _is_superseded(registry, checkpoint_id):
             return CheckpointNeed.SUPERSEDED

@@ -32,6 +32,7 @@ from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
 from trimast.model.jobs.error_lines import mask_varying_parts
 from trimast.model.jobs.info import JOBS, InstanceId
 from trimast.model.refusal import Refused
+from trimast.model.releases import Rule
 from trimast.model.status_update import StatusUpdate
 from trimast.model.task_lifecycle import TaskState
 
@@ -49,9 +50,20 @@ def on_instances_reported(
         effects.append(SendOrder(link_id, ReportsTaken(outdated)))
     if newest:
         correlation_id = state.jobs.reports.begin(committed)
-        effects.append(propose(state, UpdateInstanceStatuses(newest), now_ms, correlation_id))
+        command = UpdateInstanceStatuses(newest, _expects_copies(state, link_id))
+        effects.append(propose(state, command, now_ms, correlation_id))
     deletions = (deletion for update in newest for deletion in list_unused_volumes(state, update))
     return effects + [propose(state, deletion, now_ms) for deletion in deletions]
+
+
+def _expects_copies(state: LeaderState, link_id: LinkId) -> bool:
+    """Return whether there is another agent, and it could copy results from the reporting one."""
+    registry = state.registry
+    has_other_agent = len(registry.agents) > 1
+    is_supported = (
+        registry.follows(Rule.KEEP_RESULTS) and state.agents.links[link_id].copies_results
+    )
+    return has_other_agent and is_supported
 
 
 def _sort_reports(

@@ -230,7 +230,7 @@ def _can_move(state: LeaderState, attempt: InstanceId, now_ms: int) -> bool:
     if job.info.run.claims:
         return False
     for name in job.info.policy.input_from:
-        if not absent.isdisjoint(jobs.attempts.unstored.get(name, {}).keys()):
+        if any(absent >= set(holders) for holders in jobs.attempts.unstored.get(name, ())):
             return False
     holders = list_awaited_holders(state.registry, job, attempt.number, state.clock_ms(now_ms))
     return not holders or any(holder not in absent for holder in holders)

@@ -33,7 +33,7 @@ class AgentLink(Struct):
         can_bridge: Whether tasks without an image can have their own IP address there.
         volume_roots: The directories that images may mount there.
         served_users: See `is_served`.
-        job_volumes: See `Hello`.
+        job_volumes, copies_results: See `Hello`.
         broken_gpus: The broken GPUs that it last reported.
         samples: The figures of its tasks from its last pong.
         unknown_services: The tasks of services among `unknown_tasks`.
@@ -66,6 +66,7 @@ class AgentLink(Struct):
     displaced_ms: int | None = None
     grace_max_ms: int | None = None
     machine: MachineReport = NO_MACHINE_REPORT
+    copies_results: bool = False
 
     @classmethod
     def from_hello(cls, hello: Hello, agent_id: AgentId, now_ms: int) -> Self:
@@ -87,6 +88,7 @@ class AgentLink(Struct):
             job_volumes=hello.job_volumes,
             broken_gpus=hello.broken_gpus,
             incarnation=incarnation,
+            copies_results=hello.copies_results,
         )
 
     def order_kill(self, task: TaskRecord) -> KillTask:

@@ -21,13 +21,16 @@ from trimast.master.leader.results.manifests import is_needed_for_manifest
 from trimast.master.leader.scheduler.memory.agent_index import AgentRules, Capacity
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.checkpoints.copies import count_only_on
+from trimast.master.registry.checkpoints.table import Holders
 from trimast.master.registry.cluster.agent_lifecycle import AgentPhase
 from trimast.master.registry.cluster.agents import RemoveAgent
 from trimast.master.registry.cluster.pool_records import PoolMachine, PoolRecord, Stage
 from trimast.master.registry.cluster.pools import MoveMachine, RequestMachines, has_data, is_in_use
 from trimast.master.registry.outcome import Outcome
 from trimast.master.registry.records import AgentRecord
+from trimast.master.registry.results.holders import has_other_holder, list_groups_on
 from trimast.master.registry.results.needs import keeps_machine
+from trimast.master.registry.state import RegistryState
 from trimast.model.backoff import exponential_delay_ms
 from trimast.model.ids import AgentId, JobName
 from trimast.model.join_token import SECRET_BYTES
@@ -297,13 +300,22 @@ def note_use(state: LeaderState, agent_id: AgentId) -> None:
 
 
 def _find_results(state: LeaderState, machine_id: AgentId, now_ms: int) -> list[str]:
-    """Return the jobs with results that only this machine has. Only a nonempty list is reused."""
+    """Return the jobs with results that depend on this machine. Only a nonempty list is reused."""
     cached = state.pools.unstored.get(machine_id)
     if cached is not None and cached.jobs and now_ms < cached.expires_ms:
         return cached.jobs
-    jobs = list(state.registry.jobs.count_unstored(machine_id))
+    groups = (group for group, _count in list_groups_on(state.registry, machine_id))
+    kept = (group for group in groups if _is_keeper(state.registry, group.holders, machine_id))
+    jobs: list[str] = list(dict.fromkeys(group.job for group in kept))
     state.pools.unstored[machine_id] = UnstoredResults(jobs, now_ms + RESULTS_AGAIN_MS)
     return jobs
+
+
+def _is_keeper(registry: RegistryState, holders: Holders, machine_id: AgentId) -> bool:
+    """Return whether a machine stays for results. Of several in pools, the first by id does."""
+    pool_machines = registry.pool_machines
+    lasting = tuple(other for other in holders if other not in pool_machines or other < machine_id)
+    return not has_other_holder(registry, lasting, machine_id)
 
 
 def _keeps_results(state: LeaderState, machine: PoolMachine, now_ms: int) -> bool:

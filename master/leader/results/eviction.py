@@ -165,8 +165,7 @@ def has_only_copy(registry: RegistryState, job: JobRecord, at_ms: ClusterMs) -> 
         return True
     if job.is_run or job.info.policy.is_service or at_ms >= job.ended_clock_ms + UNSTORED_MS:
         return False
-    agents = registry.jobs.attempts.unstored.get(job.info.name, ())
-    return not registry.agents.keys().isdisjoint(agents)
+    return not registry.agents.keys().isdisjoint(registry.jobs.attempts.list_holders(job.info.name))
 
 
 def _partition(jobs: Iterable[JobRecord], matches: Callable[[JobRecord], bool]) -> _Split:

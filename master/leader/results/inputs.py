@@ -3,23 +3,26 @@
 from typing import Final
 
 from msgspec import Struct, field
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
+from trimast.master.registry.checkpoints.table import Holders
 from trimast.master.registry.collections import keep_newest
 from trimast.master.registry.jobs.dependencies import find_input, locate_input
 from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.results.holders import order_for_reading
 from trimast.master.registry.state import RegistryState
 from trimast.model.identity import IdentityKind
 from trimast.model.ids import JOBS, AgentId, JobName
-from trimast.model.jobs.results import InputRead, InputSource, JobInput
+from trimast.model.jobs.results import Holder, InputRead, InputSource, JobInput
 
 _CACHED_MAX: Final = 200
 
 
 class _CachedInput(Struct):
-    """An input, which is `located` for one record of its job, and `addressed` for one fence."""
+    """An input, which is `located` for one state of its job, and `addressed` for one fence."""
 
     record: JobRecord | None
+    groups: dict[Holders, int]
     located: JobInput
     addressed: JobInput
     fence: int = 0
@@ -39,9 +42,10 @@ class InputLocator(Struct):
             return JobInput(name, error="it was started again meanwhile", is_pending=True)
         record = registry.jobs.find(name)
         cached = self._cache.get((job.index, name))
-        if cached is None or cached.record is not record:
+        groups = dict(registry.jobs.attempts.unstored.get(name, {}))
+        if cached is None or cached.record is not record or cached.groups != groups:
             located = locate_input(registry.jobs, job, name)
-            cached = _CachedInput(record, located, addressed=located)
+            cached = _CachedInput(record, groups, located, addressed=located)
             self._cache[job.index, name] = cached
             keep_newest(self._cache, _CACHED_MAX)
         # An agent may have moved or been removed, while the record of the job is the same.
@@ -54,16 +58,37 @@ class InputLocator(Struct):
 def _add_addresses(registry: RegistryState, located: JobInput) -> JobInput:
     sources: list[InputSource] = []
     for source in located.sources:
-        agent = registry.agents.get(AgentId(source.agent_id))
-        key = registry.access.key_of_agent(source.agent_id)
-        if agent is None or key == "":
+        named = tuple(AgentId(holder.agent_id) for holder in source.holders)
+        ordered = order_for_reading(registry, named)
+        holders = list(filter(None, (locate_holder(registry, holder) for holder in ordered)))
+        if holders:
+            first, *others = holders
+            source = replace(source, **asdict(first), other_holders=tuple(others))
+        elif not source.is_empty:
             error = (
                 f"instance {source.numbers[0]}: agent {source.agent_id} was removed or revoked; "
                 f"run: trimast job retry --lost {located.job}"
             )
             return JobInput(located.job, error=error)
-        sources.append(replace(source, address=agent.info.http_address, key=key))
+        sources.append(source)
     return replace(located, sources=tuple(sources))
+
+
+def locate_holder(registry: RegistryState, agent_id: AgentId) -> Holder | None:
+    """Return the address of an agent, or None if it was removed or revoked."""
+    agent = registry.agents.get(agent_id)
+    key = registry.access.key_of_agent(agent_id)
+    if agent is None or key == "":
+        return None
+    return Holder(agent_id, agent.info.http_address, key)
+
+
+def with_first_holders(wanted: JobInput) -> JobInput:
+    """Return an input for an agent without `copies_results`, which refuses unknown fields."""
+    if not any(source.other_holders or source.is_empty for source in wanted.sources):
+        return wanted
+    sources = (replace(source, other_holders=(), is_empty=False) for source in wanted.sources)
+    return replace(wanted, sources=tuple(sources))
 
 
 def find_readable_input(registry: RegistryState, read: InputRead) -> JobRecord | None:

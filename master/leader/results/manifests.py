@@ -123,7 +123,7 @@ def _may_learn_definition(state: LeaderState, agent_id: AgentId, manifest: Pendi
 def _choose_writer(state: LeaderState, write: ManifestWrite) -> AgentLink | None:
     """Alternate between the agents of the job, which have had access to its store, and any."""
     rounds, is_second_try = divmod(write.failures, 2)
-    candidates = _select_writers(state, reversed(write.manifest.attempts.agents))
+    candidates = _select_writers(state, reversed(write.manifest.attempts.ran_on))
     if is_second_try or not candidates:
         # The pings rotate the links, so later tries reach other agents.
         links = islice(state.traffic.ping_queue.values(), _STRANGERS_MAX)

@@ -8,13 +8,15 @@ from itertools import islice
 from typing import Final
 
 from trimast.master.leader.effects import LeaderEffect, SendOrder, propose
+from trimast.master.leader.holders.schedule import examine_soon
 from trimast.master.leader.link_traffic import ResultAudit
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.scheduler.queue_updates import update_jobs
 from trimast.master.leader.state import LeaderState
+from trimast.master.registry.results.holders import list_groups_on
 from trimast.master.registry.results.lost_results import FinishResultAudit, MarkResultsLost
 from trimast.model.agent_link import ExpectedResult, ResultsVerified, VerifyResults
-from trimast.model.ids import AgentId, JobName
+from trimast.model.ids import AgentId
 
 EXAMINED_MAX: Final = 200
 """The most instances, and the most agents, to examine in one event loop iteration."""
@@ -45,7 +47,8 @@ def _advance(
 ) -> list[LeaderEffect]:
     jobs = state.registry.jobs
     if audit.jobs is None:
-        audit.jobs = list(map(JobName, jobs.count_unstored(agent_id)))
+        groups = list_groups_on(state.registry, agent_id)
+        audit.jobs = list(dict.fromkeys(group.job for group, _count in groups))
     if not audit.jobs:
         del state.traffic.audits[agent_id]
         index = state.registry.agents[agent_id].incarnation_index
@@ -62,7 +65,7 @@ def _advance(
     expected = tuple(
         ExpectedResult(attempt.number, attempt.attempt)
         for attempt in attempts
-        if attempt.agent_id == agent_id and attempt.is_only_on_agent
+        if agent_id in attempt.holders and attempt.is_only_on_agents
     )
     if not expected:
         return []
@@ -96,6 +99,7 @@ def on_results_verified(
 
 def on_results_marked(state: LeaderState, command: MarkResultsLost, now_ms: int) -> None:
     update_jobs(state, (command.job,), now_ms)
+    examine_soon(state, command.job, now_ms, is_urgent=True)
     audit = state.traffic.audits.get(command.agent_id)
     if audit is not None and audit.marking == command:
         _continue(state, audit, now_ms)

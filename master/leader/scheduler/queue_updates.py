@@ -12,6 +12,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from trimast.master.leader.effects import LeaderEffect, propose
+from trimast.master.leader.holders.schedule import examine_soon
 from trimast.master.leader.jobs.memory.batches import take_batch
 from trimast.master.leader.periodic import PeriodicTask
 from trimast.master.leader.scheduler.feasibility import Snapshot, find_lasting_obstacle, jobs_of
@@ -71,7 +72,10 @@ def update_jobs(state: LeaderState, names: Iterable[JobName], now_ms: int) -> No
             _release_watchers_of_instances(state, name, now_ms)
         if (job is None or job.ended_at_ms is not None) and name in jobs.dependents:
             _release_dependents(state, name, now_ms)
-        if job is not None and job.ended_at_ms is not None and scheduler.queue:
+        if job is not None and job.awaits_copies:
+            examine_soon(state, name, now_ms)
+        is_over = job is not None and (job.ended_at_ms is not None or jobs.is_copying(job))
+        if is_over and scheduler.queue:
             # No other job is prefetched behind it, so its room would idle until the next offers.
             state.schedule_by(PeriodicTask.MAKE_OFFERS, now_ms, now_ms)
     if scheduler.reservations.has_released:

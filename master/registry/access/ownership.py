@@ -27,7 +27,7 @@ from trimast.model.access import Grant, Verb, validate_permission, validate_run
 from trimast.model.command import Uri
 from trimast.model.identity import MASTERS_ROOT, is_master_name
 from trimast.model.ids import FrameworkId, JobName, TaskId, TaskKey
-from trimast.model.jobs.info import JOBS, JobInfo
+from trimast.model.jobs.info import JOBS, JobInfo, name_of_job
 from trimast.model.releases import Rule
 
 OWNED_COMMANDS: Final = (
@@ -187,11 +187,6 @@ def owner_of_task(state: RegistryState, framework_id: FrameworkId, task_id: Task
     if task is None:
         return state.jobs.owner_of(name_of_job(task_id))
     return state.owner_of(task)
-
-
-def name_of_job(task_id: TaskId) -> JobName:
-    """Return the job name in a task id. For an invented id, no such job exists."""
-    return JobName(task_id.rsplit(".", 2)[0])
 
 
 def owner_of_framework(state: RegistryState, framework_id: FrameworkId) -> str:

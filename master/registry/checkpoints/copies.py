@@ -1,21 +1,19 @@
 """Tracks where the copies of a checkpoint are, and whether an agent may leave without it."""
 
 from collections import Counter
-from typing import Final
 
 from msgspec.structs import replace
 
 from trimast.master.registry.checkpoints.table import Checkpoint, Group, Holders, Lineage
 from trimast.master.registry.command import Command, Commit
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
+from trimast.master.registry.results.holders import HOLDERS_MAX, has_other_holder
 from trimast.master.registry.results.needs import RETRY_WINDOW_MS
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.checkpoints import CheckpointId
 from trimast.model.jobs.info import task_id_of
 from trimast.model.refusal import RefusalReason
-
-HOLDERS_MAX: Final = 3
 
 
 class UpdateCheckpointHolders(Command):
@@ -83,8 +81,7 @@ def depends_on(state: RegistryState, group: Group, agent_id: AgentId) -> bool:
     """Return whether a group is needed, and all other holders are absent, drain or stop."""
     if not state.jobs.checkpoints.members_of(group) or has_expired(state, group.job):
         return False
-    others = (state.agents.get(holder) for holder in group.holders if holder != agent_id)
-    return not any(agent is not None and agent.rules.accepts_tasks for agent in others)
+    return not has_other_holder(state, group.holders, agent_id)
 
 
 def count_only_on(state: RegistryState, agent_id: AgentId) -> dict[JobName, int]:

@@ -106,7 +106,7 @@ class Lineage(Value):
 
 
 class Group(NamedTuple):
-    """The checkpoints of one job that are in no store, and on the same agents."""
+    """The checkpoints, or the results, of one job that are in no store, and on the same agents."""
 
     job: JobName
     holders: Holders

@@ -15,13 +15,14 @@ from trimast.master.registry.collections import keep_newest
 from trimast.master.registry.command import Command, Commit
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
 from trimast.master.registry.records import Absence, AgentCopy, AgentRecord, AgentState, Drain
+from trimast.master.registry.results.holders import count_results_only_on
 from trimast.master.registry.state import RegistryState
 from trimast.model.access import IdentityRecord
 from trimast.model.addresses import address_in
 from trimast.model.agent import NO_INCARNATION, AgentInfo, AgentTraits, BrokenGpu, Incarnation
 from trimast.model.attributes import format_attributes
 from trimast.model.identity import IdentityKind
-from trimast.model.ids import JOBS, AgentId, JobName
+from trimast.model.ids import JOBS, AgentId
 from trimast.model.refusal import RefusalReason, Refused
 from trimast.model.releases import Rule
 from trimast.model.resource_kind import plain
@@ -542,7 +543,7 @@ def is_agent_needed(state: RegistryState, agent_id: AgentId) -> bool:
     if count_only_on(state, agent_id):  # Those of a finished job are needed for its retry.
         return True
     jobs = state.jobs
-    for name in map(JobName, jobs.count_unstored(agent_id)):
+    for name in count_results_only_on(state, agent_id):
         is_unfinished = name in jobs.records and name not in jobs.finished
         if is_unfinished or name in jobs.readers:
             return True

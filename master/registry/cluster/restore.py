@@ -55,6 +55,17 @@ def begin_restored_cluster(kept: RegistrySnapshot, now_ms: int) -> RegistrySnaps
     )
 
 
+def note_gap(kept: RegistrySnapshot, *, last_index: int, base_index: int) -> RegistrySnapshot:
+    """Return the snapshot with the range of log indexes that only the lost cluster may have used.
+
+    Args:
+        last_index: The last log index that the snapshot covers.
+        base_index: The log index after which the restored cluster begins.
+    """
+    gaps = (*kept.restore.gaps, (last_index + 1, base_index))
+    return dataclasses.replace(kept, restore=replace(kept.restore, gaps=gaps))
+
+
 def hold_work(kept: RegistrySnapshot, *, backup_at_ms: int, base_index: int) -> RegistrySnapshot:
     """Return the snapshot of a backup with all of its work held.
 

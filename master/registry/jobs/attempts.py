@@ -10,12 +10,13 @@ A failure of the platform uses no retry. `BLAME` says which end reasons are such
 import math
 import struct
 from collections import Counter
-from collections.abc import Hashable, Iterator, Sequence
+from collections.abc import Hashable, Iterable, Iterator, Sequence
 from enum import Enum, StrEnum, auto
 from typing import Final, NamedTuple
 
 from msgspec import Struct, field
 
+from trimast.master.registry.checkpoints.table import Holders
 from trimast.master.registry.collections import add_to
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.choices import EARLIER_MAX
@@ -106,10 +107,12 @@ class Attempt(Value):
         exit_code, signal: How its process ended, if it did; at most one of them.
         last_error_line: The last line of its stderr. After a success, a warning of its agent or "".
         is_stored: Whether its results are in the job's result store.
-        is_lost: Whether its agent has found its results damaged or missing.
+        is_lost: Whether every holder of its results has lost them. Without `holders`, they have
+            expired instead, which is no failure.
         is_stopped_before_start: Whether it was stopped on purpose while it waited, as for its
             environment.
         start_error: Why it has failed to start, if that is known.
+        changed_holders: See `holders`. It is None while only its own agent has its results.
     """
 
     number: int
@@ -128,15 +131,23 @@ class Attempt(Value):
     is_lost: bool = False
     is_stopped_before_start: bool = False
     start_error: StartError | None = None
+    changed_holders: Holders | None = None
+
+    @property
+    def holders(self) -> Holders:
+        """The agents that have its files, oldest first. Empty results need none."""
+        if self.changed_holders is None:
+            return (self.agent_id,)
+        return self.changed_holders
 
     @property
     def is_success(self) -> bool:
         return self.reason is EndReason.EXITED and self.exit_code == 0
 
     @property
-    def is_only_on_agent(self) -> bool:
-        """Whether it has results, of which its agent has the only copy."""
-        return self.is_success and not self.is_stored and not self.is_lost
+    def is_only_on_agents(self) -> bool:
+        """Whether it has results that would be lost with their holders."""
+        return self.is_success and not (self.is_stored or self.is_lost) and bool(self.holders)
 
     @property
     def is_failure(self) -> bool:
@@ -166,9 +177,11 @@ class Attempt(Value):
 
 
 _ROW: Final = struct.Struct("<BIIIHfffBBHH")
-"""Reason (0 if the row is empty), attempt, agent, end in s and ms, run time, peak memory, CPU time,
+"""Reason (0 if the row is empty), attempt, place, end in s and ms, run time, peak memory, CPU time,
 flags, exit code or signal, message and error line. A float has seven significant digits."""
 _HEAD: Final = struct.Struct("<BII18xB5x")
+_PLACE: Final = struct.Struct("<I")
+_PLACE_OFFSET: Final = 5
 _FLAGS_OFFSET: Final = 27
 _ERROR_LINE_OFFSET: Final = 31
 _STRING_BYTES: Final = 300
@@ -185,12 +198,23 @@ _START_ERROR_SHIFT: Final = 5
 """The remaining bits of the flags are a position in `_START_ERRORS`."""
 _START_ERRORS: Final = (None, *StartError)
 
+_Place = AgentId | tuple[AgentId, ...]
+"""The agent of an attempt, followed by its `changed_holders` if it has any. Rows share places."""
+
+
+def _split_place(place: _Place) -> tuple[AgentId, Holders]:
+    """Return the agent of an attempt, and its holders."""
+    if isinstance(place, tuple):
+        return place[0], place[1:]
+    return place, (place,)
+
 
 class Whereabouts(NamedTuple):
     """Where the output of an attempt is. `OutputLocation` documents the fields."""
 
     attempt: int | None
     agent_id: AgentId
+    holders: Holders
     is_stored: bool = False
     has_output: bool = False
     is_interrupted: bool = False
@@ -231,19 +255,25 @@ class JobAttempts(Value):
 
     Attributes:
         pages: The rows of the instances from `ROWS_PER_PAGE` times the key on.
-        agents, texts: The strings that rows refer to by position, the texts counted from 1.
+        agents, texts: The places and the strings that rows refer to by position, the texts counted
+            from 1.
         earlier: Attempts that are not the latest of their instance, oldest first.
-        unstored: How many successes have their results only on each agent.
-        lost: How many successes have lost their results on each agent.
+        unstored: How many successes have their results only on each agent, or tuple of agents.
+        lost: How many successes on each agent have lost their results.
     """
 
     job: JobName
-    agents: Sequence[AgentId]
+    agents: Sequence[_Place]
     texts: Sequence[str]
     earlier: tuple[Attempt, ...]
-    unstored: Sequence[tuple[AgentId, int]]
+    unstored: Sequence[tuple[AgentId | Holders, int]]
     pages: dict[int, bytes]
     lost: tuple[tuple[AgentId, int], ...] = ()
+
+    @property
+    def ran_on(self) -> list[AgentId]:
+        """The agents on which the latest attempts may have run, oldest first."""
+        return list(dict.fromkeys(_split_place(place)[0] for place in self.agents))
 
     @property
     def has_stored(self) -> bool:
@@ -260,7 +290,7 @@ class JobAttempts(Value):
 
     def spans(self) -> Iterator[list[Span]]:
         """Yield the latest attempts in order, a page at a time. This is faster than `latest`."""
-        agents = self.agents
+        agents = [_split_place(place)[0] for place in self.agents]
         for page in sorted(self.pages):
             rows = enumerate(_ROW.iter_unpack(self.pages[page]), page * ROWS_PER_PAGE)
             spans: list[Span] = []
@@ -302,9 +332,13 @@ class JobAttempts(Value):
             for number, (reason, attempt, agent, flags) in rows:
                 if reason and start <= number < end:
                     end_reason = _REASONS[reason - 1]
+                    agent_id, holders = _split_place(self.agents[agent])
+                    if flags & _IS_LOST and not holders:
+                        holders = (agent_id,)  # It can tell readers why they have expired.
                     whereabouts = Whereabouts(
                         attempt,
-                        self.agents[agent],
+                        agent_id,
+                        holders,
                         is_stored=bool(flags & _IS_STORED),
                         has_output=end_reason is not EndReason.NEVER_STARTED,
                         is_interrupted=BLAME[end_reason] is Blame.PLATFORM,
@@ -321,10 +355,10 @@ class AttemptTable(Struct):
     """
 
     pages: dict[JobName, dict[int, bytes]] = field(default_factory=dict)
-    agents: dict[JobName, dict[AgentId, int]] = field(default_factory=dict)
+    agents: dict[JobName, dict[_Place, int]] = field(default_factory=dict)
     texts: dict[JobName, dict[str, int]] = field(default_factory=dict)
     earlier: dict[JobName, tuple[Attempt, ...]] = field(default_factory=dict)
-    unstored: dict[JobName, Counter[AgentId]] = field(default_factory=dict)
+    unstored: dict[JobName, Counter[Holders]] = field(default_factory=dict)
     lost: dict[JobName, Counter[AgentId]] = field(default_factory=dict)
     warned: dict[JobName, int] = field(default_factory=dict)
 
@@ -333,12 +367,13 @@ class AttemptTable(Struct):
         return sorted({*self.pages, *self.earlier})
 
     def of(self, job: JobName) -> JobAttempts:
+        groups = self.unstored[job].items() if job in self.unstored else ()
         return JobAttempts(
             job=job,
             agents=list(self.agents.get(job, ())),
             texts=list(self.texts.get(job, ())),
             earlier=self.earlier.get(job, ()),
-            unstored=list(self.unstored[job].items()) if job in self.unstored else [],
+            unstored=[(holders if holders[1:] else holders[0], count) for holders, count in groups],
             pages=dict(self.pages.get(job, ())),
             lost=tuple(self.lost[job].items()) if job in self.lost else (),
         )
@@ -378,6 +413,45 @@ class AttemptTable(Struct):
         replaced_row = data[begin : begin + _ROW.size]
         self._add_warned(job, _count_warned(row) - _count_warned(replaced_row))
 
+    def set_holders(self, job: JobName, latest: Attempt, holders: Holders) -> None:
+        """Change who holds the results of the latest attempt of an instance."""
+        add_to(self.unstored, job, latest.holders, -1)
+        if holders:
+            add_to(self.unstored, job, holders, 1)
+        places = self.agents[job]
+        place = places.setdefault((latest.agent_id, *holders), len(places))
+        page, position = divmod(latest.number, ROWS_PER_PAGE)
+        data = bytearray(self.pages[job][page])
+        _PLACE.pack_into(data, position * _ROW.size + _PLACE_OFFSET, place)
+        self.pages[job][page] = bytes(data)
+
+    def has_single_copies(self, job: JobName) -> bool:
+        return any(len(holders) == 1 for holders in self.unstored.get(job, ()))
+
+    def list_holders(self, job: JobName) -> set[AgentId]:
+        """Return the agents with results of a job that are in no store."""
+        return set().union(*self.unstored.get(job, ()))
+
+    def find_held(
+        self, job: JobName, holders: Holders, pages: Iterable[int]
+    ) -> Iterator[tuple[int, list[tuple[int, int]]]]:
+        """Yield each of these pages with the number and attempt of each result of these holders.
+
+        The table may change between two pages.
+        """
+        places = self.agents.get(job, {}).items()
+        wanted = {position for place, position in places if _split_place(place)[1] == holders}
+        for page in pages:
+            rows = _ROW.iter_unpack(self.pages.get(job, {}).get(page, b""))
+            found: list[tuple[int, int]] = []
+            for number, row in enumerate(rows, page * ROWS_PER_PAGE):
+                if row[2] not in wanted:
+                    continue
+                reason, attempt, *_, flags, status, _message, _error_line = row
+                if _is_success(reason, flags, status) and not flags & (_IS_STORED | _IS_LOST):
+                    found.append((number, attempt))
+            yield page, found
+
     def keep_warning(self, job: JobName, warning: str) -> None:
         """Let `add` store this error line of a success, however many messages the job has."""
         texts = self.texts.setdefault(job, {})
@@ -410,14 +484,14 @@ class AttemptTable(Struct):
     def restore(self, records: JobAttempts) -> None:
         """Add records from a snapshot. Their pages follow separately, since they may be many."""
         job = records.job
-        for position, agent_id in enumerate(records.agents):
-            self.agents.setdefault(job, {})[agent_id] = position
+        for position, place in enumerate(records.agents):
+            self.agents.setdefault(job, {})[place] = position
         for position, text in enumerate(records.texts, 1):
             self.texts.setdefault(job, {})[text] = position
         if records.earlier:
             self.earlier[job] = records.earlier
-        for agent_id, count in records.unstored:
-            add_to(self.unstored, job, agent_id, count)
+        for holders, count in records.unstored:
+            add_to(self.unstored, job, holders if isinstance(holders, tuple) else (holders,), count)
         for agent_id, count in records.lost:
             add_to(self.lost, job, agent_id, count)
 
@@ -432,13 +506,16 @@ class AttemptTable(Struct):
             self.warned[job] = total
 
     def _count(self, job: JobName, attempt: Attempt, by: int) -> None:
-        if attempt.is_lost:
+        if attempt.is_lost and attempt.holders:
             add_to(self.lost, job, attempt.agent_id, by)
-        elif attempt.is_only_on_agent:
-            add_to(self.unstored, job, attempt.agent_id, by)
+        elif attempt.is_only_on_agents:
+            add_to(self.unstored, job, attempt.holders, by)
 
     def _pack(self, job: JobName, attempt: Attempt) -> bytes:
-        agents = self.agents.setdefault(job, {})
+        places = self.agents.setdefault(job, {})
+        place: _Place = attempt.agent_id
+        if attempt.changed_holders is not None:
+            place = (attempt.agent_id, *attempt.changed_holders)
         flags = _START_ERRORS.index(attempt.start_error) << _START_ERROR_SHIFT
         if attempt.is_stored:
             flags |= _IS_STORED
@@ -458,7 +535,7 @@ class AttemptTable(Struct):
         return _ROW.pack(
             _CODES[attempt.reason],
             attempt.attempt,
-            agents.setdefault(attempt.agent_id, len(agents)),
+            places.setdefault(place, len(places)),
             *divmod(attempt.ended_at_ms, 1000),
             attempt.run_ms,
             attempt.peak_memory_bytes,
@@ -503,15 +580,16 @@ def _text_at(texts: Sequence[str], position: int) -> str:
     return texts[position - 1]
 
 
-def _unpack(number: int, row: bytes, agents: Sequence[AgentId], texts: Sequence[str]) -> Attempt:
+def _unpack(number: int, row: bytes, places: Sequence[_Place], texts: Sequence[str]) -> Attempt:
     reason, attempt, agent, end_s, end_ms, run_ms, peak, cpu_ms, flags, status, *strings = (
         _ROW.unpack(row)
     )
     message_position, line_position = strings
+    agent_id, holders = _split_place(places[agent])
     return Attempt(
         number=number,
         attempt=attempt,
-        agent_id=agents[agent],
+        agent_id=agent_id,
         reason=_REASONS[reason - 1],
         ended_at_ms=end_s * 1000 + end_ms,
         run_ms=round(run_ms),
@@ -525,4 +603,5 @@ def _unpack(number: int, row: bytes, agents: Sequence[AgentId], texts: Sequence[
         is_lost=bool(flags & _IS_LOST),
         is_stopped_before_start=bool(flags & _IS_STOPPED_BEFORE_START),
         start_error=_START_ERRORS[flags >> _START_ERROR_SHIFT],
+        changed_holders=holders if isinstance(places[agent], tuple) else None,
     )

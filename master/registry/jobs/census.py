@@ -48,6 +48,7 @@ class JobCensus(Struct):
         cohorts: The members of each cohort, with the log indexes of their submissions, by band.
         individuals: The jobs without a cohort, also with their log indexes.
         reserving: The jobs with a stored reservation.
+        awaiting_copies: The jobs that have `awaits_copies`.
         services: The services.
         cron_jobs: The cron jobs, including finished ones, whose runs may continue.
         file_users: The jobs that need a stored file, by the name of the file and by their owner.
@@ -63,6 +64,7 @@ class JobCensus(Struct):
     cohorts: dict[Band, dict[Cohort, dict[JobName, int]]] = field(default_factory=dict)
     individuals: dict[JobName, int] = field(default_factory=dict)
     reserving: dict[JobName, None] = field(default_factory=dict)
+    awaiting_copies: dict[JobName, None] = field(default_factory=dict)
     services: dict[JobName, None] = field(default_factory=dict)
     cron_jobs: dict[JobName, None] = field(default_factory=dict)
     file_users: dict[tuple[str, str], dict[JobName, None]] = field(default_factory=dict)
@@ -103,6 +105,11 @@ class JobCensus(Struct):
         Args:
             has_retries: Whether an open instance of the job waits for its next attempt.
         """
+        if after is not None and after.awaits_copies:
+            if name not in self.awaiting_copies:
+                self.awaiting_copies[name] = None
+        elif before is not None and before.awaits_copies:
+            del self.awaiting_copies[name]
         old_unstarted, old_standing = _assess(before, has_retries=has_retries)
         new_unstarted, new_standing = _assess(after, has_retries=has_retries)
         if new_unstarted != old_unstarted:

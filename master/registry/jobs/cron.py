@@ -26,9 +26,11 @@ from trimast.model.refusal import RefusalReason
 from trimast.model.releases import Rule
 
 RUNS_MAX: Final = 10
-"""How many runs of each cron job are kept, so that a job that runs every minute does not evict
+"""How many runs of each cron job stay listed, so that a job that runs every minute does not evict
 all others from the history.
 """
+PAST_RUNS_MAX: Final = 90
+"""How many runs before those keep their status and their output."""
 _LATEST_S: Final = 253_402_300_799
 """The end of the year 9999. Whatever is in the log, `apply` must not raise."""
 ACTIVE_MAX: Final = 100
@@ -99,8 +101,7 @@ class RunCronJob(JobCommand):
             run = with_open_pin(replace(run, uses_home=job.uses_home))
             state.jobs.put(replace(run, is_run=True, submit_skew_ms=commit.skew_ms), commit.at_ms)
             runs.append(name)
-        runs_kept = _prune_runs(state, runs)
-        schedule = replace(schedule, last_due_ms=self.due_ms, runs=runs_kept, skips=0)
+        schedule = replace(_prune_runs(state, schedule, runs), last_due_ms=self.due_ms, skips=0)
         _put(state.jobs, job, schedule, commit.at_ms)
         return APPLIED
 
@@ -169,8 +170,8 @@ def _put(jobs: JobsState, job: JobRecord, schedule: CronState, at_ms: int) -> No
     jobs.put(replace(job, schedule=schedule), at_ms)
 
 
-def _prune_runs(state: RegistryState, runs: list[JobName]) -> tuple[JobName, ...]:
-    """Remove the oldest finished runs and return the names of the remaining runs.
+def _prune_runs(state: RegistryState, schedule: CronState, runs: list[JobName]) -> CronState:
+    """Evict the oldest finished runs, and return the schedule with the remaining ones.
 
     A needed run stays as a job until the leader evicts it. It leaves the schedule, which would
     otherwise grow by a run each minute for as long as a pool keeps results.
@@ -178,11 +179,18 @@ def _prune_runs(state: RegistryState, runs: list[JobName]) -> tuple[JobName, ...
     jobs = state.jobs
     surplus = len(runs) - RUNS_MAX
     kept: list[JobName] = []
+    past = list(schedule.past_runs)
+    past_max = PAST_RUNS_MAX if state.follows(Rule.KEEP_RESULTS) else 0
     for name in runs:
         if surplus > 0 and name in jobs.finished:
             if not must_stay(state, jobs.records[name], state.clock_ms):
-                jobs.forget(name)
+                jobs.retire(name)
+                past.append(name)
             surplus -= 1
         else:
             kept.append(name)
-    return tuple(kept)
+    while len(past) > past_max:
+        run = jobs.past.get(past.pop(0))
+        if run is not None and not must_stay(state, run, state.clock_ms):
+            jobs.forget_past(run.info.name)
+    return replace(schedule, runs=tuple(kept), past_runs=tuple(past))

@@ -3,11 +3,12 @@
 from collections.abc import Iterator
 from typing import Final
 
+from trimast.master.registry.jobs.attempts import Whereabouts
 from trimast.master.registry.jobs.records import JobRecord, JobState
 from trimast.master.registry.jobs.state import JobsState
-from trimast.model.ids import AgentId, JobName
+from trimast.model.ids import JobName
 from trimast.model.jobs.info import Dependency, JobInfo
-from trimast.model.jobs.results import INPUT_INSTANCES_MAX, InputSource, JobInput
+from trimast.model.jobs.results import INPUT_INSTANCES_MAX, Holder, InputSource, JobInput
 from trimast.model.refusal import RefusalReason, Refused
 
 _FORGOTTEN: Final = "the masters no longer know its attempts; submit it again"
@@ -102,16 +103,24 @@ def locate_input(jobs: JobsState, job: JobRecord, name: JobName) -> JobInput:
 
 def _locate_on_agents(jobs: JobsState, job: JobRecord) -> JobInput:
     name = job.info.name
-    groups: dict[tuple[AgentId, int], list[int]] = {}
+    groups: dict[Whereabouts, list[int]] = {}
     for number, where in jobs.attempts.of(name).locations(0, job.info.count):
-        groups.setdefault((where.agent_id, where.attempt or 0), []).append(number)
+        groups.setdefault(where, []).append(number)
     if sum(map(len, groups.values())) != job.info.count:
         return JobInput(name, error=_FORGOTTEN)
-    sources = tuple(
-        InputSource(agent_id, attempt, tuple(numbers))
-        for (agent_id, attempt), numbers in groups.items()
-    )
+    sources = tuple(_describe_source(where, numbers) for where, numbers in groups.items())
     return JobInput(name, index=job.index, sources=sources)
+
+
+def _describe_source(where: Whereabouts, numbers: list[int]) -> InputSource:
+    first, *others = where.holders or (where.agent_id,)
+    return InputSource(
+        first,
+        where.attempt or 0,
+        tuple(numbers),
+        other_holders=tuple(map(Holder, others)),
+        is_empty=not where.holders,
+    )
 
 
 def is_blocked(jobs: JobsState, job: JobRecord) -> bool:

@@ -7,7 +7,6 @@ settings into the log entry, so that all masters reach the same decision.
 from collections.abc import Collection, Iterable
 from typing import Final
 
-from trimast.master.registry.jobs.state import JobsState
 from trimast.master.registry.results.needs import awaits_retry, is_needed
 from trimast.master.registry.state import RegistryState
 from trimast.model.ids import JobName
@@ -125,10 +124,10 @@ def make_room(
     jobs = state.jobs
     excess = jobs.bytes_of[user] + size - budget.user_bytes
     if excess > 0:
-        _retire(jobs, _select_evictable(state, jobs.finished_by_age(user)), excess, needed)
+        _retire(state, _select_evictable(state, jobs.finished_by_age(user)), excess, needed)
     excess = sum(jobs.bytes_of.values()) + size - budget.bytes
     if excess > 0:
-        _retire(jobs, _select_evictable(state, jobs.finished_by_age()), excess, needed)
+        _retire(state, _select_evictable(state, jobs.finished_by_age()), excess, needed)
 
 
 def _select_evictable(state: RegistryState, names: Iterable[JobName]) -> Iterable[JobName]:
@@ -146,12 +145,12 @@ def _select_evictable(state: RegistryState, names: Iterable[JobName]) -> Iterabl
 
 
 def _retire(
-    jobs: JobsState, oldest_first: Iterable[JobName], excess: int, needed: Collection[JobName]
+    state: RegistryState, oldest_first: Iterable[JobName], excess: int, needed: Collection[JobName]
 ) -> None:
     """Retire jobs until `excess` bytes are free, or none is left."""
     for name in oldest_first:
         if excess <= 0:
             return
         if name not in needed:
-            excess -= jobs.sizes[name]
-            jobs.retire(name)
+            excess -= state.jobs.sizes[name]
+            state.jobs.retire(name, keeps_constraints=state.follows(Rule.KEEP_RESULTS))

@@ -182,6 +182,7 @@ class CronState(Value):
         handled: The due times that have run or were skipped. The span of the latest is last.
         skips: How many runs in a row were skipped. See `Rule.COUNT_SKIPPED_RUNS`.
         succeeded_at_ms: When a run last succeeded, or 0. It is None until a run under these rules.
+        past_runs: The runs before `runs` whose output can still be read, oldest first.
     """
 
     last_due_ms: int
@@ -191,6 +192,7 @@ class CronState(Value):
     handled: tuple[DueSpan, ...] = ()
     skips: int = 0
     succeeded_at_ms: int | None = None
+    past_runs: tuple[JobName, ...] = ()
 
     def find_handled(self, due_ms: int) -> DueSpan | None:
         spans = (span for span in self.handled if span.first_ms <= due_ms <= span.last_ms)
@@ -345,6 +347,8 @@ class JobRecord(Value):
         uses_home: Whether HOME is that of the owner's mapped account; see `Rule`.
         is_fetched: Whether a client has received all results since the job has last finished.
         has_only_logs: Whether it was submitted with the label `ONLY_LOGS`, which `past` drops.
+        awaits_copies: Whether it finishes only when its results have a second holder.
+        has_kept_constraints: Whether it still has its constraints although it is in `past`.
     """
 
     info: JobInfo
@@ -395,6 +399,8 @@ class JobRecord(Value):
     uses_home: bool = False
     is_fetched: bool = False
     has_only_logs: bool = False
+    awaits_copies: bool = False
+    has_kept_constraints: bool = False
 
     @property
     def user(self) -> str:
@@ -518,6 +524,15 @@ class JobRecord(Value):
         """The stored files of the history, which the masters keep while they have room."""
         commands = (version.info.run.template.command for version in self.history)
         return [uri for command in commands for uri in command.uris if uri.is_stored]
+
+    @property
+    def has_results(self) -> bool:
+        """Whether its successes leave results, and not logs.
+
+        Services leave logs. So do cron runs and the jobs of engines, unless they name `outputs`.
+        """
+        leaves_logs = (self.is_run or self.has_only_logs) and not self.info.run.outputs
+        return not (self.info.policy.is_service or leaves_logs)
 
     @property
     def is_set_aside(self) -> bool:

@@ -43,9 +43,15 @@ FAILURES_MAX: Final = 100
 
 
 class UpdateInstanceStatuses(JobCommand):
-    """Records the newest state of several job tasks. These need no acknowledgement."""
+    """Records the newest state of several job tasks. These need no acknowledgement.
+
+    Attributes:
+        expects_copies: Whether another agent may be able to copy results from this one, so that
+            their jobs wait for that.
+    """
 
     updates: tuple[StatusUpdate, ...]
+    expects_copies: bool = False
 
     def apply(self, state: RegistryState, commit: Commit) -> Outcome:
         freed: list[tuple[AgentId, Participant, Resources]] = []
@@ -70,6 +76,8 @@ class UpdateInstanceStatuses(JobCommand):
             taken.append(update)
             record_health(state, task, update)
             note_written(state, task, update.state)
+            if self.expects_copies and update.state is TaskState.FINISHED:
+                _await_copies(state, task, commit.at_ms)
             if update.state.is_terminal:
                 next_id = state.next_of.get(update.task_id)
                 released = state.drop_task(task)
@@ -111,6 +119,19 @@ class UpdateInstanceStatuses(JobCommand):
     @property
     def weight(self) -> int:
         return weight_of(len(self.updates))
+
+    @property
+    def since(self) -> int:
+        return Rule.KEEP_RESULTS if self.expects_copies else self.SINCE
+
+
+def _await_copies(state: RegistryState, task: TaskRecord, at_ms: int) -> None:
+    """Keep the job of a successful task from finishing before the result has a second holder."""
+    job = state.jobs.records.get(task.instance_id.job)
+    if job is None or job.awaits_copies or job.ended_at_ms is not None or task.fence < job.index:
+        return
+    if job.has_results and not job.info.run.store:
+        state.jobs.put(replace(job, awaits_copies=True), at_ms)
 
 
 def _restart(state: RegistryState, task: TaskRecord, commit: Commit) -> tuple[TaskRecord, ...]:

@@ -126,11 +126,9 @@ class JobsState:
         names = {*self.instances, *self.attempts.pages, *self.attempts.earlier}
         return self.select(filter(self.records.__contains__, names))
 
-    def count_unstored(self, agent_id: AgentId) -> dict[str, int]:
-        """Return how many results of each job only this agent has, unless it has deleted them."""
-        unstored = self.attempts.unstored.items()
-        found = ((self.find(name), on[agent_id]) for name, on in unstored if agent_id in on)
-        return {job.info.name: n for job, n in found if job and not job.info.policy.is_service}
+    def is_copying(self, record: JobRecord) -> bool:
+        """Return whether only the second copies of its results keep a job from finishing."""
+        return record.awaits_copies and not (record.unstarted or record.info.name in self.instances)
 
     def count_done_on_full_disk(self, record: JobRecord) -> int:
         """Return how many instances of a batch job have succeeded with a warning of their agent."""
@@ -139,7 +137,7 @@ class JobsState:
         return self.attempts.warned.get(record.info.name, 0)
 
     def count_lost(self, name: JobName) -> int:
-        """Return how many results of a job their agents have found damaged or missing."""
+        """Return how many results of a job every holder has lost."""
         if name not in self.attempts.lost:
             return 0
         return sum(self.attempts.lost[name].values())
@@ -177,7 +175,7 @@ class JobsState:
     def state_of(self, record: JobRecord) -> JobState:
         name = record.info.name
         if record.ended_at_ms is None:
-            if name in self.instances and self.number_running(name):
+            if (name in self.instances and self.number_running(name)) or self.is_copying(record):
                 return JobState.RUNNING
             return JobState.WAITING
         if record.cancelled:
@@ -228,9 +226,12 @@ class JobsState:
         started = open_instances + record.done + record.number_failed + record.again.bit_count()
         started += record.withdrawn.bit_count() - record.number_skipped
         assert record.next == started, f"{name}: {record.next} started, {started} accounted for"
+        if record.cancelled and record.awaits_copies:
+            record = replace(record, awaits_copies=False)
         # A service that was scaled to 0 waits to be scaled up again.
         has_no_work_left = not (record.unstarted or record.schedule) and record.info.count > 0
-        has_finished = not open_instances and (bool(record.cancelled) or has_no_work_left)
+        is_complete = has_no_work_left and not record.awaits_copies
+        has_finished = not open_instances and (bool(record.cancelled) or is_complete)
         if has_finished and record.ended_at_ms is None:
             record = replace(record, ended_at_ms=at_ms, end_skew_ms=self.skew_ms)
             if record.superseded and not record.info.policy.is_service:
@@ -323,14 +324,25 @@ class JobsState:
             if dependent.index > record.index and self.has_satisfied(record, dependent.info):
                 self.records[name] = replace(dependent, met=(*dependent.met, job))
 
-    def retire(self, job: JobName) -> None:
-        """Keep only the result of a job and its latest attempts."""
+    def retire(self, job: JobName, *, keeps_constraints: bool = True) -> None:
+        """Keep only the result of a job and its latest attempts.
+
+        Args:
+            keeps_constraints: Whether the rules keep them, since they bind later copies too.
+        """
         record = self.records[job]
         result = record.result
         command = CommandInfo(summarize_command(record.info.run.template.command))
         template = replace(result.info.run.template, command=command)
         info = result.info.with_run(template=template, items=record.info.run.items)
-        result = replace(result, info=info, item_bytes=size_of_strings(info.run.items))
+        if keeps_constraints:
+            info = info.with_policy(constraints=record.info.policy.constraints)
+        result = replace(
+            result,
+            info=info,
+            item_bytes=size_of_strings(info.run.items),
+            has_kept_constraints=keeps_constraints,
+        )
         if not record.info.policy.is_service:  # Its results still name their versions.
             history = tuple(_reduce_version(version, result.info) for version in record.history)
             result = replace(result, history=history)

@@ -5,7 +5,7 @@ See docs/decisions/0192-results-stay-until-they-are-fetched.md.
 
 from msgspec.structs import replace
 
-from trimast.master.registry.command import Commit
+from trimast.master.registry.command import Command, Commit
 from trimast.master.registry.jobs.command import JobCommand
 from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.outcome import APPLIED, Outcome, refused
@@ -71,6 +71,21 @@ class ForgetJobs(JobCommand):
     @property
     def weight(self) -> int:
         return 1 + len(self.jobs)
+
+
+class ForgetUnknownJobs(Command):
+    """Releases the results of the launches that a restore or a recovery has lost."""
+
+    SINCE = Rule.KEEP_RESULTS
+
+    def apply(self, state: RegistryState, _commit: Commit) -> Outcome:
+        if not state.restore.gaps:
+            return refused(RefusalReason.NOTHING_TO_DO, "no results are kept after a restore")
+        state.restore = replace(state.restore, gaps=())
+        return APPLIED
+
+    def __str__(self) -> str:
+        return "forget the jobs that a restore has lost"
 
 
 def can_forget(state: RegistryState, job: JobRecord) -> bool:

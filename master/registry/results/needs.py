@@ -2,6 +2,7 @@
 
 from typing import Final
 
+from trimast.master.registry.checkpoints.table import Holders
 from trimast.master.registry.clock import ClusterMs
 from trimast.master.registry.cluster.pool_records import PoolMachine
 from trimast.master.registry.jobs.records import JobRecord
@@ -43,24 +44,24 @@ def is_needed(state: RegistryState, job: JobRecord, at_ms: ClusterMs) -> bool:
         return True
     if not state.pool_machines:
         return False
-    agents = state.jobs.attempts.unstored.get(name, ())
+    groups = state.jobs.attempts.unstored.get(name, ())
+    agents = (agent for holders in groups if _is_only_in_pools(state, holders) for agent in holders)
     machines = filter(None, map(state.pool_machines.get, agents))
     present = (machine for machine in machines if not machine.stage.is_leaving)
     return any(keeps_machine(state, job, machine, at_ms) for machine in present)
 
 
-def is_unfetched(state: RegistryState, job: JobRecord, at_ms: ClusterMs) -> bool:
-    """Return whether only agents have results of a job, and must keep them for its owner.
+def _is_only_in_pools(state: RegistryState, holders: Holders) -> bool:
+    return all(holder in state.pool_machines for holder in holders if holder in state.agents)
 
-    Those of services are logs. So are those of cron runs and engines, unless they name `outputs`.
-    """
-    is_log = (job.is_run or job.has_only_logs) and not job.info.run.outputs
-    if job.is_fetched or job.info.policy.is_service or is_log:
+
+def is_unfetched(state: RegistryState, job: JobRecord, at_ms: ClusterMs) -> bool:
+    """Return whether only agents have results of a job, and must keep them for its owner."""
+    if job.is_fetched or not job.has_results:
         return False
     if job.ended_at_ms is None:
         return True
-    agents = state.jobs.attempts.unstored.get(job.info.name, ())
-    if state.agents.keys().isdisjoint(agents):
+    if state.agents.keys().isdisjoint(state.jobs.attempts.list_holders(job.info.name)):
         return False
     chosen = {} if state.policy is None else dict(state.policy.values)
     retention_ms = chosen.get("history_retention_ms")
@@ -74,17 +75,17 @@ def must_stay(state: RegistryState, job: JobRecord, at_ms: ClusterMs) -> bool:
     return state.follows(Rule.KEEP_RESULTS) and is_unfetched(state, job, at_ms)
 
 
-def keeps_results_of(state: RegistryState, name: JobName, fence: int) -> bool:
-    """Return whether an agent must keep the results of a launch.
+def needs_results(state: RegistryState, job: JobRecord) -> bool:
+    """Return whether the results of a job must stay, and so need two holders."""
+    return job.info.name in state.jobs.readers or is_unfetched(state, job, state.clock_ms)
 
-    A restored cluster does not know the jobs after its backup, so its hold keeps everything.
-    """
-    if state.restore.is_held:
+
+def keeps_results_of(state: RegistryState, name: JobName, fence: int) -> bool:
+    """Return whether an agent must keep the results of a launch."""
+    if state.restore.is_held or state.restore.lacks(fence):
         return True
     job = state.jobs.find(name)
-    if job is None or job.index >= fence:
-        return False
-    return name in state.jobs.readers or is_unfetched(state, job, state.clock_ms)
+    return job is not None and job.index < fence and needs_results(state, job)
 
 
 def find_reader(state: RegistryState, job: JobRecord) -> JobName | None:

@@ -14,7 +14,7 @@ from trimast.master.leader.liveness.states import Condition
 from trimast.master.leader.state import LeaderState
 from trimast.master.registry.cluster.agent_lifecycle import AgentPhase
 from trimast.master.registry.records import AgentRecord
-from trimast.model.disk_use import format_disk_use
+from trimast.model.disk_use import advise_on_disk, format_disk_use
 from trimast.model.ids import AgentId
 
 
@@ -107,6 +107,9 @@ def describe_health(agent: AgentRecord, leader: LeaderState | None) -> AgentHeal
     if detail := _find_detail(leader, agent.agent_id):
         problem += f": {detail}"
     remedy = unavailability.remedy.format(agent_id=agent.agent_id, incarnation=agent.incarnation.id)
+    if unavailability.name == Condition.SHORT_OF_SPACE:
+        disk = leader.agents.link_of[agent.agent_id].machine.disk
+        remedy = advise_on_disk(agent.agent_id, () if disk is None else disk.users)
     return AgentHealth(state, problem, remedy, stall)
 
 

@@ -4,12 +4,13 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from msgspec import Struct, field
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from trimast.master.registry.checkpoints.table import UNKNOWN_RESUMPTION
 from trimast.master.registry.jobs.attempts import Attempt, EndReason, Whereabouts
 from trimast.master.registry.jobs.history import version_of_attempt
 from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.results.holders import order_for_reading
 from trimast.master.registry.state import RegistryState
 from trimast.master.views.cluster.agent_names import agent_name_of, hostname_of
 from trimast.master.views.jobs.failure_groups import item_of
@@ -24,7 +25,7 @@ LOCATED_MAX: Final = 5_000
 """The most instances in one response with locations."""
 _STATES: Final = {name[0]: name for name in ("done", "failed", "cancelled", "waiting", "running")}
 _Group = tuple[str, Whereabouts]
-_NOWHERE: Final = Whereabouts(None, AgentId(""))
+_NOWHERE: Final = Whereabouts(None, AgentId(""), (AgentId(""),))
 
 
 class AttemptRow(Struct, frozen=True):
@@ -92,14 +93,30 @@ class AttemptRow(Struct, frozen=True):
     may_lack_earlier: bool = False
 
 
+class HolderLocation(Struct, frozen=True):
+    """An agent that has the files of attempts.
+
+    Attributes:
+        agent_id: The id of the agent.
+        agent_state: active, unreachable or removed.
+        agent_http: Its `host:port`, or "" if it was removed or has no HTTP server.
+        agent_key: Its `key`, as in the list of agents.
+    """
+
+    agent_id: AgentId
+    agent_state: str
+    agent_http: str
+    agent_key: str | None
+
+
 class OutputLocation(Struct, frozen=True):
-    """Instances in the same state whose output is that of the same attempt number on one agent.
+    """Instances in the same state whose output has the same attempt number and the same holders.
 
     Attributes:
         state: done or failed if the attempt has decided the instances. Otherwise running, waiting
             or cancelled, and the attempt is the latest that has started.
         attempt: The number of the attempt, or null if none has started.
-        agent_id: The agent of the attempt, or "".
+        agent_id: The holder to ask first, or "". It is the attempt's agent while that serves.
         agent_state: active, unreachable or removed; "" without an attempt.
         agent_http: The agent's `host:port`, or "" if it was removed or has no HTTP server.
         is_stored: Whether the results are in the job's result store.
@@ -107,6 +124,9 @@ class OutputLocation(Struct, frozen=True):
         numbers: The numbers of the instances, in ascending order.
         agent_key: The `key` of the agent, as in the list of agents.
         is_interrupted: Whether the platform has ended the attempt, so its output may be partial.
+        other_holders: The agents to ask for results that the first does not deliver.
+        is_empty: Whether the attempts have written nothing, which needs no holder.
+        ran_on: The agent of the attempt, or "".
     """
 
     state: str
@@ -119,6 +139,9 @@ class OutputLocation(Struct, frozen=True):
     numbers: list[int]
     agent_key: str | None = None
     is_interrupted: bool = False
+    other_holders: tuple[HolderLocation, ...] = ()
+    is_empty: bool = False
+    ran_on: AgentId = AgentId("")
 
 
 class InstanceStates:
@@ -271,7 +294,7 @@ def locate_outputs(
         state = states.of(number)
         if state == "running":
             agent_id = registry.task_of_instance(name, number).agent_id
-            key: _Group = (state, Whereabouts(instances[number].attempt, agent_id))
+            key: _Group = (state, Whereabouts(instances[number].attempt, agent_id, (agent_id,)))
         elif number < job.info.count or states.is_decided(number):
             key = (state, latest.get(number, _NOWHERE))
         else:
@@ -281,7 +304,24 @@ def locate_outputs(
 
 
 def _location(registry: RegistryState, group: _Group, numbers: list[int]) -> OutputLocation:
-    state, (attempt, agent_id, is_stored, has_output, is_interrupted) = group
+    state, where = group
+    holders = order_for_reading(registry, where.holders or (where.agent_id,))
+    first, *others = (_locate_holder(registry, holder) for holder in holders)
+    return OutputLocation(
+        state=state,
+        attempt=where.attempt,
+        **asdict(first),
+        is_stored=where.is_stored,
+        has_output=where.has_output,
+        numbers=numbers,
+        is_interrupted=where.is_interrupted,
+        other_holders=tuple(others),
+        is_empty=not where.holders,
+        ran_on=where.agent_id,
+    )
+
+
+def _locate_holder(registry: RegistryState, agent_id: AgentId) -> HolderLocation:
     agent = registry.agents.get(agent_id)
     if agent is not None and agent.is_reachable:
         agent_state = "active"
@@ -294,19 +334,7 @@ def _location(registry: RegistryState, group: _Group, numbers: list[int]) -> Out
     http = ""
     if agent is not None and agent.info.http_port:
         http = agent.info.http_address
-    key = registry.access.key_of_agent(agent_id)
-    return OutputLocation(
-        state=state,
-        attempt=attempt,
-        agent_id=agent_id,
-        agent_state=agent_state,
-        agent_http=http,
-        is_stored=is_stored,
-        has_output=has_output,
-        numbers=numbers,
-        agent_key=key,
-        is_interrupted=is_interrupted,
-    )
+    return HolderLocation(agent_id, agent_state, http, registry.access.key_of_agent(agent_id))
 
 
 def locate_attempt(
@@ -322,6 +350,6 @@ def locate_attempt(
     for row in attempt_rows(registry, job, range(number, number + 1)):
         if row.attempt == attempt:
             has_output = row.reason is not EndReason.NEVER_STARTED
-            where = Whereabouts(attempt, row.agent_id, row.is_stored, has_output)
+            where = Whereabouts(attempt, row.agent_id, (row.agent_id,), row.is_stored, has_output)
             return _location(registry, ("cancelled", where), [number])
     return None

@@ -9,6 +9,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from trimast.master.leader.jobs.stops import has_waited_enough, number_to_restart
+from trimast.master.leader.liveness.availability import CONDITIONS
+from trimast.master.leader.liveness.states import Condition
 from trimast.master.leader.roles import limits_against
 from trimast.master.leader.scheduler.agent_survey import AgentSurvey
 from trimast.master.leader.scheduler.explanations import (
@@ -43,6 +45,8 @@ from trimast.master.views.cluster.pools import can_pools_run, explain_pools
 from trimast.master.views.jobs.health import describe_wait, explain_set_aside, find_failure
 from trimast.master.views.jobs.resource_holders import holder_of
 from trimast.master.views.jobs.volumes import explain_volumes
+from trimast.master.views.rows import disk_use_of
+from trimast.model.disk_use import advise_on_results, find_hoarder
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import JOBS, JobInfo
 from trimast.model.jobs.results import describe_full_disk
@@ -182,14 +186,19 @@ def _explain_versions(
     versions = split_by_version(jobs, job)
     is_blocked = name in state.jobs.rollouts.without_room
     first = _find_neediest_version(state, job)
+    survey = _find_survey(state, first, surveys)
     yield from explain(
         job=replace(job, info=first.info),
         running=jobs.number_running(name),
         retrying=len(jobs.waiting.get(name, ())),
-        survey=_find_survey(state, first, surveys),
+        survey=survey,
         queue=_queue_before(state, first),
         holder_of=partial(holder_of, state),
     )
+    if jobs.is_copying(job):
+        yield "  it finishes once its results are on two agents"
+    elif _is_waiting(state, job):
+        yield from _explain_full_disks(state, survey)
     if is_blocked and not job.info.policy.is_gang and count_stoppable(state, job.info) <= 0:
         yield f"  {UNAVAILABLE}"
     rollout = state.jobs.rollouts.by_job.get(name)
@@ -198,6 +207,15 @@ def _explain_versions(
     for version in versions:
         if version.version != first.version:
             yield from explain_version(version, _find_survey(state, version, surveys))
+
+
+def _explain_full_disks(state: LeaderState, survey: AgentSurvey) -> Iterator[str]:
+    """Name the user whose results fill one of the agents that are short of space."""
+    full = survey.unable.get(CONDITIONS[Condition.SHORT_OF_SPACE])
+    if full is not None:
+        agent_id = full.examples[0].agent_id
+        if hoarder := find_hoarder(disk_use_of(state, agent_id).users):
+            yield f"  agent {agent_id}: {advise_on_results(hoarder.user, hoarder.unfetched_bytes)}"
 
 
 def warnings_about(state: LeaderState, name: JobName) -> list[str]:

@@ -252,7 +252,7 @@ def report_job(
         yield
     was_starved = False
     if agents is not None:
-        was_starved = yield from _find_starvation(agents, job, records.agents)
+        was_starved = yield from _find_starvation(agents, job, records.ran_on)
     groups = failures.groups(registry, job)
     clock_ms = now_ms - registry.clock.skew_ms
     ages = [max(0, clock_ms - started_at_ms(task) + task.launch_skew_ms) for task in running]

@@ -16,6 +16,7 @@ from trimast.master.registry.results.input_changes import find_mixed_inputs
 from trimast.master.registry.results.needs import is_unfetched
 from trimast.master.registry.state import RegistryState
 from trimast.master.views.cluster.agent_names import agent_name_of, hostname_of
+from trimast.master.views.cluster.results import find_scarcity
 from trimast.master.views.jobs.attempts import (
     INSTANCES_SHOWN,
     AttemptRow,
@@ -33,6 +34,7 @@ from trimast.model.ids import AgentId, JobName, TaskId, TaskKey
 from trimast.model.jobs.info import JOBS, items_of, ports_of, task_id_of
 from trimast.model.jobs.items import Parameter
 from trimast.model.jobs.results import describe_full_disk, describe_mixed_inputs
+from trimast.model.jobs.scarcity import Scarcity, describe_scarcity
 from trimast.model.jobs.start_error import StartError
 from trimast.model.resources import Resources
 from trimast.model.strings import pluralize
@@ -86,7 +88,7 @@ class JobRow(Struct, frozen=True, gc=False):
         is_cron: Whether the job starts runs on a schedule, each of which is a job.
         healthy: For a service, the number of instances that run and pass their check; else null.
         calls: The counts of its calls, or null if the job has no `calls`.
-        lost_results: The number of instances whose results a restart of a machine has destroyed.
+        lost_results: The number of instances of whose results every copy is damaged or missing.
         mixed_inputs: The jobs in `input_from` of which its running and successful instances have
             read different attempts. `reason` then has the remedy.
         done_on_full_disk: The number of successful instances during which the disk of their agent
@@ -333,8 +335,10 @@ def _describe_progress(registry: RegistryState, job: JobRecord, *, with_messages
         failure_reason = failure.reason if with_messages else HIDDEN_FAILURES
         reasons.append(failure_reason)
     reasons.append(describe_wait(registry, job, with_messages=with_messages))
+    if registry.jobs.is_copying(job):
+        reasons.append("it finishes once its results are on two agents")
     if lost := registry.jobs.count_lost(job.info.name):
-        reasons.append(f"a restart of a machine has destroyed {pluralize(lost, 'result')}")
+        reasons.append(f"every copy of {pluralize(lost, 'result')} is damaged or missing")
         if job.ended_at_ms is not None and not job.info.policy.is_at_most_once:
             reasons.append(f"see: trimast job retry --lost {job.info.name}")
     return "; ".join(filter(None, reasons))
@@ -485,6 +489,8 @@ class JobDetails(Struct, frozen=True):
         rollout: The rolling update of a service, or null.
         omitted: How many entries `instances`, `failures` and `successes` each lack, if any. The
             list of instances has all of them. A `brief` response counts nothing.
+        scarcity: Its unfetched results that are on fewer than two agents, or null.
+        scarcity_note: The same as a sentence, or "".
     """
 
     job: JobRow
@@ -498,6 +504,8 @@ class JobDetails(Struct, frozen=True):
     schedule: Schedule | None
     rollout: Rollout | None
     omitted: dict[str, int] = field(default_factory=dict)
+    scarcity: Scarcity | None = None
+    scarcity_note: str = ""
 
 
 def job_details(
@@ -536,6 +544,9 @@ def job_details(
         attempts=list(attempts),
         addresses=[address.first for address in addresses if only in (None, address.number)],
     )
+    if scarcity := find_scarcity(state, job):
+        note = describe_scarcity(scarcity)
+        details = replace(details, scarcity=scarcity, scarcity_note=note)
     if only is not None:
         return details
     return replace(details, omitted=_count_omitted(details))

@@ -183,6 +183,7 @@ class FindRunningReply(_message.Message):
 
     IS_RUNNING_FIELD_NUMBER: _builtins.int
     IS_UNFETCHED_FIELD_NUMBER: _builtins.int
+    JOB_INDEX_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def is_running(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bool]:
         """One for each launch. A service has no results, and so never counts as running. A finished job
@@ -193,15 +194,22 @@ class FindRunningReply(_message.Message):
     def is_unfetched(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bool]:
         """One for each launch, or none from a leader that does not know what was fetched."""
 
+    @_builtins.property
+    def job_index(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """For each launch, the log index of the job with that name, or 0 if there is no such job. There
+        are none until all masters keep results.
+        """
+
     def __init__(
         self,
         *,
         is_running: _abc.Iterable[_builtins.bool] | None = ...,
         is_unfetched: _abc.Iterable[_builtins.bool] | None = ...,
+        job_index: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_running", b"is_running", "is_unfetched", b"is_unfetched"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_running", b"is_running", "is_unfetched", b"is_unfetched", "job_index", b"job_index"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -228,6 +236,8 @@ class AgentMessage(_message.Message):
     MANIFEST_WRITTEN_FIELD_NUMBER: _builtins.int
     CHECKPOINT_COPIED_FIELD_NUMBER: _builtins.int
     HEALTH_FIELD_NUMBER: _builtins.int
+    RESULTS_COPIED_FIELD_NUMBER: _builtins.int
+    RESULTS_DAMAGED_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def hello(self) -> Global___Hello: ...
     @_builtins.property
@@ -262,6 +272,10 @@ class AgentMessage(_message.Message):
     def checkpoint_copied(self) -> Global___CheckpointCopied: ...
     @_builtins.property
     def health(self) -> Global___Health: ...
+    @_builtins.property
+    def results_copied(self) -> Global___ResultsCopied: ...
+    @_builtins.property
+    def results_damaged(self) -> Global___ResultsDamaged: ...
     def __init__(
         self,
         *,
@@ -282,12 +296,14 @@ class AgentMessage(_message.Message):
         manifest_written: Global___ManifestWritten | None = ...,
         checkpoint_copied: Global___CheckpointCopied | None = ...,
         health: Global___Health | None = ...,
+        results_copied: Global___ResultsCopied | None = ...,
+        results_damaged: Global___ResultsDamaged | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["broken_gpus", b"broken_gpus", "checkpoint_copied", b"checkpoint_copied", "disk_space", b"disk_space", "executor_ended", b"executor_ended", "from_executor", b"from_executor", "goodbye", b"goodbye", "health", b"health", "hello", b"hello", "inventory", b"inventory", "manifest_written", b"manifest_written", "pong", b"pong", "results_verified", b"results_verified", "stall", b"stall", "standby", b"standby", "stop_announced", b"stop_announced", "updates", b"updates", "volumes_destroyed", b"volumes_destroyed", "what", b"what"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["broken_gpus", b"broken_gpus", "checkpoint_copied", b"checkpoint_copied", "disk_space", b"disk_space", "executor_ended", b"executor_ended", "from_executor", b"from_executor", "goodbye", b"goodbye", "health", b"health", "hello", b"hello", "inventory", b"inventory", "manifest_written", b"manifest_written", "pong", b"pong", "results_copied", b"results_copied", "results_damaged", b"results_damaged", "results_verified", b"results_verified", "stall", b"stall", "standby", b"standby", "stop_announced", b"stop_announced", "updates", b"updates", "volumes_destroyed", b"volumes_destroyed", "what", b"what"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["broken_gpus", b"broken_gpus", "checkpoint_copied", b"checkpoint_copied", "disk_space", b"disk_space", "executor_ended", b"executor_ended", "from_executor", b"from_executor", "goodbye", b"goodbye", "health", b"health", "hello", b"hello", "inventory", b"inventory", "manifest_written", b"manifest_written", "pong", b"pong", "results_verified", b"results_verified", "stall", b"stall", "standby", b"standby", "stop_announced", b"stop_announced", "updates", b"updates", "volumes_destroyed", b"volumes_destroyed", "what", b"what"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["broken_gpus", b"broken_gpus", "checkpoint_copied", b"checkpoint_copied", "disk_space", b"disk_space", "executor_ended", b"executor_ended", "from_executor", b"from_executor", "goodbye", b"goodbye", "health", b"health", "hello", b"hello", "inventory", b"inventory", "manifest_written", b"manifest_written", "pong", b"pong", "results_copied", b"results_copied", "results_damaged", b"results_damaged", "results_verified", b"results_verified", "stall", b"stall", "standby", b"standby", "stop_announced", b"stop_announced", "updates", b"updates", "volumes_destroyed", b"volumes_destroyed", "what", b"what"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["hello", "inventory", "updates", "pong", "from_executor", "executor_ended", "volumes_destroyed", "disk_space", "broken_gpus", "goodbye", "stall", "stop_announced", "results_verified", "standby", "manifest_written", "checkpoint_copied", "health"]  # noqa: Y015
+    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["hello", "inventory", "updates", "pong", "from_executor", "executor_ended", "volumes_destroyed", "disk_space", "broken_gpus", "goodbye", "stall", "stop_announced", "results_verified", "standby", "manifest_written", "checkpoint_copied", "health", "results_copied", "results_damaged"]  # noqa: Y015
     _WhichOneofArgType_what: _TypeAlias = _typing.Literal["what", b"what"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_what) -> _WhichOneofReturnType_what | None: ...
 
@@ -315,6 +331,7 @@ class MasterMessage(_message.Message):
     COPY_CHECKPOINT_FIELD_NUMBER: _builtins.int
     SET_TIME_LIMIT_FIELD_NUMBER: _builtins.int
     GREETING_FIELD_NUMBER: _builtins.int
+    COPY_RESULTS_FIELD_NUMBER: _builtins.int
     epoch: _builtins.int
     """The epoch of the leader. Agents reject lower epochs than they have seen."""
     @_builtins.property
@@ -351,6 +368,8 @@ class MasterMessage(_message.Message):
     def set_time_limit(self) -> Global___SetTimeLimit: ...
     @_builtins.property
     def greeting(self) -> Global___Greeting: ...
+    @_builtins.property
+    def copy_results(self) -> Global___CopyResults: ...
     def __init__(
         self,
         *,
@@ -372,12 +391,13 @@ class MasterMessage(_message.Message):
         copy_checkpoint: Global___CopyCheckpoint | None = ...,
         set_time_limit: Global___SetTimeLimit | None = ...,
         greeting: Global___Greeting | None = ...,
+        copy_results: Global___CopyResults | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "copy_checkpoint", b"copy_checkpoint", "framework_updated", b"framework_updated", "greeting", b"greeting", "keep_volumes", b"keep_volumes", "kill", b"kill", "launches", b"launches", "pause", b"pause", "ping", b"ping", "rejected", b"rejected", "set_time_limit", b"set_time_limit", "shutdown", b"shutdown", "taken", b"taken", "to_executor", b"to_executor", "verify_results", b"verify_results", "welcome", b"welcome", "what", b"what", "write_manifest", b"write_manifest"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "copy_checkpoint", b"copy_checkpoint", "copy_results", b"copy_results", "framework_updated", b"framework_updated", "greeting", b"greeting", "keep_volumes", b"keep_volumes", "kill", b"kill", "launches", b"launches", "pause", b"pause", "ping", b"ping", "rejected", b"rejected", "set_time_limit", b"set_time_limit", "shutdown", b"shutdown", "taken", b"taken", "to_executor", b"to_executor", "verify_results", b"verify_results", "welcome", b"welcome", "what", b"what", "write_manifest", b"write_manifest"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "copy_checkpoint", b"copy_checkpoint", "epoch", b"epoch", "framework_updated", b"framework_updated", "greeting", b"greeting", "keep_volumes", b"keep_volumes", "kill", b"kill", "launches", b"launches", "pause", b"pause", "ping", b"ping", "rejected", b"rejected", "set_time_limit", b"set_time_limit", "shutdown", b"shutdown", "taken", b"taken", "to_executor", b"to_executor", "verify_results", b"verify_results", "welcome", b"welcome", "what", b"what", "write_manifest", b"write_manifest"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["access", b"access", "copy_checkpoint", b"copy_checkpoint", "copy_results", b"copy_results", "epoch", b"epoch", "framework_updated", b"framework_updated", "greeting", b"greeting", "keep_volumes", b"keep_volumes", "kill", b"kill", "launches", b"launches", "pause", b"pause", "ping", b"ping", "rejected", b"rejected", "set_time_limit", b"set_time_limit", "shutdown", b"shutdown", "taken", b"taken", "to_executor", b"to_executor", "verify_results", b"verify_results", "welcome", b"welcome", "what", b"what", "write_manifest", b"write_manifest"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["welcome", "launches", "kill", "taken", "ping", "rejected", "pause", "to_executor", "shutdown", "keep_volumes", "access", "framework_updated", "verify_results", "write_manifest", "copy_checkpoint", "set_time_limit", "greeting"]  # noqa: Y015
+    _WhichOneofReturnType_what: _TypeAlias = _typing.Literal["welcome", "launches", "kill", "taken", "ping", "rejected", "pause", "to_executor", "shutdown", "keep_volumes", "access", "framework_updated", "verify_results", "write_manifest", "copy_checkpoint", "set_time_limit", "greeting", "copy_results"]  # noqa: Y015
     _WhichOneofArgType_what: _TypeAlias = _typing.Literal["what", b"what"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_what) -> _WhichOneofReturnType_what | None: ...
 
@@ -480,6 +500,7 @@ class Hello(_message.Message):
     SHARES_GPUS_FIELD_NUMBER: _builtins.int
     SHARES_ACCOUNT_FIELD_NUMBER: _builtins.int
     SERVED_USERS_FIELD_NUMBER: _builtins.int
+    COPIES_RESULTS_FIELD_NUMBER: _builtins.int
     agent_id: _builtins.str
     """Empty if the agent was never registered."""
     epoch_seen: _builtins.int
@@ -511,6 +532,8 @@ class Hello(_message.Message):
     shares_gpus: _builtins.bool
     shares_account: _builtins.bool
     """It runs all tasks under its own account, and so serves only administrators and these users."""
+    copies_results: _builtins.bool
+    """It knows CopyResults, and the other holders in InputSource."""
     @_builtins.property
     def description(self) -> Global___AgentDescription: ...
     @_builtins.property
@@ -554,10 +577,11 @@ class Hello(_message.Message):
         shares_gpus: _builtins.bool = ...,
         shares_account: _builtins.bool = ...,
         served_users: _abc.Iterable[_builtins.str] | None = ...,
+        copies_results: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["description", b"description", "incarnation", b"incarnation"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "broken_gpus", b"broken_gpus", "can_bridge", b"can_bridge", "cluster_uuid", b"cluster_uuid", "description", b"description", "epoch_seen", b"epoch_seen", "health_error", b"health_error", "incarnation", b"incarnation", "inventory_digest", b"inventory_digest", "is_short_of_space", b"is_short_of_space", "is_stopping", b"is_stopping", "job_volumes", b"job_volumes", "keeps_checkpoints", b"keeps_checkpoints", "link_version", b"link_version", "merges_checkpoints", b"merges_checkpoints", "moved_from", b"moved_from", "served_users", b"served_users", "sets_time_limits", b"sets_time_limits", "shares_account", b"shares_account", "shares_gpus", b"shares_gpus", "stall", b"stall", "volume_roots", b"volume_roots"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent_id", b"agent_id", "broken_gpus", b"broken_gpus", "can_bridge", b"can_bridge", "cluster_uuid", b"cluster_uuid", "copies_results", b"copies_results", "description", b"description", "epoch_seen", b"epoch_seen", "health_error", b"health_error", "incarnation", b"incarnation", "inventory_digest", b"inventory_digest", "is_short_of_space", b"is_short_of_space", "is_stopping", b"is_stopping", "job_volumes", b"job_volumes", "keeps_checkpoints", b"keeps_checkpoints", "link_version", b"link_version", "merges_checkpoints", b"merges_checkpoints", "moved_from", b"moved_from", "served_users", b"served_users", "sets_time_limits", b"sets_time_limits", "shares_account", b"shares_account", "shares_gpus", b"shares_gpus", "stall", b"stall", "volume_roots", b"volume_roots"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1136,12 +1160,17 @@ class InputSource(_message.Message):
     NUMBERS_FIELD_NUMBER: _builtins.int
     ADDRESS_FIELD_NUMBER: _builtins.int
     KEY_FIELD_NUMBER: _builtins.int
+    OTHER_HOLDERS_FIELD_NUMBER: _builtins.int
+    IS_EMPTY_FIELD_NUMBER: _builtins.int
     agent_id: _builtins.str
     attempt: _builtins.int
     address: _builtins.str
     key: _builtins.str
+    is_empty: _builtins.bool
     @_builtins.property
     def numbers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    @_builtins.property
+    def other_holders(self) -> _containers.RepeatedCompositeFieldContainer[Global___Holder]: ...
     def __init__(
         self,
         *,
@@ -1150,16 +1179,45 @@ class InputSource(_message.Message):
         numbers: _abc.Iterable[_builtins.int] | None = ...,
         address: _builtins.str = ...,
         key: _builtins.str | None = ...,
+        other_holders: _abc.Iterable[Global___Holder] | None = ...,
+        is_empty: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_key", b"_key", "key", b"key"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_key", b"_key", "address", b"address", "agent_id", b"agent_id", "attempt", b"attempt", "key", b"key", "numbers", b"numbers"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_key", b"_key", "address", b"address", "agent_id", b"agent_id", "attempt", b"attempt", "is_empty", b"is_empty", "key", b"key", "numbers", b"numbers", "other_holders", b"other_holders"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__key: _TypeAlias = _typing.Literal["key"]  # noqa: Y015
     _WhichOneofArgType__key: _TypeAlias = _typing.Literal["_key", b"_key"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType__key) -> _WhichOneofReturnType__key | None: ...
 
 Global___InputSource: _TypeAlias = InputSource  # noqa: Y015
+
+@_typing.final
+class Holder(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    AGENT_ID_FIELD_NUMBER: _builtins.int
+    ADDRESS_FIELD_NUMBER: _builtins.int
+    KEY_FIELD_NUMBER: _builtins.int
+    agent_id: _builtins.str
+    address: _builtins.str
+    key: _builtins.str
+    def __init__(
+        self,
+        *,
+        agent_id: _builtins.str = ...,
+        address: _builtins.str = ...,
+        key: _builtins.str | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_key", b"_key", "key", b"key"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_key", b"_key", "address", b"address", "agent_id", b"agent_id", "key", b"key"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__key: _TypeAlias = _typing.Literal["key"]  # noqa: Y015
+    _WhichOneofArgType__key: _TypeAlias = _typing.Literal["_key", b"_key"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__key) -> _WhichOneofReturnType__key | None: ...
+
+Global___Holder: _TypeAlias = Holder  # noqa: Y015
 
 @_typing.final
 class CheckpointId(_message.Message):
@@ -1989,10 +2047,12 @@ class DiskUse(_message.Message):
         USED_BYTES_FIELD_NUMBER: _builtins.int
         USED_INODES_FIELD_NUMBER: _builtins.int
         IS_OVER_SHARE_FIELD_NUMBER: _builtins.int
+        UNFETCHED_BYTES_FIELD_NUMBER: _builtins.int
         user: _builtins.str
         used_bytes: _builtins.int
         used_inodes: _builtins.int
         is_over_share: _builtins.bool
+        unfetched_bytes: _builtins.int
         def __init__(
             self,
             *,
@@ -2000,10 +2060,11 @@ class DiskUse(_message.Message):
             used_bytes: _builtins.int = ...,
             used_inodes: _builtins.int = ...,
             is_over_share: _builtins.bool = ...,
+            unfetched_bytes: _builtins.int = ...,
         ) -> None: ...
         _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
         def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-        _ClearFieldArgType: _TypeAlias = _typing.Literal["is_over_share", b"is_over_share", "used_bytes", b"used_bytes", "used_inodes", b"used_inodes", "user", b"user"]  # noqa: Y015
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["is_over_share", b"is_over_share", "unfetched_bytes", b"unfetched_bytes", "used_bytes", b"used_bytes", "used_inodes", b"used_inodes", "user", b"user"]  # noqa: Y015
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2224,6 +2285,111 @@ class ResultsVerified(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ResultsVerified: _TypeAlias = ResultsVerified  # noqa: Y015
+
+@_typing.final
+class CopyResults(_message.Message):
+    """For this and the next two messages, see trimast/model/agent_link.py."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NUMBER_FIELD_NUMBER: _builtins.int
+    JOB_FIELD_NUMBER: _builtins.int
+    JOB_INDEX_FIELD_NUMBER: _builtins.int
+    OWNER_FIELD_NUMBER: _builtins.int
+    SOURCE_FIELD_NUMBER: _builtins.int
+    RESULTS_FIELD_NUMBER: _builtins.int
+    number: _builtins.int
+    job: _builtins.str
+    job_index: _builtins.int
+    owner: _builtins.str
+    @_builtins.property
+    def source(self) -> Global___Holder: ...
+    @_builtins.property
+    def results(self) -> _containers.RepeatedCompositeFieldContainer[Global___VerifyResults.Result]: ...
+    def __init__(
+        self,
+        *,
+        number: _builtins.int = ...,
+        job: _builtins.str = ...,
+        job_index: _builtins.int = ...,
+        owner: _builtins.str = ...,
+        source: Global___Holder | None = ...,
+        results: _abc.Iterable[Global___VerifyResults.Result] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["source", b"source"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["job", b"job", "job_index", b"job_index", "number", b"number", "owner", b"owner", "results", b"results", "source", b"source"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___CopyResults: _TypeAlias = CopyResults  # noqa: Y015
+
+@_typing.final
+class ResultsCopied(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NUMBER_FIELD_NUMBER: _builtins.int
+    COPIED_FIELD_NUMBER: _builtins.int
+    EMPTY_FIELD_NUMBER: _builtins.int
+    DAMAGED_FIELD_NUMBER: _builtins.int
+    MISSING_FIELD_NUMBER: _builtins.int
+    ERROR_FIELD_NUMBER: _builtins.int
+    IS_JOB_AT_FAULT_FIELD_NUMBER: _builtins.int
+    number: _builtins.int
+    error: _builtins.str
+    is_job_at_fault: _builtins.bool
+    @_builtins.property
+    def copied(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    @_builtins.property
+    def empty(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    @_builtins.property
+    def damaged(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    @_builtins.property
+    def missing(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    def __init__(
+        self,
+        *,
+        number: _builtins.int = ...,
+        copied: _abc.Iterable[_builtins.int] | None = ...,
+        empty: _abc.Iterable[_builtins.int] | None = ...,
+        damaged: _abc.Iterable[_builtins.int] | None = ...,
+        missing: _abc.Iterable[_builtins.int] | None = ...,
+        error: _builtins.str = ...,
+        is_job_at_fault: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["copied", b"copied", "damaged", b"damaged", "empty", b"empty", "error", b"error", "is_job_at_fault", b"is_job_at_fault", "missing", b"missing", "number", b"number"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ResultsCopied: _TypeAlias = ResultsCopied  # noqa: Y015
+
+@_typing.final
+class ResultsDamaged(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    JOB_FIELD_NUMBER: _builtins.int
+    FENCE_FIELD_NUMBER: _builtins.int
+    RESULTS_FIELD_NUMBER: _builtins.int
+    job: _builtins.str
+    fence: _builtins.int
+    @_builtins.property
+    def results(self) -> _containers.RepeatedCompositeFieldContainer[Global___VerifyResults.Result]: ...
+    def __init__(
+        self,
+        *,
+        job: _builtins.str = ...,
+        fence: _builtins.int = ...,
+        results: _abc.Iterable[Global___VerifyResults.Result] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["fence", b"fence", "job", b"job", "results", b"results"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ResultsDamaged: _TypeAlias = ResultsDamaged  # noqa: Y015
 
 @_typing.final
 class WriteManifest(_message.Message):

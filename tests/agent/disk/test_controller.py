@@ -17,7 +17,7 @@ from tests.harness.callers import authenticate_as
 from trimast.agent.core.events import RunTasks
 from trimast.agent.disk import controller, finished
 from trimast.agent.disk.deletions import DeletionRecord
-from trimast.agent.disk.finished import READ_GRACE_MS
+from trimast.agent.disk.jobs import READ_GRACE_MS
 from trimast.agent.sandbox import output_routes, trash, volumes
 from trimast.agent.sandbox.contents import record_outputs
 from trimast.agent.sandbox.output_files import read_results

@@ -64,6 +64,7 @@ class Stage:
             uploader=unused,
             manifests=unused,
             result_checker=unused,
+            copier=unused,
             volumes=unused,
             access=unused,
             on_admitted=lambda _distrusted: self.told.append("admitted"),

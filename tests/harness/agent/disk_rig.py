@@ -15,8 +15,9 @@ from trimast.agent.core.events import DiskExceeded
 from trimast.agent.core.state import AgentState
 from trimast.agent.disk import controller, jobs, trees
 from trimast.agent.disk.controller import DiskController
-from trimast.agent.disk.finished import READ_GRACE_MS, FinishedSandboxes
+from trimast.agent.disk.finished import FinishedSandboxes
 from trimast.agent.disk.free_space import UNLIMITED
+from trimast.agent.disk.jobs import READ_GRACE_MS
 from trimast.agent.disk.policy import Limits
 from trimast.agent.disk.usage import Sources
 from trimast.agent.environments.caches import UserCache, UserCaches

@@ -13,7 +13,7 @@ from tests.harness.agent.one_agent import AGENT, KEY
 from tests.harness.callers import authenticate_as
 from trimast.agent.sandbox.file_routes import FilesApi
 from trimast.agent.sandbox.files import PathLookup
-from trimast.agent.sandbox.log_rotation import _record_dropped
+from trimast.agent.sandbox.log_rotation import record_dropped
 from trimast.agent.sandbox.output_routes import OutputRoutes
 from trimast.agent.sandbox.sandboxes import Sandboxes
 from trimast.auth.principal import ANYBODY
@@ -43,7 +43,7 @@ class ServedSandbox:
         """Write a file as log rotation leaves it, with the output from `begin` on."""
         with (self.path / name).open("wb") as file:
             file.write(data)
-            _record_dropped(file.fileno(), begin)
+            record_dropped(file.fileno(), begin)
 
 
 @contextmanager

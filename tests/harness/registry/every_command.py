@@ -136,7 +136,8 @@ from trimast.master.registry.records import (
 from trimast.master.registry.request_outcomes import JobRevision, RequestOutcome
 from trimast.master.registry.requests import RecordOutcome
 from trimast.master.registry.results.eviction import EvictJobs, EvictTombstones, FinishManifests
-from trimast.master.registry.results.fetched import ForgetJobs, MarkFetched
+from trimast.master.registry.results.fetched import ForgetJobs, ForgetUnknownJobs, MarkFetched
+from trimast.master.registry.results.holders import EndWithoutCopies, RecordCopies
 from trimast.master.registry.results.lost_results import FinishResultAudit, MarkResultsLost
 from trimast.master.registry.services.progress import FinishRestart, RecordProgress
 from trimast.master.registry.services.surges import SurgeInstances, SurgeStep
@@ -368,4 +369,7 @@ EVERY_COMMAND: Final[list[Command]] = [
     RecordSurvivors(AGENT, (Survivor(JOB, 0, 1, AGENT, (31_000,)),)),
     AdoptPolicy(PolicyRecord((("jobs_max", 7), ("preempt", True)), (("jobs_max", "why"),)), b"key"),
     SetPolicy("credentials", Passwords(b"salt", (("ann", b"hash"),), ("ann",))),
+    RecordCopies(AGENT, AgentId("a2"), JOB, 7, ((0, 1),), empty=((1, 0),), expired=((2, 0),)),
+    EndWithoutCopies(JOB, 7, 3),
+    ForgetUnknownJobs(),
 ]

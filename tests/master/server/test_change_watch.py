@@ -5,6 +5,7 @@ from contextlib import ExitStack
 from random import Random
 
 import pytest
+from msgspec.structs import replace
 
 from tests.harness.leader.job_cluster import JobCluster
 from tests.harness.leader.led_cluster import SETTINGS, a_cluster_with_agent_and_framework
@@ -65,6 +66,8 @@ def test_each_command_that_changes_the_details_of_a_job_wakes_its_queries(seed: 
         for name, changed in events.items():
             job = cluster.registry.jobs.find(name)
             details = None if job is None else job_details(cluster.leader.state, job)
+            if details is not None:  # These are in the leader's memory, and wait for a sweep.
+                details = replace(details, scarcity=None, scarcity_note="")
             assert changed.is_set() or details == shown[name], cluster.log[-1]
             shown[name] = details
             changed.clear()

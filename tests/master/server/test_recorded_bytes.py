@@ -96,6 +96,7 @@ from trimast.model.agent import AgentInfo, HeldVolume, VolumeRecord
 from trimast.model.agent_link import (
     AgentRejected,
     CopyCheckpoint,
+    CopyResults,
     ExecutorMessage,
     ExpectedResult,
     FrameworkChanged,
@@ -130,6 +131,7 @@ from trimast.model.jobs.checkpoints import TakenCheckpoint
 from trimast.model.jobs.info import JOBS, JobInfo
 from trimast.model.jobs.parser import job_from_fields
 from trimast.model.jobs.process_options import Environment, VolumeMount
+from trimast.model.jobs.results import Holder
 from trimast.model.jobs.rules import Bounds, JobRules
 from trimast.model.jobs.volumes import VolumeClaim, VolumeKey
 from trimast.model.releases import COMMAND_VERSION
@@ -169,6 +171,9 @@ ORDERS: Final[list[Order]] = [
     Ping(2_000),
     VerifyResults(JobName("train"), 7, (ExpectedResult(0, 1),)),
     CopyCheckpoint(FULL_SOURCE, "ann"),
+    CopyResults(
+        3, JobName("train"), 7, "ann", Holder("a1", "10.0.0.1:5051", "key"), (ExpectedResult(0, 1),)
+    ),
     WriteManifest("s3://bucket", True, "ann/train.7.0000000000008", 9, b"data"),
     KeepVolumes(()),
     KeepVolumes((VolumeRecord(HeldVolume("db", "v", 7), is_doomed=True),)),

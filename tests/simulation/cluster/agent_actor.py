@@ -15,7 +15,7 @@ from trimast.agent.core.recovery import recover
 from trimast.agent.core.state import AgentRules
 from trimast.agent.server.link_codec import message_to_protos, order_from_proto
 from trimast.model.agent import NO_INCARNATION, AgentInfo, Incarnation
-from trimast.model.agent_link import AgentMessage, CheckpointCopied, Hello, LinkId
+from trimast.model.agent_link import AgentMessage, CheckpointCopied, Hello, LinkId, ResultsCopied
 from trimast.model.attributes import Attribute
 from trimast.model.checks import CheckResult
 from trimast.model.jobs.checkpoints import CopyOutcome, TakenCheckpoint
@@ -223,6 +223,9 @@ class AgentActor:
             case fx.FetchCheckpoint():
                 copied_id = effect.order.source.id
                 self._perform(CheckpointCopied(effect.link_id, copied_id, CopyOutcome.COPIED))
+            case fx.FetchResults(link_id, order):
+                numbers = tuple(result.number for result in order.results)
+                self._perform(ResultsCopied(link_id, order.number, copied=numbers))
             case fx.OpenLink():
                 self.dial(self, effect.epoch_min)
             case fx.CloseLink():

@@ -86,11 +86,16 @@ class SimulatedMachines(StandbyStory):
             image,
             dial=self._dial_agent,
             on_exit=self._on_agent_exited,
+            find_peer=self.find_running,
         )
         machine.processes.exit_code_of = self._on_start
         self.machines.append(machine)
         self.agents.append(machine)
         return machine
+
+    def find_running(self, agent_id: str) -> Machine | None:
+        running = (machine for machine in self.machines if machine.is_up)
+        return next((machine for machine in running if machine.agent_id == agent_id), None)
 
     def cut_power(self, machine: Machine) -> None:
         """Switch a machine off. It closes no connection, so the leader hears only silence."""

@@ -2,7 +2,10 @@
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Final
+
+from msgspec.structs import astuple
 
 from tests.simulation.cluster.agent_actor import AgentActor
 from tests.simulation.cluster.processes import Launch
@@ -14,11 +17,13 @@ from trimast.agent.core.records import Record
 from trimast.agent.core.shutdown import COPY_EXIT_CODE
 from trimast.agent.core.state import AgentRules
 from trimast.model.agent import AgentTraits
-from trimast.model.agent_link import ResultsVerified
+from trimast.model.agent_link import ResultsCopied, ResultsVerified
 from trimast.model.ids import AgentId, JobName
 from trimast.model.jobs.info import task_id_of
 
 WRITEBACK_MS: Final = 5_000
+COPY_MS: Final = (5, 50, 500)
+CONNECT_TIMEOUT_MS: Final = 10_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,6 +44,7 @@ class Machine(AgentActor):
 
     Attributes:
         on_exit: Called when the agent has exited by itself.
+        find_peer: Returns the running machine with an agent id.
         is_refused: Whether the masters have refused it as a copy.
     """
 
@@ -51,7 +57,9 @@ class Machine(AgentActor):
         *,
         dial: Callable[[AgentActor, int], None],
         on_exit: Callable[[Machine], None],
+        find_peer: Callable[[str], Machine | None],
     ) -> None:
+        self.find_peer = find_peer
         self.on_exit = on_exit
         self.is_refused = False
         self.results = dict(image.results)
@@ -119,6 +127,24 @@ class Machine(AgentActor):
             self.results[event.key, event.fence] = self.world.now_ms
         super()._on_launcher_report(event)
 
+    def _copy(self, effect: fx.FetchResults) -> None:
+        order = effect.order
+        source = self.find_peer(order.source.agent_id)
+        if source is None:  # It has no power, so the connection times out.
+            failure = ResultsCopied(effect.link_id, order.number, error="it cannot be reached")
+            self._later_in_this_life(CONNECT_TIMEOUT_MS, partial(self._perform, failure))
+            return
+        wanted = {
+            task_id_of(order.job, *astuple(result)): result.number for result in order.results
+        }
+        found = [launch for launch in source.results if launch[0].task_id in wanted]
+        self.results |= dict.fromkeys(found, -WRITEBACK_MS)  # Copies are synced.
+        copied = {wanted[key.task_id] for key, _fence in found}
+        missing = tuple(number for number in wanted.values() if number not in copied)
+        self._perform(
+            ResultsCopied(effect.link_id, order.number, tuple(sorted(copied)), missing=missing)
+        )
+
     def _perform(self, effect: fx.AgentEffect) -> None:
         match effect:
             case fx.CheckResults(link_id, question):
@@ -128,6 +154,10 @@ class Machine(AgentActor):
                     if not self.has_result(question.job, result.number, result.attempt)
                 )
                 super()._perform(ResultsVerified(link_id, lost))
+            case fx.FetchResults():
+                self._later_in_this_life(
+                    self.world.random.choice(COPY_MS), partial(self._copy, effect)
+                )
             case fx.ExitAgent():
                 self.is_refused = effect.exit_code == COPY_EXIT_CODE
                 self._later_in_this_life(50, lambda: self.on_exit(self))

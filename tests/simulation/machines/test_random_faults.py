@@ -127,8 +127,8 @@ def check_promises(cluster: SimulatedMachines) -> None:
         job = registry.jobs.records[name]
         assert job.done == COUNT or job.info.policy.is_at_most_once, f"{name} has failed"
         for attempt in filter(None, map(registry.jobs.attempts.of(name).latest, range(COUNT))):
-            machine = by_id.get(attempt.agent_id)
-            if machine is not None and attempt.is_only_on_agent:
+            holders = attempt.holders if attempt.is_only_on_agents else ()
+            for machine in filter(None, map(by_id.get, holders)):
                 has_result = machine.has_result(name, attempt.number, attempt.attempt)
                 assert has_result, f"a lost result of {name} is not reported"
 
@@ -144,7 +144,7 @@ def test_machine_faults_break_no_promise(seed: int) -> None:
     [
         ("master.registry.state.RegistryState.is_inherited", False, "has started twice"),
         ("agent.core.state.AgentState.is_inherited", False, "an instance has started twice"),
-        ("master.registry.jobs.state.JobsState.count_unstored", {}, "is not reported"),
+        ("master.leader.results.result_audit.list_groups_on", (), "is not reported"),
         ("master.leader.agents.claims._refuse_copy", [], "two machines"),
     ],
 )

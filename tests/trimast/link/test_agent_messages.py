@@ -15,7 +15,7 @@ from trimast.master.server.agent_service import event_from_message
 from trimast.model import agent_link
 from trimast.model.agent import HeldTask, HeldVolume
 from trimast.model.attributes import Attribute
-from trimast.model.ids import ExecutorId
+from trimast.model.ids import ExecutorId, JobName
 from trimast.model.jobs.checkpoints import CopyOutcome, TakenCheckpoint
 from trimast.model.resources import SCALAR_MILLI_MAX, Resources
 from trimast.model.status_update import (
@@ -42,6 +42,8 @@ MESSAGES: Final[list[agent_link.AgentMessage]] = [
     agent_link.Goodbye(LINK),
     agent_link.StopAnnounced(LINK),
     agent_link.ResultsVerified(LINK, (0, 7)),
+    agent_link.ResultsCopied(LINK, 3, (0,), (1,), (2,), (3,), "no room", is_job_at_fault=True),
+    agent_link.ResultsDamaged(LINK, JobName("train"), 9, (agent_link.ExpectedResult(0, 1),)),
     agent_link.CheckpointCopied(LINK, FULL_SOURCE.id, CopyOutcome.LOST),
     agent_link.ManifestWritten(LINK, "ann/train.7.0000000000008", 9, has_failed=True),
     agent_link.MessageFromExecutor(LINK, KEY.framework_id, ExecutorId("x"), b"data"),

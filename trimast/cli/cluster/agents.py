@@ -177,6 +177,8 @@ def _describe_remainder(details: AgentDetails) -> str:
             f"checkpoints remaining: {sum(checkpoints.values())} ({_list_counts(checkpoints)}); "
             "they are copied as soon as another active agent meets the constraints of their job"
         )
+    if results := details.get("awaited_results"):
+        return f"results being copied to other agents: {results}"
     return ""
 
 

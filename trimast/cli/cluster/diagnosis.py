@@ -10,7 +10,7 @@ from trimast.auth.expiry import EXPIRED_AUTHORITY_REMEDY, EXPIRING
 from trimast.cli.cluster.job_problems import find_job_problems
 from trimast.cli.cluster.problem import NAMED_MAX, Problem, mention_more
 from trimast.model.autopilot import AutopilotStatus, MasterCondition, WaitReason
-from trimast.model.disk_use import DISK_USE_REMEDY, format_disk_use
+from trimast.model.disk_use import advise_on_disk, format_disk_use
 from trimast.model.identity import IdentityKind
 from trimast.model.impairment import Impairment
 from trimast.model.policy import SECRET_SETTINGS
@@ -550,7 +550,7 @@ def _agent_problems(summary: ClusterSummary, *, is_local: bool) -> Iterator[Prob
     for agent_id, users in list(agents.over_disk_share.items())[:NAMED_MAX]:
         yield Problem(
             f"users exceed their share of the disk of agent {agent_id}: {format_disk_use(users)}",
-            DISK_USE_REMEDY.format(agent_id=agent_id),
+            advise_on_disk(agent_id, users),
         )
     yield from mention_more(agents.over_disk_share, "agents have users beyond their disk share")
     for agent_id, start in list(agents.failed_starts.items())[:NAMED_MAX]:

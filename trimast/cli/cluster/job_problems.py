@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from trimast.cli.cluster.problem import NAMED_MAX, Problem, mention_more
+from trimast.model.jobs.scarcity import CAUSES, Cause
 from trimast.model.status import ClusterSummary, FailingJob, FailureKind, advise_on_set_aside
 from trimast.model.strings import pluralize
 from trimast.model.units import format_duration
@@ -48,7 +49,7 @@ def find_job_problems(summary: ClusterSummary) -> Iterator[Problem]:
     jobs = summary.jobs
     for name, count in list(summary.lost_results.items())[:NAMED_MAX]:
         yield Problem(
-            f"job {name} has lost {pluralize(count, 'result')} in a restart of a machine",
+            f"job {name} has lost {pluralize(count, 'result')}",
             f"trimast job retry --lost {name}; if it must not run again: trimast job forget {name}",
         )
     if len(summary.lost_results) > NAMED_MAX:
@@ -56,6 +57,12 @@ def find_job_problems(summary: ClusterSummary) -> Iterator[Problem]:
             f"{len(summary.lost_results)} jobs in total have lost results",
             "trimast jobs --completed --json",
         )
+    for scarce in summary.scarce_results:
+        if scarce.cause is Cause.UNREACHABLE:
+            yield Problem(
+                f"results of {scarce.describe_jobs()} cannot be read: {CAUSES[scarce.cause]}",
+                f"start those agents; if they are gone: trimast job retry --lost {scarce.jobs[0]}",
+            )
     for name in jobs.set_aside[:NAMED_MAX]:
         yield Problem(f"job {name} is set aside after an internal error", advise_on_set_aside(name))
     yield from mention_more(jobs.set_aside, "jobs are set aside")

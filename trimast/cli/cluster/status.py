@@ -16,6 +16,7 @@ from trimast.cli.cluster.reports import collect_reports, fetch
 from trimast.cli.connection import Masters, Target, masters_options, resolve_masters
 from trimast.cli.errors import Failed, LeaderMissing, cli_errors
 from trimast.cli.output import json_option
+from trimast.model.jobs.scarcity import CAUSES, Cause
 from trimast.model.status import (
     CLUSTER_STATUS_PATH,
     BackupSummary,
@@ -164,6 +165,8 @@ def _facts(diagnosis: Diagnosis, now_ms: int) -> Iterator[tuple[str, str]]:
             risk = "so a user can fill the disk"
             yield "Disk quotas", f"none on {agents}, {risk}; mount the work directory with usrquota"
         yield "Jobs", outdated + _format_jobs(summary.jobs)
+        for number, text in enumerate(_describe_results(summary)):
+            yield "" if number else "Results", text
         yield "Last backup", _format_backup(summary.backup, now_ms)
         if is_only_on_master(summary.backup.path):
             yield "", "Note: it is only on that master's disk; see backup_store in trimast config"
@@ -180,6 +183,20 @@ def _facts(diagnosis: Diagnosis, now_ms: int) -> Iterator[tuple[str, str]]:
                 "",
                 f"the {EXPIRING[kind].noun} of {expiry.name} {describe_expiry(expiry, now_ms)}",
             )
+
+
+def _describe_results(summary: ClusterSummary) -> Iterator[str]:
+    for scarce in summary.scarce_results:
+        if scarce.cause is not Cause.UNREACHABLE:  # That is a problem.
+            yield f"only one copy for {scarce.describe_jobs()}: {CAUSES[scarce.cause]}"
+    if count := summary.scarce_checkpoints:
+        jobs = pluralize(count, "job")
+        yield f"only one copy of the checkpoints of {jobs}: {CAUSES[Cause.NO_TARGET]}"
+    if summary.keeps_unknown_results:
+        yield (
+            "agents keep those of the jobs that the restore has lost; to give them up:"
+            " trimast job forget --unknown"
+        )
 
 
 def _autopilot_facts(summary: ClusterSummary, now_ms: int) -> Iterator[tuple[str, str]]:

@@ -362,11 +362,19 @@ cancel: Final = job.commands["cancel"]
     help="Instead of names: all your jobs that have finished this long ago, such as 30d.",
 )
 @click.option("--owner", metavar="USER", help="With --older-than: the jobs of this user.")
+@click.option("--unknown", is_flag=True, help="Instead of names: the jobs that a restore has lost.")
 @masters_options
-def forget(names: tuple[str, ...], age: str | None, owner: str | None, target: Target) -> None:
+def forget(
+    names: tuple[str, ...], age: str | None, owner: str | None, unknown: bool, target: Target
+) -> None:
     """Remove finished jobs, and give up their results."""
-    if bool(names) == (age is not None) or (names and owner is not None):
-        raise InvalidUsage("pass either the names of jobs, or --older-than")
+    if [bool(names), age is not None, unknown].count(True) != 1 or (owner is not None and not age):
+        raise InvalidUsage("pass either the names of jobs, or --older-than, or --unknown")
+    if unknown:
+        with open_jobs(target) as client:
+            client.api.write("DELETE", "/v1/unknown-results")
+        click.echo("agents no longer keep the results of jobs that a restore has lost", err=True)
+        return
     if owner == "":
         raise InvalidUsage("--owner is empty; give it a value, or leave it out")
     if age is None:
@@ -410,6 +418,8 @@ def _print(shown: JobDetails, report: JobReport | None, fields: Row) -> None:
             print(f"  {run['name']}  {run['state']}")
     else:
         print(f"  {describe_instances(row)}")
+    if note := shown.get("scarcity_note"):
+        print(f"  {printable(note)}")
     if calls := shown["job"]["calls"]:
         print(f"  {calls['count']} calls: {calls['done']} done, {calls['failed']} failed")
     if row["results"]:

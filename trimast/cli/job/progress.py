@@ -242,15 +242,17 @@ class JobWatch:
             self._is_incomplete = is_last
 
     def _print_rest(self, streams: TaskStreams, error: str) -> str | None:
-        """Print from the result store what the agent has not delivered. Return any error."""
+        """Print from another copy what the agent has not delivered. Return any error."""
         from trimast.jobs.locations import locate
         from trimast.jobs.outputs import reader_for
 
         found = locate(self._client, self._name)
         location = found.locations[0]
-        if not location.is_stored or not streams.task_id.endswith(f".{location.attempt}"):
+        if not location.is_decided or not streams.task_id.endswith(f".{location.attempt}"):
             return error
-        return streams.finish_with(reader_for(found.job, replace(location, agent=None)))
+        if location.is_stored:
+            location = replace(location, agent=None)
+        return streams.finish_with(reader_for(found.job, location))
 
     def _print_stored_output(self) -> None:
         """Print the output of the deciding attempts, which were not followed."""

@@ -33,4 +33,4 @@ def find_reader(
         return launch, Reader(
             agent=agent, agent_id=peer.address, launch=launch, may_be_partial=True
         )
-    return launch, replace(reader_for(*found), agent=agent, launch=launch)
+    return launch, replace(reader_for(*found, pool), launch=launch)

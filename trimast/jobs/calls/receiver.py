@@ -178,14 +178,14 @@ class Receiver:
     def _read_new(self, found: JobLocations) -> tuple[list[Outcome], Gaps]:
         """Return the outcomes in files that are new, and the instances that cannot be read."""
         listed: dict[str, set[int]] = {}
-        files: list[tuple[Entry, bytes]] = []
+        files: dict[tuple[int, str], tuple[Entry, bytes]] = {}
 
         def note(_location: Location, file: Entry, _data: Iterator[bytes]) -> None:
             if file not in self._read[file.number]:
                 listed.setdefault(file.path, set()).add(file.number)
 
         def keep(_location: Location, file: Entry, data: Iterator[bytes]) -> None:
-            files.append((file, b"".join(data)))
+            files[file.number, file.path] = file, b"".join(data)
 
         # A running instance on an unreachable agent will be replaced.
         readable = [
@@ -200,7 +200,9 @@ class Receiver:
         for path, numbers in listed.items():
             problems.merge(read_files(asked.only(numbers), escape_pattern(path), keep))
         outcomes: list[Outcome] = []
-        for file, data in files:
+        for file, data in files.values():
+            if file.number in problems.lost:
+                continue  # It may be damaged.
             if not has_outcomes(file.path):
                 continue  # The function has written it.
             self._read.setdefault(file.number, set()).add(file)

@@ -342,6 +342,11 @@ def items_of(job: JobInfo) -> JobItems:
     return JobItems(job.run.parameters, job.run.items)
 
 
+def name_of_job(task_id: TaskId) -> JobName:
+    """Return the job name in a task id. For an invented id, no such job exists."""
+    return JobName(task_id.rsplit(".", 2)[0])
+
+
 def task_id_of(job: JobName, number: int, attempt: int) -> TaskId:
     return TaskId(f"{job}.{number}.{attempt}")
 

@@ -48,8 +48,8 @@ class ResultPlan(Value):
         return self.prefix.partition("/")[0]
 
 
-class InputSource(Value):
-    """The instances of a dependency whose results one agent has, under one attempt number.
+class Holder(Value):
+    """An agent that has a copy of results.
 
     Attributes:
         address: The `host:port` of the agent.
@@ -57,10 +57,29 @@ class InputSource(Value):
     """
 
     agent_id: str
+    address: str = ""
+    key: str | None = None
+
+
+class InputSource(Value):
+    """The instances of a dependency whose results the same agents have, under one attempt number.
+
+    Attributes:
+        agent_id, address, key: The `Holder` to ask first.
+        is_empty: Whether the attempts have written nothing, so that no agent is needed.
+    """
+
+    agent_id: str
     attempt: int
     numbers: tuple[int, ...]
     address: str = ""
     key: str | None = None
+    other_holders: tuple[Holder, ...] = ()
+    is_empty: bool = False
+
+    @property
+    def holders(self) -> tuple[Holder, ...]:
+        return (Holder(self.agent_id, self.address, self.key), *self.other_holders)
 
 
 class JobInput(Value):

@@ -44,6 +44,7 @@ class AgentDetails(TypedDict):
     volumes: list[VolumeRow]
     results: dict[str, int]
     checkpoints: dict[str, int]
+    awaited_results: NotRequired[int]
 
 # trimast.master.views.rows.AgentRow
 class AgentRow(TypedDict):
@@ -225,6 +226,9 @@ class ClusterSummary(TypedDict):
     spares_max: int | None
     unstarted_masters: list[str]
     policy_conflicts: dict[str, str]
+    scarce_results: NotRequired[list[ScarceResults]]
+    scarce_checkpoints: NotRequired[int]
+    keeps_unknown_results: NotRequired[bool]
 
 # trimast.model.status.CopiedAgent
 class CopiedAgent(TypedDict):
@@ -402,6 +406,13 @@ class HoldRow(TypedDict):
     name: str
     detail: str
 
+# trimast.master.views.jobs.attempts.HolderLocation
+class HolderLocation(TypedDict):
+    agent_id: str
+    agent_state: str
+    agent_http: str
+    agent_key: str | None
+
 # trimast.output.result_table.InstanceOutcome
 class InstanceOutcome(TypedDict):
     number: int
@@ -483,6 +494,8 @@ class JobDetails(TypedDict):
     schedule: Schedule | None
     rollout: Rollout | None
     omitted: dict[str, int]
+    scarcity: NotRequired[Scarcity | None]
+    scarcity_note: NotRequired[str]
 
 # trimast.master.views.jobs.explanations.JobExplanation
 class JobExplanation(TypedDict):
@@ -806,6 +819,9 @@ class OutputLocation(TypedDict):
     numbers: list[int]
     agent_key: str | None
     is_interrupted: bool
+    other_holders: NotRequired[list[HolderLocation]]
+    is_empty: NotRequired[bool]
+    ran_on: NotRequired[str]
 
 # trimast.master.api.jobs.routes.OutputLocations
 class OutputLocations(TypedDict):
@@ -934,6 +950,18 @@ class Rollout(TypedDict):
     reason: str
     is_updating: bool
     newest_version: int
+    error: str
+
+# trimast.model.status.ScarceResults
+class ScarceResults(TypedDict):
+    cause: str
+    job_count: int
+    jobs: list[str]
+
+# trimast.model.jobs.scarcity.Scarcity
+class Scarcity(TypedDict):
+    cause: str
+    count: int
     error: str
 
 # trimast.master.views.jobs.rows.Schedule
@@ -1102,6 +1130,7 @@ class UserDiskUse(TypedDict):
     used_bytes: int
     used_inodes: int
     is_over_share: bool
+    unfetched_bytes: NotRequired[int]
 
 # trimast.master.api.services.version_routes.VersionRow
 class VersionRow(TypedDict):

@@ -50,6 +50,7 @@ function summary(state, actions, details) {
     !row.is_service && !row.is_cron && progress(details),
     row.is_service && rollout(details),
     row.reason && h("p", { class: "sum" }, row.is_cron && row.state !== "cancelled" && !row.is_held ? h("code", {}, row.reason) : `${row.is_held ? "held" : row.state}: ${row.reason}`),
+    details.scarcity_note && h("p", { class: "sum" }, details.scarcity_note),
     // The first line begins with the counts, which are shown already.
     lines.length > 1 && h("ul", { class: "explanation", "aria-label": "why instances wait" }, [...lines.slice(1), needs ? `each needs ${needs}` : lines[0]].map((line) => h("li", {}, line.trim()))),
     row.results && h("p", { class: "sum" }, "Results are in ", h("code", {}, row.results)),

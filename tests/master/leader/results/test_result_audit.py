@@ -8,6 +8,7 @@ from tests.harness.leader.fleet_cluster import REBOOTED, FleetCluster, with_job
 from tests.harness.leader.led_cluster import AGENT, SETTINGS, orders_in
 from trimast.master.leader.results import result_audit
 from trimast.master.registry.jobs.submission import ControlJob, JobAction
+from trimast.master.registry.results.holders import count_results_only_on
 from trimast.master.registry.results.lost_results import FinishResultAudit, MarkResultsLost
 from trimast.model.agent import NO_INCARNATION
 from trimast.model.agent_link import ResultsVerified, VerifyResults
@@ -51,7 +52,7 @@ def test_a_finished_job_shows_its_loss_until_it_is_retried() -> None:
     respond(cluster, 0)
     assert not questions(cluster)
     assert cluster.registry.jobs.list_lost() == {"job": 1}
-    assert cluster.registry.jobs.count_unstored(AGENT) == {}
+    assert count_results_only_on(cluster.registry, AGENT) == {}
     assert cluster.all_running == []
     cluster.decide(ControlJob(JOB, JobAction.RETRY, lost=((0, 0),)))
     cluster.wait(100)

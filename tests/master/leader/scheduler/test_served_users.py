@@ -7,8 +7,8 @@ from tests.harness.leader.job_cluster import JobCluster, an_agent
 from tests.harness.leader.led_cluster import AGENT, FRAMEWORK_INFO
 from trimast.agent.config import AgentConfig
 from trimast.agent.server.startup import shares_account
-from trimast.master.leader.checkpoints.evacuation import _may_hold
 from trimast.master.leader.events import CommandRequested
+from trimast.master.leader.holders.policy import may_hold
 from trimast.master.registry.jobs.submission import SubmitJob
 from trimast.master.views.jobs.explanations import explanation
 from trimast.model.access import Grant, Level
@@ -50,9 +50,11 @@ def test_jobs_of_other_users_wait_for_another_agent(cluster):
 
 def test_checkpoints_of_other_users_stay_away(cluster):
     link = cluster.leader.state.agents.link_of[AGENT]
-    for user, may_hold in (("bob", False), ("ann", True)):
+    origin = cluster.registry.agents[AGENT]
+    for user, is_allowed in (("bob", False), ("ann", True)):
         cluster.submit_as(user)
-        assert _may_hold(cluster.registry, link, f"of-{user}") is may_hold
+        job = cluster.registry.jobs.records[f"of-{user}"]
+        assert may_hold(cluster.registry, link, job, origin) is is_allowed
 
 
 @pytest.mark.parametrize(("user", "gets_offers"), [("ann", True), ("bob", False)])

@@ -59,7 +59,7 @@ def test_a_row_keeps_every_field() -> None:
     table.add(JOB, FULL)
     assert table.latest(JOB, 70) == table.of(JOB).latest(70) == FULL
     assert [table.latest(JOB, number) for number in (0, 69, 71)] == [None] * 3
-    assert list(table.of(JOB).locations(0, 100)) == [(70, (2**31, A1, True, True, False))]
+    assert list(table.of(JOB).locations(0, 100)) == [(70, (2**31, A1, (A1,), True, True, False))]
 
 
 def test_earlier_attempts_and_texts_are_bounded() -> None:

@@ -13,6 +13,7 @@ from trimast.master.registry.jobs.records import StopReason
 from trimast.master.registry.jobs.reports import StopInstances
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, ScaleJob, SubmitJob
 from trimast.master.registry.outcome import APPLIED, Applied
+from trimast.master.registry.results.holders import count_results_only_on
 from trimast.model.ids import TaskId
 from trimast.model.refusal import Refused
 from trimast.model.status_update import RunSummary, StatusReason, Upload
@@ -158,7 +159,7 @@ def test_an_agent_is_needed_for_the_unstored_results_of_batch_jobs(
 ) -> None:
     told = running_story(service=service)
     report(told, FIRST, summary=RunSummary(upload=upload))
-    assert told.state.jobs.count_unstored(A1) == expected
+    assert count_results_only_on(told.state, A1) == expected
 
 
 def test_an_unhealthy_task_that_is_stopped_has_not_failed_its_check() -> None:

@@ -1,0 +1,1 @@
+"""Keeps results and checkpoints on two agents."""

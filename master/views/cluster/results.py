@@ -1,0 +1,76 @@
+"""Views of the results that lack a copy, and of those that fill the disks of agents."""
+
+from collections import Counter
+from itertools import islice
+from typing import Final
+
+from trimast.master.leader.liveness.states import Condition
+from trimast.master.leader.state import LeaderState
+from trimast.master.registry.jobs.records import JobRecord
+from trimast.master.registry.results.holders import count_results_only_on
+from trimast.master.registry.results.needs import needs_results
+from trimast.model.disk_use import find_hoarder
+from trimast.model.ids import AgentId, JobName
+from trimast.model.jobs.scarcity import Cause, Scarcity
+from trimast.model.status import ScarceResults
+
+JOBS_NAMED_MAX: Final = 5
+
+
+def find_scarcity(state: LeaderState, job: JobRecord) -> Scarcity | None:
+    """Return which results of a job are on fewer than two agents, and why."""
+    registry = state.registry
+    name = job.info.name
+    if job.has_results and not job.is_fetched:
+        # The leader has nothing to do about these, so it does not track them.
+        groups = registry.jobs.attempts.unstored.get(name, {}).items()
+        agents = registry.agents.keys()
+        if removed := sum(count for holders, count in groups if agents.isdisjoint(holders)):
+            return Scarcity(Cause.UNREACHABLE, removed)
+    scarcity = state.result_copies.find_scarcity(name)
+    is_running = job.ended_at_ms is None and not registry.jobs.is_copying(job)
+    if scarcity is not None and scarcity.cause is Cause.COPYING and is_running:
+        return None  # A running job always has a few results whose batch is not due yet.
+    return scarcity
+
+
+def summarize_scarce(state: LeaderState) -> list[ScarceResults]:
+    """Return the jobs whose results lack a copy, by cause. Their names are keys."""
+    scarce = state.result_copies.scarce
+    return [
+        ScarceResults(cause, len(scarce[cause]), tuple(islice(scarce[cause], JOBS_NAMED_MAX)))
+        for cause in Cause
+        if cause in scarce
+    ]
+
+
+def count_awaited_results(state: LeaderState, agent_id: AgentId) -> int:
+    """Return how many results a drain waits for: those that another agent is about to copy."""
+    agent = state.registry.agents[agent_id]
+    if agent.rules.accepts_tasks or agent_id not in state.agents.link_of:
+        return 0
+    counts = count_results_only_on(state.registry, agent_id)
+    return sum(count for name, count in counts.items() if _may_be_copied(state, name))
+
+
+def _may_be_copied(state: LeaderState, name: JobName) -> bool:
+    job = state.registry.jobs.find(name)
+    if job is None or not needs_results(state.registry, job):
+        return False
+    scarcity = state.result_copies.find_scarcity(name)
+    return scarcity is None or scarcity.cause in (Cause.COPYING, Cause.HOLDER_ABSENT)
+
+
+def count_filled_disks(state: LeaderState) -> Counter[str]:
+    """Return how many agents refuse work for lack of space, by the user with the most results."""
+    counts = Counter[str]()
+    for agent_id, link in state.agents.link_of.items():
+        disk = link.machine.disk
+        if disk is None:
+            continue
+        users = disk.users
+        if Condition.SHORT_OF_SPACE not in state.agents.status(agent_id).conditions:
+            users = tuple(use for use in users if use.is_over_share)
+        if hoarder := find_hoarder(users):
+            counts[hoarder.user] += 1
+    return counts
