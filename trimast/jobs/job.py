@@ -401,7 +401,7 @@ class Job:
             warnings.warn(outcome.changes[0], stacklevel=2)
         if obstacles := outcome.result.get("warnings"):
             warnings.warn(f"{self.name}: {'; '.join(obstacles)}", NeverStarts, stacklevel=2)
-        return outcome.result["is_changed"]
+        return outcome.result["is_changed"] or any(outcome.lost_inputs.values())
 
     def scale(self, count: int) -> None:
         """Change the number of instances of a service, without waiting for them."""

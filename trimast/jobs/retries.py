@@ -1,6 +1,7 @@
 """Retries a job, for `trimast job retry` and `Job.retry`."""
 
 from collections.abc import Callable, Mapping
+from itertools import batched
 from typing import Any, NamedTuple
 
 from trimast.jobs.api import JobApi
@@ -19,12 +20,14 @@ class Retry(NamedTuple):
         lost: The numbers of the instances whose results were found to be lost.
         changes: Lines that say what the retry has changed, if it was asked to change anything.
         is_same_version: It was asked to, but has found no difference.
+        lost_inputs: The same as `lost` for each job whose results it needs, even through others.
     """
 
     result: RetryResult
     lost: list[int]
     changes: list[str]
     is_same_version: bool = False
+    lost_inputs: Mapping[str, list[int]] = {}
 
 
 def retry_job(
@@ -53,6 +56,9 @@ def retry_job(
         base = client.retry_base(name, update=update)
     # This may take long, so it precedes the uploads, which the masters protect only briefly.
     attempts = find_lost(client, name) if lost else []
+    lost_inputs: dict[str, list[int]] = {}
+    if lost and (attempts or client.states([name])[0]["state"] != "done"):
+        _retry_inputs(client, name, lost_inputs)
     code_changes: list[str] = []
     if base is not None and update:
         from trimast.jobs.code_update import prepare_update
@@ -64,16 +70,39 @@ def retry_job(
 
     check_index = None if base is None else base["modify_index"]
     result = client.retry(name, {**request, "lost": attempts[:LOST_MAX]}, check_index)
-    for begin in range(LOST_MAX, len(attempts), LOST_MAX):
-        batch = attempts[begin : begin + LOST_MAX]
-        result["is_changed"] |= client.retry(name, {"lost": batch})["is_changed"]
-    numbers = [number for number, _ in attempts]
+    result["is_changed"] |= _retry_lost(client, name, attempts[LOST_MAX:])
+    outcome = Retry(result, [number for number, _ in attempts], [], lost_inputs=lost_inputs)
     if base is None or not result["is_changed"]:
-        return Retry(result, numbers, [])
+        return outcome
     if result["version"] == base["version"]:
         line = f"nothing that is sent with {name} has changed, so it runs as before"
-        return Retry(result, numbers, [line], is_same_version=True)
-    return Retry(result, numbers, _describe_version(base, request, code_changes))
+        return outcome._replace(changes=[line], is_same_version=True)
+    return outcome._replace(changes=_describe_version(base, request, code_changes))
+
+
+def _retry_inputs(client: JobApi, name: str, lost_inputs: dict[str, list[int]]) -> None:
+    """Compute again what a job reads and is lost, and what that needs in turn.
+
+    Each input is reopened before its reader, which then waits for it instead of failing.
+
+    Args:
+        lost_inputs: Gets the lost instances of each input that is examined.
+    """
+    for input_name in client.definition(name).get("input_from", ()):
+        if input_name in lost_inputs:
+            continue
+        attempts = find_lost(client, input_name)
+        lost_inputs[input_name] = [number for number, _ in attempts]
+        if attempts or client.states([input_name])[0]["ended_at_ms"] is None:
+            _retry_inputs(client, input_name, lost_inputs)
+        _retry_lost(client, input_name, attempts)
+
+
+def _retry_lost(client: JobApi, name: str, attempts: list[tuple[int, int | None]]) -> bool:
+    """Start the instances of these attempts again, and return whether that has changed the job."""
+    batches = batched(attempts, LOST_MAX, strict=False)
+    results = [client.retry(name, {"lost": batch}) for batch in batches]
+    return any(result["is_changed"] for result in results)
 
 
 def _describe_version(

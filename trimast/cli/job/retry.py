@@ -33,7 +33,7 @@ from trimast.net.errors import Conflict, Denied, NotFound
 @click.option(
     "--lost",
     is_flag=True,
-    help="Also run the instances that are done, but whose results are gone or unreachable.",
+    help="Also run the done instances whose results are gone or unreachable, and those of inputs.",
 )
 @click.option(
     "--from-attempt",
@@ -61,6 +61,10 @@ def retry(names: tuple[str, ...], target: Target, **options: Any) -> None:
                 click.echo(f"trimast: {printable(str(error))}", err=True)
                 exit_code = 1
                 continue
+            for input_name, numbers in reversed(list(outcome.lost_inputs.items())):
+                if numbers:
+                    line = f"its input {input_name} has lost {format_instances(numbers)}"
+                    click.echo(f"{name}: {printable(line)}; that is being retried", err=True)
             title = f"{outcome.result['name']} {_describe(outcome, seeks_lost=options['lost'])}"
             lines = [title, *outcome.changes, *outcome.result.get("warnings", ())]
             click.echo("\n  ".join(map(printable, lines)), err=True)
@@ -75,6 +79,8 @@ def _describe(outcome: Retry, *, seeks_lost: bool) -> str:
     if seeks_lost:
         lost = format_instances(outcome.lost) if outcome.lost else "no results"
         consequence = f"it {action}" if is_changed else "nothing is retried"
+        if not is_changed and any(outcome.lost_inputs.values()):
+            consequence = "it continues once its inputs are back"
         return f"has lost {lost}; {consequence}"
     if not is_changed:
         return (
