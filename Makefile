@@ -19,7 +19,7 @@ SELECTION = $(if $(ONLY),-k '$(ONLY)') $(if $(SHARD),--shard=$(SHARD))
 .PHONY: help help-all setup demo quick mutants test test-all test-rest lint types tidy rest-tier bytecode test-unprivileged test-long test-notebook test-torch test-with-pauses test-containers test-machines test-kubernetes test-cgroups-v2 test-pythons test-mesos test-upgrade check test-tools long-tools release-check release-table sim soak fuzz fuzz-api bench bench-table bench-part bench-setup docs references dist lock pictures protos clean
 
 help:
-	@echo "make demo      start a local cluster, run a job, and kill the leader halfway"
+	@echo "make demo      start a local cluster, run a job, kill the leader and an agent, and fetch the results"
 	@echo "make quick     test only the cores, without clusters"
 	@echo "make test      unit tests, simulations, and a real quorum whose leaders are killed; needs no root"
 	@echo "make check     the same, after formatting, lint, types and import rules"

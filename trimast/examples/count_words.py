@@ -2,8 +2,8 @@
 
 python count_words.py DIRECTORY LEDGER NAME
 
-Appends one line to LEDGER at the start, and one with the count at the end. The ledger shows which
-tasks ran, how often, when, and with what result, independently of the cluster.
+Prints the count. It also appends one line to LEDGER at the start, and one with the count at the
+end. The ledger shows which tasks ran, how often and when, independently of the cluster.
 """
 
 import sys
@@ -27,7 +27,9 @@ def main() -> None:
     ledger = Path(sys.argv[2])
     name = sys.argv[3]
     append_line(ledger, f"began {name} {time.time():.3f}")
-    append_line(ledger, f"ended {name} {words_in(directory)}")
+    words = words_in(directory)
+    append_line(ledger, f"ended {name} {words}")
+    print(words)
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""`trimast demo`: kills the leader during real work, and verifies the result."""
+"""`trimast demo`: kills the leader and an agent, and verifies the results of real work."""
 
 import asyncio
 import shlex
@@ -23,8 +23,11 @@ from trimast.cli.local.commands import local_cluster_errors
 from trimast.examples import count_words
 from trimast.examples.count_words import words_in
 from trimast.jobs.api import JobApi, has_finished
+from trimast.jobs.locations import locate
+from trimast.jobs.outputs import collect
+from trimast.local.cluster_file import ClusterFile
 from trimast.local.failover import Failover, fail_over, leader_of
-from trimast.local.lifecycle import bring_up
+from trimast.local.lifecycle import bring_up, kill_member
 from trimast.net.client.api_client import ApiClient
 from trimast.net.client.responses import JobRow
 
@@ -40,8 +43,9 @@ def demo(directory: Path | None) -> None:
     """Show a failover in less than a minute.
 
     Starts three masters and three agents, and submits a job that counts the words of Python's
-    standard library, with one task for each package. Kills the leading master halfway, and compares
-    the sum with a count made without the cluster. Stops the cluster at the end.
+    standard library, with one task for each package. Kills the leading master halfway, and the
+    busiest agent at the end. Then fetches every result, and compares their sum with a count made
+    without the cluster. Stops the cluster at the end.
     """
     cluster_directory = directory or Path(tempfile.mkdtemp(prefix="trimast-demo-"))
     try:
@@ -150,17 +154,29 @@ WAIT_S: Final = 60.0
 
 @dataclass(frozen=True, slots=True)
 class Result:
+    """The outcome of the demo.
+
+    Attributes:
+        fetched: The output of each task that could be read after the death of an agent.
+    """
+
     tasks: int
     failed: int
     tally: Tally
     expected_words: int
     failover: Failover
     counted_in_s: float
+    fetched: list[int]
+
+    @property
+    def is_fetched(self) -> bool:
+        return len(self.fetched) == self.tasks and sum(self.fetched) == self.expected_words
 
     @property
     def is_right(self) -> bool:
         return (
             not self.failed
+            and self.is_fetched
             and self.tally.words == self.expected_words
             and self.tally.ran_exactly_once == self.tasks == len(self.tally.begun)
         )
@@ -203,6 +219,8 @@ async def run_demo(directory: Path, console: Console) -> Result:
             while not has_finished(job):
                 job = await follow()
     counted_in_s = time.monotonic() - start_s
+    with api:
+        fetched = await asyncio.to_thread(_kill_agent_and_fetch, cluster, JobApi(api), console)
     expected = await asyncio.to_thread(count_locally, packages)
     return Result(
         tasks=len(packages),
@@ -211,7 +229,18 @@ async def run_demo(directory: Path, console: Console) -> Result:
         expected_words=expected,
         failover=failover,
         counted_in_s=counted_in_s,
+        fetched=fetched,
     )
+
+
+def _kill_agent_and_fetch(cluster: ClusterFile, client: JobApi, console: Console) -> list[int]:
+    """Kill the agent that has run the most tasks, and return the counts that can be read."""
+    [(agent_id, count)] = Counter(row["agent_id"] for row in client.attempts(NAME)).most_common(1)
+    [agent] = (agent for agent in cluster.agents if agent.agent_id == agent_id)
+    console.print(f"[b red]kill -9 {agent.id}[/b red], the agent that has computed {count} results")
+    kill_member(cluster, agent.id)
+    outputs, _gaps = collect(locate(client, NAME), "stdout")
+    return [int(output) for output in outputs.values() if output.strip()]
 
 
 def _progress(console: Console) -> Progress:
@@ -253,6 +282,10 @@ def print_result(result: Result, console: Console, *, logs: Path | None) -> None
             tally.ran_exactly_once == result.tasks,
             f"{tally.ran_exactly_once} of {result.tasks} tasks ran exactly once, "
             "by their own records",
+        ),
+        (
+            result.is_fetched,
+            f"{len(result.fetched)} of {result.tasks} results fetched without that agent",
         ),
         (not result.failed, f"{result.failed} tasks failed"),
     )
