@@ -21,8 +21,8 @@ from trimast.agent.disk.deletions import DeletionRecord
 from trimast.agent.disk.jobs import JOBS_PER_REQUEST, READ_GRACE_MS, FindRunning, JobNeed
 from trimast.agent.disk.policy import Kind, Limits, Reason, Row
 from trimast.agent.sandbox.contents import Size, delete_scratch, sum_sizes
+from trimast.agent.sandbox.digests import read_digests
 from trimast.agent.sandbox.sandboxes import Sandboxes
-from trimast.agent.sandbox.seals import read_seal
 from trimast.agent.sandbox.shelf import Addition, Section
 from trimast.agent.sandbox.trash import empty_trash, move_tree_to_trash
 from trimast.model.ids import JobName
@@ -208,8 +208,8 @@ class ShelfKeeper:
     def _prune(self, tally: _Tally) -> None:
         for sandbox in self._shelf.list_sandboxes(tally.section):
             with suppress(OSError):
-                seal = read_seal(sandbox)
-                if seal is None or not seal.is_copy:
+                digests = read_digests(sandbox)
+                if digests is None or not digests.is_copy:
                     delete_scratch(sandbox)
         freed = Size().plus(tally.scratch, -1)
         self._shelf.add(tally.section, Addition(tally.owner, tally.fence, 0, freed, freed))

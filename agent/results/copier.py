@@ -15,10 +15,10 @@ from msgspec import Struct, field
 
 from trimast.agent.results.copy_writer import CopyWriter, sync_copies
 from trimast.agent.sandbox.contents import Note, Size, sum_sizes
+from trimast.agent.sandbox.digests import matches_digests
 from trimast.agent.sandbox.fetcher.job_inputs import AGENT_TIMEOUT_S, PeerClient
 from trimast.agent.sandbox.fetcher.transfer import StopFlag, run_stoppable
 from trimast.agent.sandbox.sandboxes import Sandboxes
-from trimast.agent.sandbox.seals import matches_seal
 from trimast.agent.sandbox.shelf import Addition, Section
 from trimast.auth.principal import current_user, working_for
 from trimast.model.agent_link import CopyResults, LinkId, ResultsCopied
@@ -160,7 +160,7 @@ class ResultCopier:
             sandbox = self._sandboxes.find_first(key, batch.order.job_index)
             if sandbox is None:
                 continue
-            if matches_seal(sandbox, self._rotation, reads_contents=True):
+            if matches_digests(sandbox, self._rotation, reads_contents=True):
                 batch.held[number] = sandbox
                 del batch.pending[number]
             else:
@@ -182,7 +182,7 @@ class ResultCopier:
             # After a failed sync, the files may look intact without being on the disk.
             for sandbox in batch.held.values():
                 with suppress(OSError):
-                    os.unlink(f"{sandbox}{Note.SEAL}")
+                    os.unlink(f"{sandbox}{Note.DIGESTS}")
             batch.held.clear()
         if batch.added and batch.held:
             fence = max(int(sandbox.name) for sandbox in batch.held.values())
@@ -218,7 +218,7 @@ class ResultCopier:
         """Copy the pending results with one attempt number. Raises ReadError."""
         numbers = [number for number, other in batch.pending.items() if other == attempt]
         wanted = Attempts(batch.order.job, batch.order.job_index, numbers, attempt)
-        with closing(source.read_files(wanted, FileQuery("*", seals=True))) as files:
+        with closing(source.read_files(wanted, FileQuery("*", is_for_copy=True))) as files:
             for first in files:
                 entry = first[0]
                 if batch.pending.get(entry.number) != attempt or entry.fence <= wanted.since:
@@ -257,11 +257,11 @@ class ResultCopier:
         number = end_mark.number
         if end_mark.is_damaged:
             batch.damaged.append(number)
-        elif end_mark.error or end_mark.digest != writer.seal.digest:
+        elif end_mark.error or end_mark.checksum != writer.digests.checksum:
             # The error of the source may name a file, and anybody can read this one.
             batch.error = f"the results of instance {number} cannot be read completely"
             batch.is_job_at_fault = True
-        elif writer.seal.is_empty:
+        elif writer.digests.is_empty:
             batch.empty.append(number)
         else:
             writer.publish(batch.order.owner, end_mark.outputs)

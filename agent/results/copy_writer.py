@@ -12,9 +12,9 @@ from msgspec import msgpack
 
 from trimast.agent.results.syncfs import can_sync_whole
 from trimast.agent.sandbox.contents import FILE_BYTES_MIN, Note, Size, write_note
+from trimast.agent.sandbox.digests import Digests
 from trimast.agent.sandbox.log_rotation import dropped_bytes, record_dropped
 from trimast.agent.sandbox.sandboxes import PRIVATE, record_owner
-from trimast.agent.sandbox.seals import Seal
 from trimast.agent.sandbox.trash import remove_trees
 from trimast.output.protocol import STREAMS, Entry
 from trimast.process.durable_files import sync_directory, write_all
@@ -41,13 +41,13 @@ class CopyWriter:
 
     def __init__(self, task_directory: Path, fence: int) -> None:
         self.sandbox: Final = task_directory / str(fence)
-        self.seal: Final = Seal(is_copy=True)
+        self.digests: Final = Digests(is_copy=True)
         self.size = _OVERHEAD
         self._root: int | None = None
         self._empty_streams: list[str] = []
 
     def add(self, entry: Entry, chunks: Iterable[bytes]) -> None:
-        contents = self.seal.add(entry.path, entry.link, chunks)
+        contents = self.digests.add(entry.path, entry.link, chunks)
         if entry.path in STREAMS and not (entry.size or entry.link or entry.dropped):
             list(contents)
             self._empty_streams.append(entry.path)  # Empty results leave nothing on the disk.
@@ -66,7 +66,7 @@ class CopyWriter:
             record_owner(self.sandbox, owner)
         if patterns := list(outputs):
             write_note(self.sandbox, Note.OUTPUTS, msgpack.encode(patterns))
-        self.seal.save(self.sandbox)
+        self.digests.save(self.sandbox)
         os.rename(f"{self.sandbox}{_DRAFT}", self.sandbox)
         self._close_root()
 

@@ -26,9 +26,9 @@ from trimast.agent.sandbox.contents import (
     read_checksum,
     sync_results,
 )
+from trimast.agent.sandbox.digests import has_digests
 from trimast.agent.sandbox.output_files import read_results
 from trimast.agent.sandbox.sandboxes import is_of_job
-from trimast.agent.sandbox.seals import has_seal
 from trimast.agent.sandbox.shelf import Shelf, is_shelved
 from trimast.model.value import Value
 from trimast.output.protocol import STREAMS
@@ -160,7 +160,7 @@ class Checksums:
         try:
             change()
         finally:
-            Path(f"{sandbox}{Note.SEAL}").unlink(missing_ok=True)
+            Path(f"{sandbox}{Note.DIGESTS}").unlink(missing_ok=True)
             if was_intact:
                 Path(f"{sandbox}{Note.CHECKSUM}").unlink(missing_ok=True)
                 self.record(sandbox)
@@ -169,8 +169,8 @@ class Checksums:
         """Compare a sandbox with its checksum, if the machine has restarted since it was made."""
         fence = int(sandbox.name)
         if is_shelved(sandbox) and read_checksum(sandbox) is None:
-            # It is a copy, which was synced. Each read compares it with its seal.
-            return Integrity.INTACT if has_seal(sandbox) else Integrity.DAMAGED
+            # It is a copy, which was synced. Each read compares it with its digests.
+            return Integrity.INTACT if has_digests(sandbox) else Integrity.DAMAGED
         if fence > self._bounds.inherited_fence or sandbox in self._verified:
             return Integrity.INTACT
         recorded = read_checksum(sandbox)

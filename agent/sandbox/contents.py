@@ -94,8 +94,8 @@ class Note(StrEnum):
     """It exists if a crash may have truncated the files of a sandbox without `CHECKSUM`."""
     CHECKSUM = ".checksum"
     """A symbolic link whose target is the checksum of the results."""
-    SEAL = ".seal"
-    """The size and checksum of each result file, once there is a copy; see `seals.py`."""
+    DIGESTS = ".digests"
+    """The size and checksum of each result file, once there is a copy; see `digests.py`."""
 
 
 class ChecksumKind(StrEnum):

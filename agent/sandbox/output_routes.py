@@ -15,17 +15,17 @@ from msgspec import Struct
 
 from trimast.agent.sandbox.checksums import DAMAGED, Verify, assume_intact, can_serve
 from trimast.agent.sandbox.contents import Note, read_note, validate_not_deleted
+from trimast.agent.sandbox.digests import (
+    Digests,
+    ResultsDiffer,
+    read_checked,
+    read_digests,
+    validate_copied,
+)
 from trimast.agent.sandbox.file_routes import OFFSET_MAX, STATUS_OF_ERRNO, BadQuery, parse_number
 from trimast.agent.sandbox.files import SandboxPath, open_file
 from trimast.agent.sandbox.output_files import BATCH_BYTES
 from trimast.agent.sandbox.sandboxes import Sandboxes
-from trimast.agent.sandbox.seals import (
-    ResultsDiffer,
-    Seal,
-    read_checked,
-    read_seal,
-    validate_copied,
-)
 from trimast.auth.access_log import record_read, record_refused
 from trimast.auth.principal import current_principal
 from trimast.model.ids import FrameworkId, JobName, TaskId, TaskKey
@@ -74,7 +74,7 @@ class OutputRoutes:
         rotation: The lock of the log rotation, which changes offsets in files.
         hold: Postpones the rotation of a sandbox.
         explain_deletion: Returns why sandboxes of the job with a log index were deleted, or "".
-        on_damaged: Receives the runs of one job that differ from their seals, in a worker thread.
+        on_damaged: Receives the runs of one job that differ from their digests, in a worker thread.
     """
 
     def __init__(
@@ -164,7 +164,7 @@ class OutputRoutes:
             return None
 
         job = JobName(request.match_info["name"])
-        query = FileQuery("*", seals="seal" in request.query)
+        query = FileQuery("*", is_for_copy="copy" in request.query)
         with self._sandboxes.reading(job, numbers):
             found, denial = find_runs(
                 self._sandboxes, job, since, numbers, attempt, validate=validate_owner
@@ -294,28 +294,28 @@ class OutputRoutes:
         is_one_file = unescape_pattern(pattern) is not None
         may_lack_files = pattern not in STREAMS and not query.is_result
         try:
-            seal = read_seal(sandbox)
+            digests = read_digests(sandbox)
         except OSError as problem:
             return _describe_problem(problem)
-        sent = Seal()
+        sent = Digests()
         files = read_checked(
-            sandbox, seal, query, self._rotation, checks_hard_links=checks_hard_links
+            sandbox, digests, query, self._rotation, checks_hard_links=checks_hard_links
         )
         while True:
             try:
                 file = next(files, None)
-                if file is None and query.seals:
-                    return _conclude_copy(sandbox, sent, is_sealed=seal is not None)
+                if file is None and query.is_for_copy:
+                    return _conclude_copy(sandbox, sent, is_recorded=digests is not None)
                 if file is None:
                     return {
-                        "error": _validate_kept(sandbox, seal, pattern) if may_lack_files else ""
+                        "error": _validate_kept(sandbox, digests, pattern) if may_lack_files else ""
                     }
             except OSError as problem:
                 return _describe_problem(problem)
             fields, contents = file
             may_lack_files = not is_one_file
             yield f"{head}, {json.dumps(fields)[1:]}\n".encode()
-            if query.seals:
+            if query.is_for_copy:
                 contents = sent.add(fields["path"], fields.get("link", ""), contents)
             if not query.is_listing:
                 yield from contents  # An error aborts the response, whose framing is broken.
@@ -327,20 +327,20 @@ def _describe_problem(problem: OSError) -> _EndMark:
     return {"error": f"a file cannot be read: {problem.strerror or problem}"}
 
 
-def _validate_kept(sandbox: Path, seal: Seal | None, pattern: str) -> str:
+def _validate_kept(sandbox: Path, digests: Digests | None, pattern: str) -> str:
     """Return why a sandbox may lack files that match a pattern, or "". Raises OSError."""
-    if seal is not None and seal.is_copy:
-        return validate_copied(sandbox, seal, pattern) or ""
+    if digests is not None and digests.is_copy:
+        return validate_copied(sandbox, digests, pattern) or ""
     return validate_not_deleted(sandbox, pattern) or ""
 
 
-def _conclude_copy(sandbox: Path, sent: Seal, *, is_sealed: bool) -> _EndMark:
-    """Seal the results that another agent has been sent. Raises OSError."""
-    if not (is_sealed or sent.is_empty):
+def _conclude_copy(sandbox: Path, sent: Digests, *, is_recorded: bool) -> _EndMark:
+    """Record the digests of the results that another agent has been sent. Raises OSError."""
+    if not (is_recorded or sent.is_empty):
         with suppress(OSError):  # A full disk must not prevent the copy.
             sent.save(sandbox)
     outputs = read_note(sandbox, Note.OUTPUTS, list[str])
-    return {"error": "", "digest": sent.digest, "outputs": outputs or ()}
+    return {"error": "", "checksum": sent.checksum, "outputs": outputs or ()}
 
 
 async def _respond(

@@ -6,8 +6,8 @@ from pathlib import Path
 from typing import Final
 
 from trimast.agent.sandbox.checksums import Checksums, Integrity
+from trimast.agent.sandbox.digests import has_digests, matches_digests
 from trimast.agent.sandbox.sandboxes import Sandboxes
-from trimast.agent.sandbox.seals import has_seal, matches_seal
 from trimast.model.agent_link import VerifyResults
 from trimast.model.ids import JOBS, JobName, TaskKey
 from trimast.model.jobs.info import task_id_of
@@ -105,4 +105,4 @@ class ResultChecker:
         if self._checksums.verify(sandbox) is not Integrity.INTACT:
             return False
         rotation = self._checksums.rotation
-        return not has_seal(sandbox) or matches_seal(sandbox, rotation, reads_contents=False)
+        return not has_digests(sandbox) or matches_digests(sandbox, rotation, reads_contents=False)

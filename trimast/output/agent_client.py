@@ -211,8 +211,8 @@ def _parameters_of(query: FileQuery) -> dict[str, object]:
         parameters["partial"] = 1
     if query.is_result:
         parameters["result"] = 1
-    if query.seals:
-        parameters["seal"] = 1
+    if query.is_for_copy:
+        parameters["copy"] = 1
     if query.holds:
         parameters["hold"] = 1
     return parameters

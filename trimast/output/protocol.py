@@ -96,7 +96,7 @@ class FileQuery(NamedTuple):
         holds: Whether the agent postpones log rotation, so that the reader misses no output.
         may_be_partial: Whether to accept what is left of a task that its machine has interrupted.
         is_result: Whether a name selects its file only if that is a result.
-        seals: Whether the reader is an agent that keeps a copy; see agent/sandbox/seals.py.
+        is_for_copy: Whether the reader is an agent that keeps a copy; see agent/sandbox/digests.py.
     """
 
     pattern: str
@@ -105,7 +105,7 @@ class FileQuery(NamedTuple):
     holds: bool = False
     may_be_partial: bool = False
     is_result: bool = False
-    seals: bool = False
+    is_for_copy: bool = False
 
 
 class Entry(NamedTuple):
@@ -124,8 +124,8 @@ class Entry(NamedTuple):
         is_written: In response to `is_result`, whether a result.json is known not to be a copy of
             input. Not every sandbox has a note on that.
         is_damaged: Whether the `error` is that a file differs from what was written.
-        digest, outputs: At the end of an attempt's files, in response to `seals`: the digest of its
-            seal, and the patterns that say which files are results.
+        checksum, outputs: At the end of an attempt's files, in response to `is_for_copy`: the
+            checksum of its digests, and the patterns that say which files are results.
     """
 
     number: int
@@ -141,7 +141,7 @@ class Entry(NamedTuple):
     is_stored: bool = False
     is_written: bool = False
     is_damaged: bool = False
-    digest: int = 0
+    checksum: int = 0
     outputs: Sequence[str] = ()
 
     @property

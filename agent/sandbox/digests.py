@@ -1,8 +1,8 @@
 """Detects damage in results that have two holders, while they are read.
 
-A *seal* has the size and the checksum of each result file. Both holders write one while the results
-are copied, and compare theirs. From then on, no holder delivers a file that differs. Of a part of a
-file, only the size is checked. All functions block.
+Both holders record the size and the checksum of each file while the results are copied, and compare
+their records. From then on, no holder delivers a file that differs. Of a part of a file, only the
+size is checked. All functions block.
 """
 
 import errno
@@ -26,7 +26,7 @@ _NOTHING: Final = {os.fsencode(name): (0, 0) for name in STREAMS}
 
 
 class ResultsDiffer(OSError):
-    """A file is missing, or differs from the seal of its sandbox."""
+    """A file is missing, or differs from the digests of its sandbox."""
 
     def __init__(self, path: str) -> None:
         super().__init__(errno.EIO, f"{path:.200} is damaged")
@@ -39,7 +39,7 @@ class Sum(NamedTuple):
     checksum: int
 
 
-class Seal(Struct, array_like=True):
+class Digests(Struct, array_like=True):
     """The results of an attempt.
 
     Attributes:
@@ -51,7 +51,7 @@ class Seal(Struct, array_like=True):
     is_copy: bool = False
 
     @property
-    def digest(self) -> int:
+    def checksum(self) -> int:
         return crc32(msgpack.encode(self.files))
 
     @property
@@ -69,25 +69,25 @@ class Seal(Struct, array_like=True):
         self.files[os.fsencode(path)] = Sum(size, checksum)
 
     def save(self, sandbox: Path) -> None:
-        """Write the seal beside a sandbox. Raises OSError."""
-        write_note(sandbox, Note.SEAL, msgpack.encode(self))
+        """Write the digests beside a sandbox. Raises OSError."""
+        write_note(sandbox, Note.DIGESTS, msgpack.encode(self))
 
 
-def read_seal(sandbox: Path) -> Seal | None:
-    """Return the seal of a sandbox, or None if it has none. Raises OSError."""
-    return read_note(sandbox, Note.SEAL, Seal)
+def read_digests(sandbox: Path) -> Digests | None:
+    """Return the digests of a sandbox, or None if it has none. Raises OSError."""
+    return read_note(sandbox, Note.DIGESTS, Digests)
 
 
-def has_seal(sandbox: Path) -> bool:
+def has_digests(sandbox: Path) -> bool:
     try:
-        return read_seal(sandbox) is not None
+        return read_digests(sandbox) is not None
     except OSError:
         return False
 
 
 def read_checked(
     sandbox: Path,
-    seal: Seal | None,
+    digests: Digests | None,
     query: FileQuery,
     rotation: threading.Lock,
     *,
@@ -99,8 +99,8 @@ def read_checked(
         ResultsDiffer: The file that was yielded last is damaged, or one is missing.
         OSError: See `read_results`.
     """
-    expected = {} if seal is None else _select(seal, query.pattern)
-    is_complete = seal is not None and (seal.is_copy or query.pattern == "*")
+    expected = {} if digests is None else _select(digests, query.pattern)
+    is_complete = digests is not None and (digests.is_copy or query.pattern == "*")
     files = read_results(
         sandbox,
         query.pattern,
@@ -121,12 +121,12 @@ def read_checked(
         raise ResultsDiffer(next(iter(expected)))
 
 
-def _select(seal: Seal, pattern: str) -> dict[str, Sum]:
+def _select(digests: Digests, pattern: str) -> dict[str, Sum]:
     name = unescape_pattern(pattern)
     if name is not None:
-        recorded = seal.files.get(os.fsencode(name))
+        recorded = digests.files.get(os.fsencode(name))
         return {} if recorded is None else {name: recorded}
-    files = ((os.fsdecode(path), recorded) for path, recorded in seal.files.items())
+    files = ((os.fsdecode(path), recorded) for path, recorded in digests.files.items())
     return {path: recorded for path, recorded in files if fnmatchcase(path, pattern)}
 
 
@@ -139,29 +139,29 @@ def _check_file(
     if query.is_listing or query.part.clip(recorded.size) != WHOLE.clip(recorded.size):
         yield fields, contents
         return
-    observed = Seal()
+    observed = Digests()
     yield fields, observed.add(path, fields.get("link", ""), contents)
     if list(observed.files.values()) != [recorded]:
         raise ResultsDiffer(path)
 
 
-def matches_seal(sandbox: Path, rotation: threading.Lock, *, reads_contents: bool) -> bool:
-    """Return whether a sandbox has a seal, and all files that are in it."""
+def matches_digests(sandbox: Path, rotation: threading.Lock, *, reads_contents: bool) -> bool:
+    """Return whether a sandbox has digests, and all files that they name."""
     with suppress(OSError):
-        seal = read_seal(sandbox)
-        if seal is not None:
+        digests = read_digests(sandbox)
+        if digests is not None:
             query = FileQuery("*", is_listing=not reads_contents)
-            for _, contents in read_checked(sandbox, seal, query, rotation):
+            for _, contents in read_checked(sandbox, digests, query, rotation):
                 for _ in contents if reads_contents else ():
                     pass
             return True
     return False
 
 
-def validate_copied(sandbox: Path, seal: Seal, pattern: str) -> str | None:
+def validate_copied(sandbox: Path, digests: Digests, pattern: str) -> str | None:
     """Return an error if a reader's pattern may name files that a copy lacks. Raises OSError."""
     name = unescape_pattern(pattern)
-    if name is not None and os.fsencode(name.removeprefix("./")) in seal.files:
+    if name is not None and os.fsencode(name.removeprefix("./")) in digests.files:
         return None
     if Contents.load(sandbox).covers(pattern):
         return None
