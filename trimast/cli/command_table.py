@@ -22,7 +22,7 @@ TOP_LEVEL: Final = {
         "tasks": ("task.listing:tasks", "List the tasks of all jobs and frameworks."),
     },
     "Set up a cluster": {
-        "demo": ("local.demo:demo", "Kill the leader while a job runs, and verify the result."),
+        "demo": ("local.demo:demo", "Kill the leader and an agent, and verify a job's results."),
         "up": ("local.commands:up", "Start a local cluster on this machine."),
         "down": ("local.commands:down", "Stop the local cluster and its tasks."),
         "init": ("machines.init:init", "Create a cluster for several machines."),
