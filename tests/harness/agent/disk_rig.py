@@ -175,7 +175,7 @@ class Rig:
         if self.running is None:
             return None
         kept = self.running | self.unfetched
-        return [jobs.JobNeed(job in self.running, job in kept) for job, _ in launches]
+        return [jobs.JobNeed(job in self.running, job in kept, job_index=0) for job, _ in launches]
 
     async def _shrink_cache(self, _cache: UserCache, _amount_bytes: int, is_urgent: bool) -> bool:
         self.has_evicted_urgently |= is_urgent

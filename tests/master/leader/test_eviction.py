@@ -24,6 +24,7 @@ from trimast.master.leader.effects import RespondToOperator
 from trimast.master.leader.events import CommandRequested
 from trimast.master.leader.results import eviction
 from trimast.master.registry.cluster.pool_records import Stage
+from trimast.master.registry.cluster.restore import note_gap
 from trimast.master.registry.command import Command
 from trimast.master.registry.jobs import cron, limits
 from trimast.master.registry.jobs.dependencies import locate_input
@@ -31,8 +32,9 @@ from trimast.master.registry.jobs.records import JobRecord
 from trimast.master.registry.jobs.submission import ControlJob, JobAction, SubmitJob
 from trimast.master.registry.records import PolicyRecord
 from trimast.master.registry.results.eviction import EvictJobs
-from trimast.master.registry.results.fetched import ForgetJobs, MarkFetched
+from trimast.master.registry.results.fetched import ForgetJobs, ForgetUnknownJobs, MarkFetched
 from trimast.master.registry.results.needs import keeps_results_of, must_stay
+from trimast.master.registry.snapshot import capture
 from trimast.master.views.jobs.attempts import locate_outputs
 from trimast.model.ids import JobName
 from trimast.model.jobs.results import JobInput
@@ -250,6 +252,48 @@ def test_the_hold_after_a_restore_keeps_the_results_of_unknown_jobs(cluster):
     assert not keeps_results_of(registry, JOB, 5)
     registry.restore = replace(registry.restore, is_held=True)
     assert keeps_results_of(registry, JOB, 5)
+
+
+def test_results_after_a_backup_stay_until_an_operator_gives_them_up(cluster):
+    registry = cluster.registry
+    assert "no results are kept" in request(cluster, ForgetUnknownJobs())
+    registry.restore = note_gap(capture(registry), last_index=10, base_index=20).restore
+    kept = [keeps_results_of(registry, JOB, fence) for fence in (10, 11, 20, 21)]
+    assert kept == [False, True, True, False]
+    assert not request(cluster, ForgetUnknownJobs())
+    assert not keeps_results_of(registry, JOB, 11)
+
+
+def test_the_newest_hundred_runs_of_a_cron_job_can_be_read():
+    cluster = StoreCluster()
+    cluster.connect("a1")
+    cluster.submit(cron="0 0 1 1 *")
+    times = [cluster.job().submitted_at_ms + 1 + minute * 60_000 for minute in range(103)]
+    for due_ms in times:
+        cluster.decide(cron.RunCronJob(JOB, due_ms))
+        cluster.wait(50)
+        cluster.end(*cluster.all_running)
+    jobs = cluster.registry.jobs
+    assert [due_ms for due_ms in times if jobs.find(cron.run_name(JOB, due_ms))] == times[3:]
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1_200)
+def test_a_user_submits_100_000_jobs_that_nobody_reads():
+    cluster = StoreCluster()
+    cluster.connect("a1", an_agent(cpus=20, mem_mib=100_000))
+    template = job_info()
+    for number in range(1, 100_001):
+        submission = SubmitJob(replace(template, name=JobName(f"job-{number}")))
+        assert not request(cluster, submission, "ann")
+        if number % 20 == 0:
+            cluster.wait(30)
+            cluster.end(*cluster.all_running)
+            for history in (cluster.log, cluster.started, cluster.sequences, cluster.confirmed):
+                history.clear()
+    registry = cluster.registry
+    assert len(registry.jobs.attempts.unstored) == 100_000
+    assert keeps_results_of(registry, JobName("job-1"), cluster.index)
 
 
 def test_a_user_cannot_evict_the_jobs_of_another(
