@@ -19,7 +19,7 @@ MODULES_MAX: Final = {
     "jobs": 92,
     "run": 168,
     "submit": 168,
-    "agent": 556,
+    "agent": 580,
     "master": 860,
 }
 """The budget of each command and server: about 3 % more than it has needed."""

@@ -29,5 +29,5 @@ def test_the_demo_counts_correctly_and_leaves_no_process(tmp_path: Path) -> None
     assert done.returncode == 0, done.stdout + done.stderr
     assert "kill -9" in done.stdout
     assert "took over" in done.stdout
-    assert done.stdout.count("ok  ") == 3
+    assert done.stdout.count("ok  ") == 4
     assert processes_with(str(directory)) == []

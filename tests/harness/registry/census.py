@@ -34,6 +34,8 @@ def _add_unfinished(census: JobCensus, jobs: JobsState, job: JobRecord) -> None:
         census.instances["waiting"] += waiting
     if job.unstarted or name in jobs.waiting:
         census.wanting_in[policy.role] += 1
+    if job.awaits_copies:
+        census.awaiting_copies[name] = None
     if job.is_enrolled:
         census.enrolled_of[job.owner] += 1
     if job.is_set_aside or job.update_error:

@@ -33,4 +33,6 @@ def find_reader(
         return launch, Reader(
             agent=agent, agent_id=peer.address, launch=launch, may_be_partial=True
         )
-    return launch, replace(reader_for(*found, pool), launch=launch)
+    reader = reader_for(*found, pool)
+    # The location of an earlier attempt names no holder.
+    return launch, replace(reader, agent=reader.agent or agent, launch=launch)
