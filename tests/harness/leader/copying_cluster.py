@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from tests.harness.leader.job_cluster import an_agent
 from tests.harness.leader.stored_jobs import StoreCluster
 from trimast.master.leader.effects import SendOrder
-from trimast.model.agent_link import CopyResults, Hello, ResultsCopied
+from trimast.model.agent_link import CopyResults, Hello, LinkId, ResultsCopied
 from trimast.model.attributes import Attribute
 from trimast.model.ids import AgentId, JobName
 
@@ -21,8 +21,8 @@ class CopyingCluster(StoreCluster):
         old: The agents that run 2.0.0.
     """
 
-    copies: list = field(default_factory=list)
-    old: set = field(default_factory=set)
+    copies: list[tuple[LinkId, CopyResults]] = field(default_factory=list)
+    old: set[str] = field(default_factory=set)
 
     def feed(self, event):
         if isinstance(event, Hello):
